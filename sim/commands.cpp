@@ -6,6 +6,7 @@
 #include <optional>
 #include <vector>
 
+#include "base/format.h"
 #include "daemon/log/black_box.h"
 #include "sim/history/explain.h"
 #include "sim/shrink.h"
@@ -23,12 +24,14 @@ bool usage_error(const std::string& message) {
 }
 
 bool read_scenario(CommandLine& command) {
-    if (command.has_run_options) return usage_error("a scenario has its own seed, profile, nodes and time");
+    if (command.has_run_options)
+        return usage_error("--scenario cannot be combined with --seed, --profile, --nodes or --time");
     std::ifstream file(command.scenario);
     std::string text;
-    if (!std::getline(file, text, '\0')) return usage_error(command.scenario + " is empty or can't be read");
+    if (!std::getline(file, text, '\0'))
+        return usage_error(fmt::format("{} is empty or cannot be read", command.scenario));
     Result<SimulationOptions> read = parse_scenario(text);
-    if (!read) return usage_error(command.scenario + ": " + read.error().message);
+    if (!read) return usage_error(fmt::format("{}: {}", command.scenario, read.error().message));
     read->trace = command.simulation.trace;
     command.simulation = std::move(*read);
     return true;
@@ -36,17 +39,19 @@ bool read_scenario(CommandLine& command) {
 
 /// Checks that the flags are compatible and loads the scenario. Returns false after printing an error.
 bool prepare_command(CommandLine& command) {
-    if (command.index && !command.explain) return usage_error("--index belongs to --explain");
+    if (command.index && !command.explain) return usage_error("--index requires --explain");
     if (!command.scenario.empty() && !read_scenario(command)) return false;
     command.simulation.history = command.explain || !command.html.empty();
     if (command.shrink && (command.simulation.history || command.simulation.trace))
-        return usage_error("--shrink prints a scenario; look at that with --scenario FILE");
+        return usage_error(
+            "--shrink cannot be combined with --explain, --html or --trace; save the scenario that it prints "
+            "and run that with --scenario FILE");
     if (command.shrink && (command.twice || command.changes_min != 0 || !command.ledger.empty()))
-        return usage_error("--shrink doesn't go with --twice, --changes-min or --ledger");
+        return usage_error("--shrink cannot be combined with --twice, --changes-min or --ledger");
     return true;
 }
 
-/// The run with this seed. Those of a scenario differ in their timing alone.
+/// Returns the options for `seed`. For a scenario, the seed changes only the timing.
 SimulationOptions options_of(const CommandLine& command, uint64_t seed) {
     SimulationOptions options = command.simulation;
     if (options.schedule)
@@ -58,31 +63,34 @@ SimulationOptions options_of(const CommandLine& command, uint64_t seed) {
 
 std::string repro_command(const CommandLine& command, uint64_t seed) {
     if (!command.scenario.empty()) return "raftsim --scenario " + command.scenario;
-    std::string text = "raftsim --seed " + std::to_string(seed) + " --profile " +
-                       std::string(text_of(command.simulation.profile));
-    if (command.simulation.members != 0) text += " --nodes " + std::to_string(command.simulation.members);
+    std::string text =
+        fmt::format("raftsim --seed {} --profile {}", seed, text_of(command.simulation.profile));
+    if (command.simulation.members != 0) text += fmt::format(" --nodes {}", command.simulation.members);
     if (command.simulation.length)
-        text += " --time " + std::to_string(command.simulation.length->ns / 1'000'000'000);
+        text += fmt::format(" --time {}", command.simulation.length->ns / 1'000'000'000);
     return text;
 }
 
-/// What was asked for besides the result. False when the page can't be written.
+/// Produces the output of --explain and --html. Returns false if the page cannot be written.
 bool write_reports(const CommandLine& command, uint64_t seed, const SimulationResult& result) {
     if (command.explain) std::fputs(explain(*result.history, command.index).c_str(), stdout);
     if (command.html.empty()) return true;
     const std::string page = render_timeline_page(
-        *result.history, {.title = "A cluster under faults: nothing that was acknowledged is lost",
+        *result.history, {.title = "A cluster under faults: no acknowledged record is lost",
                           .description = result.knobs,
                           .command = repro_command(command, seed)});
     std::ofstream file(command.html, std::ios::binary);
     file << page;
     file.close();
-    if (file.good()) return std::printf("page=%s bytes=%zu\n", command.html.c_str(), page.size()), true;
-    std::fprintf(stderr, "raftsim: can't write %s\n", command.html.c_str());
+    if (file.good()) {
+        std::printf("page=%s bytes=%zu\n", command.html.c_str(), page.size());
+        return true;
+    }
+    std::fprintf(stderr, "raftsim: cannot write %s\n", command.html.c_str());
     return false;
 }
 
-/// What many runs add up to.
+/// Totals over a batch of runs.
 struct BatchStats {
     uint64_t seeds = 0, events = 0, elections = 0, acked = 0, restarts = 0;
     int64_t virtual_ns = 0;
@@ -93,15 +101,20 @@ struct BatchStats {
 
     void add(const SimulationResult& result) {
         ++seeds;
-        events += result.events, elections += result.elections, acked += result.acked,
-            restarts += result.restarts;
+        events += result.events;
+        elections += result.elections;
+        acked += result.acked;
+        restarts += result.restarts;
         virtual_ns += result.virtual_time.ns;
         changes.add(result.changes);
         coverage.add(result.coverage);
-        net.frames += result.net.frames, net.dropped += result.net.dropped,
-            net.duplicated += result.net.duplicated;
-        net.reordered += result.net.reordered, net.resets += result.net.resets,
-            net.delayed += result.net.delayed, net.corrupted += result.net.corrupted;
+        net.frames += result.net.frames;
+        net.dropped += result.net.dropped;
+        net.duplicated += result.net.duplicated;
+        net.reordered += result.net.reordered;
+        net.resets += result.net.resets;
+        net.delayed += result.net.delayed;
+        net.corrupted += result.net.corrupted;
         for (const auto& [name, times] : result.faults) faults[name] += times;
     }
     void print(double real_seconds) const {
@@ -124,15 +137,14 @@ struct BatchStats {
                     static_cast<unsigned long long>(appends), static_cast<unsigned long long>(unknown),
                     appends == 0 ? 0.0 : 100.0 * static_cast<double>(unknown) / static_cast<double>(appends));
         std::string line = "faults:";
-        for (const auto& [name, times] : faults) line += " " + name + "=" + std::to_string(times);
+        for (const auto& [name, times] : faults) line += fmt::format(" {}={}", name, times);
         std::printf("%s\n", line.c_str());
         if (changes.completed() > 0)
             std::printf("changes_completed=%llu (completed/refused/abandoned: %s)\n",
                         static_cast<unsigned long long>(changes.completed()), changes.text().c_str());
         line = "reached:";
         for (size_t i = 0; i < kCoveragePointCount; ++i)
-            line += " " + std::string(text_of(static_cast<CoveragePoint>(i))) + "=" +
-                    std::to_string(coverage.counts[i]);
+            line += fmt::format(" {}={}", text_of(static_cast<CoveragePoint>(i)), coverage.counts[i]);
         std::printf("%s\n", line.c_str());
     }
 };
@@ -145,12 +157,12 @@ SimulationResult run_seed(const CommandLine& command, uint64_t seed) {
     SimulationResult repeat = run_simulation(options);
     if (repeat.hash == result.hash && repeat.events == result.events) return result;
     result.failure = FailureKind::nondeterminism;
-    result.message = "ran twice and differed: " + std::to_string(result.events) + " and " +
-                     std::to_string(repeat.events) + " events";
+    result.message =
+        fmt::format("two runs of the same seed differed ({} and {} events)", result.events, repeat.events);
     return result;
 }
 
-/// One line, of all runs so far.
+/// Adds `changes` to the one-line totals in the file `path`. Returns false if the write fails.
 bool add_to_ledger(const std::string& path, ChangeStats changes) {
     std::string line;
     if (std::ifstream before(path); before) std::getline(before, line);
@@ -184,7 +196,7 @@ int run_seeds(const CommandLine& command, double (*real_seconds)()) {
             static_cast<double>(result.virtual_time.ns) / 1e9, result.message.c_str(), result.knobs.c_str());
         if (!result.dumps.empty()) std::printf("%s", result.dumps.c_str());
         if (options.schedule && i > 0)
-            std::printf("to repeat it, write `timing %llu` into the scenario\n",
+            std::printf("to reproduce the failure, set `timing %llu` in the scenario\n",
                         static_cast<unsigned long long>(options.schedule->timing));
         std::printf("%s --trace\n", repro_command(command, seed).c_str());
         return static_cast<int>(result.failure);
@@ -196,19 +208,20 @@ int run_seeds(const CommandLine& command, double (*real_seconds)()) {
         command.simulation.members == 0 && !command.simulation.length && !command.simulation.schedule;
     std::string missing = stats.coverage.missing(command.simulation.profile);
     if (command.seeds >= kBatchSeeds && is_unconstrained && !missing.empty()) {
-        std::printf("never reached, though %llu seeds of this profile must: %s\n",
+        std::printf("required coverage points not reached in %llu seeds: %s\n",
                     static_cast<unsigned long long>(command.seeds), missing.c_str());
         return kExitNotReached;
     }
     if (stats.changes.completed() < command.changes_min) {
-        std::printf("too few changes of the members were completed: wanted %llu\n",
+        std::printf("too few membership changes completed: expected at least %llu\n",
                     static_cast<unsigned long long>(command.changes_min));
         return 1;
     }
     return 0;
 }
 
-/// Exits as the run does: with 0 only when there is nothing to shrink.
+/// Prints a minimized scenario for the first failing seed and returns the exit code of that failure. Returns
+/// 0 if no seed fails.
 int shrink_first_failure(const CommandLine& command) {
     for (uint64_t i = 0; i < command.seeds; ++i) {
         const uint64_t seed = command.simulation.seed + i;
@@ -216,17 +229,17 @@ int shrink_first_failure(const CommandLine& command) {
         SimulationResult failed = run_simulation(options);
         if (failed.failure == FailureKind::none) continue;
         const size_t events = failed.schedule.events.size();
-        std::fprintf(stderr, "%s fails: %s\n", repro_command(command, seed).c_str(), failed.message.c_str());
+        std::fprintf(stderr, "%s failed: %s\n", repro_command(command, seed).c_str(), failed.message.c_str());
         const ShrinkResult smallest = shrink(options, std::move(failed));
-        std::fprintf(stderr, "%zu of %zu events are left after %llu runs\n",
+        std::fprintf(stderr, "%zu of %zu events remain after %llu runs\n",
                      smallest.options.schedule->events.size(), events,
                      static_cast<unsigned long long>(smallest.runs));
         std::fputs(format_scenario(smallest.options, smallest.result.message).c_str(), stdout);
         if (std::fflush(stdout) == 0) return static_cast<int>(smallest.result.failure);
-        std::fprintf(stderr, "raftsim: can't write the scenario\n");
+        std::fprintf(stderr, "raftsim: cannot write the scenario\n");
         return kExitWriteFailed;
     }
-    std::fprintf(stderr, "raftsim: no run fails, so there is nothing to shrink\n");
+    std::fprintf(stderr, "raftsim: no run failed, so there is nothing to shrink\n");
     return 0;
 }
 
@@ -234,19 +247,19 @@ int replay_black_box(const std::string& path) {
     std::ifstream file(path, std::ios::binary);
     std::string box{std::istreambuf_iterator<char>(file), {}};
     if (!file.good() && box.empty()) {
-        std::fprintf(stderr, "raftsim: can't read %s\n", path.c_str());
+        std::fprintf(stderr, "raftsim: cannot read %s\n", path.c_str());
         return kExitUsage;
     }
     std::printf("replay=%s revision=%s\n", path.c_str(), kRevision);
     auto events = daemon::replay(as_bytes(box), [](const std::string& line) {
         std::printf("%s\n", line.c_str());
-        std::fflush(stdout);  // the next event may be the one that aborts
+        std::fflush(stdout);  // the next event may abort the process
     });
     if (!events) {
         std::fprintf(stderr, "raftsim: %s: %s\n", path.c_str(), events.error().message.c_str());
         return kExitUsage;
     }
-    std::printf("%llu events, and no check failed\n", static_cast<unsigned long long>(*events));
+    std::printf("replayed %llu events; no check failed\n", static_cast<unsigned long long>(*events));
     return 0;
 }
 

@@ -1,6 +1,5 @@
-// raftsim: runs seeds. First line of output: seed, revision, profile; last line of a failure: the command
-// that repeats it. Exit codes: 0 pass, 2 correctness, 3 liveness, 4 a seed that didn't repeat itself, 134 a
-// failed check.
+// The entry point and flags of raftsim. The first line of output gives the seed, revision and profile. After
+// a failure, the last line is the command that reproduces the failure.
 #include <charconv>
 #include <chrono>
 
@@ -39,7 +38,10 @@ violation, 4 nondeterministic run, 5 coverage point not reached, 64 usage error,
 
 std::optional<uint64_t> parse_number(std::string_view text) {
     int base = 10;
-    if (text.starts_with("0x")) base = 16, text.remove_prefix(2);
+    if (text.starts_with("0x")) {
+        base = 16;
+        text.remove_prefix(2);
+    }
     uint64_t value = 0;
     auto [end, status] = std::from_chars(text.data(), text.data() + text.size(), value, base);
     if (status != std::errc() || end != text.data() + text.size() || text.empty()) return std::nullopt;

@@ -1,4 +1,4 @@
-// Which commit this program was built from: a seed means the same run only there.
+// The commit that raftsim was built from. A seed reproduces a run only at the same commit.
 namespace raftd::sim {
 
 extern const char *const kRevision, *const kVersion;

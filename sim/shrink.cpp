@@ -4,18 +4,20 @@
 #include <cmath>
 #include <sstream>
 
+#include "base/format.h"
+
 namespace raftd::sim {
 namespace {
 
-constexpr uint64_t kShrinkEventsMax = 10'000'000;  // of the kernel, in all runs: half a minute
+constexpr uint64_t kShrinkEventsMax = 10'000'000;  // kernel events over all runs; about 30 seconds
 constexpr uint64_t kTimingsMax = 9;
 
 bool is_source_location(const std::string& word) {
     return word.find(".cpp:") != std::string::npos || word.find(".h:") != std::string::npos;
 }
 
-/// The first line without the words that have a digit: members, indexes and files differ between runs.
-/// The place of a failed check stays.
+/// Returns the failure kind and the first line of the message without the words that contain a digit, because
+/// members, indexes and file names differ between runs. The source location of a failed check is kept.
 std::string failure_signature(const SimulationResult& result) {
     std::istringstream line(result.message.substr(0, result.message.find('\n')));
     std::string signature = std::to_string(static_cast<int>(result.failure));
@@ -33,7 +35,7 @@ public:
         best_.options.trace = best_.options.history = false;
     }
 
-    /// Timings cost runs, so more are tried only when nothing else helps.
+    /// Each additional timing costs a run, so the number of timings grows only after a pass without progress.
     ShrinkResult search() {
         while (timings_ <= kTimingsMax && events_spent_ < kShrinkEventsMax) {
             made_progress_ = false;
@@ -58,7 +60,8 @@ private:
         best_.result = std::move(result);
     }
 
-    /// Keeps this run if it fails like the first one. The timing that failed last is tried first.
+    /// Returns true and saves the run as the best so far if the run reproduces the original failure. The
+    /// timing of the most recent failure is tried first.
     bool still_fails(SimulationOptions options) {
         for (uint64_t i = 0; i < timings_ && events_spent_ < kShrinkEventsMax; ++i) {
             SimulationResult result = run_(options);
@@ -78,7 +81,8 @@ private:
         return still_fails(std::move(options));
     }
 
-    /// A half or a quarter goes, with its events. This comes first, since short runs are cheap.
+    /// Tries to remove a half or a quarter of the run with its events. This step is first because shorter
+    /// runs make the other steps cheaper.
     void shrink_time() {
         for (int64_t parts : {2, 4})
             for (int64_t part = parts - 1; part >= 0 && schedule().end > seconds(4); --part) {
@@ -105,7 +109,7 @@ private:
             try_removing([group](const Event& event) { return static_cast<size_t>(event.group) == group; });
     }
 
-    /// Halves, then quarters and so on, down to single ones.
+    /// Tries to remove half of the events at a time, then a quarter, and so on down to single events.
     void shrink_events() {
         for (auto count = std::ssize(schedule().events) / 2; count > 0; count /= 2)
             for (std::ptrdiff_t from = 0; from < std::ssize(schedule().events);) {
@@ -160,7 +164,7 @@ bool read_event(std::istream& tokens, Schedule& schedule) {
     return found != Schedule::kGroups.end();
 }
 
-/// The rest of a line that begins with `key`; false when it makes no sense.
+/// Parses the rest of a line that begins with `key`. Returns false if the line is invalid.
 bool read_scenario_line(const std::string& key, std::istream& tokens, SimulationOptions& options) {
     Schedule& schedule = *options.schedule;
     std::string word;
@@ -171,8 +175,10 @@ bool read_scenario_line(const std::string& key, std::istream& tokens, Simulation
     if (key == "time") return read_seconds(tokens, options.length.emplace());
     if (key == "end") return read_seconds(tokens, schedule.end);
     if (key == "at") return read_event(tokens, schedule);
-    if (key == "profile" && tokens >> word && parse_profile(word))
-        return options.profile = *parse_profile(word), true;
+    if (key == "profile" && tokens >> word && parse_profile(word)) {
+        options.profile = *parse_profile(word);
+        return true;
+    }
     if (key != "without") return false;
     while (tokens >> word) {
         if (std::ranges::count(Schedule::kConditions, word) == 0) return false;
@@ -217,12 +223,12 @@ Result<SimulationOptions> parse_scenario(const std::string& text) {
         std::istringstream tokens(line.substr(0, line.find('#')));
         std::string word;
         if (tokens >> word && (!read_scenario_line(word, tokens, options) || tokens >> word))
-            return error(Errc::bad_input, "line " + std::to_string(number) + " makes no sense: " + line);
+            return error(Errc::bad_input, fmt::format("line {} is invalid: {}", number, line));
     }
     std::ranges::stable_sort(schedule.events, {}, &Schedule::Event::at);
     if (schedule.end == Duration{} || (!schedule.events.empty() && schedule.end < schedule.events.back().at))
         return error(Errc::bad_input,
-                     "a scenario needs a line `end SECONDS`, no earlier than its last event");
+                     "a scenario needs an `end SECONDS` line that is no earlier than its last event");
     return options;
 }
 

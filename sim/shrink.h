@@ -1,8 +1,8 @@
-// Makes a failing run small, and writes it down as a scenario: a file of tests/scenarios/sim.
+// Minimizes a failing run, and reads and writes scenarios (the files in tests/scenarios/sim).
 //
-// Whatever is left out of a run shifts all that follows, so a race that was lost may be won now. A smaller
-// run is therefore tried with several timings before it counts as passing. The search is bounded by
-// simulated events, not by time: the same run always shrinks to the same scenario.
+// Removing an event shifts the timing of all later events, which can change the outcome of a race. A smaller
+// run is therefore tried with several timings before it counts as passing. The search is bounded by the
+// number of simulated events rather than by real time, so a given run always shrinks to the same scenario.
 #pragma once
 
 #include <functional>
@@ -12,22 +12,28 @@
 
 namespace raftd::sim {
 
+/// The smallest failing run that shrink() found.
 struct ShrinkResult {
-    SimulationOptions options;  // with a schedule
-    SimulationResult result;    // of these
-    uint64_t runs = 0;          // that were tried
+    SimulationOptions options;  // reproduces the failure; always has a schedule
+    SimulationResult result;    // the result of running `options`
+    uint64_t runs = 0;          // the number of runs that the search tried
 };
 
+/// Runs one simulation. Tests of shrink() substitute a fake for run_simulation().
 using SimulationRunner = std::function<SimulationResult(const SimulationOptions&)>;
 
-/// Leaves out time, groups of events, conditions, members, clients and single events, as long as the run
-/// fails with the same words. Requires: `failed` is what `run` made of `options`, and is no pass.
+/// Returns the smallest run found that fails with the same message as `failed`, ignoring numbers. The search
+/// removes time ranges, event groups, single events, conditions, clients and members.
+///
+/// Requires: `failed` is the result of `run(options)` and is a failure.
 ShrinkResult shrink(const SimulationOptions& options, SimulationResult failed,
                     const SimulationRunner& run = run_simulation);
 
-/// Requires: `options` has a schedule. `about` becomes the first comment.
+/// Returns the text of a scenario file that reproduces `options`. The first line of `comment` becomes the
+/// file's opening comment. Requires: `options` has a schedule.
 std::string format_scenario(const SimulationOptions& options, std::string_view comment);
-/// Fails: bad_input, and says which line is wrong.
+/// Parses the text of a scenario file. Fails with Errc::bad_input if a line is invalid, or if the `end` line
+/// is missing or earlier than the last event.
 Result<SimulationOptions> parse_scenario(const std::string& text);
 
 }  // namespace raftd::sim

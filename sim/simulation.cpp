@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "sim/actors/log_operator.h"
 #include "sim/actors/membership_churn.h"
 #include "sim/actors/progress_checker.h"
@@ -11,8 +12,8 @@
 namespace raftd::sim {
 namespace {
 
-constexpr int64_t kRecoveryTimeouts = 20;  // election timeouts, until a healed majority works again
-constexpr Duration kCatchUpPerEntry = milliseconds(8);  // to a member that lacks it, whatever its size
+constexpr int64_t kRecoveryTimeouts = 20;  // election timeouts that a healed majority may take to recover
+constexpr Duration kCatchUpPerEntry = milliseconds(8);  // time allowed per missing entry, of any size
 
 class Simulation {
 public:
@@ -54,11 +55,11 @@ private:
     Knobs knobs_;
     Profile profile_;
     Schedule schedule_;
-    Instant started_at_{};  // of the schedule
+    Instant started_at_{};  // when the schedule started
     SimContext context_;
     Kernel& kernel_ = context_.kernel;
     Coverage& coverage_ = context_.coverage;
-    std::unique_ptr<SourceCluster> source_;  // of some runs
+    std::unique_ptr<SourceCluster> source_;  // null unless the cluster is restored from a backup
     std::unique_ptr<Cluster> cluster_;
     std::unique_ptr<ClientOracle> oracle_;
     std::vector<std::unique_ptr<SimClient>> clients_;
@@ -89,11 +90,16 @@ void Simulation::set_up() {
     if (source_) oracle_->add_restored_records(source_->records());
     for (uint32_t i = 1; i <= knobs_.clients; ++i) {
         ClientLoad load = knobs_.load;
-        if (i <= knobs_.shared_names) load.producer = "shared";  // the first two, or none
-        if (i > knobs_.shared_names && i <= knobs_.shared_names + knobs_.unique_names)
-            load.producer = "client-" + std::to_string(i), load.has_unique_name = true;
+        if (i <= knobs_.shared_names) load.producer = "shared";  // either the first two clients or none
+        if (i > knobs_.shared_names && i <= knobs_.shared_names + knobs_.unique_names) {
+            load.producer = "client-" + std::to_string(i);
+            load.has_unique_name = true;
+        }
         load.restarts_often = load.has_unique_name && knobs_.few_producers && i != 1;
-        if (knobs_.few_producers && i == 1) load.producer_chance = 0, load.producer.clear();
+        if (knobs_.few_producers && i == 1) {
+            load.producer_chance = 0;
+            load.producer.clear();
+        }
         clients_.push_back(std::make_unique<SimClient>(context_, *oracle_, i, cluster_->names(), load));
     }
     faults_ = std::make_unique<FaultInjector>(context_, *cluster_, clients_, knobs_);
@@ -113,18 +119,19 @@ void Simulation::set_retention() {
     pb::Request request;
     request.mutable_change_retention()->set_bytes(knobs_.retention_bytes);
     call.send(request);
-    wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts, "the retention policy cannot be set", [&] {
+    wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts, "cannot set the retention policy", [&] {
         const std::optional<pb::Response> response = call.is_pending() ? std::nullopt : call.take_response();
         return response && response->has_retained();
     });
 }
 
-/// The cluster is restored from the backup of another, whose clients go on and don't know of it.
+/// Restores the cluster from the backup of a source cluster. The source's clients keep running and are not
+/// told about the restore.
 void Simulation::restore_from_source() {
     source_ = std::make_unique<SourceCluster>(context_, knobs_.cluster, knobs_.source_members,
                                               knobs_.cluster.members);
     if (!source_->run_until_backup(knobs_.one_uses_other_backup))
-        fail_liveness("the former cluster takes no snapshot");
+        fail_liveness("the source cluster did not take a snapshot");
     source_->shut_down();
     cluster_ = std::make_unique<Cluster>(context_, knobs_.cluster, source_->backup(), source_->members(),
                                          source_->later_backup());
@@ -133,7 +140,7 @@ void Simulation::restore_from_source() {
 
 void Simulation::run_fault_phase() {
     faults_->start();
-    progress_->start(!knobs_.network);  // with lost and late frames no time can be given
+    progress_->start(!knobs_.network);  // with lost and delayed frames, progress has no time bound
     started_at_ = kernel_.now();
     for (Schedule::Event& event : schedule_.events) {
         event.description.clear();
@@ -147,13 +154,14 @@ void Simulation::run_fault_phase() {
     kernel_.run_until(started_at_ + schedule_.end);
     progress_->stop();
     if (!schedule_.events.empty() || (profile_ != Profile::quiet && profile_ != Profile::speed)) return;
-    if (cluster_->checker().elections() > 2) fail_liveness("more than two elections without any fault");
-    if (oracle_->records_acked() == 0) fail_liveness("nothing was appended without any fault");
+    if (cluster_->checker().elections() > 2) fail_liveness("more than two elections in a run without faults");
+    if (oracle_->records_acked() == 0) fail_liveness("no append was acknowledged in a run without faults");
     if (coverage_[CoveragePoint::append_unknown] != 0)
-        throw Violation(FailureKind::correctness, "an append has an unknown outcome without any fault");
+        throw Violation(FailureKind::correctness, "an append has an unknown outcome in a run without faults");
 }
 
-/// The members of the core that belong to the cluster by now: a change may have been carried on.
+/// Returns the machines in `healed` that are in the committed configuration. A membership change that was in
+/// progress may have removed some of them.
 std::set<uint32_t> Simulation::members_in(const std::set<uint32_t>& healed) const {
     const ConfigChecker& configs = cluster_->checker().configs;
     std::set<uint32_t> members;
@@ -174,7 +182,8 @@ bool Simulation::have_converged(const std::set<uint32_t>& healed) const {
     return true;
 }
 
-/// L4: a configuration that isn't joint is in force and committed, and nothing is being handed over.
+/// L4: returns true if the leader's active configuration is committed and not joint, and no leadership
+/// transfer is in progress.
 bool Simulation::is_config_stable() const {
     const InvariantChecker& checker = cluster_->checker();
     const uint32_t leader = checker.leader();
@@ -184,7 +193,7 @@ bool Simulation::is_config_stable() const {
            cluster_->node(leader)->core().accepts_proposals();
 }
 
-/// One that has nothing under way: it knows these members only.
+/// Starts a client that generates no load and knows only the members in `healed`.
 SimClient& Simulation::add_idle_client(const std::set<uint32_t>& healed) {
     ClientLoad load = knobs_.load;
     load.appends_per_second = load.reads_per_second = 0;
@@ -208,28 +217,29 @@ void Simulation::expect_append(const std::set<uint32_t>& members, const std::str
     SimClient& client = add_idle_client(members);
     client.probe();
     wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts,
-             description + ": no fresh append was acknowledged", [&] {
+             description + ": no new append was acknowledged", [&] {
                  if (client.probes_acked() > 0) return true;
-                 client.probe();  // one that was refused or lost is made again
+                 client.probe();  // retries a probe that was refused or lost
                  return false;
              });
 }
 
-/// L1 to L5: a leader, a fresh append acknowledged, no change nor transfer under way, and all members of the
-/// core equal.
+/// L1 to L5: requires that a leader is elected, a new append is acknowledged, membership changes and
+/// leadership transfers finish, and all healed members have the same log.
 void Simulation::converge(const std::set<uint32_t>& healed, const char* description) {
     const Duration bound = knobs_.cluster.election_timeout * kRecoveryTimeouts;
     expect_append(healed, description);
-    wait_for(bound, std::string(description) + ": a change of the members or a transfer doesn't end",
+    wait_for(bound, fmt::format("{}: a membership change or leadership transfer did not finish", description),
              [&] { return is_config_stable(); });
     check_reconfiguration(healed);
     wait_for(bound + kCatchUpPerEntry * static_cast<int64_t>(cluster_->checker().committed()),
-             std::string(description) + ": the members don't agree", [&] { return have_converged(healed); });
+             fmt::format("{}: the members did not converge", description),
+             [&] { return have_converged(healed); });
 }
 
-/// L5: the members can be changed, and leadership given to another one of the core.
+/// L5: requires that the membership can be changed and leadership can be transferred to another healed voter.
 void Simulation::check_reconfiguration(const std::set<uint32_t>& healed) {
-    // A new member has to get the whole log before it votes.
+    // A new member must receive the whole log before it becomes a voter.
     const Duration bound = knobs_.cluster.election_timeout * kRecoveryTimeouts +
                            kCatchUpPerEntry * static_cast<int64_t>(cluster_->checker().committed());
     auto done = [&](auto&& begin) {
@@ -239,7 +249,7 @@ void Simulation::check_reconfiguration(const std::set<uint32_t>& healed) {
         return false;
     };
     churn_->start_final_change(healed);
-    wait_for(bound, "the members can't be changed",
+    wait_for(bound, "cannot change the membership",
              [&] { return done([&] { churn_->start_final_change(healed); }); });
     const ConfigChecker& configs = cluster_->checker().configs;
     const Configuration& current = configs.at(configs.committed()).config.membership;
@@ -250,30 +260,30 @@ void Simulation::check_reconfiguration(const std::set<uint32_t>& healed) {
     if (others.empty()) return;
     const uint32_t to = others[kernel_.random.below(others.size())];
     churn_->start_final_transfer(to);
-    wait_for(bound, "leadership can't be given to n" + std::to_string(to),
+    wait_for(bound, fmt::format("cannot transfer leadership to n{}", to),
              [&] { return done([&] { churn_->start_final_transfer(to); }); });
 }
 
-/// L6: a fresh tail from the beginning gives all, from each member of the core.
+/// L6: requires that a new reader can read the whole log from each healed member.
 void Simulation::check_full_reads(const std::set<uint32_t>& healed) {
     for (uint32_t i : members_in(healed)) {
-        // It knows this address only: a removed member that still runs may have the same name.
+        // The client gets only this address, because a removed member with the same name may still be
+        // running.
         SimClient& client = add_idle_client({i});
         auto wanted =
-            static_cast<int64_t>(raw(cluster_->checker().committed_lsn_end()) - 1);  // more may follow
+            static_cast<int64_t>(raw(cluster_->checker().committed_lsn_end()) - 1);  // a lower bound
         client.read_all(cluster_->member_name(i));
         wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts +
                      kCatchUpPerEntry * static_cast<int64_t>(cluster_->checker().committed()),
-                 "the log can't be read from n" + std::to_string(i),
-                 [&] { return client.full_read_end() >= 0; });
+                 fmt::format("cannot read the log from n{}", i), [&] { return client.full_read_end() >= 0; });
         if (client.full_read_end() < wanted)
-            throw Violation(FailureKind::correctness, "n" + std::to_string(i) + " gave " +
-                                                          std::to_string(client.full_read_end()) +
-                                                          " records of " + std::to_string(wanted));
+            throw Violation(FailureKind::correctness,
+                            fmt::format("n{} returned records up to LSN {}, expected at least {}", i,
+                                        client.full_read_end(), wanted));
     }
 }
 
-/// L7: without faults leadership stays where it is, once the preferred member leads.
+/// L7: requires that a voter with the highest priority becomes leader and, without faults, stays leader.
 void Simulation::check_stable_leader() {
     const InvariantChecker& checker = cluster_->checker();
     auto priority = [&](uint32_t member) {
@@ -282,7 +292,7 @@ void Simulation::check_stable_leader() {
         return -1;
     };
     wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts,
-             "a member of a lower priority goes on leading", [&] {
+             "leadership did not move to the member with the highest priority", [&] {
                  bool preferred = is_config_stable();
                  for (const Member& listed :
                       checker.configs.at(checker.configs.committed()).config.membership.current)
@@ -295,12 +305,14 @@ void Simulation::check_stable_leader() {
     const Term term = checker.term_max();
     if (context_.history) context_.history->stop_recording_messages();
     kernel_.run_until(kernel_.now() + seconds(60));
-    if (checker.elections() != elections) fail_liveness("an election without any fault");
-    if (checker.term_max() != term) fail_liveness("terms rise without any fault");
+    if (checker.elections() != elections)
+        fail_liveness("an election took place after all faults were healed");
+    if (checker.term_max() != term) fail_liveness("the term increased after all faults were healed");
 }
 
-/// L8: no snapshot is owed, and no file is left that nothing names. A start may pass over many archives that
-/// have ended, until the next one does. Returns what isn't so.
+/// L8: returns a description of the member's overdue snapshots or unreferenced files, or an empty string if
+/// there are none. A larger snapshot backlog is tolerated, because a restarted member may skip many completed
+/// archives until the next archive ends.
 std::string Simulation::pending_cleanup(uint32_t member) const {
     constexpr auto kOwedMax = 2;
     const daemon::Node& node = *cluster_->node(member);
@@ -309,7 +321,7 @@ std::string Simulation::pending_cleanup(uint32_t member) const {
         node.snapshot() != nullptr ? node.snapshot()->at.index : marks.front().first - 1;
     const auto owed =
         std::ranges::count_if(marks, [&](const auto& mark) { return mark.first > snapshot_index + 1; });
-    if (owed > 0 && owed <= kOwedMax) return "owes " + std::to_string(owed) + " snapshots";
+    if (owed > 0 && owed <= kOwedMax) return fmt::format("has {} overdue snapshots", owed);
     SimStorage image = cluster_->storage(member);
     SimFiles files(image);
     const std::string dir = std::string(Cluster::kDataDir) + "/snapshot";
@@ -317,11 +329,11 @@ std::string Simulation::pending_cleanup(uint32_t member) const {
     if (!current) return current.error().message;
     const auto leftovers = snapshot::find_leftovers(files, dir, *current);
     if (!leftovers) return leftovers.error().message;
-    return leftovers->empty() ? "" : "leaves " + leftovers->front();
+    return leftovers->empty() ? "" : "did not remove " + leftovers->front();
 }
 
 /// L9: a lasting outage of name lookups does not stop a majority, and all members recover from it without a
-/// restart. Among the other faults, an outage rarely lasts long enough for Progress to detect a stall.
+/// restart. Among the other faults, an outage rarely lasts long enough for ProgressChecker to detect a stall.
 void Simulation::check_dns_outage(const std::set<uint32_t>& all) {
     const Duration bound = knobs_.cluster.election_timeout * kRecoveryTimeouts;
     Random random(kernel_.random.next());
@@ -343,11 +355,12 @@ void Simulation::check_dns_outage(const std::set<uint32_t>& all) {
             return id != NodeId{unresolved} && all.contains(static_cast<uint32_t>(raw(id)));
         };
         if (ConfigChecker::has_quorum(configs.at(configs.committed()).config.membership, is_available))
-            expect_append(all, "while the name of " + Cluster::name_of(unresolved) + " does not resolve");
+            expect_append(all, fmt::format("while the name of n{} does not resolve", unresolved));
     }
     context_.network.heal_all();
     expect_append(all, "after lookups recovered");
-    wait_for(bound, "after lookups recovered: the members do not agree", [&] { return have_converged(all); });
+    wait_for(bound, "after lookups recovered: the members did not converge",
+             [&] { return have_converged(all); });
 }
 
 void Simulation::run() {
@@ -362,37 +375,37 @@ void Simulation::run() {
         return coverage_.hit(CoveragePoint::majority_corrupt);
     converge(healed, "after healing a majority");
     check_full_reads(healed);
-    // A numbered append is sent again to the new leader. The rest waits for the member that may have it, as
-    // long as it may.
+    // An idempotent producer resends its appends to the new leader. Any other client waits until its timeout
+    // for the member that may have received the append.
     auto have_outcomes = [&](bool all) {
         return std::all_of(clients_.begin(), clients_.end(), [all](const auto& client) {
             return client->outstanding() == 0 || (!all && !client->is_idempotent());
         });
     };
-    wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts, "appends with numbers without any outcome",
+    wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts, "idempotent appends still have no outcome",
              [&] { return have_outcomes(false); });
-    wait_for(knobs_.load.timeout, "appends without any outcome", [&] { return have_outcomes(true); });
+    wait_for(knobs_.load.timeout, "appends still have no outcome", [&] { return have_outcomes(true); });
     faults_->heal_all();
     std::set<uint32_t> all;
     for (uint32_t i : cluster_->machines()) all.insert(i);
-    converge(members_in(all), "after healing all");
+    converge(members_in(all), "after healing all members");
     all = members_in(all);
     check_full_reads(all);
     oracle_->check_complete(cluster_->checker().committed_lsn_end());
     check_stable_leader();
     if (source_ && !source_->has_no_new_acks())
         throw Violation(FailureKind::correctness,
-                        "an append to the former cluster was acknowledged by this one");
+                        "the restored cluster acknowledged an append that was sent to the source cluster");
     for (uint32_t i : all) {
         const daemon::Node& node = *cluster_->node(i);
         if (node.state().applied() != node.core().commit())
-            fail_liveness("the replicated state isn't up to date");
+            fail_liveness("the replicated state is not up to date");
         cluster_->checker().check_state(i, node.state());
         if (const auto* snapshot = node.snapshot()) cluster_->checker().check_archives(i, snapshot->archives);
         const Instant until = kernel_.now() + seconds(150);
         for (std::string problem; !(problem = pending_cleanup(i)).empty();
              kernel_.run_until(kernel_.now() + milliseconds(20)))
-            if (kernel_.now() >= until) fail_liveness("n" + std::to_string(i) + " " + problem);
+            if (kernel_.now() >= until) fail_liveness(fmt::format("n{} {}", i, problem));
         cluster_->check_recovery(i);
     }
     if (knobs_.topology) check_dns_outage(all);
@@ -402,7 +415,7 @@ void Simulation::collect_result() {
     const Duration elapsed = kernel_.now() - started_at_;
     result.schedule = schedule_;
     std::erase_if(result.schedule.events, [&](const Schedule::Event& event) { return event.at > elapsed; });
-    // With another timing, the same failure may come a little later.
+    // Leave a margin, because the same failure may occur slightly later with a different timing.
     result.schedule.end = std::min(schedule_.end, seconds(elapsed.ns / 1'000'000'000 + 2));
     result.members = knobs_.cluster.members;
     result.hash = kernel_.hash();
@@ -429,7 +442,7 @@ void Simulation::collect_result() {
     if (context_.history == nullptr) return;
     if (result.failure != FailureKind::none)
         context_.history->add(
-            {kernel_.now(), History::Kind::run_failed, 0, 0, "The run fails: " + result.message});
+            {kernel_.now(), History::Kind::run_failed, 0, 0, "The run failed: " + result.message});
     result.history = std::move(context_.history);
 }
 
@@ -442,7 +455,7 @@ SimulationResult run_simulation(const SimulationOptions& options) {
     } catch (const Violation& violation) {
         simulation.result.failure = violation.kind;
         simulation.result.message = violation.message;
-    } catch (const ProcessExit& status) {  // outside any process: the simulator itself
+    } catch (const ProcessExit& status) {  // thrown by the simulator, outside any simulated process
         simulation.result.failure = FailureKind::check_failed;
         simulation.result.message = std::string("simulator: ") + status.what();
     }

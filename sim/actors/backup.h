@@ -1,4 +1,4 @@
-// A backup on a simulated disk. Read next: sim/actors/source_cluster.h.
+// Creates and opens backups on a simulated disk, for runs that restore a cluster (see source_cluster.h).
 #pragma once
 
 #include <string>
@@ -8,9 +8,10 @@
 
 namespace raftd::sim {
 
-/// A snapshot folder's snapshot as a backup has it. Requires: there is one.
+/// Returns a backup, in tar format, of the current snapshot in the snapshot directory `dir`. Requires: the
+/// directory has a snapshot.
 std::string make_backup(io::Files& files, const std::string& dir);
-/// The backup as a file; then what is in it, all of it verified.
+/// Writes `backup` to the file `path` and returns a reader for it. Requires: the backup passes verification.
 snapshot::BackupReader write_and_open_backup(io::Files& files, const std::string& path,
                                              const std::string& backup);
 

@@ -10,15 +10,15 @@ namespace raftd::sim {
 namespace {
 
 struct GroupExtent {
-    uint64_t at, bytes;  // what is used of it, without padding
+    uint64_t at, bytes;  // `bytes` excludes padding
     uint64_t header_number;
     bool has_entries;
 };
-/// What one segment file holds, as far as it is on the disk.
+/// The layout of the durable contents of one segment file.
 struct SegmentLayout {
     std::string path;
     bool sealed = false;
-    bool closed = false;  // the last group only witnesses the one before
+    bool closed = false;  // the last group is only a marker proving that the previous group was synced
     uint64_t footer_at = 0, footer_bytes = 0;
     std::vector<GroupExtent> groups;
 };
@@ -48,7 +48,8 @@ std::optional<SegmentLayout> read_layout(const SimStorage& storage, const std::s
     if (wal::parse_seal(file.subspan(wal::kSealOffset, wal::kBlockBytes), key, seal) ==
         wal::BlockStatus::valid) {
         layout.sealed = true;
-        layout.footer_at = seal.footer_offset, layout.footer_bytes = seal.footer_bytes;
+        layout.footer_at = seal.footer_offset;
+        layout.footer_bytes = seal.footer_bytes;
     }
     HardState hard = header.hard.state;
     wal::GroupHeader group;
@@ -122,7 +123,7 @@ std::optional<std::string> inject_bit_rot(SimStorage& storage, const std::string
         return corrupt("content", path, 0, storage.size_of(path));
     }
     if (segments.empty()) return std::nullopt;
-    // The newest ones more often: there the rules are the finest.
+    // Prefer the newest segments, where the recovery rules are most subtle.
     size_t index = random.chance(0.5)
                        ? segments.size() - 1 - random.below(std::min<size_t>(segments.size(), 3))
                        : random.below(segments.size());
@@ -139,7 +140,7 @@ std::optional<std::string> inject_bit_rot(SimStorage& storage, const std::string
     size_t witnessed = layout->groups.size();
     if (!layout->sealed && !layout->closed && witnessed > 0) --witnessed;
     if (witnessed == 0) return std::nullopt;
-    bool last = kind == 4;  // or the one before the marker that follows it
+    bool last = kind == 4;  // one of the last two groups, since the last may be only a marker
     size_t chosen =
         last ? witnessed - 1 - random.below(std::min<size_t>(witnessed, 2)) : random.below(witnessed);
     const GroupExtent& group = layout->groups[chosen];

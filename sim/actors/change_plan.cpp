@@ -39,7 +39,7 @@ int count_voters(const pb::MemberList& list) {
                                           [](const pb::MemberInfo& member) { return member.voter(); }));
 }
 
-/// One of the members that fit; nothing when none does.
+/// Returns a random member that satisfies `matches`, or null if there is none.
 template <class Fits>
 const pb::MemberInfo* pick_member(const pb::MemberList& list, Random& random, Fits&& matches) {
     std::vector<const pb::MemberInfo*> candidates;
@@ -48,7 +48,7 @@ const pb::MemberInfo* pick_member(const pb::MemberList& list, Random& random, Fi
     return candidates.empty() ? nullptr : candidates[random.below(candidates.size())];
 }
 
-/// The member of this id, changed so; nothing once it is gone.
+/// Returns a builder that applies `edit` to member `id`. The builder fails if the member has been removed.
 TargetBuilder target_with_edit(uint64_t id, std::function<void(pb::MemberInfo&)> edit) {
     return [id, edit = std::move(edit)](const pb::MemberList& list) -> std::optional<TargetMembers> {
         TargetMembers target = client::copy_members(list);
@@ -86,7 +86,7 @@ std::optional<ChangePlan> plan_join(ChangeKind kind, const pb::MemberList& list,
     return ChangePlan{kind, {{target_with({*info})}}};
 }
 
-/// As `member replace`: adds the new one as a learner, then one change puts it in the place of the old one.
+/// Plans the steps of `raftctl member replace`: add a learner, then swap it for the old member in one change.
 std::optional<ChangePlan> plan_replace(const pb::MemberList& list, PlanContext& context) {
     const pb::MemberInfo* old = pick_member(list, context.random, [&](const pb::MemberInfo& member) {
         return std::count_if(list.members().begin(), list.members().end(),
@@ -142,7 +142,7 @@ std::optional<ChangePlan> plan_address(const pb::MemberList& list, PlanContext& 
                       {static_cast<uint32_t>(member->id())}};
 }
 
-/// Only members that are down are to vote.
+/// Plans a change that keeps only the voters that are down.
 std::optional<ChangePlan> plan_shrink_to_dead(const pb::MemberList& list, PlanContext& context) {
     TargetMembers target;
     for (const pb::MemberInfo& member : list.members())
@@ -151,7 +151,8 @@ std::optional<ChangePlan> plan_shrink_to_dead(const pb::MemberList& list, PlanCo
     return ChangePlan{ChangeKind::shrink_to_dead, {{[target](const pb::MemberList&) { return target; }}}};
 }
 
-/// A member that can't be one: no process answers at its address, another one does, or its id was another's.
+/// Plans the addition of an invalid member: its address is dead or belongs to another member, or its ID was
+/// used before.
 std::optional<ChangePlan> plan_invalid_member(ChangeKind kind, const pb::MemberList& list,
                                               PlanContext& context) {
     uint64_t id = list.next_id();
@@ -192,7 +193,7 @@ std::optional<ChangePlan> plan_transfer(ChangeKind kind, const pb::MemberList& l
     return ChangePlan{kind, {}, to->id()};
 }
 
-/// One member with another role, or gone.
+/// Plans a change that promotes, demotes, reprioritizes or removes one member.
 std::optional<ChangePlan> plan_single_member(ChangeKind kind, const pb::MemberList& list,
                                              PlanContext& context) {
     Random& random = context.random;
@@ -296,7 +297,6 @@ std::optional<ChangePlan> plan_change(ChangeKind kind, const pb::MemberList& lis
     }
 }
 
-/// Keeps the cluster between one and seven voters, mostly three to five.
 ChangeKind random_change_kind(const pb::MemberList& list, Random& random) {
     const int voters = count_voters(list);
     auto weight = [&](ChangeKind kind) -> uint64_t {

@@ -4,6 +4,8 @@
 #include <array>
 #include <utility>
 
+#include "base/format.h"
+
 namespace raftd::sim {
 
 SimClient::SimClient(SimContext& context, ClientOracle& oracle, uint32_t number,
@@ -32,7 +34,7 @@ void SimClient::start() {
         options.producer = load_.producer;
     is_named_ = !options.producer.empty();
     options.seed = random_.next();
-    // Numbered, an append is sent again until its fate is known; both ways of working stay in use.
+    // An idempotent producer resends an append until its outcome is known. Both modes are exercised.
     options.exactly_once = random_.chance(load_.producer_chance) || is_named_;
     session_ = std::make_unique<client::Session>(machine_->io().network, machine_->io().clock, options);
     machine_->set_handler(this);
@@ -46,7 +48,9 @@ void SimClient::start() {
 }
 
 void SimClient::kill() {
-    tail_.reset(), read_.reset(), full_read_.reset();
+    tail_.reset();
+    read_.reset();
+    full_read_.reset();
     session_.reset();
     machine_.reset();
     for (const PendingAppend& append : window_) {
@@ -59,17 +63,18 @@ void SimClient::kill() {
 void SimClient::set_paused(bool paused) {
     if (machine_ == nullptr || machine_->is_paused() == paused) return;
     machine_->set_paused(paused);
-    if (!paused) last_outcome_at_ = kernel_.now();  // it couldn't do anything meanwhile
+    if (!paused) last_outcome_at_ = kernel_.now();  // time spent paused does not count
 }
 
-// The time-out runs from the last append that was decided, or from when a producer was opened again.
+// The session's timeout restarts at each outcome and when the producer is reopened, hence the factor of two.
 void SimClient::check_deadline(Instant now) const {
     if (machine_ == nullptr || machine_->is_paused() || window_.empty()) return;
     Duration waited = now - last_outcome_at_;
     if (waited > load_.timeout * 2 + seconds(2))
-        throw Violation(FailureKind::liveness,
-                        "client " + std::to_string(number_) + " has an append without an outcome after " +
-                            std::to_string(waited.ns / 1'000'000) + " ms, twice its time-out");
+        throw Violation(
+            FailureKind::liveness,
+            fmt::format("client {} has an append with no outcome after {} ms, more than twice its timeout",
+                        number_, waited.ns / 1'000'000));
 }
 
 Duration SimClient::random_interval(double per_second) {
@@ -86,7 +91,10 @@ void SimClient::end_turn(Instant now) {
     collect_outcomes();
     check_producer();
     bool has_new_work = false;
-    if (probe_pending_ && submit(now, true)) probe_pending_ = false, has_new_work = true;
+    if (probe_pending_ && submit(now, true)) {
+        probe_pending_ = false;
+        has_new_work = true;
+    }
     while (appending_ && now >= next_append_ && load_.appends_per_second > 0) {
         next_append_ =
             std::max(next_append_ + random_interval(load_.appends_per_second), now + microseconds(1));
@@ -164,16 +172,15 @@ void SimClient::on_committed(const PendingAppend& append, const client::AppendRe
         return oracle_.on_acked_without_lsn(append.first, append.count);
     }
     if (result.first_lsn <= last_committed_)
-        throw Violation(FailureKind::correctness, "client " + std::to_string(number_) + " has LSN " +
-                                                      std::to_string(raw(result.first_lsn)) + " behind LSN " +
-                                                      std::to_string(raw(last_committed_)) +
-                                                      " of an append that it submitted before");
+        throw Violation(FailureKind::correctness,
+                        fmt::format("client {} was assigned LSN {}, but an earlier append already has LSN {}",
+                                    number_, result.first_lsn, last_committed_));
     last_committed_ = result.last_lsn();
     oracle_.on_acked(append.first, append.count, result.first_lsn, append.lsn_min);
 }
 
-/// Starts again when it can't send any more, since another session opened its producer; and to take its name,
-/// once it has met a cluster that has producers.
+/// Schedules a restart if the producer can no longer send, for example because it was fenced. The client also
+/// restarts to adopt its producer name once it knows that the cluster supports producers.
 void SimClient::check_producer() {
     using State = client::Producer::State;
     const client::Producer& producer = session_->appender().producer();
@@ -194,10 +201,11 @@ void SimClient::check_producer() {
     kernel_.schedule_in(Duration{static_cast<int64_t>(random_.below(3'000'000'000))}, actor_, 0, 0);
 }
 
-/// What `append --resume` goes by: too few would append records twice, too many would leave some out.
+/// Checks the producer's record count, on which `append --resume` relies. A count that is too low would
+/// duplicate records, and a count that is too high would skip records.
 void SimClient::check_record_count(const client::ProducerInfo& info) {
     const bool is_new_id = std::exchange(named_id_, info.id) != info.id && named_acked_ != 0;
-    if (info.is_uncertain) {  // counted from here on
+    if (info.is_uncertain) {  // the cluster's count restarts here
         coverage_.hit(CoveragePoint::producer_unsure, is_new_id);
         named_acked_ = named_sent_ = 0;
         for (const PendingAppend& append : window_) named_sent_ += append.count;
@@ -205,11 +213,10 @@ void SimClient::check_record_count(const client::ProducerInfo& info) {
     }
     coverage_.hit(CoveragePoint::producer_returned, is_new_id);
     if (info.records < named_acked_ || info.records > named_sent_)
-        throw Violation(FailureKind::correctness, "client " + std::to_string(number_) + " has appended " +
-                                                      std::to_string(named_acked_) + " to " +
-                                                      std::to_string(named_sent_) +
-                                                      " records under its name, and " +
-                                                      "the cluster counts " + std::to_string(info.records));
+        throw Violation(FailureKind::correctness,
+                        fmt::format("client {} appended between {} and {} records under its producer name, "
+                                    "but the cluster counts {}",
+                                    number_, named_acked_, named_sent_, info.records));
 }
 
 void SimClient::fire(uint32_t, uint64_t) {
@@ -226,7 +233,7 @@ void SimClient::probe() {
     machine_->io().clock.wake_at(machine_->io().clock.now());
 }
 
-/// Follows the log, checked record by record; goes on at another member from time to time.
+/// Tails the log and checks each record. Periodically reopens the stream, possibly on another member.
 void SimClient::run_tail(Instant now) {
     if (!load_.follow) return;
     if (tail_ && (now >= tail_until_ || session_->tail(*tail_).has_ended())) {
@@ -260,20 +267,20 @@ void SimClient::run_tail(Instant now) {
     while (size_t count = tail.next(records)) {
         for (size_t i = 0; i < count; ++i) {
             if (records[i].lsn != tail_next_)
-                throw Violation(FailureKind::correctness,
-                                "a tail gave LSN " + std::to_string(raw(records[i].lsn)) + " where " +
-                                    std::to_string(raw(tail_next_)) + " was next");
+                throw Violation(
+                    FailureKind::correctness,
+                    fmt::format("a tail returned LSN {}, expected LSN {}", records[i].lsn, tail_next_));
             ++tail_next_;
             oracle_.on_delivered(records[i].lsn, records[i].data);
         }
     }
     if (tail.has_ended() && tail.failure() && tail.failure()->code == Errc::damaged &&
         !load_.expects_corruption)
-        throw Violation(FailureKind::correctness, "a tail broke: " + tail.failure()->message);
+        throw Violation(FailureKind::correctness, "a tail failed: " + tail.failure()->message);
     machine_->io().clock.wake_at(tail_until_);
 }
 
-/// Asks for the highest acknowledged record: a linearizable read that begins now must see it.
+/// Reads the highest acknowledged record, which a linearizable read that starts now must see.
 void SimClient::run_read(Instant now) {
     if (load_.reads_per_second <= 0) return;
     if (!read_) {
@@ -300,13 +307,14 @@ void SimClient::run_read(Instant now) {
         }
     if (!read.has_ended()) return;
     bool lost = read.failure() ? read.failure()->code == Errc::not_found : !read_seen_;
-    // The member that was to be asked may have been removed.
+    // The chosen member may have been removed from the cluster.
     if (lost && read.failure() && read.failure()->reason == Reason::unknown_member) lost = false;
     lost = lost && read_lsn_ >= oracle_.first_lsn();
     if (lost)
-        throw Violation(FailureKind::correctness, "a linearizable read didn't see LSN " +
-                                                      std::to_string(raw(read_lsn_)) +
-                                                      ", acknowledged before it began");
+        throw Violation(
+            FailureKind::correctness,
+            fmt::format("a linearizable read missed LSN {}, which was acknowledged before the read began",
+                        read_lsn_));
     if (read_seen_) coverage_.hit(CoveragePoint::read_confirmed);
     session_->close_tail(*read_);
     read_.reset();
@@ -337,9 +345,8 @@ void SimClient::run_full_read() {
             if (full_read_lsn_ == 0 && records[i].lsn <= oracle_.first_lsn())
                 full_read_lsn_ = static_cast<int64_t>(raw(records[i].lsn)) - 1;
             if (raw(records[i].lsn) != static_cast<uint64_t>(++full_read_lsn_))
-                throw Violation(
-                    FailureKind::correctness,
-                    "a tail of " + full_read_member_ + " has a gap at LSN " + std::to_string(full_read_lsn_));
+                throw Violation(FailureKind::correctness, fmt::format("a tail of {} has a gap at LSN {}",
+                                                                      full_read_member_, full_read_lsn_));
             oracle_.on_delivered(records[i].lsn, records[i].data);
         }
     if (!tail.has_ended()) return;

@@ -1,6 +1,4 @@
-// A simulated client process around the real client/session: appends at a rate, follows the log, makes
-// linearizable reads, and tells the ledger all that it hears. Killing it loses its window: those appends have
-// an unknown outcome.
+// A simulated client process that runs the real client::Session.
 #pragma once
 
 #include <deque>
@@ -14,55 +12,65 @@
 
 namespace raftd::sim {
 
+/// The workload of one simulated client.
 struct ClientLoad {
     double appends_per_second = 4;
-    uint32_t window = 8;      // batches not yet answered
-    uint32_t batch_max = 4;   // records
-    uint32_t bytes_max = 64;  // of a record
+    uint32_t window = 8;      // maximum number of batches in flight
+    uint32_t batch_max = 4;   // maximum records per batch
+    uint32_t bytes_max = 64;  // maximum record size
     double reads_per_second = 0.5;
-    bool follow = true;                    // tails the log
-    Duration tail_lifetime = seconds(10);  // then it goes on elsewhere
+    bool follow = true;                    // whether the client tails the log
+    Duration tail_lifetime = seconds(10);  // mean time until the tail is reopened
     Duration timeout = seconds(10);
-    double producer_chance = 0.7;  // chance that a start of the client registers as a producer
-    std::string producer{};        // name of it; empty: one of this session alone
-    bool has_unique_name = false;  // no other client has it
-    /// Starts again and again, now under its name, now without: so the name is forgotten meanwhile, and
-    /// returns.
+    double producer_chance = 0.7;  // probability that a session is an idempotent producer
+    std::string producer{};        // producer name; empty for an anonymous producer
+    bool has_unique_name = false;  // no other client uses this producer name
+    /// If true, the client restarts repeatedly, with or without its producer name, so that the name is
+    /// evicted and later reopened.
     bool restarts_often = false;
-    bool expects_corruption = false;  // members and frames may be damaged: a tail may end with that
+    bool expects_corruption = false;  // if true, a tail may fail with Errc::damaged
     bool is_incompressible = false;
 };
 
+/// A client process that appends records, tails the log and makes linearizable reads. It reports every result
+/// to a ClientOracle.
 class SimClient : public io::Handler, public SimActor {
 public:
-    /// `number` from 1; host is 100 + number. `names`: of the members, whose client addresses are NAME:7002.
+    /// Creates client `number` (counting from 1) on host 100 + `number`. `names` are the members, whose
+    /// client addresses are NAME:7002. The client does not run until start() is called.
     SimClient(SimContext& context, ClientOracle& oracle, uint32_t number, std::vector<std::string> names,
               const ClientLoad& load);
 
-    /// The members from now on: whom it asks by name, and where its next start looks for them.
+    /// Sets the member names that reads choose from, and the addresses that the next start() connects to.
     void set_members(std::vector<std::string> names, std::vector<std::string> addresses);
+    /// Starts a new client process with a new session.
     void start();
+    /// Kills the client process. The outcome of its pending appends becomes unknown.
     void kill();
+    /// Suspends or resumes the client process, like SIGSTOP and SIGCONT.
     void set_paused(bool paused);
     bool is_running() const { return session_ != nullptr; }
-    /// Kind 0: its producer was taken away or forgotten, so it starts again, as a program would that is run
-    /// again.
+    /// Performs a scheduled restart, for example after the client's producer was fenced or evicted.
     void fire(uint32_t kind, uint64_t data) override;
-    /// Sends nothing more from now on; still waits for what is open.
+    /// Enables or disables new appends. Pending appends still complete.
     void set_appending(bool on) { appending_ = on; }
+    /// Returns the number of appends that have no outcome yet.
     size_t outstanding() const { return window_.size(); }
-    /// Its appends have numbers: it leaves a silent member for another one.
+    /// Returns true if the session is an idempotent producer, which can resend appends to another member.
     bool is_idempotent() const { return is_running() && session_->appender().producer().id() != 0; }
+    /// Returns the number of acknowledged appends (batches, not records) over all restarts.
     uint64_t acked() const { return acked_; }
-    /// Throws when an append has waited for longer than its time-out allows. Not called while paused.
+    /// Throws Violation if pending appends have had no outcome for more than twice the client's timeout. Does
+    /// nothing while the client is paused.
     void check_deadline(Instant now) const;
     uint32_t number() const { return number_; }
 
-    /// One append now, unless one is under way. For the liveness phase.
+    /// Submits a one-record append to test liveness, unless an earlier probe is still pending.
     void probe();
     uint64_t probes_acked() const { return probes_acked_; }
-    /// Reads the whole log from one member; `full_read_end` is the last LSN, -1 until it has ended well.
+    /// Starts reading the whole log from the member `name`, and retries until the read succeeds.
     void read_all(const std::string& name);
+    /// Returns the last LSN that read_all() read, or -1 if the read has not completed.
     int64_t full_read_end() const { return full_read_end_; }
 
     void handle(io::Event& event) override;
@@ -77,7 +85,7 @@ private:
     };
     bool submit(Instant now, bool is_probe);
     void collect_outcomes();
-    /// The run's history, about the oldest open append.
+    /// Records the outcome of the oldest pending append in the run's history.
     void record_outcome(History::Outcome outcome, Lsn first = {});
     void on_committed(const PendingAppend& append, const client::AppendResult& result);
     void check_producer();
@@ -102,17 +110,16 @@ private:
     std::vector<std::byte> scratch_;
     uint64_t seq_ = 0, acked_ = 0, probes_acked_ = 0;
     bool appending_ = true, probe_pending_ = false;
-    bool restart_pending_ = false;  // it is to start again
+    bool restart_pending_ = false;
     bool is_named_ = false, has_seen_producer_ = false;
-    uint64_t producer_id_ = 0;  // of this session
+    uint64_t producer_id_ = 0;  // of the current session
     uint32_t producer_epoch_ = 0;
-    // Records under its own name, over all its lives: those that were acknowledged, and all that may have
-    // landed.
+    // The records acknowledged and sent under the client's producer name, over all restarts.
     uint64_t named_acked_ = 0, named_sent_ = 0, named_id_ = 0;
-    bool had_producer_ = false;  // another id from here on: the first one was forgotten
-    Lsn last_committed_{};       // by this session
+    bool had_producer_ = false;  // if true, a new producer ID means that the old one was evicted
+    Lsn last_committed_{};       // the last LSN that this session committed
     Instant next_append_{}, next_read_{}, tail_until_{};
-    Instant last_outcome_at_{};  // since when nothing was, of what waits
+    Instant last_outcome_at_{};  // when the current wait for an outcome began
     std::optional<client::TailId> tail_, read_, full_read_;
     Lsn tail_next_{1}, read_lsn_{};
     bool read_seen_ = false;

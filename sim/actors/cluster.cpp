@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/features.h"
+#include "base/format.h"
 #include "io/lookups.h"
 #include "sim/actors/backup.h"
 #include "snapshot/backup/restore.h"
@@ -15,7 +16,7 @@
 namespace raftd::sim {
 namespace {
 
-/// Members `behind` + 1 and so on, of a cluster with this id.
+/// Returns the initial members of cluster `id`, numbered from `id_offset` + 1.
 std::vector<snapshot::GenesisMember> make_members(const ClusterOptions& options, const ClusterId& id,
                                                   uint32_t id_offset) {
     std::vector<snapshot::GenesisMember> members;
@@ -46,7 +47,8 @@ snapshot::RestorePlan make_restore_plan(const ClusterOptions& options, uint32_t 
     return plan;
 }
 
-/// The same on every machine, so it may be made on one that has no member.
+/// Returns the genesis that restoring `backup` produces. The result is the same on every machine, so a
+/// scratch disk is used.
 snapshot::Genesis restored_genesis(const ClusterOptions& options, const std::string& backup,
                                    uint32_t source_members) {
     SimStorage storage;
@@ -58,7 +60,7 @@ snapshot::Genesis restored_genesis(const ClusterOptions& options, const std::str
     return restored->genesis;
 }
 
-constexpr uint64_t kRecordBytesMax = 32u << 10;  // no client here makes larger ones
+constexpr uint64_t kRecordBytesMax = 32u << 10;  // no simulated client sends larger records
 
 }  // namespace
 
@@ -68,13 +70,14 @@ void Trace::print(Instant at, std::string_view source, std::string_view text) {
                 source.data(), static_cast<int>(text.size()), text.data());
 }
 
-/// Until its node has started, a process is its machine's handler and keeps the events for the node.
+/// A member's process. Until the node has started, the process handles the machine's events by buffering
+/// them.
 struct Cluster::Process : io::Handler {
     Machine machine;
     SimStoreFactory store;
     daemon::NodeOptions options;
     std::unique_ptr<daemon::Node> node;
-    std::optional<Error> start_error;  // why it didn't start
+    std::optional<Error> start_error;  // set if the node failed to start
     std::vector<io::Event> early_events;
 
     Process(Kernel& kernel, Member& member, SimNetwork& network, uint32_t number, uint64_t seed)
@@ -93,8 +96,8 @@ Cluster::Cluster(SimContext& context, const ClusterOptions& options, const snaps
       random_(context.kernel.random.next()),
       genesis_(genesis),
       source_members_(source_members),
-      // What is on its way to a member may be half of in_flight_bytes_max when it becomes a voter, and what
-      // the leader appends in the same turn comes to it; an entry takes 96 bytes at least.
+      // The lag allowed for a new voter: half of in_flight_bytes_max may be in flight at its promotion, plus
+      // the entries appended in the same turn. An entry has at least 96 bytes.
       checker_(context.kernel, source_members + options.members, snapshot::genesis_point(genesis_),
                daemon::genesis_config(genesis_), options.in_flight_bytes_max / 96, context.coverage) {
     members_.push_back(nullptr);
@@ -102,16 +105,16 @@ Cluster::Cluster(SimContext& context, const ClusterOptions& options, const snaps
     network_.observer = &checker_;
     if (history_ != nullptr) network_.observer = &recorder_.emplace(kernel_, *history_, checker_);
     checker_.on_promise = [this](uint32_t member, bool vote) {
-        maybe_check_recovery(member, vote ? 0.3 : 0.0003);  // it must be on the disk already
+        maybe_check_recovery(member, vote ? 0.3 : 0.0003);  // a promise must be durable before it is sent
     };
     if (trace_.enabled)
         checker_.on_frame = [this](uint32_t from, uint32_t to, const std::string& text) {
             auto name = [](uint32_t host) { return (host > 100 ? "c" : "n") + std::to_string(host % 100); };
-            trace_.print(kernel_.now(), name(to), "<- " + name(from) + " " + text);
+            trace_.print(kernel_.now(), name(to), fmt::format("<- {} {}", name(from), text));
         };
 }
 
-/// Clients append and read; after them come those that run the cluster.
+/// Gives client hosts permission to read and append, and operator hosts all permissions.
 void Cluster::issue_client_certificates() {
     constexpr uint32_t kFirst = 101, kOperators = 190, kEnd = 200;
     for (uint32_t host = kFirst; host < kEnd; ++host)
@@ -271,7 +274,7 @@ daemon::NodeOptions Cluster::node_options(uint32_t number) const {
     options.peer = name_of(number) + ":7001";
     options.client = client_address(number);
     if (member.readdressed) options.settings.listen_peer = member.peer;
-    // Until the others have refused it, it would give readers its own log, which is another cluster's.
+    // Keep clients away: until its peers reject this member, it would serve the log of a different cluster.
     if (member.has_other_backup) options.settings.listen_client = name_of(number) + ":7999";
     if (options_.use_tls) options.settings.tls.folder = "tls";
     options.settings.data_dir = kDataDir;
@@ -292,14 +295,14 @@ daemon::NodeOptions Cluster::node_options(uint32_t number) const {
     options.prefer_archives = options_.archives_first;
     options.transfer_chunk_bytes = options_.transfer_part_bytes;
     options.simulated = true;
-    options.black_box = false;  // a seed repeats the run anyway
+    options.black_box = false;  // the seed already reproduces the run
     options.version = "simulated";
     options.pid = member.start_count;
     options.first_segment_bytes = options_.segment_bytes;
     return options;
 }
 
-/// As the process would at its start.
+/// Opens and starts the node, as raftd's main() does.
 void Cluster::open_node(uint32_t number, Process& process) {
     auto opened = daemon::Node::open(process.machine.io(), process.options);
     if (!opened) {
@@ -352,15 +355,15 @@ void Cluster::start_node(uint32_t number, Process& process) {
             throw ProcessExit(ProcessExit::fatal, ExitCode::ok, "stopped");
     };
     if (history_ != nullptr) history_->on_started(kernel_.now(), number, process.node->core());
-    trace(number, "started, term " + std::to_string(raw(process.node->core().term())) + ", log to " +
-                      std::to_string(raw(process.node->core().last())));
+    trace(number, fmt::format("started, term {}, log to {}", process.node->core().term(),
+                              process.node->core().last()));
     if (process.early_events.empty()) return;
     for (io::Event& event : std::exchange(process.early_events, {}))
         process.machine.post(std::move(event), Inbox::kCompletions);
     process.machine.process_inbox();
 }
 
-/// Without a setting of its own it listens where the configuration in its log says.
+/// Unless its address is overridden, a member listens on the address in its active configuration.
 void Cluster::update_peer_address(uint32_t number, const daemon::Node& node) {
     Member& member = *members_[number];
     const daemon::MemberInfos& infos = node.config_history().active().infos;
@@ -384,7 +387,7 @@ void Cluster::kill(uint32_t number) {
 
 void Cluster::cut_power(uint32_t number, const CrashPolicy& policy) {
     network_.set_host_up(number, false);
-    if (is_up(number)) destroy_process(number, "loses its power");
+    if (is_up(number)) destroy_process(number, "loses power");
     trace(number, "power cut");
     members_[number]->storage.fault_hook = nullptr;
     members_[number]->storage.crash(random_, policy);
@@ -424,7 +427,7 @@ void Cluster::retire(uint32_t number) {
 
 namespace {
 
-/// As raftd's main does.
+/// Maps a startup error to an exit code, as raftd's main() does.
 ExitCode exit_code_of(const Error& start_error) {
     switch (start_error.code) {
         case Errc::conflict: return ExitCode::directory_in_use;
@@ -440,7 +443,7 @@ bool Cluster::is_exit_expected(const Member& member, const ProcessExit& status,
     if (status.code == ExitCode::ok) return true;
     if (status.code == ExitCode::sync_failed)
         return member.sync_failure_expected || member.corruption_expected;
-    // Without room only one start may be refused: that of a log which has to begin again after a snapshot.
+    // A full disk may prevent a start only if the log needs a new first segment after a snapshot.
     if (start_error && start_error->code == Errc::io && member.storage.has_capacity_limit())
         return start_error->reason == Reason::segment_create_failed;
     if (member.stale && status.code == ExitCode::directory_in_use) return true;
@@ -449,7 +452,8 @@ bool Cluster::is_exit_expected(const Member& member, const ProcessExit& status,
             status.code == ExitCode::too_new);
 }
 
-/// A damaged member stays down; one that was refused tries again some times, as under a supervisor.
+/// Counts an expected exit. A corrupt member is retired immediately. A stale member that its peers rejected
+/// retries a limited number of times, as it would under a supervisor.
 void Cluster::record_exit(uint32_t number, Member& member, ExitCode code) {
     constexpr uint32_t kRefusalsMax = 12;
     if (code == ExitCode::ok) return;
@@ -475,7 +479,7 @@ void Cluster::on_killed_inside_job(uint32_t number) {
         kernel_.schedule_in(wait, actor_, recovery_check, number);
 }
 
-/// The process ended itself, or didn't start.
+/// Handles a process that exited on its own or failed to start.
 void Cluster::on_process_exit(uint32_t number) {
     Member& member = *members_[number];
     std::optional<Error> start_error = member.process->start_error;
@@ -492,11 +496,11 @@ void Cluster::on_process_exit(uint32_t number) {
         coverage_.hit(CoveragePoint::power_cut_inside_turn);
         cut_power(number, CrashPolicy::sample(random_));
     } else {
-        destroy_process(number, status.code == ExitCode::ok ? "stops" : "ends itself: " + status.message);
+        destroy_process(number, status.code == ExitCode::ok ? "stops" : "exits: " + status.message);
         if (!is_exit_expected(member, status, start_error))
-            throw Violation(FailureKind::correctness, name_of(number) + " ended with " +
-                                                          std::to_string(static_cast<int>(status.code)) +
-                                                          ": " + status.message);
+            throw Violation(FailureKind::correctness,
+                            fmt::format("n{} exited unexpectedly with exit code {}: {}", number,
+                                        static_cast<int>(status.code), status.message));
         record_exit(number, member, status.code);
     }
     if (auto_restart && !member.retired)
@@ -516,7 +520,7 @@ void Cluster::fire(uint32_t kind, uint64_t data) {
     }
 }
 
-// How a cluster begins: with nothing, as init makes it, or with the backup of another one.
+// Creation of a cluster, either empty or from the backup of another cluster.
 
 Cluster::Cluster(SimContext& context, const ClusterOptions& options)
     : Cluster(context, options, make_genesis(options), 0) {
@@ -546,7 +550,7 @@ Cluster::Cluster(SimContext& context, const ClusterOptions& options, const std::
     }
 }
 
-/// As init and `member add` do.
+/// Creates a data directory, as `raftctl init` and `raftctl member add` do.
 void Cluster::create_data_dir(uint32_t number, const snapshot::Genesis& genesis, Incarnation incarnation) {
     Member& member = *members_[number];
     SimFiles files(member.storage);
@@ -554,10 +558,10 @@ void Cluster::create_data_dir(uint32_t number, const snapshot::Genesis& genesis,
                                 incarnation};
     CHECK(snapshot::create_data_dir(files, kDataDir, genesis, identity).has_value());
     CHECK(wal::create_first_segment(files, wal_options(number)).has_value());
-    CHECK(!member.storage.has_unsynced());  // it ends with everything synced
+    CHECK(!member.storage.has_unsynced());  // creation must sync everything it writes
 }
 
-/// As `snapshot restore` does.
+/// Restores a data directory from `backup`, as `raftctl snapshot restore` does, and returns its genesis.
 snapshot::Genesis Cluster::restore_data_dir(uint32_t number, const std::string& backup) {
     Member& member = *members_[number];
     SimFiles files(member.storage);
@@ -581,14 +585,14 @@ snapshot::Genesis Cluster::restore_data_dir(uint32_t number, const std::string& 
 
 // Checks of a single member: its resource use, and what it would recover after a power loss.
 
-/// What grows with load stays within its setting and one batch.
+/// Checks that each buffer that grows with load exceeds its configured limit by at most one batch.
 void Cluster::check_resource_use(uint32_t number, const daemon::Node& node) const {
     const daemon::Node::MemoryUsage usage = node.memory_usage();
     auto check_bound = [&](const char* resource, uint64_t bytes, uint64_t bound) {
         if (bytes > bound)
-            throw Violation(FailureKind::correctness, name_of(number) + " holds " + std::to_string(bytes) +
-                                                          " bytes of " + resource + ", over its bound of " +
-                                                          std::to_string(bound));
+            throw Violation(FailureKind::correctness,
+                            fmt::format("n{} uses {} bytes for {}, more than the limit of {}", number, bytes,
+                                        resource, bound));
     };
     const uint64_t batch = options_.batch_bytes_max + kRecordBytesMax;
     check_bound("admitted appends", usage.admitted, options_.append_queue_bytes_max + batch);
@@ -597,12 +601,13 @@ void Cluster::check_resource_use(uint32_t number, const daemon::Node& node) cons
     check_bound("entries in flight", usage.in_flight, options_.in_flight_bytes_max + batch);
     const uint64_t free = members_[number]->storage.free_bytes();
     if (has_sized_disks() && free < options_.segment_bytes * options_.disk_free_reserve)
-        throw Violation(FailureKind::correctness, name_of(number) + " has only " + std::to_string(free) +
-                                                      " bytes free on a disk of the documented size");
+        throw Violation(
+            FailureKind::correctness,
+            fmt::format("n{} has only {} bytes free on a disk of the documented size", number, free));
     // A false alarm would stop compaction for an hour.
     if (node.has_divergent_member())
         throw Violation(FailureKind::correctness,
-                        name_of(number) + " says that members differ: " + node.dump());
+                        fmt::format("n{} reports that the members have diverged: {}", number, node.dump()));
 }
 
 void Cluster::maybe_check_recovery(uint32_t number, double chance) {
@@ -610,23 +615,26 @@ void Cluster::maybe_check_recovery(uint32_t number, double chance) {
     if (random_.chance(chance * 16 / (16 + names))) check_recovery(number);
 }
 
-/// The snapshot in force can be read, and says whether it lacks archives that its own state counts on.
+/// Checks that the current snapshot is readable, and that its manifest correctly records whether archives
+/// that its state refers to were trimmed.
 void Cluster::check_snapshot(uint32_t number, io::Files& files) const {
     auto reader = snapshot::BackupReader::open_directory(files, std::string(kDataDir) + "/snapshot");
     auto file = reader ? reader->open_state() : reader.error();
     auto state = file ? daemon::State::load(options_.state, *file) : file.error();
     if (!state)
         throw Violation(FailureKind::correctness,
-                        name_of(number) + "'s snapshot can't be read: " + state.error().message);
+                        fmt::format("cannot read the snapshot of n{}: {}", number, state.error().message));
     const snapshot::SnapshotManifest& manifest = reader->snapshot();
     const bool restored = manifest.at.index == snapshot::genesis_point(reader->genesis()).index;
     if ((manifest.log_start().index + 1 > state->first_index()) != manifest.has_trimmed_archives(restored))
-        throw Violation(FailureKind::correctness,
-                        name_of(number) + "'s snapshot is wrong about what it lacks");
+        throw Violation(
+            FailureKind::correctness,
+            fmt::format("the snapshot manifest of n{} and its state disagree about trimmed archives",
+                        number));
 }
 
 void Cluster::check_recovery(uint32_t number) {
-    if (is_corrupt_or_stale(number)) return;  // what it may lose and what it refuses is judged at its start
+    if (is_corrupt_or_stale(number)) return;  // such a member is checked when it starts
     SimStorage image = members_[number]->storage;
     Random random(random_.next());
     image.crash(random, CrashPolicy::lose_all());
@@ -636,8 +644,9 @@ void Cluster::check_recovery(uint32_t number) {
         io::Files& files = world.machine().files();
         auto dir = snapshot::inspect_data_dir(files, kDataDir);
         if (!dir)
-            throw Violation(FailureKind::correctness,
-                            name_of(number) + " wouldn't start after a power cut: " + dir.error().message);
+            throw Violation(
+                FailureKind::correctness,
+                fmt::format("n{} would not start after a power loss: {}", number, dir.error().message));
         options.base = dir->base;
         options.durable_end = dir->boots.durable_end;
         options.was_installing = snapshot::is_installing(files, dir->path);
@@ -646,13 +655,13 @@ void Cluster::check_recovery(uint32_t number) {
         if (!recovered)
             throw Violation(
                 FailureKind::correctness,
-                name_of(number) + " wouldn't start after a power cut: " + recovered.error().message);
+                fmt::format("n{} would not start after a power loss: {}", number, recovered.error().message));
         if (recovered->stats.segments > 1) coverage_.hit(CoveragePoint::segment_rolled);
         checker_.check_promises(number, recovered->hard_state, recovered->last);
     });
     if (world.exit_status())
         throw Violation(FailureKind::check_failed,
-                        name_of(number) + ", recovery: " + world.exit_status()->message);
+                        fmt::format("recovery of n{} failed: {}", number, world.exit_status()->message));
 }
 
 }  // namespace raftd::sim

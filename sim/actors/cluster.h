@@ -1,7 +1,4 @@
-// The members of a simulated cluster: machines with their disks and clocks, and the real Node on each,
-// started, killed, stopped, cut from power, paused. A member that goes down on purpose comes back when asked;
-// one that ends itself comes back by itself when that was to be expected (an injected failed sync), else the
-// run has failed. More machines can be made while it runs, as `member add` makes a new member's directory.
+// A simulated cluster: machines with disks and clocks, each running the real daemon::Node.
 #pragma once
 
 #include <memory>
@@ -18,9 +15,11 @@
 
 namespace raftd::sim {
 
+/// The size of a simulated cluster and the daemon settings of its members. The default sizes are much smaller
+/// than in production, so that short runs reach the limits.
 struct ClusterOptions {
-    uint32_t members = 3;               // at first
-    std::vector<uint8_t> priorities{};  // of the first members, in order; 0 where none is given
+    uint32_t members = 3;               // the initial number of members
+    std::vector<uint8_t> priorities{};  // of the initial members, in order; the default is 0
     Duration heartbeat = milliseconds(100), election_timeout = seconds(1);
     uint64_t segment_bytes = 64u << 10;
     uint64_t buffer_bytes = 256u << 10;
@@ -35,7 +34,7 @@ struct ClusterOptions {
     uint64_t transfer_rate = 1u << 30;
     uint64_t batch_bytes_max = 64u << 10, in_flight_bytes_max = 256u << 10;
     uint64_t append_queue_bytes_max = 64u << 20;
-    bool use_tls = false;  // members and clients show certificates, as with TLS
+    bool use_tls = false;  // members and clients present certificates, as with TLS
     daemon::StateLimits state{.producers_max = 64,
                               .results_each_max = 128,
                               .results_total_max = 1024,
@@ -43,39 +42,51 @@ struct ClusterOptions {
                               .archive = {.bytes = 64u << 10, .entries = 256}};
 };
 
+/// Starts, stops, kills and pauses the members of a simulated cluster, and checks them with an
+/// InvariantChecker. Members are numbered from 1, and a member's ID is the number of its machine.
+///
+/// A member that the caller takes down stays down until it is started again. A member that exits on its own
+/// is restarted if an injected fault explains the exit. Any other exit fails the run.
 class Cluster : public SimActor {
 public:
+    /// Creates the data directories of a new cluster, as `raftctl init` does. No member is started.
     Cluster(SimContext& context, const ClusterOptions& options);
-    /// Restored from a backup of a cluster of members 1 to `former`: its own have the numbers after them. The
-    /// last of them may be restored from `other_save`, by mistake: the others must refuse it for good.
+    /// Restores a cluster from `backup`, which was taken from a cluster with members 1 to `source_members`.
+    /// The new members get the following numbers. If `other_backup` is not empty, the last member is restored
+    /// from it to simulate an operator's mistake, and the other members must always reject that member.
     Cluster(SimContext& context, const ClusterOptions& options, const std::string& backup,
             uint32_t source_members, const std::string& other_backup = {});
     ~Cluster() override;
 
     static constexpr const char* kDataDir = "/data";
+    /// Returns the number of machines ever created, including retired machines.
     uint32_t count() const { return static_cast<uint32_t>(members_.size()) - 1; }
-    /// Of the machine: what its addresses begin with. Its member has another name when it replaced one.
+    /// Returns the host name of a machine, such as "n3". A member that replaced another member has a
+    /// different member_name().
     static std::string name_of(uint32_t member) { return "n" + std::to_string(member); }
+    /// Returns the host names of all machines, except those of the source cluster of a restore.
     std::vector<std::string> names() const;
-    /// The number of the next machine; a member's id is its machine's number.
+    /// Returns the number that add_member() will assign next.
     uint32_t next_number() const { return count() + 1; }
-    /// A machine for a member that is to join, not started: its directory is made from the cluster's genesis.
+    /// Creates a machine with a data directory for a joining member and returns its number. The member is not
+    /// started. `genesis` must be the genesis of this cluster.
     uint32_t add_member(const snapshot::Genesis& genesis, const std::string& member_name);
     const std::string& member_name(uint32_t member) const { return members_[member]->name; }
-    /// Where it listens, or will after its next start.
+    /// Returns the peer address on which the member listens, or will listen after its next start.
     const std::string& peer_address(uint32_t member) const { return members_[member]->peer; }
     std::string client_address(uint32_t member) const { return name_of(member) + ":7002"; }
-    /// From its next start on it listens there, as its settings say from now on.
+    /// Configures the member to listen on `peer` from its next start.
     void set_peer_address(uint32_t member, const std::string& peer);
-    /// It listens where the configurations that count say.
+    /// Returns true if the member's peer address matches both the committed configuration and the member's
+    /// active configuration.
     bool is_reachable(uint32_t member) const;
-    /// What decisions may have to be made under: the newest committed configuration, and later ones in any
-    /// log that may still count.
+    /// Returns the configurations that can still determine a quorum: the latest committed configuration, and
+    /// any later ones in the logs of machines that are not retired.
     std::vector<const Configuration*> possible_configs() const;
-    /// Where clients find its members by the newest configuration that is committed for good: what its file
-    /// says, which is kept in step with each change.
+    /// Returns the client addresses in the latest committed configuration, as an up-to-date cluster file
+    /// would list them.
     std::vector<std::string> committed_addresses() const;
-    /// Machines that may still be used for something.
+    /// Returns the numbers of the machines that are not retired.
     std::vector<uint32_t> machines() const;
     InvariantChecker& checker() { return checker_; }
     Duration election_timeout() const { return options_.election_timeout; }
@@ -85,56 +96,69 @@ public:
     /// Gives the member's disk its normal size and speed.
     void reset_disk(uint32_t member);
 
-    // Members are numbered from 1.
+    /// Starts the member's process. Does nothing if the member is running or retired.
     void start(uint32_t member);
+    /// Starts the member after `wait`, provided that `auto_restart` is true at that time.
     void start_in(uint32_t member, Duration wait);
-    void kill(uint32_t member);                                  // SIGKILL: the page cache survives
-    void cut_power(uint32_t member, const CrashPolicy& policy);  // it doesn't
-    void stop(uint32_t member);                                  // SIGTERM; down when it has finished
+    /// Kills the member's process, like SIGKILL. Unsynced writes survive in the page cache.
+    void kill(uint32_t member);
+    /// Simulates a power loss on the member's machine. `policy` determines which unsynced writes survive.
+    void cut_power(uint32_t member, const CrashPolicy& policy);
+    /// Begins a graceful shutdown, like SIGTERM. The member stays up until the shutdown completes.
+    void stop(uint32_t member);
+    /// Suspends or resumes the member's process, like SIGSTOP and SIGCONT.
     void set_paused(uint32_t member, bool paused);
     bool is_up(uint32_t member) const { return members_[member]->process != nullptr; }
     bool is_paused(uint32_t member) const;
     bool is_stopping(uint32_t member) const { return is_up(member) && members_[member]->stopping; }
-    /// Never comes back (damage that can't be repaired here).
+    /// Returns true if the member is permanently down, for example after its removal or irreparable
+    /// corruption.
     bool is_retired(uint32_t member) const { return members_[member]->retired; }
+    /// Returns the member's node, or null if the member is down.
     const daemon::Node* node(uint32_t member) const;
-    /// Its start is over, so it may have said something.
+    /// Returns true if the member has completed startup and may have sent messages.
     bool is_serving(uint32_t member) const;
-    /// What it is started with, but for its store.
+    /// Returns the options that the member is started with, without the store factory.
     daemon::NodeOptions node_options(uint32_t member) const;
-    daemon::FaultInjector& link_faults(uint32_t member);  // of the links of one that is up
+    /// Returns the daemon's own injector of link faults. Requires: the member is up.
+    daemon::FaultInjector& link_faults(uint32_t member);
 
     SimStorage& storage(uint32_t member) { return members_[member]->storage; }
     SimStoreDisk& store(uint32_t member) { return members_[member]->store; }
     DiskModel& disk(uint32_t member) { return members_[member]->disk; }
     ClockModel& clock(uint32_t member) { return members_[member]->clock; }
-    /// A failed sync of this member is expected from now on: it ends with 20 and comes back.
+    /// Allows the member to exit with ExitCode::sync_failed from now on without failing the run.
     void expect_sync_failure(uint32_t member) { members_[member]->sync_failure_expected = true; }
-    /// Why the last process that ended itself, or refused to start, did so.
+    /// Returns the message of the member's most recent exit or failed start. Kills are not included.
     const std::string& last_exit_message(uint32_t member) const {
         return members_[member]->last_exit_message;
     }
-    /// Its bits are rotten from now on: it may end with damage, now or at a later start.
+    /// Marks the member's disk as corrupt, which allows the member to exit or refuse to start for that
+    /// reason.
     void expect_corruption(uint32_t member) { members_[member]->corruption_expected = true; }
-    /// The power goes, and when it comes back there is an old image of its disk. It may start as often as it
-    /// likes: the others must refuse it each time.
+    /// Cuts the member's power and replaces its disk with the older `image`. The other members must reject
+    /// the member every time it starts.
     void roll_back_disk(uint32_t member, const SimStorage& image);
-    /// Its disk isn't what it should be: it takes no part in a healed core.
+    /// Returns true if the member's disk was corrupted, rolled back or restored from the wrong backup.
     bool is_corrupt_or_stale(uint32_t member) const {
         return members_[member]->corruption_expected || members_[member]->stale;
     }
-    /// It ends and never comes back.
+    /// Kills the member and prevents it from starting again.
     void retire(uint32_t member);
-    /// How many starts it has made.
+    /// Returns the number of times the member has been started.
     uint64_t start_count(uint32_t member) const { return members_[member]->start_count; }
-    /// While off, members that end stay down (the liveness phase, where faults are permanent).
+    /// If false, members that exit stay down. The liveness phase clears this to make faults permanent.
     bool auto_restart = true;
 
-    /// What a start would find on this member's disk if its power were cut now, against what it promised.
+    /// Simulates a power loss on a copy of the member's disk and runs recovery on the copy. Throws Violation
+    /// if recovery fails or loses a term, vote or entry that the member promised.
     void check_recovery(uint32_t member);
-    /// The same with this chance. The more segments there are, the smaller it is, since a look costs more.
+    /// Calls check_recovery() with a probability of at most `chance`. The probability decreases with the
+    /// number of files, because more files make the check more expensive.
     void maybe_check_recovery(uint32_t member, double chance);
+    /// Returns the total number of process starts of all members, including first starts.
     uint64_t restarts() const { return restarts_; }
+    /// Returns the member's internal state as text, for failure reports.
     std::string dump(uint32_t member) const;
 
     void fire(uint32_t kind, uint64_t data) override;
@@ -144,20 +168,20 @@ private:
     struct Process;
     struct Member {
         SimStorage storage;
-        SimStoreDisk store;  // of the replicated state
+        SimStoreDisk store;  // stores the replicated state
         DiskModel disk;
         ClockModel clock;
         std::unique_ptr<Process> process;
-        std::string name, peer;           // of the member; where it listens
-        std::string last_exit_message{};  // why a process of it ended itself, or didn't start
+        std::string name, peer;  // the member name and the peer address
+        std::string last_exit_message{};
         Incarnation incarnation;
         uint64_t start_count = 0;
-        daemon::Node::RepairCounts repaired;  // by this process
+        daemon::Node::RepairCounts repaired;  // by the current process
         bool retired = false, sync_failure_expected = false, corruption_expected = false, stopping = false;
-        bool readdressed = false;  // listens elsewhere than it was made to
-        bool stale = false;        // runs on an old image of its disk, or on another backup than the others
-        bool has_other_backup = false;  // that of another backup
-        uint32_t rejected_starts = 0;   // of those runs
+        bool readdressed = false;       // set_peer_address() has overridden the address
+        bool stale = false;             // runs on an old disk image or the wrong backup
+        bool has_other_backup = false;  // was restored from the wrong backup
+        uint32_t rejected_starts = 0;   // starts that were rejected because the member is stale
     };
 
     Cluster(SimContext& context, const ClusterOptions& options, const snapshot::Genesis& genesis,
@@ -184,7 +208,7 @@ private:
     ClusterOptions options_;
     Random random_;
     snapshot::Genesis genesis_;
-    uint32_t source_members_;  // numbers of the former cluster: none of these machines is there
+    uint32_t source_members_;  // machines 1 to this number belonged to the source cluster
     std::vector<std::unique_ptr<Member>> members_;  // [0] unused
     InvariantChecker checker_;
     std::optional<HistoryRecorder> recorder_;

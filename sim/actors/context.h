@@ -1,4 +1,4 @@
-// What all parts of a run share: virtual time, the network, the trace, and what was reached.
+// The state that all actors of a run share, and the base class of those actors.
 #pragma once
 
 #include <memory>
@@ -10,13 +10,16 @@
 
 namespace raftd::sim {
 
-/// Lines of a run, for --trace and failures; costs nothing when they aren't needed.
+/// Prints the output of --trace.
 class Trace {
 public:
     bool enabled = false;
+    /// Prints one line with the virtual time, the source and the text to stdout. Does nothing unless
+    /// `enabled`.
     void print(Instant at, std::string_view source, std::string_view text);
 };
 
+/// The state shared by all actors of a run: virtual time, the network, the trace, coverage and history.
 struct SimContext {
     explicit SimContext(uint64_t seed) : kernel(seed), network(kernel, kernel.random.next()) {}
     SimContext(uint64_t seed, uint64_t network_seed) : kernel(seed), network(kernel, network_seed) {}
@@ -25,10 +28,11 @@ struct SimContext {
     SimNetwork network;
     Trace trace;
     Coverage coverage;
-    std::unique_ptr<History> history;  // null: nobody wants it. To be set before anything acts
+    std::unique_ptr<History> history;  // optional; must be set before any actor is created
 };
 
-/// Something that acts in a run.
+/// Base class for the participants in a run. Registers the actor with the kernel for the object's lifetime
+/// and provides access to the SimContext.
 class SimActor : public Actor {
 public:
     SimActor(const SimActor&) = delete;

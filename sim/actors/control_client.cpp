@@ -8,7 +8,7 @@ void ControlClient::restart(std::vector<std::string> endpoints) {
     machine_ = std::make_unique<Machine>(kernel_, storage_, disk_, clock_, network_, host_, random_.next());
     client::ClientOptions options;
     options.endpoints = std::move(endpoints);
-    options.timeout = seconds(6);  // half of it for one attempt
+    options.timeout = seconds(6);  // each attempt gets half of this
     options.seed = random_.next();
     session_ = std::make_unique<client::Session>(machine_->io().network, machine_->io().clock, options);
     machine_->set_handler(session_.get());

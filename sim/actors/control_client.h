@@ -1,5 +1,4 @@
-// One control request at a time to the leader, sent again until it is answered or dropped: what raftctl does
-// by the same client::Session, as a process of the simulator.
+// The simulated counterpart of raftctl's connection to a cluster.
 #pragma once
 
 #include <memory>
@@ -13,21 +12,26 @@
 
 namespace raftd::sim {
 
+/// A simulated process that sends one control request at a time to the leader through client::Session. The
+/// request is retried until a response arrives or restart() is called.
 class ControlClient {
 public:
-    /// `host` in the network, beside those of clients.
+    /// Creates a client on network host `host`, which no other client may use. Call restart() before send().
     ControlClient(Kernel& kernel, SimNetwork& network, uint32_t host)
         : kernel_(kernel), network_(network), host_(host), random_(kernel.random.next()) {}
 
-    /// A new process that knows these client addresses; the old request is forgotten.
+    /// Starts a new process that connects to the client addresses `endpoints`. Drops any pending request.
     void restart(std::vector<std::string> endpoints);
+    /// Starts sending `request` to the leader. Use take_response() to poll for the response.
     void send(const pb::Request& request);
+    /// Returns true if a request was sent and its response has not arrived.
     bool is_pending() const {
         return session_->leader_call().is_active() && !session_->leader_call().has_response();
     }
-    /// The answer, once it is there. Never an unavailable one: then the request is sent again.
+    /// Returns the response, or std::nullopt if none has arrived. An `unavailable` error is never returned,
+    /// because it causes a retry.
     std::optional<pb::Response> take_response();
-    /// Who answered last.
+    /// Returns the member that sent the response most recently returned by take_response().
     NodeId responder() const { return responder_; }
 
 private:
@@ -39,7 +43,7 @@ private:
     DiskModel disk_;
     ClockModel clock_;
     std::unique_ptr<Machine> machine_;
-    std::unique_ptr<client::Session> session_;  // its network is the machine's
+    std::unique_ptr<client::Session> session_;  // uses the network of machine_
     NodeId responder_{};
 };
 

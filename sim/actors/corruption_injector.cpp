@@ -12,7 +12,7 @@ bool CorruptionInjector::can_corrupt(uint32_t member) const {
 
 std::string CorruptionInjector::inject(uint32_t& member) {
     member = 1 + static_cast<uint32_t>(random_.below(cluster_.count()));
-    if (!images_.empty() && random_.chance(0.5))  // else an image would hardly ever be used
+    if (!images_.empty() && random_.chance(0.5))  // otherwise saved images would rarely be used
         member = std::next(images_.begin(), static_cast<ptrdiff_t>(random_.below(images_.size())))->first;
     if (!can_corrupt(member)) return {};
     if (random_.chance(0.4)) return rot_disk(member);
@@ -38,7 +38,7 @@ std::string CorruptionInjector::rot_disk(uint32_t member) {
     return "rot_" + kind;
 }
 
-/// As a power cut would leave it now.
+/// Saves the member's disk in the state that a power loss would leave now.
 void CorruptionInjector::save_image(uint32_t member) {
     SimStorage disk = cluster_.storage(member);
     disk.crash(random_, CrashPolicy::sample(random_));
@@ -46,9 +46,9 @@ void CorruptionInjector::save_image(uint32_t member) {
     images_.insert_or_assign(member, DiskImage{std::move(disk), boot, Index{cluster_.checker().index_max()}});
 }
 
-/// Only an image that every other member can know to be old. An image of the member's last start, or of a
-/// start that some haven't heard of, looks like the member itself to them (a stated assumption). The others
-/// include those whose disk was hit too, as long as they run.
+/// Returns true if every other member that is not retired, even a corrupt one, has seen a later start of
+/// `member` than `image` records. Otherwise a peer could not distinguish the image from the real member, a
+/// case that the guarantees exclude.
 bool CorruptionInjector::is_detectably_stale(uint32_t member, const DiskImage& image) {
     for (uint32_t other = 1; other <= cluster_.count(); ++other) {
         if (other == member || cluster_.is_retired(other)) continue;

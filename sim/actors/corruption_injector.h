@@ -1,5 +1,4 @@
-// What happens to disks besides losing what wasn't synced (H29): rot, and old images put in their place. Hits
-// at most a minority of the members in a run: no log could bear more.
+// Disk faults that destroy synced data (H29).
 #pragma once
 
 #include <map>
@@ -10,20 +9,24 @@
 
 namespace raftd::sim {
 
+/// Injects bit rot and rolls disks or logs back to older images. At most a minority of the members is
+/// affected in a run, because no replicated log can tolerate more.
 class CorruptionInjector {
 public:
     /// If the membership changes, whole disks are not rolled back: a new member could not detect that.
     CorruptionInjector(Cluster& cluster, Coverage& coverage, Random& random, bool has_churn)
         : cluster_(cluster), coverage_(coverage), random_(random), has_churn_(has_churn) {}
 
-    /// Something of it happens to some member, or nothing can now. Says what, and to whom.
+    /// Corrupts or rolls back the disk of a random member, or saves an image for a later rollback. Stores the
+    /// member's number in `member`. Returns the name of the action, or an empty string if no action was
+    /// possible.
     std::string inject(uint32_t& member);
 
 private:
     struct DiskImage {
         SimStorage disk;
-        uint64_t boot;  // number of the last start it knows of
-        Index last;     // its log has no later entry
+        uint64_t boot;  // the number of the last start recorded in the image
+        Index last;     // an upper bound on the last index of the image's log
     };
     bool can_corrupt(uint32_t member) const;
     std::string rot_disk(uint32_t member);

@@ -3,42 +3,43 @@
 #include <algorithm>
 #include <cerrno>
 
+#include "base/format.h"
 #include "wal/format.h"
 
 namespace raftd::sim {
 namespace {
 
-/// Faults as a history has them: @ is the member, and the last column does the same in a scenario. Members
-/// that go down or stand still say so themselves.
+/// The text of a fault in the history, where @ stands for the member. `scenario_line` is the equivalent
+/// command in a Raft scenario. Crashes and pauses are absent because Cluster records them.
 struct FaultDescription {
     const char *name, *text, *scenario_line;
     const char* disk_label = nullptr;  // for a disk fault: its label in the timeline
 };
 constexpr FaultDescription kFaultDescriptions[] = {
-    {"heal_links", "All links work again", "heal"},
-    {"isolate", "@ is cut off from all others", "isolate @"},
-    {"isolate_leader", "@, which leads, is cut off from all others", "isolate @"},
-    {"halves", "The network falls into two parts", ""},
-    {"cut_one_way", "One link of @ is cut, one way", ""},
-    {"mute", "Nobody hears @, though it hears the others", ""},
-    {"deaf", "@ hears nobody, though the others hear it", ""},
-    {"bridge", "The others reach each other only through @", ""},
-    {"reset", "Connections of @ break", ""},
-    {"disk_slow", "The disk of @ gets slow", "", "gets slow"},
-    {"disk_tail", "The disk of @ gets slow from time to time", "", "gets slow from time to time"},
+    {"heal_links", "All links are restored", "heal"},
+    {"isolate", "@ is isolated from the other members", "isolate @"},
+    {"isolate_leader", "Leader @ is isolated from the other members", "isolate @"},
+    {"halves", "The network is partitioned into two groups", ""},
+    {"cut_one_way", "One link from @ fails in one direction", ""},
+    {"mute", "@ can receive messages but cannot send them", ""},
+    {"deaf", "@ can send messages but cannot receive them", ""},
+    {"bridge", "The network is partitioned, and only @ can reach both sides", ""},
+    {"reset", "Connections of @ are reset", ""},
+    {"disk_slow", "The disk of @ becomes slow", "", "is slow"},
+    {"disk_tail", "The disk of @ has latency spikes", "", "has latency spikes"},
     {"disk_hung", "The disk of @ hangs", "", "hangs"},
     {"disk_full", "The disk of @ is full", "health @ ack=0", "is full"},
-    {"sync_fails", "The next sync of @ fails", ""},
-    {"power_bomb", "The power of @ will go in the middle of a write", ""},
+    {"sync_fails", "The next sync on @ will fail", ""},
+    {"power_bomb", "@ will lose power during a disk operation", ""},
     {"kill_in_job", "@ will be killed in the middle of a background job", ""},
-    {"name_slow", "Lookups of the name of @ become slow", ""},
-    {"name_fails", "Lookups of the name of @ fail", ""},
+    {"name_slow", "DNS lookups for @ become slow", ""},
+    {"name_fails", "DNS lookups for @ fail", ""},
     {"wall_jump", "The clock of @ jumps", ""},
-    {"left_dead", "@ stays dead", "gone @"},
-    {"left_isolated", "@ stays cut off", "isolate @"},
-    {"left_mute", "Nobody hears @ any more", ""},
-    {"left_deaf", "@ hears nobody any more", ""},
-    {"left_hung", "The disk of @ hangs for good", "", "hangs for good"},
+    {"left_dead", "@ stays down", "gone @"},
+    {"left_isolated", "@ stays isolated", "isolate @"},
+    {"left_mute", "@ can no longer send messages", ""},
+    {"left_deaf", "@ can no longer receive messages", ""},
+    {"left_hung", "The disk of @ hangs indefinitely", "", "hangs indefinitely"},
 };
 
 std::string substitute_member(std::string text, uint32_t member) {
@@ -92,7 +93,7 @@ void FaultInjector::inject(Schedule::Event& event) {
 void FaultInjector::record(std::string_view name, uint32_t member) {
     ++counts_[std::string(name)];
     if (history_ != nullptr) add_to_history(name, member);
-    const std::string text = std::string(name) + (member == 0 ? "" : " n" + std::to_string(member));
+    const std::string text = member == 0 ? std::string(name) : fmt::format("{} n{}", name, member);
     if (event_ != nullptr) event_->description += (event_->description.empty() ? "" : ", ") + text;
     if (trace_.enabled) trace_.print(kernel_.now(), "!", text);
 }
@@ -117,7 +118,7 @@ uint32_t FaultInjector::random_member() {
     return machines[random_.below(machines.size())];
 }
 
-/// From half an election timeout to twenty, short ones more often.
+/// Returns a duration between 0.5 and 16.5 election timeouts. Short durations are more likely.
 Duration FaultInjector::random_duration() {
     Duration shortest = cluster_.election_timeout() / 2;
     return shortest * (int64_t{1} << random_.below(6)) +
@@ -134,7 +135,8 @@ void FaultInjector::fire(uint32_t kind, uint64_t data) {
     if (is_stopped_) return;
     switch (kind) {
         case recovery_check:
-            cluster_.maybe_check_recovery(random_member(), 1), schedule_recovery_check();
+            cluster_.maybe_check_recovery(random_member(), 1);
+            schedule_recovery_check();
             break;
         case resume_member: cluster_.set_paused(member, false); break;
         case end_disk_fault: clear_disk_fault(member); break;
@@ -163,26 +165,32 @@ void FaultInjector::inject_network_fault() {
                                    is_failing);
             break;
         }
-        case 0: record("isolate", target), partition({target}); break;
+        case 0:
+            record("isolate", target);
+            partition({target});
+            break;
         case 1: {
             std::set<uint32_t> side;
             for (uint32_t i = 1; i <= cluster_.count(); ++i)
                 if (random_.chance(0.5)) side.insert(i);
-            record("halves", 0), partition(side);
+            record("halves", 0);
+            partition(side);
             break;
         }
         case 2:
-            if (target != other_member)
-                record("cut_one_way", target), network_.block_link(target, other_member, true);
+            if (target != other_member) {
+                record("cut_one_way", target);
+                network_.block_link(target, other_member, true);
+            }
             break;
-        case 3:  // hears all others, and none of them hears it, or the other way round
+        case 3:  // block all outgoing or all incoming links of `target`
             record(other_member > target ? "mute" : "deaf", target);
             for (uint32_t i = 1; i <= cluster_.count(); ++i)
                 if (i != target)
                     network_.block_link(other_member > target ? target : i,
                                         other_member > target ? i : target, true);
             break;
-        case 4:  // a bridge: all talk to `one` only
+        case 4:  // split the others into two groups that can both reach `target`
             record("bridge", target);
             for (uint32_t a = 1; a <= cluster_.count(); ++a)
                 for (uint32_t b = 1; b <= cluster_.count(); ++b)
@@ -197,7 +205,7 @@ void FaultInjector::inject_network_fault() {
             if (random_.chance(0.5)) network_.block_link(target, client, true);
             break;
         }
-        case 6: {  // and the member that was alone is back: leadership may return to it
+        case 6: {  // also reconnects a previously isolated member, which may then regain leadership
             const uint32_t leader = cluster_.checker().leader();
             if (leader == 0) break;
             record("isolate_leader", leader);
@@ -205,7 +213,7 @@ void FaultInjector::inject_network_fault() {
             partition({leader});
             break;
         }
-        default: record("reset", target), network_.reset_between(target, other_member);
+        default: record("reset", target); network_.reset_between(target, other_member);
     }
 }
 
@@ -257,7 +265,7 @@ void FaultInjector::inject_process_fault() {
                 cluster_.start_in(i, Duration{static_cast<int64_t>(random_.below(2'000'000'000))});
             }
             break;
-        case 4: {  // a double crash: dies again while it recovers
+        case 4: {  // crash again during recovery
             crash(member);
             arm_power_loss(member);
             break;
@@ -286,7 +294,7 @@ void FaultInjector::inject_corruption() {
 void FaultInjector::inject_client_fault() {
     uint64_t index = random_.below(clients_.size());
     if (!clients_[index]->is_running()) return;
-    if (random_.chance(0.4)) {  // comes back and continues as if nothing had happened
+    if (random_.chance(0.4)) {  // the client later resumes, unaware of the pause
         record("client_pause", 0);
         clients_[index]->set_paused(true);
     } else {
@@ -304,7 +312,7 @@ void FaultInjector::heal_member(uint32_t member) {
     cluster_.clock(member).set_rate(kernel_.now(), 1);
     cluster_.set_paused(member, false);
     if (cluster_.is_stopping(member)) cluster_.kill(member);
-    if (!cluster_.is_reachable(member)) {  // its operator sees to that
+    if (!cluster_.is_reachable(member)) {  // an operator would correct the address
         const ConfigChecker& configs = cluster_.checker().configs;
         const daemon::MemberInfos& infos = configs.at(configs.committed()).config.infos;
         if (auto self = infos.find(NodeId{member}); self != infos.end())
@@ -317,8 +325,14 @@ void FaultInjector::heal_member(uint32_t member) {
 void FaultInjector::leave_broken(uint32_t member, const std::set<uint32_t>& healed) {
     cluster_.storage(member).fault_hook = nullptr;
     switch (random_.below(6)) {
-        case 0: record("left_dead", member), cluster_.kill(member); break;
-        case 1: record("left_isolated", member), partition({member}); break;
+        case 0:
+            record("left_dead", member);
+            cluster_.kill(member);
+            break;
+        case 1:
+            record("left_isolated", member);
+            partition({member});
+            break;
         case 2:
             record("left_mute", member);
             for (uint32_t other : healed) network_.block_link(member, other, true);
@@ -331,12 +345,12 @@ void FaultInjector::leave_broken(uint32_t member, const std::set<uint32_t>& heal
             cluster_.disk(member).hung_until = kernel_.now() + seconds(1'000'000);
             record("left_hung", member);
             break;
-        default: record("left_paused", member), cluster_.set_paused(member, true);
+        default: record("left_paused", member); cluster_.set_paused(member, true);
     }
 }
 
-/// The configuration once its learners have been promoted, except those given: a leader may do that as soon
-/// as they have caught up, in any order.
+/// Returns `config` with all pending promotions applied, other than those of the members in `except`. A
+/// leader may promote learners in any order as soon as they catch up.
 static Configuration with_promotions(Configuration config, const std::set<uint32_t>& except = {}) {
     for (auto* voter_set : {&config.current, &config.incoming})
         for (Member& member : *voter_set)
@@ -345,12 +359,13 @@ static Configuration with_promotions(Configuration config, const std::set<uint32
     return config;
 }
 
-/// A change that an operator asked for before may need members that the core would lack. Its leader may wait
-/// for a link, and then until the core has committed what is before it.
+/// A membership change that was requested earlier may need members outside the healed majority.
+/// heal_majority() therefore waits for requests in flight, and again for the healed majority to commit the
+/// preceding entries.
 constexpr Duration kInFlightWait = milliseconds(100), kCommitWait = seconds(1);
 
-/// Members that can decide, whatever configuration comes into force among them: a majority of each half of
-/// the committed one, and of later ones in the log of one of them. `core`: these in any case.
+/// Extends `healed` to a quorum of every configuration that can become active among its members: the
+/// committed configuration, and any later configuration in one of their logs.
 std::set<uint32_t> FaultInjector::choose_majority(std::set<uint32_t> healed) {
     const ConfigChecker& configs = cluster_.checker().configs;
     const bool is_first_pass = healed.empty();
@@ -362,7 +377,7 @@ std::set<uint32_t> FaultInjector::choose_majority(std::set<uint32_t> healed) {
         return ConfigChecker::has_quorum(
             config, [&](NodeId id) { return healed.contains(static_cast<uint32_t>(raw(id))); });
     };
-    // In the worst case all are promoted except those of the core.
+    // In the worst case, only the learners outside `healed` are promoted.
     auto add_quorum = [&](const Configuration& config) {
         const Configuration all = with_promotions(config);
         for (uint32_t i : order)
@@ -392,7 +407,7 @@ std::set<uint32_t> FaultInjector::choose_majority(std::set<uint32_t> healed) {
 
 std::set<uint32_t> FaultInjector::heal_majority() {
     is_stopped_ = true;
-    kernel_.run_until(kernel_.now() + microseconds(10));  // members that ended themselves are cleaned up
+    kernel_.run_until(kernel_.now() + microseconds(10));  // lets Cluster clean up members that just exited
     NetModel healthy;
     healthy.user_timeout = network_.model.user_timeout;
     network_.stop_faults(healthy);
@@ -403,7 +418,7 @@ std::set<uint32_t> FaultInjector::heal_majority() {
     healed = choose_majority(healed);
     if (trace_.enabled) {
         std::string text = "healed core:";
-        for (uint32_t i : healed) text += " n" + std::to_string(i);
+        for (uint32_t i : healed) text += fmt::format(" n{}", i);
         trace_.print(kernel_.now(), "!", text);
     }
     for (uint32_t i : healed) heal_member(i);
@@ -427,15 +442,28 @@ void FaultInjector::heal_all() {
 
 // The faults that affect a member's disk or occur at one of its disk calls.
 
-/// The stored replicated state is a cache: whatever happens to it, the member gets the state again.
+/// The state store is only a cache, so the member must be able to rebuild its state after any of these
+/// faults.
 void FaultInjector::inject_store_fault(uint32_t member) {
     coverage_.hit(CoveragePoint::store_spoiled);
     SimStoreDisk& store = cluster_.store(member);
     switch (random_.below(5)) {
-        case 4: record("store_read_only", member), store.fail_at(1, true); break;
-        case 0: record("store_deleted", member), store.delete_all(); break;
-        case 1: record("store_old", member), store.roll_back(1 + random_.below(8)); break;
-        case 2: record("store_rot", member), store.corrupt(); break;
+        case 4:
+            record("store_read_only", member);
+            store.fail_at(1, true);
+            break;
+        case 0:
+            record("store_deleted", member);
+            store.delete_all();
+            break;
+        case 1:
+            record("store_old", member);
+            store.roll_back(1 + random_.below(8));
+            break;
+        case 2:
+            record("store_rot", member);
+            store.corrupt();
+            break;
         default: {
             uint32_t other = random_member();
             if (other == member) break;
@@ -445,7 +473,7 @@ void FaultInjector::inject_store_fault(uint32_t member) {
     }
 }
 
-/// The power goes at one of the next calls of this member's disk.
+/// Cuts the power at one of the member's next disk calls.
 void FaultInjector::arm_power_loss(uint32_t member) {
     SimStorage& storage = cluster_.storage(member);
     uint64_t at = storage.call_count() + 1 + random_.below(random_.chance(0.5) ? 12 : 200);
@@ -512,8 +540,8 @@ void FaultInjector::inject_disk_fault() {
     kernel_.schedule_in(random_duration(), actor_, end_disk_fault, member);
 }
 
-/// Those that write one kind of file, once or until it is relieved; all the rest of the disk is well. What
-/// can't be removed stays until the next start, so removing works.
+/// Fails writes to one kind of file, either once or until the fault ends. Removals still succeed, because a
+/// file that cannot be removed would remain until the next start.
 void FaultInjector::fail_file_writes(uint32_t member) {
     static constexpr std::string_view kFiles[] = {"/boots", "/wal/", "/state-", "/manifest-", "/snapshot/"};
     const std::string_view pattern = kFiles[random_.below(std::size(kFiles))];
@@ -521,7 +549,7 @@ void FaultInjector::fail_file_writes(uint32_t member) {
     SimStorage& storage = cluster_.storage(member);
     record("calls_fail", member);
     cluster_.expect_sync_failure(member);
-    storage.set_free_bytes(1u << 30);  // until that is taken back
+    storage.set_free_bytes(1u << 30);  // the fault is active until this limit is reset
     storage.fault_hook = [=, this, &storage, life = cluster_.start_count(member), done = false](
                              uint64_t, const DiskCall& call) mutable {
         const bool writes =

@@ -1,5 +1,4 @@
-// What goes wrong in a run: carries out the faults of its schedule, and undoes them. At the end
-// heals a core of members and leaves the others broken for good.
+// Injects the network, process, disk, clock and client faults of a run.
 #pragma once
 
 #include <map>
@@ -11,24 +10,29 @@
 
 namespace raftd::sim {
 
+/// Executes the fault events of a Schedule and ends each fault after a random time. After the fault phase, it
+/// heals first a majority and then all members.
 class FaultInjector : public SimActor {
 public:
     FaultInjector(SimContext& context, Cluster& cluster, std::vector<std::unique_ptr<SimClient>>& clients,
                   const Knobs& knobs);
 
+    /// Applies clock drift, if enabled, and starts periodic recovery checks of random members.
     void start();
-    /// Draws a fault of the event's group from its seed, and notes there what it was.
+    /// Injects a fault from the event's group, chosen by the event's seed, and describes the fault in
+    /// `event.description`.
     void inject(Schedule::Event& event);
-    /// This member goes down, in one of the ways that there are, and comes back.
+    /// Kills the member or cuts its power, and schedules a restart. Does nothing if the member is down.
     void crash_if_up(uint32_t member);
-    /// No more faults. A random majority is intact again and connected; the others stay broken. Returns the
-    /// core.
+    /// Stops injecting faults, heals and connects a random majority, and leaves every other member broken.
+    /// Advances virtual time by about a second. Returns the healed members.
     std::set<uint32_t> heal_majority();
     /// Returns true if heal_majority() could not form a majority of members with intact disks.
     bool is_majority_lost() const { return is_majority_lost_; }
-    /// Everything is intact again.
+    /// Heals all links and members. Members with a corrupt or stale disk are retired instead.
     void heal_all();
     void fire(uint32_t kind, uint64_t data) override;
+    /// Returns the number of injected faults, by name.
     const std::map<std::string, uint64_t>& counts() const { return counts_; }
 
 private:
@@ -61,7 +65,7 @@ private:
     const Knobs& knobs_;
     Random random_;
     CorruptionInjector corruption_;
-    Schedule::Event* event_ = nullptr;  // being carried out
+    Schedule::Event* event_ = nullptr;  // the event being executed, if any
     bool is_stopped_ = false, is_majority_lost_ = false;
     std::map<std::string, uint64_t> counts_;
 };

@@ -10,7 +10,7 @@ Duration random_time(Random& random, Duration low, Duration high) {
     return {
         static_cast<int64_t>(random.between(static_cast<uint64_t>(low.ns), static_cast<uint64_t>(high.ns)))};
 }
-/// 0 half of the time, else up to `max`.
+/// Returns 0 half of the time, and otherwise a random value below `max`.
 double random_chance(Random& random, double max) {
     return random.chance(0.5) ? 0 : static_cast<double>(random.below(1000)) / 1000 * max;
 }
@@ -23,7 +23,8 @@ void randomize_network(Random& random, NetModel& net) {
     net.loss = random_chance(random, 0.2);
     net.reset = random_chance(random, 0.01);
     net.corrupt = random_chance(random, 0.005);
-    // Not both: of two copies one may be refused as malformed and the other land, and both would be right.
+    // Never combine corruption with duplication: one copy of an append could be refused as malformed while
+    // the other is committed, and both responses would be correct.
     if (net.corrupt == 0) net.append_duplicate = random_chance(random, 0.1);
     net.datagram_drop = random_chance(random, 0.2);
     net.datagram_duplicate = random_chance(random, 0.3);
@@ -44,15 +45,18 @@ void randomize_clients(Random& random, ClientLoad& load) {
     load.timeout = random_time(random, seconds(2), seconds(20));
 }
 
-/// Which groups of faults are on.
+/// Chooses the fault groups to enable.
 void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
     switch (profile) {
         case Profile::swarm:
         case Profile::restored:
-            knobs.network = random.chance(0.5), knobs.topology = random.chance(0.5),
+            knobs.network = random.chance(0.5);
+            knobs.topology = random.chance(0.5);
             knobs.process = random.chance(0.5);
-            knobs.disk = random.chance(0.5), knobs.time = random.chance(0.5),
-            knobs.client_faults = random.chance(0.5), knobs.corruption = random.chance(0.4);
+            knobs.disk = random.chance(0.5);
+            knobs.time = random.chance(0.5);
+            knobs.client_faults = random.chance(0.5);
+            knobs.corruption = random.chance(0.4);
             knobs.corruption = knobs.corruption && profile != Profile::restored;
             knobs.churn = random.chance(knobs.corruption ? 0.2 : 0.5);
             break;
@@ -60,21 +64,26 @@ void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
         case Profile::disk: knobs.process = knobs.disk = true; break;
         case Profile::network: knobs.network = knobs.topology = true; break;
         case Profile::damage:
-            knobs.process = knobs.corruption = true, knobs.churn = random.chance(0.3);
+            knobs.process = knobs.corruption = true;
+            knobs.churn = random.chance(0.3);
             break;
         case Profile::bounded:
         case Profile::install: knobs.process = knobs.topology = true; break;
         case Profile::churn:
-            knobs.network = random.chance(0.4), knobs.topology = random.chance(0.5),
-            knobs.process = random.chance(0.5), knobs.disk = random.chance(0.3),
-            knobs.time = random.chance(0.3), knobs.client_faults = random.chance(0.3), knobs.churn = true;
+            knobs.network = random.chance(0.4);
+            knobs.topology = random.chance(0.5);
+            knobs.process = random.chance(0.5);
+            knobs.disk = random.chance(0.3);
+            knobs.time = random.chance(0.3);
+            knobs.client_faults = random.chance(0.3);
+            knobs.churn = true;
             break;
         case Profile::quiet:
         case Profile::speed: break;
     }
 }
 
-/// Which clients append, and how small things are.
+/// Chooses the clients and their load, and reduces some buffer sizes and limits.
 void randomize_sizes(Random& random, Knobs& knobs) {
     randomize_clients(random, knobs.load);
     knobs.clients = static_cast<uint32_t>(random.between(1, 4));
@@ -91,7 +100,7 @@ void randomize_sizes(Random& random, Knobs& knobs) {
         knobs.cluster.state.producers_max = random.between(1, knobs.clients - 1);
         knobs.cluster.state.producer_idle_ms = random.between(300, 4'000);
     }
-    // So few that a retry may come when only its being committed is remembered.
+    // Keep so few results that a retry may find its append committed but its LSN forgotten.
     if (random.chance(0.3)) knobs.cluster.state.results_each_max = random.between(1, 4);
     if (random.chance(0.2))
         knobs.cluster.heartbeat = milliseconds(static_cast<int64_t>(random.between(50, 300)));
@@ -106,10 +115,11 @@ void randomize_churn(Random& random, Knobs& knobs) {
         knobs.cluster.priorities.push_back(static_cast<uint8_t>(priority_random.chance(0.2) ? 1 : 0));
 }
 
-/// From a generator of its own: what the others draw stays as it is.
+// Each of the following functions uses its own generator, so that it does not affect the other random values.
+
 void randomize_archives(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0xa5c41e);
-    // Not many more than a hundred archives a run, however heavy its load: each snapshot names them all.
+    // Limit a run to about a hundred archives at any load, because every snapshot lists all archives.
     constexpr double kArchives = 64;
     const double time_s = static_cast<double>(knobs.length.ns) / 1e9;
     const double entries = time_s * (knobs.load.appends_per_second * knobs.clients + 20);
@@ -124,7 +134,6 @@ void randomize_archives(Knobs& knobs, Profile profile, uint64_t seed) {
         knobs.cluster.wal_keep_bytes = random.below(4) * knobs.cluster.segment_bytes;
 }
 
-/// From a generator of its own, too.
 void randomize_log_operator(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0x7a11b0);
     knobs.log_operator = random.chance(profile == Profile::quiet || profile == Profile::bounded ? 0 : 0.35);
@@ -133,18 +142,20 @@ void randomize_log_operator(Knobs& knobs, Profile profile, uint64_t seed) {
         knobs.slow_archives = random_time(random, milliseconds(200), seconds(2));
 }
 
-/// From a generator of its own, too. Damage hits a minority of all machines, and the former ones are gone.
+/// A restore is never combined with corruption. CorruptionInjector affects a minority of all machines, and
+/// that count would include the retired source machines.
 void randomize_restore(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0xf0e3e1);
     const double chance = profile == Profile::restored ? 1 : profile == Profile::swarm ? 0.06 : 0;
     const bool on = random.chance(chance) && !knobs.corruption;
     const auto members = static_cast<uint32_t>(random.between(1, 3));
     if (on) knobs.source_members = members;
-    // It is as good as lost, so the others must be a majority by themselves, and stay.
+    // The wrongly restored member is unusable, so the others must form a majority without it for the whole
+    // run.
     knobs.one_uses_other_backup = on && !knobs.churn && knobs.cluster.members > 2 && random.chance(0.5);
 }
 
-/// From a generator of its own, too: clients that return under their names after others took their places.
+/// Chooses whether clients reopen their named producers after an eviction.
 void randomize_producer_names(Knobs& knobs, uint64_t seed) {
     Random random(seed ^ 0x9a3e5);
     const bool named = random.chance(0.7), few = random.chance(0.5);
@@ -152,7 +163,7 @@ void randomize_producer_names(Knobs& knobs, uint64_t seed) {
     if (few) knobs.cluster.state.evicted_max = random.below(3);
 }
 
-/// From the seed alone, too: certificates change nothing in a run in which each host shows its own.
+/// Chooses whether hosts present certificates. Valid certificates must not change the behavior of a run.
 void randomize_tls(Knobs& knobs, uint64_t seed) { knobs.cluster.use_tls = Random(seed ^ 0x715).chance(0.5); }
 
 /// In the profile `bounded`, the disks have the size that docs/reference.md requires for the retention
@@ -176,7 +187,8 @@ void randomize_disks(Knobs& knobs, Profile profile, uint64_t seed) {
     cluster.segment_bytes = cluster.append_queue_bytes_max = kArchiveBytes;
     cluster.in_flight_bytes_max = cluster.batch_bytes_max = kArchiveBytes / 4;
     cluster.wal_keep_bytes = cluster.transfer_keep_bytes = cluster.segment_bytes * random.below(3);
-    cluster.disk_free_min = 4, cluster.disk_free_reserve = 2;
+    cluster.disk_free_min = 4;
+    cluster.disk_free_reserve = 2;
     cluster.disk_bytes = knobs.retention_bytes + 2 * cluster.wal_keep_bytes + 7 * kArchiveBytes +
                          (5 + cluster.disk_free_min) * cluster.segment_bytes;
 }
@@ -195,8 +207,8 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     Random random(seed * 0x2545f4914f6cdd1du + 7);
     Knobs knobs;
     static constexpr uint32_t kCounts[] = {3, 3, 3, 5, 5, 2, 4, 1};
-    const uint32_t random_count =
-        kCounts[random.below(std::size(kCounts))];  // always: the rest stays the same
+    // Always draw the count, so that overriding it does not affect the other random values.
+    const uint32_t random_count = kCounts[random.below(std::size(kCounts))];
     knobs.cluster.members = members != 0 ? members : random_count;
     if (profile == Profile::speed) {
         knobs.cluster.members = members != 0 ? members : 5;
@@ -218,7 +230,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     if (knobs.time) knobs.rate_spread = random_chance(random, 0.3);
     if (profile != Profile::quiet) randomize_sizes(random, knobs);
     knobs.load.expects_corruption = knobs.corruption || knobs.net.corrupt > 0;
-    // Most runs are short, a few are long: log-uniform between 10 and 300 s.
+    // Most runs are short and a few are long: roughly log-uniform between 10 and 170 s.
     knobs.length = seconds(10) * (int64_t{1} << random.below(5)) + random_time(random, {}, seconds(10));
     if (length) knobs.length = *length;
     randomize_archives(knobs, profile, seed);
@@ -262,26 +274,33 @@ std::string Knobs::text() const {
     flag("[network]", network);
     if (network) {
         number("delay_ms", static_cast<double>(net.delay_spread.ns) / 1e6);
-        number("tail", net.tail_chance), number("loss", net.loss), number("reset", net.reset);
+        number("tail", net.tail_chance);
+        number("loss", net.loss);
+        number("reset", net.reset);
         number("corrupt", net.corrupt);
-        number("drop", net.datagram_drop), number("double", net.datagram_duplicate);
-        number("reorder", net.datagram_reorder),
-            number("stray_s", static_cast<double>(net.reorder_delay_max.ns) / 1e9);
+        number("drop", net.datagram_drop);
+        number("double", net.datagram_duplicate);
+        number("reorder", net.datagram_reorder);
+        number("stray_s", static_cast<double>(net.reorder_delay_max.ns) / 1e9);
     }
     flag("[topology]", topology);
     if (topology) number("every_s", static_cast<double>(topology_every.ns) / 1e9);
     flag("[process]", process);
-    if (process)
-        number("every_s", static_cast<double>(process_every.ns) / 1e9), number("power", power_loss_share);
+    if (process) {
+        number("every_s", static_cast<double>(process_every.ns) / 1e9);
+        number("power", power_loss_share);
+    }
     flag("[disk]", disk);
     if (disk) number("every_s", static_cast<double>(disk_every.ns) / 1e9);
     flag("[time]", time);
     if (time) number("rates", rate_spread);
     flag("[clients]", client_faults);
     flag("[churn]", churn);
-    if (churn)
-        number("every_s", static_cast<double>(change_every_min.ns) / 5e8), number("operators", operators),
-            number("strike", change_crash_chance);
+    if (churn) {
+        number("every_s", static_cast<double>(change_every_min.ns) / 5e8);
+        number("operators", operators);
+        number("strike", change_crash_chance);
+    }
     number("restored_from", source_members);
     flag("one_otherwise", one_uses_other_backup);
     flag("certified", cluster.use_tls);

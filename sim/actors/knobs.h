@@ -1,5 +1,4 @@
-// What a run does to its cluster, drawn from its seed: which groups of faults are on (each with probability
-// 1/2 in the swarm profile), and their numbers. Printed before the run, so that a failure can be read.
+// The randomized parameters of a run. raftsim prints them with the result to help interpret a failure.
 #pragma once
 
 #include <optional>
@@ -10,35 +9,42 @@
 
 namespace raftd::sim {
 
+/// The parameters of one run, derived from its seed: the enabled fault groups, their rates, the cluster
+/// settings and the client load. The swarm profile enables each group with a probability of about 1/2.
 struct Knobs {
     bool network = false, topology = false, process = false, disk = false, time = false,
          client_faults = false, corruption = false, churn = false;
     NetModel net;
     ClusterOptions cluster;
-    // Mean times between faults of a group; one that is off has none.
+    // The mean time between faults in each enabled group.
     Duration topology_every = seconds(5), process_every = seconds(5), disk_every = seconds(5),
              time_every = seconds(20), clients_every = seconds(20), corruption_every = seconds(5);
-    bool log_operator = false;  // an operator trims, holds, puts checkpoints and saves
+    bool log_operator = false;  // enables trims, holds, checkpoints and backups
     Duration log_operator_every = seconds(2);
-    uint64_t retention_bytes = 0;  // a policy that is set before the clients start; 0: none
-    Duration slow_archives{};  // of n1, until its disk heals: added to each job, so that trims overtake them
-    uint32_t source_members = 0;         // of the cluster whose backup this one begins with; 0: there is none
-    bool one_uses_other_backup = false;  // one member begins with another backup, under the same cluster id
-    uint32_t operators = 1;  // they change the members, one change each per one to three times this
+    uint64_t retention_bytes = 0;  // retention policy set before the clients start; 0 for none
+    /// A delay added to each archive job of n1 until its disk is healed, so that trims overtake archiving.
+    Duration slow_archives{};
+    uint32_t source_members = 0;         // size of the cluster whose backup is restored; 0 for none
+    bool one_uses_other_backup = false;  // one member is restored from a different backup, same cluster ID
+    uint32_t operators = 1;              // the number of operators that change the membership
+    /// Each operator starts a change at intervals of one to three times this duration.
     Duration change_every_min = milliseconds(1700);
-    double change_crash_chance = 0.15;  // that a step of a change is followed by a crash
-    double power_loss_share = 0.5;      // of the ends of processes: power cut rather than kill
-    double rate_spread = 0;             // clocks run at 1 - spread to 1 + spread
+    double change_crash_chance = 0.15;  // probability of a crash after each step of a change
+    double power_loss_share = 0.5;      // fraction of crashes that are power losses rather than kills
+    double rate_spread = 0;             // clock rates range from 1 - spread to 1 + spread
     uint32_t clients = 2;
-    // No more producers than clients, so that old ones must be forgotten; the first client has none then,
-    // since it is to go on whatever the log's time does.
+    /// If true, the producer limit is below the number of clients, which forces evictions. The first client
+    /// is then not a producer, because it must make progress regardless of the log's time.
     bool few_producers = false;
-    uint32_t shared_names = 0, unique_names = 0;  // so many clients have one name together, and one each
+    uint32_t shared_names = 0, unique_names = 0;  // clients that share a producer name, or have their own
     ClientLoad load;
-    Duration audit_every = seconds(10);
-    Duration length = seconds(60);  // of the phase with faults
+    Duration audit_every = seconds(10);  // mean time between recovery checks
+    Duration length = seconds(60);       // duration of the fault phase
 
+    /// Derives the parameters from `seed`. A nonzero `members` and a given `length` override the random
+    /// values.
     static Knobs generate(uint64_t seed, Profile profile, uint32_t members, std::optional<Duration> length);
+    /// Returns the most relevant parameters as one line of text.
     std::string text() const;
 };
 

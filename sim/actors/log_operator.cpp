@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "snapshot/backup/backup_reader.h"
 
 namespace raftd::sim {
@@ -15,7 +16,7 @@ constexpr size_t kHoldsMax = 3;
 LogOperator::LogOperator(SimContext& context, Cluster& cluster, uint32_t host)
     : SimActor(context), cluster_(cluster), client_(context.kernel, context.network, host) {}
 
-/// Each time as a new process.
+/// Each operation runs in a new process, like an invocation of raftctl.
 void LogOperator::start_operation(Schedule::Event& event) {
     if (phase_ != Phase::idle) return;
     event_ = &event;
@@ -57,14 +58,14 @@ void LogOperator::send(Phase phase, pb::Request request) {
     client_.send(std::move(request));
 }
 
-/// P5, P7: records that were promised to a reader stay.
+/// P5, P7: checks that no record protected by a hold has been trimmed.
 void LogOperator::check_holds() const {
     const uint64_t first = raw(cluster_.checker().first_lsn());
     for (const auto& [name, lsn] : holds_)
         if (first > lsn)
-            throw Violation(FailureKind::correctness, "the log begins at LSN " + std::to_string(first) +
-                                                          ", and cursor " + name + " holds it at " +
-                                                          std::to_string(lsn));
+            throw Violation(FailureKind::correctness,
+                            fmt::format("the log begins at LSN {}, but cursor {} has a hold at LSN {}", first,
+                                        name, lsn));
 }
 
 void LogOperator::on_response(const pb::Response& response) {
@@ -86,7 +87,7 @@ void LogOperator::on_response(const pb::Response& response) {
             break;
         case Phase::snapshot: {
             const pb::SnapshotStarted& begun = response.snapshot_started();
-            if (begun.index() == 0) break;  // nothing to take, or too soon
+            if (begun.index() == 0) break;  // there is no new data, or the last snapshot is too recent
             pb::Request request;
             request.mutable_begin_backup()->set_index_min(begun.index());
             return send(Phase::begin_backup, std::move(request));
@@ -121,8 +122,8 @@ void LogOperator::choose_operation(const pb::RetentionInfo& retention) {
     }
 }
 
-/// Sets a new hold, or moves or removes an old one. A name is used once, since a request whose answer was
-/// lost may be carried out much later.
+/// Creates, advances or removes a hold. Cursor names are never reused, because a request that timed out may
+/// still be executed much later.
 void LogOperator::change_cursor(const pb::RetentionInfo& retention) {
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
@@ -138,7 +139,7 @@ void LogOperator::change_cursor(const pb::RetentionInfo& retention) {
         cursor_name_ = it->first;
         const bool advances = random_.chance(0.5) && lsn_ >= it->second;
         change.set_op(advances ? pb::CursorChange::ADVANCE : pb::CursorChange::REMOVE);
-        holds_.erase(it);  // from now on it may be further, or gone
+        holds_.erase(it);  // the old hold may disappear at any time from now on
     }
     change.set_name(cursor_name_);
     change.set_lsn(lsn_);
@@ -170,7 +171,7 @@ void LogOperator::on_upload_response(const pb::Response& response) {
     finish();
 }
 
-/// As raftctl does: all that is committed now is to be in it.
+/// Takes a snapshot first, as raftctl does, so that the backup contains every record committed so far.
 void LogOperator::start_backup() {
     backup_lsn_min_ = cluster_.checker().committed_lsn_end();
     pb::Request request;
@@ -187,7 +188,7 @@ void LogOperator::on_backup_response(const pb::Response& response) {
         if (!fetch_->start()) return finish();
         return fetch_next_part();
     }
-    // Another member leads, or this one started again: it knows nothing of this backup.
+    // The leader changed, and the new leader does not know this backup.
     if (response.has_error() && static_cast<uint32_t>(raw(client_.responder())) != backup_member_)
         return finish();
     if (!fetch_->on_response(response)) return finish();
@@ -206,7 +207,8 @@ void LogOperator::fetch_next_part() {
     send(Phase::policy, std::move(request));
 }
 
-/// All of it is intact, and the chain at its end is the one that was committed there: so every entry is.
+/// Checks that the backup is intact and ends with the committed chain value, which implies that all of its
+/// entries match the committed log.
 void LogOperator::check_backup() {
     SimStorage storage;
     SimFiles files(storage);
@@ -215,7 +217,7 @@ void LogOperator::check_backup() {
     files.write(file, 0, as_bytes(tar_->bytes));
     files.close(file);
     auto fail = [](const std::string& message) {
-        throw Violation(FailureKind::correctness, "what was saved is broken: " + message);
+        throw Violation(FailureKind::correctness, "invalid backup: " + message);
     };
     auto backup = snapshot::BackupReader::open(files, "/save");
     if (!backup) return fail(backup.error().message);
@@ -223,10 +225,11 @@ void LogOperator::check_backup() {
     const InvariantChecker& checker = cluster_.checker();
     const LogPoint& at = backup->snapshot().at;
     if (raw(at.index) > checker.committed() || checker.commit_chain(raw(at.index)) != at.chain)
-        return fail("entry " + std::to_string(raw(at.index)) + " isn't the one that was committed");
+        return fail(fmt::format("entry {} differs from the committed entry", at.index));
     if (at.lsn_next < backup_lsn_min_)
-        return fail("it ends before LSN " + std::to_string(raw(backup_lsn_min_)) +
-                    ", and what lies below was committed when it was asked for");
+        return fail(fmt::format(
+            "records below LSN {} were committed before the backup was requested, but some are missing",
+            backup_lsn_min_));
     cluster_.checker().check_archives(backup_member_, backup->snapshot().archives);
 }
 

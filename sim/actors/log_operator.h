@@ -1,7 +1,4 @@
-// An operator who keeps the log small, and makes backups of it: trims, standing policy, cursors with and
-// without a hold, checkpoints, backups, one thing after another over all that happens to the members. The
-// answers are compared with Truth: no record goes that an acknowledged hold keeps, and the saved history is
-// the committed one.
+// A simulated operator for retention and backups.
 #pragma once
 
 #include <map>
@@ -15,12 +12,17 @@
 
 namespace raftd::sim {
 
+/// Trims the log, changes the retention policy, manages cursors, uploads checkpoints and takes backups, one
+/// operation at a time. Throws Violation if a record protected by an acknowledged hold is trimmed, or if a
+/// backup differs from the committed log.
 class LogOperator : public SimActor {
 public:
     LogOperator(SimContext& context, Cluster& cluster, uint32_t host);
 
-    /// Unless it is busy, draws something to do from the event's seed, and notes there what it is.
+    /// Starts an operation chosen by the event's seed and describes it in `event.description`. Does nothing
+    /// if an operation is in progress.
     void start_operation(Schedule::Event& event);
+    /// Makes the operator abandon its current operation and stop at its next poll.
     void stop() { is_stopped_ = true; }
 
     void fire(uint32_t kind, uint64_t data) override;
@@ -60,16 +62,16 @@ private:
     Phase phase_ = Phase::idle;
     Instant deadline_{};
 
-    std::map<std::string, uint64_t> holds_;  // LSNs of holds that are there for certain
-    uint64_t cursor_count_ = 0;              // of cursors so far: one that has gone never comes back
-    std::string cursor_name_;                // of the one asked for
-    uint64_t lsn_ = 0;                       // of it; or the first one before a trim
-    std::string upload_;                     // the content of a checkpoint
-    pb::CheckpointChunk part_;               // the last one of it that was sent
+    std::map<std::string, uint64_t> holds_;  // cursor name -> LSN, for holds known to exist
+    uint64_t cursor_count_ = 0;              // cursors created so far; names are never reused
+    std::string cursor_name_;                // the cursor in the pending request
+    uint64_t lsn_ = 0;                       // that cursor's LSN, or the first LSN before a trim
+    std::string upload_;                     // the checkpoint being uploaded
+    pb::CheckpointChunk part_;               // the most recently sent chunk of upload_
     std::unique_ptr<MemoryBackupSink> tar_;
     std::unique_ptr<client::BackupFetcher> fetch_;
-    uint32_t backup_member_ = 0;  // the member
-    Lsn backup_lsn_min_{};        // what a backup has that was begun now: all that is committed
+    uint32_t backup_member_ = 0;  // the member that serves the backup
+    Lsn backup_lsn_min_{};        // the backup must contain all records below this LSN
 };
 
 }  // namespace raftd::sim

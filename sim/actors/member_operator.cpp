@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "proto/errors.h"
 
 namespace raftd::sim {
@@ -102,7 +103,7 @@ void MemberOperator::step() {
             if (response->has_error()) return on_refusal(raftd::decode_error(response->error()));
             if (must_be_refused(plan_->kind))
                 throw Violation(FailureKind::correctness,
-                                "a change was begun that can't be: " + change_name());
+                                "the cluster accepted an invalid membership change: " + change_name());
             return send(Phase::list);
         case Phase::list:
         case Phase::await_transfer: return on_member_list(response->member_list());
@@ -164,7 +165,7 @@ std::optional<pb::MemberInfo> MemberOperator::provision(const pb::MemberList& li
                                                         const std::string& name) {
     const auto number = static_cast<uint32_t>(list.next_id() + offset);
     if (number > kMachinesMax) return std::nullopt;
-    // What an earlier try made is used, if no other member has its name meanwhile.
+    // Reuse a machine from an earlier attempt, unless another member has taken its name.
     while (cluster_.count() < number) {
         const bool named = cluster_.next_number() == number && !name.empty();
         cluster_.add_member(*genesis_, named ? name : Cluster::name_of(cluster_.next_number()));
@@ -195,7 +196,7 @@ void MemberOperator::run_stage(const pb::MemberList& list) {
         return run_stage(list);
     }
     if (client::has_same_members(list, *target))
-        return sleep_for(kMemberOperatorPoll * 2);  // the member to be promoted isn't yet
+        return sleep_for(kMemberOperatorPoll * 2);  // wait for the automatic promotion
     if (!lagging_.empty()) return send(Phase::status);
     pb::Request request;
     pb::ChangeMembers& change = *request.mutable_change_members();
@@ -205,7 +206,7 @@ void MemberOperator::run_stage(const pb::MemberList& list) {
     phase_ = Phase::change;
 }
 
-/// Asks the leader: a member that is to vote at once must have caught up first.
+/// Checks the leader's status for members that must catch up before they become voters.
 void MemberOperator::on_status(const pb::Status& status) {
     uint64_t progress = 0;
     for (const auto& follower : status.followers()) {
@@ -214,9 +215,12 @@ void MemberOperator::on_status(const pb::Status& status) {
         if (follower.connected() && follower.caught_up()) std::erase(lagging_, follower.id());
     }
     std::erase(lagging_, status.node_id());
-    if (progress > last_progress_) last_progress_ = progress, deadline_ = kernel_.now() + task_.timeout;
+    if (progress > last_progress_) {
+        last_progress_ = progress;
+        deadline_ = kernel_.now() + task_.timeout;
+    }
     if (lagging_.empty()) plan_->stages[stage_].must_catch_up.clear();
-    phase_ = Phase::list;  // and looks again: it may have changed
+    phase_ = Phase::list;  // the membership may have changed in the meantime
     sleep_for(lagging_.empty() ? Duration{} : kMemberOperatorPoll * 2);
 }
 
@@ -248,7 +252,7 @@ void MemberOperator::on_transfer_response(const pb::Response& response) {
     finish(ChangeStats::Outcome::refused);
 }
 
-/// P6: what is called settled is committed, and is what it is said to be.
+/// P6: checks that a member list reported as settled matches a committed configuration.
 void MemberOperator::check_settled(const pb::MemberList& list) const {
     if (!list.settled()) return;
     const InvariantChecker& checker = cluster_.checker();
@@ -262,9 +266,10 @@ void MemberOperator::check_settled(const pb::MemberList& list) const {
                ConfigChecker::is_voter(entry.config.membership, NodeId{member.id()}) == member.voter();
     }
     if (!same)
-        throw Violation(FailureKind::correctness,
-                        "n" + std::to_string(list.leader()) + " calls configuration " +
-                            std::to_string(list.config_index()) + " settled, which isn't committed so");
+        throw Violation(
+            FailureKind::correctness,
+            fmt::format("n{} reports configuration {} as settled, but no such configuration is committed",
+                        list.leader(), list.config_index()));
 }
 
 void MemberOperator::complete(const pb::MemberList& list) {

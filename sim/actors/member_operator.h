@@ -1,6 +1,4 @@
-// An operator at the command line: changes the members one after the other as raftctl does (list, ask with
-// the index expected, look again until it is settled), over leader changes, and carries on after its own
-// process has ended. What a leader calls settled is compared with Truth.
+// A simulated operator for membership changes and leadership transfers.
 #pragma once
 
 #include <memory>
@@ -13,26 +11,35 @@
 
 namespace raftd::sim {
 
+/// Performs one membership change at a time as raftctl does: it lists the members, requests the change with
+/// the expected configuration index, and polls until the change has settled. A change continues across leader
+/// changes and restarts of the operator. Throws Violation if a leader reports a configuration as settled that
+/// is not committed.
 class MemberOperator : public SimActor {
 public:
     MemberOperator(SimContext& context, Cluster& cluster, uint32_t host);
 
+    /// Describes the change or leadership transfer that start() performs.
     struct Task {
-        std::optional<ChangeKind> kind{};  // nothing: drawn from the list as it is
-        TargetBuilder target{};            // instead of a kind
-        Duration timeout = seconds(20);    // without anything moving
-        bool allows_overlap = false;       // asks although another change is under way
-        uint32_t transfer_to = 0;          // instead of a kind
-        Schedule::Event* event = nullptr;  // has the seed, and is told what was drawn
+        std::optional<ChangeKind> kind{};  // if not set, a random kind is chosen
+        TargetBuilder target{};            // if set, replaces the random plan
+        Duration timeout = seconds(20);    // the task is abandoned after this long without progress
+        bool allows_overlap = false;       // send requests even while another change is in progress
+        uint32_t transfer_to = 0;          // if not 0, transfer leadership to this member
+        Schedule::Event* event = nullptr;  // optional; supplies the seed and receives a description
     };
-    /// Requires: not busy.
+    /// Starts `task` in the background. Requires: !is_busy().
     void start(const Task& task);
     bool is_busy() const { return phase_ != Phase::idle; }
+    /// Returns the outcome of the most recently finished task.
     ChangeStats::Outcome outcome() const { return outcome_; }
+    /// Ends the current task, if any, with the outcome `abandoned`.
     void abandon();
-    /// Its process ends; another one goes on with the same.
+    /// Replaces the operator's process with a new one, which continues the current task.
     void restart();
-    /// A new member's machine was made and started.
+    /// Starts a machine for the new member with ID `list.next_id()` + `offset`, creating the machine if
+    /// needed. An empty `name` selects the host name. Returns the member's description, or std::nullopt if
+    /// the machine limit is reached, the machine is retired or its name is taken.
     std::optional<pb::MemberInfo> provision(const pb::MemberList& list, size_t offset,
                                             const std::string& name);
     ChangeStats stats;
@@ -66,9 +73,9 @@ private:
     Phase phase_ = Phase::idle;
     std::optional<ChangePlan> plan_;
     size_t stage_ = 0;
-    std::vector<uint64_t> lagging_;  // ids that must catch up before the stage
-    uint64_t last_progress_ = 0;     // what moved last: index of the configuration, progress of who joins
-    NodeId first_leader_{};          // the leader when it was asked first
+    std::vector<uint64_t> lagging_;  // members that must catch up before the current stage
+    uint64_t last_progress_ = 0;     // the last configuration index or sum of match indexes seen
+    NodeId first_leader_{};          // the leader when the task began
     bool leader_changed_ = false;
     Instant next_at_{}, deadline_{}, transfer_deadline_{};
     ChangeStats::Outcome outcome_{};

@@ -30,7 +30,7 @@ void MembershipChurn::start_change(Schedule::Event& event) {
     is_stopped_ = false;
     const auto idle = std::ranges::find_if(operators_, [](const auto& admin) { return !admin->is_busy(); });
     if (idle == operators_.end()) return;
-    random_ = Random(~event.seed);  // the operator draws from the seed itself
+    random_ = Random(~event.seed);  // inverted, because the operator uses the seed itself
     (*idle)->start({.timeout = seconds(static_cast<int64_t>(random_.between(4, 25))),
                     .allows_overlap = random_.chance(0.3),
                     .event = &event});
@@ -50,8 +50,8 @@ ChangeStats MembershipChurn::stats() const {
     return sum;
 }
 
-/// Clients hear of it too. Machines that are no longer needed are removed only after a while, so that they
-/// are in the way for some time.
+/// Gives clients the new member list. The machines of removed members keep running for a while, so that they
+/// have a chance to disrupt the cluster.
 void MembershipChurn::on_config_committed(const TrackedConfig& entry) {
     if (entry.config.membership.is_joint()) return;
     std::vector<std::string> names, addresses;
@@ -69,7 +69,8 @@ void MembershipChurn::on_config_committed(const TrackedConfig& entry) {
     }
 }
 
-/// A step of a change was taken: a crash tells most now.
+/// Sometimes schedules a crash right after a new configuration entry, when a crash is most likely to expose a
+/// bug.
 void MembershipChurn::on_config_proposed(const TrackedConfig& entry) {
     if (is_stopped_ || !random_.chance(knobs_.change_crash_chance)) return;
     const Duration wait{static_cast<int64_t>(random_.below(random_.chance(0.5) ? 3'000'000 : 100'000'000))};
@@ -102,8 +103,9 @@ void MembershipChurn::start_final_change(const std::set<uint32_t>& healed) {
             voters += member.voter();
         }
         for (pb::MemberInfo member : list.members()) {
-            const bool is_healthy = healed.contains(static_cast<uint32_t>(member.id())) ||
-                                    (new_member && member.id() == new_member->id());  // it may vote already
+            const bool is_healthy =
+                healed.contains(static_cast<uint32_t>(member.id())) ||
+                (new_member && member.id() == new_member->id());  // may be a voter already
             const bool half_replaced =
                 std::any_of(list.members().begin(), list.members().end(), [&](const pb::MemberInfo& other) {
                     return other.name() == member.name() && other.id() != member.id();
@@ -113,10 +115,10 @@ void MembershipChurn::start_final_change(const std::set<uint32_t>& healed) {
                 voters -= member.voter();
                 continue;
             }
-            if (!is_healthy) member.set_promote(false);  // it will never be caught up
+            if (!is_healthy) member.set_promote(false);  // a broken member never catches up
             target.push_back(std::move(member));
         }
-        // A member that an earlier change made is as broken as any other that isn't in the core.
+        // Add a member only on a new machine. A machine left by an earlier change was not healed.
         if (variant == 2 && !new_member && list.members_size() < 9 && cluster_.count() < list.next_id()) {
             new_member = admin.provision(list, 0, {});
             if (new_member) new_member->set_promote(true);

@@ -1,6 +1,4 @@
-// Membership churn in a run: operators that ask for one change after the other, crashes at the steps of a
-// change, machines of removed members that go away some time later; and, once all has healed, the proof that
-// the members can still be changed (L4, L5).
+// Drives the membership changes of a run.
 #pragma once
 
 #include <memory>
@@ -12,25 +10,35 @@
 
 namespace raftd::sim {
 
+/// Runs the operators that change the membership, crashes members during changes, and retires the machines of
+/// removed members after a delay. After healing, it verifies that the membership can still be changed (L4,
+/// L5).
 class MembershipChurn : public SimActor {
 public:
     MembershipChurn(SimContext& context, Cluster& cluster, std::vector<std::unique_ptr<SimClient>>& clients,
                     FaultInjector& faults, const Knobs& knobs);
     ~MembershipChurn() override;
 
-    /// An operator who is free draws a change from the event's seed, and notes there what it is.
+    /// Makes an idle operator start a change chosen by the event's seed and describe it in
+    /// `event.description`. Does nothing if all operators are busy.
     void start_change(Schedule::Event& event);
-    /// No more changes are asked for.
+    /// Abandons the changes in progress and cancels the scheduled crashes and retirements.
     void stop();
-    /// A change that no fault is in the way of, with a majority of `core` members: removes some that are not
-    /// in it, adds a new one, or changes a member's priority. Ends in change_done().
+    /// Starts a change that must succeed if the members in `healed` are healthy. The change removes unhealthy
+    /// members, adds a member or changes a priority. Poll is_final_pending() and is_final_done() for the
+    /// result.
     void start_final_change(const std::set<uint32_t>& healed);
+    /// Starts a leadership transfer to member `to`. Poll is_final_pending() and is_final_done() for the
+    /// result.
     void start_final_transfer(uint32_t to);
+    /// Returns true if the final change or transfer has completed successfully.
     bool is_final_done() const {
         return !operators_[0]->is_busy() && operators_[0]->outcome() == Outcome::completed;
     }
-    /// Asked again when it ended otherwise: a leader may be new, a follower not yet caught up.
+    /// Returns true while the final change or transfer is in progress. If it ends without completing, for
+    /// example because the leader changed, the caller should start it again.
     bool is_final_pending() const { return operators_[0]->is_busy(); }
+    /// Returns the outcomes of all operators' requests.
     ChangeStats stats() const;
 
     void fire(uint32_t kind, uint64_t data) override;
@@ -47,7 +55,7 @@ private:
     const Knobs& knobs_;
     Random random_;
     std::vector<std::unique_ptr<MemberOperator>> operators_;
-    std::set<uint32_t> leaving_;  // machines that will be removed
+    std::set<uint32_t> leaving_;  // machines whose retirement is scheduled
     bool is_stopped_ = true;
 };
 

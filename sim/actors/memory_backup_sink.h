@@ -1,4 +1,4 @@
-// Where a backup goes in the simulator.
+// An in-memory destination for backups in the simulator.
 #pragma once
 
 #include <string>
@@ -8,6 +8,7 @@
 
 namespace raftd::sim {
 
+/// Collects a downloaded backup in `bytes`, in tar format. Call `tar.finish()` after the last file.
 struct MemoryBackupSink final : client::BackupSink {
     std::string bytes;
     snapshot::TarWriter tar{[this](ByteView chunk) -> Result<void> {

@@ -64,15 +64,15 @@ void ProgressChecker::check() {
     if (now - last_check_ < window_) return;
     const Instant cutoff = now - window_;
     const InvariantChecker& checker = cluster_.checker();
-    if (checker.last_commit_at() >= cutoff && all_healthy) return;  // the usual case costs nothing more
+    if (checker.last_commit_at() >= cutoff && all_healthy) return;  // fast path for the common case
     configs_ = cluster_.possible_configs();
     if (!has_stable_majority(cutoff)) return;
     last_check_ = now;
     if (!all_healthy) coverage_.hit(CoveragePoint::majority_whole);
     if (checker.last_commit_at() < cutoff && !checker.is_leader_idle())
-        throw Violation(FailureKind::liveness,
-                        "nothing was committed for 10 election timeouts, though a majority "
-                        "stood whole and connected");
+        throw Violation(
+            FailureKind::liveness,
+            "no entry was committed for 10 election timeouts although a majority was healthy and connected");
 }
 
 bool ProgressChecker::is_connected(uint32_t a, uint32_t b, Instant cutoff) const {
@@ -88,7 +88,8 @@ bool ProgressChecker::has_stable_majority(Instant cutoff) const {
     return can_extend_to_quorum(0, candidates, cutoff);
 }
 
-/// Whether some of the candidates can join those that stand together, so that all together decide.
+/// Returns true if members from `candidates` can extend `group` to a fully connected quorum that a client can
+/// reach.
 bool ProgressChecker::can_extend_to_quorum(MemberSet group, MemberSet candidates, Instant cutoff) const {
     if (group != 0 && is_quorum(group)) return is_reachable_by_client(group, cutoff);
     while (candidates != 0) {

@@ -1,8 +1,9 @@
-// While faults go on: if a majority was intact and connected for 10 election timeouts (its members up, not
-// paused, their disks good, the links among them and to some client uncut both ways), there must have been
-// progress: something was committed in that time, or there is a leader with nothing left to commit. A
-// majority is one of each configuration that some log holds and that isn't overtaken by a committed one.
-// Looks four times per election timeout.
+// Checks liveness while faults are being injected.
+//
+// If a majority has been healthy and connected for 10 election timeouts, then an entry must have been
+// committed in that time, or the leader must have no uncommitted entries. A healthy member is up, is not
+// paused and has a working disk. A connected majority has links in both directions among its members and to
+// at least one client. The majority must be a quorum of every configuration in Cluster::possible_configs().
 #pragma once
 
 #include <map>
@@ -14,25 +15,30 @@
 
 namespace raftd::sim {
 
+/// Throws Violation if a healthy, connected majority stops committing or a client's append exceeds its
+/// deadline. Runs four times per election timeout.
 class ProgressChecker : public SimActor {
 public:
-    /// `spread`: the clocks of members run at 1 - spread at the slowest.
+    /// Creates the checker. The slowest member clock runs at a rate of 1 - `spread`, which extends the time
+    /// limit.
     ProgressChecker(SimContext& context, Cluster& cluster,
                     const std::vector<std::unique_ptr<SimClient>>& clients, double spread);
 
-    /// `members`: their progress is judged too, until end(); clients always are.
+    /// Starts the periodic checks. Client deadlines are always checked. The progress of the members is
+    /// checked only if `check_members` is true.
     void start(bool check_members);
+    /// Stops checking the progress of the members. Client deadlines are still checked.
     void stop() { checks_members_ = false; }
     void fire(uint32_t kind, uint64_t data) override;
 
 private:
-    /// Since when something is good; kNever: it isn't.
+    /// The time at which a member or link became healthy, or kNever if it is unhealthy.
     using Since = Instant;
     struct Member {
         Since healthy_since = kNever;
         uint64_t start_count = 0;
     };
-    /// Bit i - 1: machine i.
+    /// A bit mask in which bit i - 1 represents machine i.
     using MemberSet = uint64_t;
     bool is_healthy(uint32_t member) const;
     void check();
@@ -46,8 +52,8 @@ private:
     const std::vector<std::unique_ptr<SimClient>>& clients_;
     Duration window_;
     std::map<uint32_t, Member> members_;
-    std::map<std::pair<uint32_t, uint32_t>, Since> links_;  // both ways, by hosts: the lower one first
-    std::vector<const Configuration*> configs_;             // that a majority has to decide under, at present
+    std::map<std::pair<uint32_t, uint32_t>, Since> links_;  // keyed by (lower host, higher host)
+    std::vector<const Configuration*> configs_;             // the configurations that need a quorum
     Instant last_check_{};
     bool checks_members_ = false;
 };

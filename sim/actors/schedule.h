@@ -1,6 +1,5 @@
-// What is done to the cluster of a run, and when: faults, changes of the members, trims and backups. All of
-// it is drawn before the run, and each event has a seed of its own. So one can be left out while the others
-// stay what they are. Read next: sim/shrink.h.
+// The schedule of a run. All events are generated before the run and each has its own seed, so the shrinker
+// (sim/shrink.h) can remove one event without changing the others.
 #pragma once
 
 #include <array>
@@ -12,29 +11,33 @@
 
 namespace raftd::sim {
 
+/// The times of the faults, membership changes, trims and backups in a run.
 struct Schedule {
+    /// The category of an event. kGroups has the corresponding names in scenario files.
     enum class Group : uint8_t { topology, process, disk, clock, client, damage, change, retention };
     static constexpr std::array<std::string_view, 8> kGroups = {"topology", "process", "disk",   "clock",
                                                                 "client",   "damage",  "change", "retention"};
-    /// Trouble that lasts for a whole run: late and lost frames, clocks that drift, crashes at the steps of a
-    /// change, a start from the backup of another cluster.
+    /// The conditions that last for a whole run: delayed and lost frames, clock drift, crashes during
+    /// membership changes, and starting from another cluster's backup.
     static constexpr std::array<std::string_view, 4> kConditions = {"network", "drift", "strikes", "restore"};
 
+    /// One scheduled fault or operator action.
     struct Event {
-        Duration at;  // since the start, in whole microseconds
+        Duration at;  // time since the start of the fault phase, in whole microseconds
         Group group;
-        uint32_t seed;              // decides what happens, and to whom
-        std::string description{};  // the run notes it here; empty: nothing could happen
+        uint32_t seed;              // selects the action and the affected member
+        std::string description{};  // filled in by the run; empty if the event had no effect
     };
 
-    std::vector<Event> events;  // in order of time
-    Duration end{};             // of the phase with faults
-    uint32_t clients = 0;
-    std::set<std::string> disabled;  // of kConditions
-    uint64_t timing = 0;  // another number gives other delays, time-outs and records, under the same events
+    std::vector<Event> events;       // sorted by time
+    Duration end{};                  // the end of the fault phase
+    uint32_t clients = 0;            // the maximum number of clients
+    std::set<std::string> disabled;  // a subset of kConditions
+    uint64_t timing = 0;             // varies the delays, timeouts and records without changing the events
 
+    /// Returns a random schedule for the fault groups and rates in `knobs`.
     static Schedule generate(const Knobs& knobs, uint64_t seed);
-    /// Takes away the clients and conditions that this schedule leaves out.
+    /// Updates `knobs` with this schedule's duration, client limit and disabled conditions.
     void apply_to(Knobs& knobs) const;
 };
 

@@ -6,7 +6,7 @@
 namespace raftd::sim {
 namespace {
 
-constexpr uint64_t kRecordsMin = 20;  // in the backup
+constexpr uint64_t kRecordsMin = 20;  // the minimum number of records in the backup
 
 ClusterOptions source_options(ClusterOptions options, uint32_t members) {
     options.members = members;
@@ -45,8 +45,8 @@ SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options,
     for (uint32_t i = 0; i < 2; ++i) {
         ClientLoad load;
         load.appends_per_second = 20;
-        load.tail_lifetime = seconds(600);  // one that stays where it is
-        load.producer_chance = 1;           // so it sends again what has no answer
+        load.tail_lifetime = seconds(600);  // keep the same tail open
+        load.producer_chance = 1;           // always resend unanswered appends
         clients_.push_back(std::make_unique<SimClient>(context, *oracle_, kFirstClient + i, names, load));
     }
     for (uint32_t i = 1; i <= members; ++i) cluster_->start(i);
@@ -61,7 +61,7 @@ bool SourceCluster::run_until_backup(bool take_second) {
         const daemon::Node* node = cluster_->node(1);
         if (node->snapshot() == nullptr || raw(node->snapshot()->at.lsn_next) <= kRecordsMin) continue;
         if (node->snapshot()->at.index == snapshot_index) continue;
-        kernel_.run_until(kernel_.now() + milliseconds(100));  // some of what follows isn't in it
+        kernel_.run_until(kernel_.now() + milliseconds(100));  // commit some records that the backup lacks
         SimFiles files(cluster_->storage(1));
         std::string tar = make_backup(files, std::string(Cluster::kDataDir) + "/snapshot");
         if (!backup_.empty()) {

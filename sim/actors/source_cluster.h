@@ -1,6 +1,4 @@
-// A cluster that lived before the run, in the same world: with clients of its own, saved, and gone for good.
-// The run's cluster is then restored from the backup, to other members; the clients that know the former one
-// go on, and must be told that this is another.
+// The cluster that provides the backup for a run that starts with a restore.
 #pragma once
 
 #include <memory>
@@ -13,27 +11,33 @@
 
 namespace raftd::sim {
 
+/// A cluster that runs before the main cluster, is backed up and then shuts down permanently. The main
+/// cluster is restored from the backup on other machines. The source's clients keep running, and the restored
+/// cluster must reject them.
 class SourceCluster {
 public:
-    /// `successors`: how many members the next cluster has; its hosts have the numbers after this one's.
+    /// Starts a cluster of `members` members and two clients. The clients also know the addresses of the next
+    /// `restored_members` hosts, which the restored cluster will use.
     SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members,
                   uint32_t restored_members);
 
-    /// Runs until it has a snapshot that comes after some records; false: it took none within its time.
-    /// `longer`: and another one.
+    /// Runs the simulation until the cluster has a snapshot that contains records, and saves it as backup().
+    /// If `take_second` is true, also tries to save a later snapshot as later_backup(). Returns false if no
+    /// backup was taken within 60 virtual seconds.
     bool run_until_backup(bool take_second);
-    /// Its members are gone, and its clients dial on.
+    /// Kills all members. The clients keep trying to connect.
     void shut_down();
     const std::string& backup() const { return backup_; }
-    /// Of a later snapshot; empty: it took none, or none was asked for.
+    /// Returns the second backup from run_until_backup(), or an empty string if there is none.
     const std::string& later_backup() const { return later_backup_; }
     uint32_t members() const { return cluster_->count(); }
-    /// All that was saved, in the order of their LSNs.
+    /// Returns the records in backup(), in LSN order.
     const std::vector<RecordId>& records() const { return records_; }
-    /// No append of a client of it was committed since end(): it would be another cluster's.
+    /// Returns true if no append of this cluster's clients was acknowledged after shut_down(). Such an
+    /// acknowledgment could only come from the restored cluster.
     bool has_no_new_acks() const;
 
-    /// Numbers of its clients.
+    /// The number of this cluster's first client.
     static constexpr uint32_t kFirstClient = 70;
 
 private:

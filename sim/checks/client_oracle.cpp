@@ -2,12 +2,14 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace raftd::sim {
 namespace {
 
 constexpr uint32_t kRecordMagic = 0x5eed'0001, kIncompressibleMagic = 0x5eed'0002;
 
-/// Rising bytes: the filling of each record is a piece of them, so that one compare checks it.
+/// Returns a slice of a repeating sequence of increasing bytes, so that one memcmp() can verify a payload.
 const std::byte* ramp_bytes(uint64_t seq, size_t bytes) {
     static const std::vector<std::byte> kRamp = [] {
         std::vector<std::byte> ramp(size_t{1} << 16);
@@ -34,7 +36,7 @@ const std::byte* random_bytes(uint64_t seq, size_t bytes) {
 void ClientOracle::fail(const std::string& message) { throw Violation(FailureKind::correctness, message); }
 
 std::string ClientOracle::describe(RecordId id) {
-    return "record " + std::to_string(id.seq) + " of client " + std::to_string(id.client);
+    return fmt::format("record {} of client {}", id.seq, id.client);
 }
 
 void ClientOracle::encode(RecordId id, MutableBytes into, bool is_incompressible) {
@@ -71,22 +73,22 @@ void ClientOracle::assign_lsn(RecordId id, uint64_t lsn, const char* verb) {
         records_by_lsn_.resize(std::max<size_t>(lsn + 1, records_by_lsn_.size() * 2));
     RecordId& existing = records_by_lsn_[lsn];
     if (existing.client != 0 && (existing.client != id.client || existing.seq != id.seq))
-        fail(describe(id) + " is " + verb + " at LSN " + std::to_string(lsn) + ", where " +
-             describe(existing) + " stands");
+        fail(fmt::format("{} was {} at LSN {}, which already holds {}", describe(id), verb, lsn,
+                         describe(existing)));
     existing = id;
     RecordState& state = state_of(id);
     if (state.lsn != 0 && state.lsn != lsn)
-        fail(describe(id) + " is " + verb + " at LSN " + std::to_string(lsn) + " and stands at " +
-             std::to_string(state.lsn) + " too");
+        fail(fmt::format("{} was {} at LSN {} but is also at LSN {}", describe(id), verb, lsn, state.lsn));
     state.lsn = lsn;
     if (raw(checker_.committed_lsn_end()) <= lsn)
-        fail(describe(id) + " is " + verb + " at LSN " + std::to_string(lsn) + " before it was committed");
+        fail(fmt::format("{} was {} at LSN {} before it was committed", describe(id), verb, lsn));
 }
 
 void ClientOracle::on_acked(RecordId first, uint32_t count, Lsn lsn, Lsn lsn_min) {
     if (lsn < lsn_min)
-        fail(describe(first) + " was acknowledged at LSN " + std::to_string(raw(lsn)) + ", below " +
-             std::to_string(raw(lsn_min)) + ", which was acknowledged before it was sent");
+        fail(fmt::format(
+            "{} was acknowledged at LSN {}, but all LSNs below {} were committed before it was sent",
+            describe(first), lsn, lsn_min));
     for (uint32_t i = 0; i < count; ++i) {
         RecordId id{first.client, first.seq + i};
         assign_lsn(id, raw(lsn) + i, "acknowledged");
@@ -107,7 +109,7 @@ void ClientOracle::on_refused(RecordId first, uint32_t count) {
     for (uint32_t i = 0; i < count; ++i) {
         RecordState& state = state_of({first.client, first.seq + i});
         if (state.lsn != 0)
-            fail(describe(first) + " was refused and stands at LSN " + std::to_string(state.lsn));
+            fail(fmt::format("{} was refused but is in the log at LSN {}", describe(first), state.lsn));
         state.status = AppendStatus::refused;
     }
     coverage_.hit(CoveragePoint::append_refused_client);
@@ -124,7 +126,7 @@ void ClientOracle::on_unknown(RecordId first, uint32_t count) {
 
 void ClientOracle::add_restored_records(const std::vector<RecordId>& records) {
     for (const RecordId& id : records) {
-        assign_lsn(id, raw(acked_end_), "saved");
+        assign_lsn(id, raw(acked_end_), "restored");
         state_of(id).status = AppendStatus::acked;
         first_source_client_ = std::min(first_source_client_, id.client);
         acked_end_ = acked_end_ + 1;
@@ -134,12 +136,12 @@ void ClientOracle::add_restored_records(const std::vector<RecordId>& records) {
 void ClientOracle::on_delivered(Lsn lsn, ByteView record) {
     RecordId id;
     if (!decode(record, id))
-        fail("the record at LSN " + std::to_string(raw(lsn)) + " isn't what any client sent");
+        fail(fmt::format("the record at LSN {} does not match any record that a client sent", lsn));
     RecordState& state = state_of(id);
     if (id.client >= first_source_client_ && state.lsn != raw(lsn))
-        fail(describe(id) + " of another cluster stands at LSN " + std::to_string(raw(lsn)));
+        fail(fmt::format("{} was sent to another cluster but is in the log at LSN {}", describe(id), lsn));
     if (state.status == AppendStatus::refused)
-        fail(describe(id) + " was refused and stands at LSN " + std::to_string(raw(lsn)));
+        fail(fmt::format("{} was refused but is in the log at LSN {}", describe(id), lsn));
     if (state.status == AppendStatus::unknown && state.lsn == 0)
         coverage_.hit(CoveragePoint::append_unknown_landed);
     assign_lsn(id, raw(lsn), "delivered");
@@ -148,16 +150,16 @@ void ClientOracle::on_delivered(Lsn lsn, ByteView record) {
 void ClientOracle::check_complete(Lsn end) const {
     for (uint64_t lsn = raw(first_lsn()); lsn < raw(end); ++lsn)
         if (lsn >= records_by_lsn_.size() || records_by_lsn_[lsn].client == 0)
-            fail("nobody knows the record at LSN " + std::to_string(lsn));
+            fail(fmt::format("no client has seen the record at LSN {}", lsn));
     for (uint32_t client = 0; client < records_by_client_.size(); ++client)
         for (uint64_t seq = 0; seq < records_by_client_[client].size(); ++seq)
-            // One that was answered without its LSN may have been trimmed before any client read it.
+            // A record that was acknowledged without an LSN may have been trimmed before any client read it.
             if (records_by_client_[client][seq].status == AppendStatus::acked &&
                 records_by_client_[client][seq].lsn == 0 && first_lsn() == Lsn{1})
-                fail(describe({client, seq}) + " was acknowledged and is nowhere");
+                fail(describe({client, seq}) + " was acknowledged but is not in the log");
     if (acked_end_ > end)
-        fail("the log ends at LSN " + std::to_string(raw(end)) + ", but appends up to " +
-             std::to_string(raw(acked_end_)) + " were acknowledged");
+        fail(fmt::format("the log ends at LSN {}, but appends up to LSN {} were acknowledged", end,
+                         acked_end_));
 }
 
 }  // namespace raftd::sim

@@ -1,10 +1,11 @@
-// What clients were told, against what the log holds: where each record stands, and what became of each
-// append.
-// - an acknowledged append stands at its LSNs, once, on every member, for ever; a refused one never appears
-// - LSNs are dense, and each has one record
-// - an append acknowledged before another was sent has the smaller LSN
-// - a linearizable read sees everything that was acknowledged before it began
-// A violated rule throws Violation. Records carry their client and number, so a look at one finds its append.
+// Checks the responses that clients received against the contents of the log:
+// - An acknowledged append appears exactly once, at its log sequence numbers (LSNs), on every member.
+// - A refused append never appears.
+// - LSNs have no gaps, and each LSN has exactly one record.
+// - An append that was acknowledged before another append was sent has the lower LSN.
+// - A linearizable read sees every append that was acknowledged before the read began (checked by SimClient).
+//
+// Each record contains its client and sequence number, so a record that is read identifies its append.
 #pragma once
 
 #include <string>
@@ -14,12 +15,14 @@
 
 namespace raftd::sim {
 
-/// Number `seq` (from 1) of client `client`.
+/// Identifies a test record by the client that sent it and its sequence number, which starts at 1.
 struct RecordId {
     uint32_t client = 0;
     uint64_t seq = 0;
 };
 
+/// Tracks the outcome and the LSN of every record that simulated clients send. The on_*() functions throw
+/// Violation if an observation contradicts an earlier one.
 class ClientOracle {
 public:
     static constexpr uint32_t kRecordBytesMin = 16;
@@ -27,25 +30,34 @@ public:
     ClientOracle(const InvariantChecker& checker, Coverage& coverage)
         : checker_(checker), coverage_(coverage) {}
 
-    /// Begins with these records, of clients of another cluster, from LSN 1 on: none of theirs may follow.
+    /// Registers the records of a restored backup as acknowledged, starting at LSN 1. Any further record from
+    /// the source cluster's clients is a violation.
     void add_restored_records(const std::vector<RecordId>& records);
-    /// A record of `bytes` (at least kRecordBytesMin) that says who it is.
+    /// Fills `into`, which must have at least kRecordBytesMin bytes, with `id` and a payload derived from
+    /// `id`.
     static void encode(RecordId id, MutableBytes into, bool is_incompressible = false);
+    /// Extracts the ID from a record. Returns false if `record` is not an intact result of encode().
     static bool decode(ByteView record, RecordId& id);
 
-    /// After the highest acknowledged LSN: what is sent from now on must land there or later.
+    /// Returns the LSN after the highest acknowledged record. An append sent now must get at least this LSN.
     Lsn acked_end() const { return acked_end_; }
+    /// Records that `count` records starting with `first` were acknowledged at `lsn`. `lsn_min` is the value
+    /// that acked_end() had when the append was sent.
     void on_acked(RecordId first, uint32_t count, Lsn lsn, Lsn lsn_min);
-    /// Committed, at LSNs that the cluster no longer remembers: they must turn up by the end.
+    /// Records an append that was acknowledged as committed at LSNs that the cluster no longer remembers.
+    /// check_complete() requires that a reader has seen its records.
     void on_acked_without_lsn(RecordId first, uint32_t count);
+    /// Records that the cluster refused an append. Its records must never appear in the log.
     void on_refused(RecordId first, uint32_t count);
+    /// Records that the outcome of an append is unknown. Its records may or may not appear in the log.
     void on_unknown(RecordId first, uint32_t count);
-    /// A tail of any member gave this record.
+    /// Records that a reader received `record` at `lsn`, and checks the record against earlier observations.
     void on_delivered(Lsn lsn, ByteView record);
     uint64_t records_acked() const { return acked_; }
-    /// Records below this were trimmed: no member has to give them.
+    /// Returns the first LSN that every member must still be able to serve. Earlier records were trimmed.
     Lsn first_lsn() const { return checker_.first_lsn(); }
-    /// All LSNs below this, except trimmed ones, have been seen by some tail. For the end of a run.
+    /// Throws Violation unless the record at every untrimmed LSN below `end` is known and every acknowledged
+    /// record is in the log. Call at the end of a run.
     void check_complete(Lsn end) const;
 
 private:
@@ -62,8 +74,8 @@ private:
     const InvariantChecker& checker_;
     Coverage& coverage_;
     std::vector<std::vector<RecordState>> records_by_client_;  // [client][seq]
-    std::vector<RecordId> records_by_lsn_;                     // by LSN; client 0: not known yet
-    uint32_t first_source_client_ = UINT32_MAX;  // clients with these numbers are the other cluster's
+    std::vector<RecordId> records_by_lsn_;                     // client 0 means not yet known
+    uint32_t first_source_client_ = UINT32_MAX;  // clients from this number up used the source cluster
     Lsn acked_end_{1};
     uint64_t acked_ = 0;
 };

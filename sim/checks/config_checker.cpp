@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <set>
 
+#include "base/format.h"
+
 namespace raftd::sim {
 namespace {
 
@@ -31,7 +33,7 @@ const Member* find_in_set(const std::vector<Member>& voter_set, NodeId id) {
     return nullptr;
 }
 
-/// No voter of the one belongs to the other.
+/// Returns true if no voter of `a` is a member of `b`.
 bool are_disjoint(const Configuration& a, const Configuration& b) {
     return std::none_of(a.current.begin(), a.current.end(), [&](const Member& member) {
         return !member.learner && find_in_set(b.current, member.id) != nullptr;
@@ -122,13 +124,13 @@ std::optional<std::string> ConfigChecker::append(uint32_t member, uint64_t index
                            .id_max = configs_[before].id_max,
                            .previous = before};
     if (infos == nullptr)
-        return "made configuration " + std::to_string(index) + " and doesn't know its members";
+        return fmt::format("created configuration {} without the names and addresses of its members", index);
     proposed.config.infos = *infos;
     for (const auto* voter_set : {&membership.current, &membership.incoming})
         for (const Member& listed : *voter_set) proposed.id_max = std::max(proposed.id_max, listed.id);
     if (auto violation = check_proposal(configs_[before], proposed, proposer))
-        return "made configuration " + text_of(membership) + " behind " +
-               text_of(configs_[before].config.membership) + ": " + *violation;
+        return fmt::format("created configuration {} after {}: {}", text_of(membership),
+                           text_of(configs_[before].config.membership), *violation);
     track_promotions(configs_[before], proposed);
     configs_.push_back(std::move(proposed));
     stack.push_back(it->second);
@@ -139,8 +141,8 @@ std::optional<std::string> ConfigChecker::append(uint32_t member, uint64_t index
 std::optional<std::string> ConfigChecker::check_proposal(const TrackedConfig& before,
                                                          const TrackedConfig& proposed,
                                                          const Proposer& proposer) const {
-    if (before.index > proposer.commit) return "the one before isn't committed";
-    if (!proposer.has_committed_in_term) return "nothing of its term is committed";
+    if (before.index > proposer.commit) return "the previous configuration is not committed";
+    if (!proposer.has_committed_in_term) return "the leader has not committed an entry of its own term";
     if (auto violation = check_transition(before.config.membership, proposed.config.membership))
         return violation;
     if (auto violation = check_ids(before, proposed)) return violation;
@@ -149,8 +151,7 @@ std::optional<std::string> ConfigChecker::check_proposal(const TrackedConfig& be
         if (is_voter(before.config.membership, id) || id == NodeId{proposer.member}) continue;
         const uint64_t lag = proposer.lag(id);
         if (lag > proposer.lag_max)
-            return "member " + std::to_string(raw(id)) + " is to vote and lacks " + std::to_string(lag) +
-                   " entries";
+            return fmt::format("member {} becomes a voter while it is {} entries behind", id, lag);
     }
     return std::nullopt;
 }
@@ -159,20 +160,22 @@ std::optional<std::string> ConfigChecker::check_transition(const Configuration& 
                                                            const Configuration& after) const {
     for (const auto* voter_set : {&after.current, &after.incoming}) {
         if (voter_set == &after.incoming && !after.is_joint()) break;
-        if (voter_ids(*voter_set).empty()) return "nobody votes";
+        if (voter_ids(*voter_set).empty()) return "there are no voters";
         for (size_t i = 1; i < voter_set->size(); ++i)
-            if ((*voter_set)[i - 1].id >= (*voter_set)[i].id) return "a member twice, or not in order";
+            if ((*voter_set)[i - 1].id >= (*voter_set)[i].id)
+                return "member IDs are duplicated or not sorted";
     }
     if (before.is_joint()) {
         if (after.is_joint() || after.current != before.incoming)
-            return "a joint one is followed by its new half alone";
+            return "C_old,new must be followed by C_new";
         return std::nullopt;
     }
     if (after.is_joint()) {
-        if (after.current != before.current) return "the old half isn't what was in force";
+        if (after.current != before.current) return "C_old differs from the previous configuration";
         return std::nullopt;
     }
-    if (voter_ids(before.current) != voter_ids(after.current)) return "voters change without a joint step";
+    if (voter_ids(before.current) != voter_ids(after.current))
+        return "the voters changed without joint consensus";
     return std::nullopt;
 }
 
@@ -180,21 +183,21 @@ std::optional<std::string> ConfigChecker::check_ids(const TrackedConfig& before,
                                                     const TrackedConfig& proposed) const {
     for (const auto* voter_set : {&proposed.config.membership.current, &proposed.config.membership.incoming})
         for (const Member& member : *voter_set) {
-            const std::string label = "member " + std::to_string(raw(member.id));
+            const std::string label = fmt::format("member {}", member.id);
             auto info = proposed.config.infos.find(member.id);
-            if (info == proposed.config.infos.end()) return label + " has no name nor address";
+            if (info == proposed.config.infos.end()) return label + " has no name or address";
             auto known = before.config.infos.find(member.id);
             if (known != before.config.infos.end()) {
                 if (known->second.incarnation != info->second.incarnation)
-                    return label + " has another incarnation";
+                    return label + " changed its incarnation";
             } else if (member.id <= before.id_max) {
-                return label + " has an id that was used";
+                return label + " reuses an old ID";
             }
         }
     return std::nullopt;
 }
 
-/// No two voters of a half have the same name or address: it wouldn't be clear which of them is meant.
+/// Checks that no two voters in the same set share a name or an address, which would be ambiguous.
 std::optional<std::string> ConfigChecker::check_names(const TrackedConfig& proposed) const {
     for (const auto* voter_set :
          {&proposed.config.membership.current, &proposed.config.membership.incoming}) {
@@ -202,13 +205,14 @@ std::optional<std::string> ConfigChecker::check_names(const TrackedConfig& propo
         for (NodeId id : voter_ids(*voter_set)) {
             const daemon::MemberInfo& info = proposed.config.infos.at(id);
             for (const std::string& text : {info.name, info.peer, info.client})
-                if (!text.empty() && !seen.insert(text).second) return "two voters are " + text;
+                if (!text.empty() && !seen.insert(text).second)
+                    return "two voters share the name or address " + text;
         }
     }
     return std::nullopt;
 }
 
-/// The member that meant a learner to be promoted; another one may do it.
+/// Remembers which leader marked each learner for promotion, to count promotions by a different leader.
 void ConfigChecker::track_promotions(const TrackedConfig& before, TrackedConfig& proposed) {
     const Configuration& after = proposed.config.membership;
     for (const Member& member : after.is_joint() ? after.incoming : after.current) {

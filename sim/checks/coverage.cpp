@@ -6,14 +6,14 @@
 namespace raftd::sim {
 namespace {
 
-/// Profiles as a set.
+/// A bit mask indexed by Profile.
 using ProfileSet = uint32_t;
 constexpr ProfileSet profile_set(std::initializer_list<Profile> profiles) {
     ProfileSet set = 0;
     for (Profile profile : profiles) set |= 1u << static_cast<uint32_t>(profile);
     return set;
 }
-constexpr ProfileSet kNoProfiles = 0;  // counted; too rare to be demanded of a batch
+constexpr ProfileSet kNoProfiles = 0;  // the point is counted, but is too rare to require
 constexpr ProfileSet kAllProfiles = ~0u;
 constexpr ProfileSet kSwarm = profile_set({Profile::swarm});
 constexpr ProfileSet kFaultProfiles =
@@ -29,7 +29,7 @@ constexpr ProfileSet kCorruption = profile_set({Profile::swarm, Profile::damage}
 
 struct PointInfo {
     std::string_view name;
-    ProfileSet required_in;  // where a batch has to reach it
+    ProfileSet required_in;  // the profiles in which a batch must reach the point
 };
 constexpr PointInfo kPoints[] = {
     {"leader_elected", kAllProfiles},

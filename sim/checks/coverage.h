@@ -1,6 +1,6 @@
-// "Sometimes" points: situations that a run of many seeds must have met, else the faults are too tame to mean
-// much. Each is a counter with a name and the profiles in which a batch of kBatchSeeds must have reached it;
-// raftsim prints them at the end and fails when one that must be reached wasn't.
+// Coverage points count situations that the simulator must produce at least sometimes. If a batch of seeds
+// never reaches one, the faults are too mild for a pass to mean much. raftsim prints the counters at the end,
+// and fails if a batch of at least kBatchSeeds seeds missed a point that its profile requires.
 #pragma once
 
 #include <array>
@@ -11,110 +11,112 @@
 
 namespace raftd::sim {
 
-/// Which kinds of faults a run may draw.
+/// Selects the kinds of faults that a run may inject.
 enum class Profile : uint8_t {
-    swarm,
-    quiet,
-    crash,
-    disk,
-    network,
-    speed,
-    damage,
-    churn,
-    install,
-    restored,
-    bounded
+    swarm,     // a random subset of the fault groups
+    quiet,     // no faults
+    crash,     // process faults
+    disk,      // process and disk faults
+    network,   // partitions, and lost, delayed or corrupt frames
+    speed,     // no faults and a fixed load, to measure the simulator
+    damage,    // process faults and corruption on disk
+    churn,     // membership changes under random faults
+    install,   // crashes and partitions with a short log, to force snapshot transfers
+    restored,  // like swarm, but the cluster starts from a backup
+    bounded    // crashes and partitions with a retention policy and small disks
 };
+/// Returns the profile named `text`, or std::nullopt if there is none.
 std::optional<Profile> parse_profile(std::string_view text);
 std::string_view text_of(Profile profile);
 
+/// A situation whose occurrences the simulator counts to show that the faults exercise it.
 enum class CoveragePoint : uint8_t {
     leader_elected,
     leader_deposed,  // a leader saw a later term, or lost its majority
-    two_leaders,     // an old one still believes to lead while a newer one does
+    two_leaders,     // a leader was elected while an old leader was still active
     vote_refused,
-    vote_split,          // two members asked for votes in a term, and neither won it
-    term_lost,           // a term in which votes were asked for and no member won
-    log_cut,             // a follower replaced entries
-    log_cut_long,        // ten entries or more
-    append_refused,      // by a follower: conflict
+    vote_split,          // several candidates ran in a term, and none won
+    term_lost,           // an election ended without a winner
+    log_cut,             // a follower truncated its log
+    log_cut_long,        // a truncation removed ten or more entries
+    append_refused,      // a follower rejected AppendEntries because of a conflict
     old_term_committed,  // an entry of an earlier term was committed through a later one
-    commit_lead_change,  // the first commit of a new leader while the old one still lives
-    leader_disk_behind,  // committed by the others before the leader's own disk had it
+    commit_lead_change,  // a new leader first committed while the old leader was still active
+    leader_disk_behind,  // an entry was committed before it was durable on the leader
     restarted,
-    restarted_torn,         // a power cut lost something that was written and not synced
-    power_cut_inside_turn,  // at the nth call of the disk
-    all_down,               // every member at once
+    restarted_torn,         // a power loss discarded unsynced log changes
+    power_cut_inside_turn,  // power was lost during a disk call
+    all_down,               // all members were down at once
     sync_failed,
     disk_full,
     disk_hung,
-    rotted,              // bits of a member's disk changed
-    rot_survived,        // it started with them all the same, equal to the others
-    hole_met,            // a damaged range of its log with both ends known
-    hole_repaired,       // and its bytes came back
-    file_repaired,       // a damaged archive or state was fetched again
-    member_unstartable,  // it ended or refused to start because of them
-    put_back,            // an old image of a member's disk replaced its disk
+    rotted,              // data on a member's disk was corrupted
+    rot_survived,        // a member started successfully despite corruption
+    hole_met,            // a member found a hole: a corrupt log range with known ends
+    hole_repaired,       // a hole was repaired
+    file_repaired,       // a corrupt archive or state file was fetched again
+    member_unstartable,  // a member exited or refused to start because of corruption
+    put_back,            // a member's disk was rolled back to an old image
     put_back_refused,
     frame_corrupted,
     append_committed,
     append_refused_client,
     append_unknown,
     append_unknown_landed,
-    append_repeated,            // a retry was told what became of the first attempt
-    append_repeated_forgotten,  // only that it is committed
-    producer_fenced,            // another session opened it
-    producer_expired,           // a client found its producer forgotten
-    producer_returned,          // a name came back after that, with its count
-    producer_unsure,            // one came back that is no longer remembered
-    store_spoiled,              // the state's store was deleted, rolled back, damaged or another's
+    append_repeated,            // a retry received the result of the first attempt
+    append_repeated_forgotten,  // a retry was reported as committed, but without its LSN
+    producer_fenced,            // another session opened the same producer
+    producer_expired,           // a client found that its producer was evicted
+    producer_returned,          // an evicted producer was reopened with its record count
+    producer_unsure,            // an evicted producer was reopened, and its count was lost
+    store_spoiled,              // the state store was deleted, rolled back, corrupted or swapped
     client_frame_doubled,
-    append_acked_while_cut,  // during a partition or with a member down
-    tail_moved,              // went on at another member
+    append_acked_while_cut,  // an append was acknowledged while a link was blocked
+    tail_moved,              // a reader reopened its stream, possibly on another member
     read_confirmed,
     frame_stray,
     connection_timed_out,
     segment_rolled,
     wall_jumped,
     healed_with_minority_dead,
-    majority_whole,   // a majority was intact and connected for long, while something else was broken
-    states_compared,  // of two members at the same applied index
+    majority_whole,   // a majority stayed healthy and connected during another fault
+    states_compared,  // two members' states were compared at the same applied index
     config_committed,
     config_cut,  // a configuration entry was truncated
     joint_committed,
-    joint_left_by_another_leader,  // than the one that began it
-    leader_lost_while_joint,       // it went down with a joint configuration in force
+    joint_left_by_another_leader,  // C_new was created by a different leader than C_old,new
+    leader_lost_while_joint,       // a leader went down during joint consensus
     leader_removed_itself,
-    all_replaced,  // no member is the same
-    promoted_by_itself,
-    promoted_by_another_leader,  // than the one that took the learner in
-    commit_by_other_members,     // by a leader of another configuration than the old one that still lives
-    removed_member_told,         // by a refused vote: it is silent from then on
+    all_replaced,                // a change replaced every voter
+    promoted_by_itself,          // a learner was promoted automatically
+    promoted_by_another_leader,  // the promoting leader was not the one that added the learner
+    commit_by_other_members,     // a leader committed while an old leader had another configuration
+    removed_member_told,         // a member learned of its removal from a rejected vote request
     change_completed,
-    change_resumed,  // completed under another leader than it was asked of
+    change_resumed,  // a change completed after the leader changed
     change_would_lose_quorum,
-    change_while_joint,  // refused: another one is under way
+    change_while_joint,  // a change was refused because another was in progress
     dead_address_refused,
     wrong_address_refused,
     used_id_refused,
     transfer_done,
-    transfer_refused,   // to a learner
-    transfer_ended,     // the target lagged, was dead or away
-    core_extended,      // a healed majority needed more members, for a configuration not committed
-    archives_compared,  // of two members, with the same range
+    transfer_refused,   // a leadership transfer to a learner was refused
+    transfer_ended,     // a transfer timed out because the target was behind or unreachable
+    core_extended,      // an uncommitted configuration required healing more members
+    archives_compared,  // two members' archives of the same range were compared
     snapshot_installed,
-    trimmed,             // as an operator asked
-    trim_held,           // came less far than asked, for a cursor or a checkpoint
+    trimmed,             // an operator's trim request removed records
+    trim_held,           // a cursor or a checkpoint limited a trim
     hold_kept,           // a cursor's hold was acknowledged
-    checkpoint_put,      // whole
-    saved,               // a snapshot, to one file
-    read_trimmed,        // a reader was told that its record is gone
-    restored,            // the cluster began with the backup of another
-    other_cluster_told,  // to a client that knows that one
-    restored_otherwise,  // a member began with another backup than the others
+    checkpoint_put,      // a checkpoint was uploaded completely
+    saved,               // a backup was downloaded
+    read_trimmed,        // a reader requested a trimmed record
+    restored,            // the cluster started from another cluster's backup
+    other_cluster_told,  // a connection meant for another cluster was rejected
+    restored_otherwise,  // one member was restored from a different backup
     killed_inside_job,   // the process was killed at a disk call, and the page cache survived
     lookup_failed,
-    log_end_corrupted,  // several blocks, up to the end of the log
+    log_end_corrupted,  // several blocks at the end of the log were corrupted
     log_rolled_back,    // only wal/ was replaced by an older copy
     majority_corrupt,   // membership changes left too few intact voters, so only safety was checked
     count_,
@@ -122,16 +124,17 @@ enum class CoveragePoint : uint8_t {
 inline constexpr size_t kCoveragePointCount = static_cast<size_t>(CoveragePoint::count_);
 std::string_view text_of(CoveragePoint point);
 
-/// This many seeds of a profile together must reach each of its points.
+/// The smallest batch of seeds that must reach all required coverage points of its profile.
 inline constexpr uint64_t kBatchSeeds = 200;
+/// Returns true if a batch of kBatchSeeds seeds of `profile` must reach `point`.
 bool is_required(CoveragePoint point, Profile profile);
 
-/// Counters of one run, or the sum of many.
+/// The number of times each coverage point was reached in one run or in a batch of runs.
 struct Coverage {
     std::array<uint64_t, kCoveragePointCount> counts{};
     void hit(CoveragePoint point, uint64_t times = 1) { counts[static_cast<size_t>(point)] += times; }
     uint64_t operator[](CoveragePoint point) const { return counts[static_cast<size_t>(point)]; }
-    /// Names of the points that a batch of this profile must have reached and this one didn't.
+    /// Returns the space-separated names of the points that `profile` requires and that were never reached.
     std::string missing(Profile profile) const;
     void add(const Coverage& other) {
         for (size_t i = 0; i < kCoveragePointCount; ++i) counts[i] += other.counts[i];

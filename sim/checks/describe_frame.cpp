@@ -1,14 +1,13 @@
 #include "sim/checks/describe_frame.h"
 
+#include "base/format.h"
 #include "proto/client.h"
 #include "proto/peer.h"
 
 namespace raftd::sim {
 namespace {
 
-std::string entry_id_text(uint64_t index, uint64_t term) {
-    return std::to_string(index) + "@" + std::to_string(term);
-}
+std::string entry_id_text(uint64_t index, uint64_t term) { return fmt::format("{}@{}", index, term); }
 
 template <class Fixed, class Text>
 std::string describe_fixed(ByteView payload, Text&& text) {
@@ -18,10 +17,9 @@ std::string describe_fixed(ByteView payload, Text&& text) {
 
 std::string append_text(const proto::FrameHeader& header, ByteView payload) {
     return describe_fixed<proto::AppendRequest>(payload, [&](const auto& m) {
-        return "client-append #" + std::to_string(header.stream) +
-               " producer=" + std::to_string(m.draft.producer) + "/" +
-               std::to_string(m.draft.producer_epoch) + ":" + std::to_string(m.draft.sequence) + " x" +
-               std::to_string(m.draft.record_count) + ((m.flags & proto::kAppendResume) != 0 ? " run" : "");
+        return fmt::format("client-append #{} producer={}/{}:{} x{}{}", header.stream, m.draft.producer,
+                           m.draft.producer_epoch, m.draft.sequence, m.draft.record_count,
+                           (m.flags & proto::kAppendResume) != 0 ? " run" : "");
     });
 }
 
@@ -32,8 +30,7 @@ std::string append_done_text(ByteView payload) {
             proto::AppendResponseItem item;
             if (payload.size() < sizeof m + (i + 1) * sizeof item) break;
             std::memcpy(&item, payload.data() + sizeof m + i * sizeof item, sizeof item);
-            text += " #" + std::to_string(item.stream) + "=" +
-                    std::to_string(static_cast<uint32_t>(item.code)) + "@" + std::to_string(item.lsn_first);
+            text += fmt::format(" #{}={}@{}", item.stream, static_cast<uint32_t>(item.code), item.lsn_first);
         }
         return text;
     });
@@ -44,18 +41,17 @@ std::string snapshot_text(const proto::FrameHeader& header, ByteView payload) {
     switch (static_cast<FrameType>(header.type)) {
         case FrameType::install_snapshot:
             return describe_fixed<proto::InstallSnapshot>(payload, [](const auto& m) {
-                return "snapshot-offer term=" + std::to_string(m.term) +
-                       " at=" + entry_id_text(m.last_included_index, m.last_included_term);
+                return fmt::format("snapshot-offer term={} at={}", m.term,
+                                   entry_id_text(m.last_included_index, m.last_included_term));
             });
         case FrameType::file_request:
             return describe_fixed<proto::FileRequest>(payload, [](const auto& m) {
-                return "file-ask " + std::string(m.name, strnlen(m.name, sizeof m.name)) +
-                       " offset=" + std::to_string(m.offset);
+                return fmt::format("file-ask {} offset={}",
+                                   std::string_view(m.name, strnlen(m.name, sizeof m.name)), m.offset);
             });
         case FrameType::file_chunk:
             return describe_fixed<proto::FileChunk>(payload, [](const auto& m) {
-                return "file-part code=" + std::to_string(m.code) + " offset=" + std::to_string(m.offset) +
-                       " of=" + std::to_string(m.file_bytes);
+                return fmt::format("file-part code={} offset={} of={}", m.code, m.offset, m.file_bytes);
             });
         default: return "?";
     }
@@ -68,32 +64,27 @@ std::string describe_frame(const proto::FrameHeader& header, ByteView payload) {
     switch (static_cast<FrameType>(header.type)) {
         case FrameType::append_entries:
             return describe_fixed<proto::AppendEntries>(payload, [](const auto& m) {
-                return "append term=" + std::to_string(m.term) +
-                       " prev=" + entry_id_text(m.prev_index, m.prev_term) +
-                       " last=" + std::to_string(m.last) + " commit=" + std::to_string(m.commit) +
-                       " round=" + std::to_string(m.round);
+                return fmt::format("append term={} prev={} last={} commit={} round={}", m.term,
+                                   entry_id_text(m.prev_index, m.prev_term), m.last, m.commit, m.round);
             });
         case FrameType::append_ack:
             return describe_fixed<proto::AppendAck>(payload, [](const auto& m) {
-                return "append-ok term=" + std::to_string(m.term) + " match=" + std::to_string(m.match) +
-                       " round=" + std::to_string(m.round);
+                return fmt::format("append-ok term={} match={} round={}", m.term, m.match, m.round);
             });
         case FrameType::append_reject:
             return describe_fixed<proto::AppendReject>(payload, [](const auto& m) {
-                return "append-no term=" + std::to_string(m.term) + " why=" + std::to_string(m.reason) +
-                       " hint=" + entry_id_text(m.hint_index, m.hint_term) +
-                       " last=" + std::to_string(m.last) + " round=" + std::to_string(m.round);
+                return fmt::format("append-no term={} why={} hint={} last={} round={}", m.term, m.reason,
+                                   entry_id_text(m.hint_index, m.hint_term), m.last, m.round);
             });
         case FrameType::request_vote:
             return describe_fixed<proto::RequestVote>(payload, [](const auto& m) {
-                return std::string((m.flags & 1) != 0 ? "pre-vote" : "vote") +
-                       " term=" + std::to_string(m.term) +
-                       " last=" + entry_id_text(m.last_index, m.last_term);
+                return fmt::format("{} term={} last={}", (m.flags & 1) != 0 ? "pre-vote" : "vote", m.term,
+                                   entry_id_text(m.last_index, m.last_term));
             });
         case FrameType::vote_response:
             return describe_fixed<proto::VoteResponse>(payload, [](const auto& m) {
-                return std::string((m.flags & 1) != 0 ? "pre-vote-" : "vote-") +
-                       ((m.flags & 2) != 0 ? "yes" : "no") + " term=" + std::to_string(m.term);
+                return fmt::format("{}-{} term={}", (m.flags & 1) != 0 ? "pre-vote" : "vote",
+                                   (m.flags & 2) != 0 ? "yes" : "no", m.term);
             });
         case FrameType::read_index: return "read-index";
         case FrameType::read_index_response: return "read-index-ok";
@@ -109,14 +100,12 @@ std::string describe_frame(const proto::FrameHeader& header, ByteView payload) {
         case FrameType::tail_open: return "tail-open";
         case FrameType::tail_data:
             return describe_fixed<proto::TailData>(payload, [](const auto& m) {
-                return "tail-data after=" + std::to_string(m.prev_index) +
-                       " commit=" + std::to_string(m.commit_index);
+                return fmt::format("tail-data after={} commit={}", m.prev_index, m.commit_index);
             });
         case FrameType::tail_credit: return "tail-credit";
         case FrameType::tail_end:
             return describe_fixed<proto::TailEnd>(payload, [](const auto& m) {
-                return "tail-end code=" + std::to_string(static_cast<uint32_t>(m.code)) +
-                       " lsn=" + std::to_string(m.lsn);
+                return fmt::format("tail-end code={} lsn={}", static_cast<uint32_t>(m.code), m.lsn);
             });
         case FrameType::tail_close: return "tail-close";
         case FrameType::request: return "request";

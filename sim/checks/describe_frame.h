@@ -1,4 +1,4 @@
-// Frames as text, for traces.
+// Formats protocol frames for traces.
 #pragma once
 
 #include <string>
@@ -7,6 +7,7 @@
 
 namespace raftd::sim {
 
+/// Returns a one-line description of a frame: its type and its most important fields.
 std::string describe_frame(const proto::FrameHeader& header, ByteView payload);
 
 }  // namespace raftd::sim

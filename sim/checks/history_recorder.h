@@ -1,4 +1,4 @@
-// Tells a run's History what members say to each other, and passes everything on to the one that judges it.
+// Connects the simulated network to a run's History.
 #pragma once
 
 #include "daemon/peers/peer_codec.h"
@@ -7,6 +7,8 @@
 
 namespace raftd::sim {
 
+/// Records Raft messages and blocked links between members in a History, and forwards every frame to the
+/// observer `next`.
 class HistoryRecorder : public FrameObserver {
 public:
     HistoryRecorder(const Kernel& kernel, History& history, FrameObserver& next)

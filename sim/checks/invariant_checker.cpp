@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "proto/control.pb.h"
 #include "proto/peer.h"
 #include "raft/state.h"
@@ -12,7 +13,7 @@ namespace raftd::sim {
 using raft::Role;
 
 namespace {
-constexpr uint64_t kStateCheckInterval = 16;  // indexes, by chance
+constexpr uint64_t kStateCheckInterval = 16;  // states are compared at one index in 16, on average
 }
 
 InvariantChecker::InvariantChecker(Kernel& kernel, uint32_t count, const LogPoint& base,
@@ -27,12 +28,12 @@ InvariantChecker::InvariantChecker(Kernel& kernel, uint32_t count, const LogPoin
       versions_(raw(base.index) + 1),
       committed_(raw(base.index) + 1),
       reads_(0) {
-    // Of a restored cluster nothing is known up to the entry that it begins after, and nothing asked.
+    // In a restored cluster, the entries before `base` are unknown and are never looked up.
     versions_[0].push_back({Term{}, base.chain, 0, Lsn{1}, 0, kernel.now()});
     versions_.back() = {{base.term, base.chain, 0, base.lsn_next, base.timestamp_ms, kernel.now()}};
     committed_[0] = committed_.back() = base.chain;
     lsn_end_ = base.lsn_next;
-    // A member that joins a restored cluster later begins before that entry, with nothing.
+    // Only the initial members start at `base`. A member that joins later starts with an empty log.
     while (count-- > 0) {
         add_member();
         members_.back().chains.resize(raw(base.index) + 1, base.chain);
@@ -46,7 +47,7 @@ void InvariantChecker::add_member() {
 }
 
 void InvariantChecker::fail(uint32_t member, const std::string& message) const {
-    throw Violation(FailureKind::correctness, "member " + std::to_string(member) + ": " + message);
+    throw Violation(FailureKind::correctness, fmt::format("member {}: {}", member, message));
 }
 
 const InvariantChecker::EntryVersion* InvariantChecker::find_version(uint64_t index, uint64_t chain) const {
@@ -70,20 +71,21 @@ std::optional<uint64_t> InvariantChecker::chain_at(uint64_t index, const LogPoin
 void InvariantChecker::check_promises(uint32_t number, const HardState& hard, const LogPoint& last) const {
     const Member& member = members_[number];
     if (hard.term < member.sent_term)
-        fail(number, "would start in term " + std::to_string(raw(hard.term)) + " after it spoke in term " +
-                         std::to_string(raw(member.sent_term)));
+        fail(number, fmt::format("would restart in term {} after sending a message in term {}", hard.term,
+                                 member.sent_term));
     auto vote = member.votes.find(hard.term);
     if (vote != member.votes.end() && vote->second != hard.vote)
-        fail(number, "would start without its vote for " + std::to_string(raw(vote->second)) + " in term " +
-                         std::to_string(raw(hard.term)));
+        fail(number,
+             fmt::format("would restart without its vote for member {} in term {}", vote->second, hard.term));
     if (member.acked_index == 0) return;
     if (raw(last.index) < member.acked_index)
-        fail(number, "would start with a log that ends at " + std::to_string(raw(last.index)) +
-                         " after it acknowledged " + std::to_string(member.acked_index));
+        fail(number,
+             fmt::format("would restart with a log that ends at entry {} after acknowledging entry {}",
+                         last.index, member.acked_index));
     std::optional<uint64_t> chain = chain_at(member.acked_index, last);
     if (!chain || *chain != member.acked_chain)
-        fail(number, "would start with another entry at " + std::to_string(member.acked_index) +
-                         " than the one it acknowledged");
+        fail(number, fmt::format("would restart with a different entry at index {} than it acknowledged",
+                                 member.acked_index));
 }
 
 void InvariantChecker::on_started(uint32_t number, const daemon::Node& node) {
@@ -97,15 +99,15 @@ void InvariantChecker::on_started(uint32_t number, const daemon::Node& node) {
         // crashed. The entries before the restore point are unknown, so the search below must stop there.
         if (end.index >= base_.index && member.chains.size() <= raw(base_.index))
             member.chains.resize(raw(base_.index) + 1, base_.chain);
-        // What was lost was never acknowledged, or never cut on the disk: follow the chain down to what is
-        // known.
+        // The crash lost unacknowledged entries or an unsynced truncation. Follow the chain backward until it
+        // joins the tracked log.
         std::vector<uint64_t> chains(raw(end.index) + 1);
         uint64_t at = raw(end.index), chain = end.chain;
         while (at >= member.chains.size() || member.chains[at] != chain) {
             chains[at] = chain;
             const EntryVersion* found = find_version(at, chain);
             if (found == nullptr)
-                fail(number, "recovered an entry at " + std::to_string(at) + " nobody ever made");
+                fail(number, fmt::format("recovered an entry at index {} that no leader created", at));
             chain = found->previous_chain;
             --at;
         }
@@ -152,7 +154,7 @@ void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
         track_log(number, member, node, end);
     Term previous_leader_term = member.role == Role::leader ? member.term : Term{};
     if (term != member.term || role != member.role) {
-        if (term < member.term) fail(number, "its term fell");
+        if (term < member.term) fail(number, "its term decreased");
         bool was_leader = member.role == Role::leader, is_leader = role == Role::leader;
         bool elected = is_leader && (!was_leader || term != member.term);
         if (was_leader && (!is_leader || term != member.term)) coverage_.hit(CoveragePoint::leader_deposed);
@@ -170,18 +172,18 @@ void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
         track_commit(number, member, node, core.commit(), previous_leader_term);
     if (node.state().applied() != member.applied) {
         member.applied = node.state().applied();
-        // The same indexes for all, so that members meet there.
+        // Sampling by chain value makes all members choose the same indexes.
         if (node.state().point().chain % kStateCheckInterval == 0) check_state(number, node.state());
     }
 }
 
 void InvariantChecker::check_state(uint32_t number, const daemon::State& state) {
-    if (state.applied() > Index{committed()}) fail(number, "applied more than is committed");
+    if (state.applied() > Index{committed()}) fail(number, "applied an uncommitted entry");
     const uint64_t digest = state.digest();
     auto [at, is_new] = states_.try_emplace(state.applied(), StateDigest{digest, number});
     if (at->second.digest != digest)
-        fail(number, "its state at entry " + std::to_string(raw(state.applied())) + " isn't that of n" +
-                         std::to_string(at->second.member));
+        fail(number, fmt::format("its state at entry {} differs from the state of n{}", state.applied(),
+                                 at->second.member));
     if (!is_new && at->second.member != number) coverage_.hit(CoveragePoint::states_compared);
 }
 
@@ -189,8 +191,8 @@ void InvariantChecker::check_archives(uint32_t number, const std::vector<snapsho
     for (const snapshot::ArchiveInfo& archive : archives) {
         auto [at, is_new] = archives_.try_emplace(archive.first(), SeenArchive{archive, number});
         if (at->second.archive.end != archive.end || at->second.archive.hash != archive.hash)
-            fail(number, "has " + archive.name() + ", n" + std::to_string(at->second.member) + " has " +
-                             at->second.archive.name());
+            fail(number, fmt::format("its archive {} differs from archive {} of n{}", archive.name(),
+                                     at->second.archive.name(), at->second.member));
         if (!is_new && at->second.member != number) coverage_.hit(CoveragePoint::archives_compared);
     }
 }
@@ -206,9 +208,9 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
     if (keep < before) {
         if (member.role == Role::leader && node.core().role() == Role::leader &&
             node.core().term() == member.term)
-            fail(number, "leads and cut its own log at " + std::to_string(keep));
+            fail(number, fmt::format("truncated its own log to entry {} while it was the leader", keep));
         if (keep < raw(member.commit))
-            fail(number, "cut its log at " + std::to_string(keep) + ", below its commit index");
+            fail(number, fmt::format("truncated its log to entry {}, below its commit index", keep));
         member.truncated_to = keep;
         coverage_.hit(CoveragePoint::log_cut);
         coverage_.hit(CoveragePoint::config_cut, configs.truncate(number, keep));
@@ -221,24 +223,24 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
     }
     const uint64_t base = raw(node.core().state().log.base().index);
     if (base > keep) {  // an installed snapshot replaced the log
-        if (base > committed()) fail(number, "installed a snapshot of what isn't committed");
+        if (base > committed()) fail(number, "installed a snapshot that includes uncommitted entries");
         member.chains.assign(committed_.begin(), committed_.begin() + static_cast<std::ptrdiff_t>(base) + 1);
         configs.install_snapshot(number, base);
         coverage_.hit(CoveragePoint::snapshot_installed);
         keep = base;
         if (base > last || (base == last && end.chain != committed_[base]))
-            fail(number, "installed a snapshot of another history");
+            fail(number, "installed a snapshot that conflicts with the committed log");
     }
     for (uint64_t at = keep + 1; at <= last; ++at) {
         std::optional<LogPoint> point = at == last ? end : node.log_at(Index{at});
-        if (!point) fail(number, "a new entry isn't in memory");
+        if (!point) fail(number, "a new entry is not in memory");
         record_entry(number, *point, member.chains.back());
         member.chains.push_back(point->chain);
     }
     track_configs(number, member, node, keep);
 }
 
-/// The configurations of its log after `keep`, nearly always none.
+/// Reports the configuration entries after index `keep` to the ConfigChecker. There are usually none.
 void InvariantChecker::track_configs(uint32_t number, Member& member, const daemon::Node& node,
                                      uint64_t keep) {
     const raft::Core& core = node.core();
@@ -260,8 +262,8 @@ void InvariantChecker::track_configs(uint32_t number, Member& member, const daem
     }
 }
 
-/// Entries of this member's log that another one hasn't acknowledged, or doesn't have: what it acknowledged
-/// may have been cut since, by a leader that this one hasn't heard of.
+/// Returns the number of entries in the log of leader `number` that member `id` has not acknowledged or no
+/// longer has. A newer leader may have truncated entries that `id` acknowledged earlier.
 uint64_t InvariantChecker::lag(uint32_t number, NodeId id) const {
     const Member& leader_state = members_[number];
     const uint64_t last = leader_state.chains.size() - 1;
@@ -289,14 +291,17 @@ std::vector<uint32_t> InvariantChecker::voters_at(uint32_t number) const {
     return voters;
 }
 
-/// `by` believes, or says, that this member was left out by the configuration at `at`.
+/// Checks the claim of `reporter` that member `number` was removed as of index `at`.
 void InvariantChecker::check_removed(uint32_t reporter, uint32_t number, Index at) const {
     if (at == Index{}) return;
     const TrackedConfig& config = configs.committed_at(raw(at));
-    // After the entry itself, too: a snapshot says who the members are where it ends, and not since when.
+    // `at` may be later than the configuration entry, because a snapshot records only the membership at its
+    // last index.
     if (raw(at) > committed() || ConfigChecker::is_member(config.config.membership, NodeId{number}))
-        fail(reporter, "takes member " + std::to_string(number) + " for removed at entry " +
-                           std::to_string(raw(at)) + ", which no committed configuration says");
+        fail(reporter,
+             fmt::format(
+                 "considers member {} removed as of entry {}, but no committed configuration removes it",
+                 number, at));
 }
 
 void InvariantChecker::record_entry(uint32_t number, const LogPoint& point, uint64_t chain_before) {
@@ -305,14 +310,13 @@ void InvariantChecker::record_entry(uint32_t number, const LogPoint& point, uint
     for (const EntryVersion& known : versions_[at]) {
         if (known.chain == point.chain) return;
         if (known.term == point.term)
-            fail(number,
-                 "a second entry at " + std::to_string(at) + " of term " + std::to_string(raw(point.term)));
+            fail(number, fmt::format("has a second, different entry at index {} in term {}", at, point.term));
     }
     const EntryVersion& before = *find_version(at - 1, chain_before);
     if (auto violation = log_time.check_timestamp(point.timestamp_ms, before.timestamp_ms, before.stamped_at,
                                                   [&] { return voters_at(number); }))
         fail(number, *violation);
-    // Time that passed while stamps stood still (another leader's clock was behind) may be made up for later.
+    // Timestamps stall while a leader's clock is behind. A later entry may make up for the whole stall.
     const Instant stamped_at = point.timestamp_ms == before.timestamp_ms ? before.stamped_at : kernel_.now();
     versions_[at].push_back(
         {point.term, point.chain, chain_before, point.lsn_next, point.timestamp_ms, stamped_at});
@@ -321,9 +325,9 @@ void InvariantChecker::record_entry(uint32_t number, const LogPoint& point, uint
 void InvariantChecker::check_new_leader(uint32_t number, const Member& member) {
     auto [it, is_new] = leaders_.try_emplace(member.term, number);
     if (!is_new && it->second != number)
-        fail(number, "leads term " + std::to_string(raw(member.term)) + " as does member " +
-                         std::to_string(it->second));
-    if (!is_new) fail(number, "leads term " + std::to_string(raw(member.term)) + " for the second time");
+        fail(number, fmt::format("became the leader of term {}, which already has leader n{}", member.term,
+                                 it->second));
+    if (!is_new) fail(number, fmt::format("became the leader of term {} for the second time", member.term));
     check_elected(number, member);
     coverage_.hit(CoveragePoint::leader_elected);
     for (const Member& other : members_)
@@ -333,13 +337,15 @@ void InvariantChecker::check_new_leader(uint32_t number, const Member& member) {
     if (later == commit_by_term_.begin()) return;
     uint64_t needed = std::prev(later)->second;
     if (needed >= member.chains.size() || member.chains[needed] != committed_[needed])
-        fail(number, "leads term " + std::to_string(raw(member.term)) + " without entry " +
-                         std::to_string(needed) + ", committed in term " +
-                         std::to_string(raw(std::prev(later)->first)));
+        fail(number,
+             fmt::format("became the leader of term {} without entry {}, which was committed in term {}",
+                         member.term, needed, std::prev(later)->first));
 }
 
-/// A voter; or one that leaves by a C_new that isn't known to be committed, since its log may be the only one
-/// to have that; or a learner that a newer configuration makes a voter, which it needn't have.
+/// Checks that a new leader has a quorum of votes and is eligible. Three kinds of members are eligible:
+/// - a voter;
+/// - a voter removed by a C_new that is not known to be committed, since its log may have the only copy;
+/// - a learner that is a voter in a newer configuration, which it may not have received yet.
 void InvariantChecker::check_elected(uint32_t number, const Member& member) const {
     const TrackedConfig& newest = configs.at(configs.active(number));
     const bool is_voter = ConfigChecker::is_voter(newest.config.membership, NodeId{number});
@@ -348,7 +354,7 @@ void InvariantChecker::check_elected(uint32_t number, const Member& member) cons
         ConfigChecker::is_voter(configs.at(newest.previous).config.membership, NodeId{number});
     const bool will_vote = ConfigChecker::is_member(newest.config.membership, NodeId{number}) &&
                            configs.is_voter_after(newest.index, NodeId{number});
-    if (!is_voter && !is_leaving && !will_vote) fail(number, "leads and is no voter");
+    if (!is_voter && !is_leaving && !will_vote) fail(number, "became the leader although it is not a voter");
     auto voted_for_it = [&](NodeId id) {
         if (id == NodeId{number}) return true;
         if (raw(id) >= members_.size()) return false;
@@ -356,24 +362,26 @@ void InvariantChecker::check_elected(uint32_t number, const Member& member) cons
         return vote != members_[raw(id)].votes.end() && vote->second == NodeId{number};
     };
     if (!has_quorum_at(number, voted_for_it))
-        fail(number, "leads term " + std::to_string(raw(member.term)) + " without a majority's votes");
+        fail(number,
+             fmt::format("became the leader of term {} without a majority of the votes", member.term));
 }
 
-/// `led_before`: the term it led when the turn began; a leader may commit and step down in one turn.
+/// `previous_leader_term` is the term that the member led when the turn began, or 0. A leader may commit and
+/// step down in the same turn.
 void InvariantChecker::track_commit(uint32_t number, Member& member, const daemon::Node& node, Index commit,
                                     Term previous_leader_term) {
-    if (commit < member.commit) fail(number, "its commit index fell");
+    if (commit < member.commit) fail(number, "its commit index decreased");
     uint64_t to = raw(commit), known = committed();
-    if (to >= member.chains.size()) fail(number, "its commit index lies behind its log's end");
+    if (to >= member.chains.size()) fail(number, "its commit index is beyond the end of its log");
     if (to > known) {
         Term leader_term = member.role == Role::leader ? member.term : previous_leader_term;
-        if (leader_term == Term{}) fail(number, "committed before any leader did");
+        if (leader_term == Term{}) fail(number, "committed an entry that no leader has committed");
         Term last = find_version(to, member.chains[to])->term;
         if (last != leader_term && last != previous_leader_term)
-            fail(number, "committed entry " + std::to_string(to) + " of an older term by counting");
+            fail(number, fmt::format("committed entry {} of an older term by counting replicas", to));
         check_majority(number, to, node);
         if (known > 0 && member.chains[known] != committed_[known])
-            fail(number, "committed another history than was committed before");
+            fail(number, "committed a log that conflicts with earlier committed entries");
         for (uint64_t at = known + 1; at <= to; ++at) {
             committed_.push_back(member.chains[at]);
             if (find_version(at, member.chains[at])->term != last)
@@ -392,13 +400,14 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
         commit_by_term_[last] = to;
         last_commit_at_ = kernel_.now();
     } else if (member.chains[to] != committed_[to]) {
-        fail(number, "committed other entries up to " + std::to_string(to) + " than the others");
+        fail(number,
+             fmt::format("its committed entries up to index {} differ from those of other members", to));
     }
     member.commit = commit;
 }
 
-/// Counted from what each has said and, of the leader, from its own disk: never from what the leader
-/// believes.
+/// Checks that a quorum has the entry at `index`. The count uses the acknowledgments that followers sent and
+/// the leader's durable index, never the leader's match indexes.
 void InvariantChecker::check_majority(uint32_t number, uint64_t index, const daemon::Node& node) const {
     const bool is_durable_locally = raw(node.core().status().durable) >= index;
     if (!is_durable_locally) coverage_.hit(CoveragePoint::leader_disk_behind);
@@ -413,8 +422,7 @@ void InvariantChecker::check_majority(uint32_t number, uint64_t index, const dae
         return agrees;
     };
     if (!has_quorum_at(number, holds))
-        fail(number, "committed entry " + std::to_string(index) + ", which only " + std::to_string(holders) +
-                         " voters acknowledged");
+        fail(number, fmt::format("committed entry {}, which only {} voters acknowledged", index, holders));
 }
 
 uint64_t InvariantChecker::committed_time_ms() const {
@@ -437,24 +445,24 @@ void InvariantChecker::record_sent_term(uint32_t number, Term term) {
         member.earlier_sent_term = member.sent_term;
     }
     if (term < member.earlier_sent_term)
-        fail(number, "speaks in term " + std::to_string(raw(term)) + " after it spoke in term " +
-                         std::to_string(raw(member.earlier_sent_term)));
+        fail(number, fmt::format("sent a message in term {} after sending one in term {}", term,
+                                 member.earlier_sent_term));
     member.sent_term = std::max(member.sent_term, term);
 }
 
 void InvariantChecker::record_sent_vote(uint32_t number, Term term, NodeId to) {
     auto [it, is_new] = members_[number].votes.try_emplace(term, to);
     if (!is_new && it->second != to)
-        fail(number, "votes for " + std::to_string(raw(to)) + " and " + std::to_string(raw(it->second)) +
-                         " in term " + std::to_string(raw(term)));
+        fail(number, fmt::format("voted for both member {} and member {} in term {}", to, it->second, term));
 }
 
 void InvariantChecker::check_not_stale(uint32_t number) const {
-    if (members_[number].stale) fail(number, "promises something while it runs on an old image of its disk");
+    if (members_[number].stale)
+        fail(number, "voted or acknowledged entries while running on an old disk image");
 }
 
 void InvariantChecker::count_lost_terms() {
-    std::map<Term, uint32_t> candidates_by_term;  // members that asked for votes
+    std::map<Term, uint32_t> candidates_by_term;  // only terms without a winner
     for (uint32_t i = 1; i < members_.size(); ++i)
         for (auto [term, to] : members_[i].votes)
             if (to == NodeId{i} && !leaders_.contains(term)) ++candidates_by_term[term];
@@ -469,8 +477,7 @@ bool InvariantChecker::is_leader_idle() const {
     return number != 0 && raw(members_[number].commit) + 1 == members_[number].chains.size();
 }
 
-// What members say to each other, as Truth sees it: promises, proofs of reads, which members are told that
-// they were removed.
+// Checks of the frames between members: promises, read confirmations and removal notices.
 
 void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass, const proto::FrameHeader& header,
                                ByteView payload) {
@@ -498,16 +505,18 @@ void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass, const 
             check_not_stale(from);
             record_sent_term(from, Term{response.term});
             Member& member = members_[from];
-            // Of the term before, sent in the very turn in which a new leader's message cut it off.
+            // An acknowledgment from the previous term is valid if a new leader truncated those entries later
+            // in the same turn.
             if (Term{response.term} < member.term && response.match > member.truncated_to &&
                 response.match <= member.last_before_turn)
                 break;
             if (response.match >= member.chains.size())
-                fail(from, "acknowledged entry " + std::to_string(response.match) + " in term " +
-                               std::to_string(response.term) + ", and its log ends at " +
-                               std::to_string(member.chains.size() - 1));
-            if (response.match > member.acked_index)
-                member.acked_index = response.match, member.acked_chain = member.chains[response.match];
+                fail(from, fmt::format("acknowledged entry {} in term {}, but its log ends at entry {}",
+                                       response.match, response.term, member.chains.size() - 1));
+            if (response.match > member.acked_index) {
+                member.acked_index = response.match;
+                member.acked_chain = member.chains[response.match];
+            }
             if (on_promise) on_promise(from, false);
             break;
         }
@@ -550,8 +559,9 @@ void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass, const 
                                             response.id);
             };
             if (!has_quorum_at(from, confirms))
-                fail(from, "confirmed a read of member " + std::to_string(to) +
-                               " without a majority's replies to what it sent after the read came");
+                fail(from, fmt::format("confirmed a read for member {} before a majority responded to a "
+                                       "message sent after the read arrived",
+                                       to));
             break;
         }
         default: break;
@@ -587,8 +597,7 @@ void InvariantChecker::on_peer_frame(uint32_t from, uint32_t to, const proto::Fr
 void InvariantChecker::on_arrived(uint32_t from, uint32_t to, const proto::FrameHeader& header,
                                   ByteView payload) {
     if (from < members_.size() && to < members_.size()) on_peer_frame(from, to, header, payload);
-    if (on_frame)
-        on_frame(from, to, describe_frame(header, payload) + " #" + std::to_string(header.checksum));
+    if (on_frame) on_frame(from, to, fmt::format("{} #{}", describe_frame(header, payload), header.checksum));
 }
 
 }  // namespace raftd::sim

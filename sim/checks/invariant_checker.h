@@ -1,18 +1,20 @@
-// What really happened in a run, kept outside the members, and the invariants checked against it after each
-// turn. Costs O(what changed): a turn that changed nothing is a few compares. A violated invariant throws
-// Violation.
-// - leaders: one a term, for ever, elected by a majority of each half; has all that was committed in
-//   earlier terms; never cuts its own log
-// - logs: one chain for a (term, index) over all members and all time: the chain names the whole prefix
-// - commit: rises within a life, lies within the log, is the same everywhere; a leader raises it to an entry
-//   of its own term that a majority of each half of the configuration in force holds durably
-// - promises: terms that were sent never fall, one vote a term over restarts; a start finds all that was
-//   promised: term, vote, acknowledged entries
-// - reads: a follower's is confirmed only by replies to what was sent after it came
-// - old images: a member that runs on an old image of its disk promises nothing
-// - state: a function of the applied prefix: equal wherever the applied index is
-// - configurations: one change at a time (sim/checks/config_checker.h); only a committed one silences
-//   the members that it leaves out
+// Keeps an independent record of a run and checks these invariants against it after every turn:
+// - Leaders: each term has at most one leader, elected by a quorum. A leader has all entries committed in
+//   earlier terms and never truncates its own log.
+// - Logs: a (term, index) pair has the same chain value on all members at all times. The chain value
+//   identifies the whole log prefix.
+// - Commit: the commit index never decreases within a process, never exceeds the log, and covers the same
+//   entries on all members. A leader advances it only to an entry of its own term that is durable on a
+//   quorum of the active configuration.
+// - Promises: the terms that a member sends never decrease, and a member votes once per term, even across
+//   restarts. Recovery finds the promised term, vote and acknowledged entries.
+// - Reads: a leader confirms a follower's read only with responses to messages sent after the read arrived.
+// - Stale disks: a member that runs on an old disk image never votes or acknowledges entries.
+// - State: members with the same applied index have the same replicated state.
+// - Configurations: see sim/checks/config_checker.h. Only a committed configuration can make a member
+//   consider itself removed.
+//
+// The cost of a check is proportional to the changes in the turn.
 #pragma once
 
 #include <exception>
@@ -29,7 +31,7 @@
 
 namespace raftd::sim {
 
-/// Numbers are raftsim's exit codes.
+/// The reason that a run failed. The values are the exit codes of raftsim.
 enum class FailureKind : int {
     none = 0,
     correctness = 2,
@@ -38,7 +40,7 @@ enum class FailureKind : int {
     check_failed = 134
 };
 
-/// What a checker throws: the run ends at once, with the reason and an exit code.
+/// The exception that a checker throws to end the run as a failure.
 struct Violation : std::exception {
     FailureKind kind;
     std::string message;
@@ -46,73 +48,87 @@ struct Violation : std::exception {
     const char* what() const noexcept override { return message.c_str(); }
 };
 
+/// Observes the state and the frames of all members, and throws Violation if a Raft safety invariant is
+/// broken.
 class InvariantChecker : public FrameObserver {
 public:
-    /// Members are hosts 1..count, by their ids. `lag_max`: entries that a new voter may lack.
+    /// Creates a checker for members 1 to `count`, whose logs start after `base`. A member's ID is also its
+    /// host number. `lag_max` is the number of entries by which a new voter may be behind.
     InvariantChecker(Kernel& kernel, uint32_t count, const LogPoint& base,
                      const daemon::ClusterConfig& genesis, uint64_t lag_max, Coverage& coverage);
 
-    /// The next host may be a member from now on.
+    /// Starts tracking one more member, which gets the next host number.
     void add_member();
 
-    /// A member is up again, recovered; its node hasn't been given an event yet.
+    /// Checks a member's recovered state against its promises. Call before `node` handles its first event.
     void on_started(uint32_t member, const daemon::Node& node);
+    /// Checks the changes that the member's last turn made to its log, role, commit index and state.
     void after_turn(uint32_t member, const daemon::Node& node);
+    /// Records that the member's process ended.
     void on_stopped(uint32_t member);
-    /// An old image replaced its disk: it may run, but must never vote nor acknowledge again.
+    /// Records that the member's disk was replaced by an old image. The member may run, but must never vote
+    /// or acknowledge entries again.
     void mark_stale(uint32_t member) { members_[member].stale = true; }
-    /// Counts the terms that no member won. For the end of a run.
+    /// Adds the terms without an election winner to the coverage counters. Call once, at the end of a run.
     void count_lost_terms();
-    /// All members that have applied as much have the same replicated state.
+    /// Throws Violation if `state` differs from the state that any member had at the same applied index.
     void check_state(uint32_t member, const daemon::State& state);
-    /// Archives that begin at one entry are the same on all members (H13).
+    /// Throws Violation if an archive differs from another member's archive with the same first entry (H13).
     void check_archives(uint32_t member, const std::vector<snapshot::ArchiveInfo>& archives);
     void on_sent(uint32_t from, uint32_t to, io::ConnClass kind, const proto::FrameHeader& header,
                  ByteView payload) override;
     void on_arrived(uint32_t from, uint32_t to, const proto::FrameHeader& header, ByteView payload) override;
-    /// Told of each frame between members when it arrives; for traces.
+    /// If set, called with a description of each frame when the frame arrives. Used for traces.
     std::function<void(uint32_t from, uint32_t to, const std::string& message)> on_frame;
-    /// Told when a member has just promised something: a vote, or that it holds entries.
+    /// If set, called when a member sends a promise: a vote (`vote` is true) or an acknowledgment of entries.
     std::function<void(uint32_t member, bool vote)> on_promise;
-    /// Checks what a start would find, against what was promised: for the copy of a disk after a power cut.
+    /// Throws Violation if recovering with the hard state `hard` and a log that ends at `last` would lose a
+    /// term, vote or acknowledgment that the member has sent.
     void check_promises(uint32_t member, const HardState& hard, const LogPoint& last) const;
 
     LogTimeChecker log_time;
     ConfigChecker configs;
 
-    // What the rest asks.
-    uint64_t committed() const { return committed_.size() - 1; }  // highest committed index
-    Lsn committed_lsn_end() const { return lsn_end_; }            // after the last committed record
-    Lsn first_lsn() const { return first_lsn_; }  // the first record that every member must still have
+    /// Returns the highest index that any member has committed.
+    uint64_t committed() const { return committed_.size() - 1; }
+    /// Returns the LSN after the last committed record.
+    Lsn committed_lsn_end() const { return lsn_end_; }
+    /// Returns the first LSN that every member must still have. Earlier records were trimmed.
+    Lsn first_lsn() const { return first_lsn_; }
+    /// Returns the chain value of the committed entry at `index`.
     uint64_t commit_chain(uint64_t index) const { return committed_[index]; }
-    /// The living leader of the highest term; 0: no member leads.
+    /// Returns the running leader with the highest term, or 0 if there is no leader.
     uint32_t leader() const;
-    uint64_t committed_time_ms() const;                          // stamp of the last committed entry
-    uint64_t index_max() const { return versions_.size() - 1; }  // of all entries that ever existed
+    /// Returns the timestamp of the last committed entry.
+    uint64_t committed_time_ms() const;
+    /// Returns the highest index that any log has ever reached.
+    uint64_t index_max() const { return versions_.size() - 1; }
     Term term_max() const { return term_max_; }
+    /// Returns the number of terms in which a leader was elected.
     uint64_t elections() const { return leaders_.size(); }
     Instant last_commit_at() const { return last_commit_at_; }
-    /// A living leader with nothing in its log that isn't committed.
+    /// Returns true if there is a leader and its whole log is committed.
     bool is_leader_idle() const;
 
 private:
-    struct EntryVersion {  // one entry that ever stood at an index
+    struct EntryVersion {  // one of the entries that have existed at an index
         Term term;
         uint64_t chain, previous_chain;
         Lsn lsn_next;
         uint64_t timestamp_ms = 0;
-        Instant stamped_at{};  // when the first entry with this stamp was made, so far without a gap
+        Instant stamped_at{};  // when the first of the consecutive entries with this timestamp was created
     };
     struct Member {
         bool alive = false, stale = false;
-        std::vector<uint64_t> chains;  // of its log, by index, from that of the base on
-        // Of the newest turn: where it cut the log, if it did, and where the log ended before.
+        std::vector<uint64_t> chains;  // the chain value of each entry in the log, by index
+        // The index to which the latest turn truncated the log, if it did, and the last index before that
+        // turn.
         uint64_t truncated_to = UINT64_MAX, last_before_turn = 0;
         Term term{};
         raft::Role role{};
         Index commit{}, applied{}, removed_at{};
-        // Said to others, and to be kept over restarts.
-        Term sent_term{}, earlier_sent_term{};  // earlier_sent_term: before this instant
+        // Promises sent to other members, which must survive restarts.
+        Term sent_term{}, earlier_sent_term{};  // the latter excludes frames sent at last_sent_at
         Instant last_sent_at{};
         std::map<Term, NodeId> votes;
         uint64_t acked_index = 0, acked_chain = 0;
@@ -129,7 +145,8 @@ private:
     void check_elected(uint32_t number, const Member& member) const;
     void track_configs(uint32_t number, Member& member, const daemon::Node& node, uint64_t keep);
     void check_removed(uint32_t reporter, uint32_t number, Index at) const;
-    /// By a majority of each half of what is in force at this member, or was when its turn began.
+    /// Returns true if `agrees` holds for a quorum of the member's active configuration, or of the
+    /// configuration that was active before its turn.
     bool has_quorum_at(uint32_t number, const std::function<bool(NodeId)>& agrees) const;
     uint64_t lag(uint32_t number, NodeId id) const;
     std::vector<uint32_t> voters_at(uint32_t number) const;
@@ -137,7 +154,7 @@ private:
     void record_sent_vote(uint32_t number, Term term, NodeId to);
     void check_not_stale(uint32_t number) const;
     void on_peer_frame(uint32_t from, uint32_t to, const proto::FrameHeader& header, ByteView payload);
-    /// Chain at `index` of the log that ends with `end`.
+    /// Returns the chain value at `index` in the log that ends with `end`, or std::nullopt if it is unknown.
     std::optional<uint64_t> chain_at(uint64_t index, const LogPoint& end) const;
 
     Kernel& kernel_;
@@ -146,7 +163,7 @@ private:
     uint64_t lag_max_;
     std::vector<Member> members_;                      // [0] unused
     std::vector<std::vector<EntryVersion>> versions_;  // by index
-    std::vector<uint64_t> committed_;                  // chain by index, from that of the base on
+    std::vector<uint64_t> committed_;                  // chain values, by index
     std::map<Term, uint32_t> leaders_;
     std::map<Term, uint64_t> commit_by_term_;  // highest index committed by the leader of a term
     ReadIndexChecker reads_;
@@ -154,7 +171,7 @@ private:
     Term term_max_{};
     struct StateDigest {
         uint64_t digest;
-        uint32_t member;  // the first member there
+        uint32_t member;  // the first member that reached this index
     };
     std::map<Index, StateDigest> states_;
     struct SeenArchive {

@@ -2,14 +2,16 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace raftd::sim {
 namespace {
 
-// A frame may go astray for a minute, and then says what a clock showed so long ago; beside that stand
-// clock_skew_max, and what clocks of different rates drift apart in that time.
+// A frame may be delayed by a minute and then reports a clock reading of that age. The allowed skew also
+// covers clock_skew_max and the drift between clocks during the delay.
 constexpr Duration kResponseAgeMax = seconds(65);
 constexpr int64_t kSkewMsMax = 120'000;
-// A machine's monotonic clock runs at most this many times as fast as time, and a bit.
+// An upper bound on the rate of a machine's monotonic clock relative to virtual time.
 constexpr int64_t kRateMax = 2;
 constexpr int64_t kJumpMsMin = 1000;
 
@@ -32,8 +34,8 @@ std::optional<std::string> LogTimeChecker::check_timestamp(
     uint64_t timestamp_ms, uint64_t previous_ms, Instant previous_at,
     const std::function<std::vector<uint32_t>()>& voters) const {
     if (timestamp_ms < previous_ms)
-        return "made an entry stamped " + std::to_string(timestamp_ms) + " behind one stamped " +
-               std::to_string(previous_ms);
+        return fmt::format("created an entry with timestamp {} after an entry with timestamp {}",
+                           timestamp_ms, previous_ms);
     int64_t elapsed_ms = (kernel_.now() - previous_at).ns / 1'000'000;
     if (timestamp_ms - previous_ms <= static_cast<uint64_t>(elapsed_ms * kRateMax + kJumpMsMin))
         return std::nullopt;
@@ -44,9 +46,8 @@ std::optional<std::string> LogTimeChecker::check_timestamp(
             return has_shown(*clocks_[number - 1], timestamp_ms);
         }));
     if (agreeing * 2 > voter_list.size()) return std::nullopt;
-    return "stamped an entry " + std::to_string(timestamp_ms - previous_ms) +
-           " ms after the one before, made " + std::to_string(elapsed_ms) + " ms ago: only " +
-           std::to_string(agreeing) + " of " + std::to_string(voter_list.size()) + " clocks stand there";
+    return fmt::format("advanced the log's timestamp by {} ms within {} ms, but only {} of {} clocks agree",
+                       timestamp_ms - previous_ms, elapsed_ms, agreeing, voter_list.size());
 }
 
 }  // namespace raftd::sim

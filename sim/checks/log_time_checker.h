@@ -1,6 +1,5 @@
-// The log's time (H9) against the clocks of all machines, which only the simulator can see: stamps never
-// fall, and one that leaps farther than time has passed is right only where a majority's clocks stood. Read
-// next: sim/checks/invariant_checker.cpp, which calls this for each entry that is made.
+// Checks entry timestamps (H9) against the clocks of all machines. InvariantChecker calls this for each new
+// entry.
 #pragma once
 
 #include <functional>
@@ -12,14 +11,18 @@
 
 namespace raftd::sim {
 
+/// Checks that entry timestamps never decrease, and that a timestamp jumps ahead of the elapsed time only if
+/// the clocks of a majority of the voters agree with it.
 class LogTimeChecker {
 public:
     explicit LogTimeChecker(Kernel& kernel) : kernel_(kernel) {}
 
-    /// A machine's clock; it outlives this. All are given, in order, or none: then only falling is seen.
+    /// Registers the clock of the next machine. `clock` must outlive the checker. Register either all
+    /// machines in order or none. Without clocks, only decreasing timestamps are detected.
     void add_clock(const ClockModel& clock) { clocks_.push_back(&clock); }
-    /// An entry stamped `stamp_ms` has just been made after one that was stamped `before_ms` and made at
-    /// `before_at`, where these vote (numbers of machines, from 1). What is wrong with it, or nothing.
+    /// Checks the timestamp of an entry that was just created. The preceding entry has the timestamp
+    /// `previous_ms`, first used at `previous_at`. `voters` returns the machine numbers of the voters,
+    /// counting from 1. Returns a description of the violation, or std::nullopt if the timestamp is valid.
     std::optional<std::string> check_timestamp(uint64_t timestamp_ms, uint64_t previous_ms,
                                                Instant previous_at,
                                                const std::function<std::vector<uint32_t>()>& voters) const;

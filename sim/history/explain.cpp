@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <cstdio>
 
+#include "base/format.h"
+
 namespace raftd::sim {
 namespace {
 
@@ -32,8 +34,8 @@ std::string format_lines(const std::vector<Line>& lines, bool steps) {
 
 using Kind = History::Kind;
 
-/// A reader needs the last change of leadership before the failure, and what happened to everybody since
-/// then.
+/// Returns the events from the fault that preceded the last change of leadership up to the failure. Returns
+/// all events if the run passed.
 std::vector<Line> failure_summary(const History& history) {
     const auto& events = history.events;
     size_t first = 0;
@@ -60,12 +62,13 @@ public:
         for (const History::Commit& commit : history_.commits) {
             if (index_ <= commit.previous || index_ > commit.last) continue;
             const std::vector<uint32_t> holders = members_in_mask(commit.replica_mask);
-            add(commit.at, "it is safe: no leader can come without it",
-                join_member_names(holders) + " have it on disk, " + std::to_string(holders.size()) + " of " +
-                    std::to_string(commit.voters) + " voters");
+            add(commit.at, "the entry is committed: every future leader will have it",
+                fmt::format("durable on {} ({} of {} voters)", join_member_names(holders), holders.size(),
+                            commit.voters));
         }
-        lines_.insert(lines_.end(), commit_lines_.begin(),
-                      commit_lines_.end());  // in one turn, the cause comes first
+        // These lines are added last so that, within one turn, the stable sort puts the cause before the
+        // effect.
+        lines_.insert(lines_.end(), commit_lines_.begin(), commit_lines_.end());
         std::stable_sort(lines_.begin(), lines_.end(),
                          [](const Line& a, const Line& b) { return a.at < b.at; });
         return std::move(lines_);
@@ -79,13 +82,15 @@ private:
         History::LogExtent& before = previous_[extent.node];
         const std::string name = join_member_names({extent.node});
         if (before.last < index_ && extent.last >= index_)
-            add(extent.at, name + " has it in its log", "of term " + std::to_string(entry_term(extent)));
+            add(extent.at, name + " appends the entry to its log",
+                fmt::format("term {}", entry_term(extent)));
         if (before.last >= index_ && extent.last < index_)
-            add(extent.at, name + " gives it up",
-                "its leader has another log; this entry was never committed");
-        if (before.durable < index_ && extent.durable >= index_) add(extent.at, name + " has it on disk");
+            add(extent.at, name + " discards the entry",
+                "it conflicts with the leader's log and was never committed");
+        if (before.durable < index_ && extent.durable >= index_)
+            add(extent.at, name + " syncs the entry to disk");
         if (before.commit < index_ && extent.commit >= index_)
-            commit_lines_.push_back({extent.at, name + " knows that it is committed", {}});
+            commit_lines_.push_back({extent.at, name + " learns that the entry is committed", {}});
         before = extent;
     }
     uint64_t entry_term(const History::LogExtent& extent) const {
@@ -110,8 +115,8 @@ private:
 std::string explain(const History& history, std::optional<uint64_t> index) {
     if (!index) return format_lines(failure_summary(history), history.uses_step_time);
     const std::vector<Line> lines = EntryTracer(history, *index).lines();
-    if (lines.empty()) return "no member ever had entry " + std::to_string(*index) + "\n";
-    return "entry " + std::to_string(*index) + ":\n" + format_lines(lines, history.uses_step_time);
+    if (lines.empty()) return fmt::format("no member ever had entry {}\n", *index);
+    return fmt::format("entry {}:\n{}", *index, format_lines(lines, history.uses_step_time));
 }
 
 }  // namespace raftd::sim

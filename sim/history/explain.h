@@ -1,4 +1,4 @@
-// A run in words, one aligned line an event.
+// Formats the history of a run as text for --explain, with one aligned line per event.
 #pragma once
 
 #include <optional>
@@ -8,8 +8,9 @@
 
 namespace raftd::sim {
 
-/// With `index`, the life of that entry on each member. Else what led to the failure; of a run without one,
-/// everything but its messages and commits.
+/// Returns a text description of `history`. If `index` is given, the text follows that log entry on each
+/// member. Otherwise it lists the events that led to the failure or, if the run passed, all events except
+/// messages and commits.
 std::string explain(const History& history, std::optional<uint64_t> index);
 
 }  // namespace raftd::sim

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "raft/quorum.h"
 #include "raft/state.h"
 #include "raft/text.h"
@@ -10,7 +11,7 @@
 namespace raftd::sim {
 namespace {
 
-// About 30 MB in all, and pages that a browser opens in a second.
+// These limits keep a history at about 30 MB, and its page small enough for a browser to open in a second.
 constexpr size_t kTimelineEventsMax = 4'000, kStatesMax = 8'000, kExtentsMax = 400'000, kCommitsMax = 20'000,
                  kMessagesMax = 24'000, kAppendsMax = 12'000, kFaultsMax = 2'000, kCommandsMax = 2'000;
 
@@ -19,17 +20,17 @@ uint32_t node_number(NodeId id) { return static_cast<uint32_t>(raw(id)); }
 
 std::string format_elapsed(Duration time, bool steps) {
     const int64_t ms = time.ns / 1'000'000;
-    if (steps) return std::to_string(ms) + (ms == 1 ? " step" : " steps");
-    if (ms < 1000) return std::to_string(ms) + " ms";
-    return std::to_string(ms / 1000) + "." + std::to_string(ms % 1000 / 100) + " s";
+    if (steps) return fmt::format("{} {}", ms, ms == 1 ? "step" : "steps");
+    if (ms < 1000) return fmt::format("{} ms", ms);
+    return fmt::format("{}.{} s", ms / 1000, ms % 1000 / 100);
 }
 
 std::string format_entry_range(uint64_t first, uint64_t last) {
-    if (first == last) return "entry " + std::to_string(first);
-    return "entries " + std::to_string(first) + " to " + std::to_string(last);
+    if (first == last) return fmt::format("entry {}", first);
+    return fmt::format("entries {} to {}", first, last);
 }
 
-/// As scenarios name members: `1,2*5,4?!`.
+/// Formats members in scenario syntax, for example `1,2*5,4?!`.
 std::string format_member_list(const std::vector<raftd::Member>& members) {
     std::string text;
     for (const raftd::Member& member : members) {
@@ -50,7 +51,8 @@ History::Role config_role(const raft::Core& core, uint32_t node) {
     return raft::is_member(members, NodeId{node}) ? History::Role::learner : History::Role::non_member;
 }
 
-/// The first entry of the log before that isn't in the log now.
+/// Returns the index of the first entry of the previous log that is no longer in the core's log, or
+/// `last_before` + 1 if no entry was removed.
 uint64_t first_truncated(const std::vector<TermRun>& before, uint64_t last_before, const raft::Core& core) {
     for (size_t i = 0; i < before.size(); ++i) {
         const uint64_t first = raw(before[i].first);
@@ -72,7 +74,7 @@ std::string join_member_names(const std::vector<uint32_t>& members) {
         if (i > 0) text += i + 1 == members.size() ? " and " : ", ";
         text += node_name(members[i]);
     }
-    return text.empty() ? "nobody" : text;
+    return text.empty() ? "no member" : text;
 }
 
 std::vector<uint32_t> members_in_mask(uint64_t holders) {
@@ -100,7 +102,10 @@ void History::add(Event event) {
 
 void History::record_role(Instant at, uint32_t node, Role role, const raft::Core* core) {
     MemberState now{at, node, role, 0, 0};
-    if (core != nullptr) now.term = raw(core->term()), now.leader = node_number(core->leader());
+    if (core != nullptr) {
+        now.term = raw(core->term());
+        now.leader = node_number(core->leader());
+    }
     MemberState& before = member_at(node).state;
     if (before.at != Instant{} && before.role == now.role && before.term == now.term &&
         before.leader == now.leader)
@@ -117,8 +122,8 @@ void History::on_started(Instant at, uint32_t node, const raft::Core& core) {
     member = Member{};
     member.extent = extent;
     member.up = true;
-    add({at, Kind::started, node, raw(core.term()), node_name(node) + (is_restart ? " is back" : " starts"),
-         core.last() == Index{} ? "" : "with its log up to entry " + std::to_string(raw(core.last())),
+    add({at, Kind::started, node, raw(core.term()), node_name(node) + (is_restart ? " restarts" : " starts"),
+         core.last() == Index{} ? "" : fmt::format("its log ends at entry {}", core.last()),
          raft::to_text(core.status()), (is_restart ? "restart " : "start ") + node_name(node)});
     on_turn(at, node, core);
 }
@@ -129,7 +134,7 @@ void History::on_stopped(Instant at, uint32_t node, const std::string& cause) {
     const bool was_leader = member.state.role == Role::leader;
     member.up = member.paused = false;
     add({at, Kind::exited, node, member.state.term, node_name(node) + " " + cause,
-         was_leader ? "it led term " + std::to_string(member.state.term) : "", "",
+         was_leader ? fmt::format("it was the leader of term {}", member.state.term) : "", "",
          "crash " + node_name(node)});
     record_role(at, node, Role::down, nullptr);
 }
@@ -140,8 +145,8 @@ void History::on_paused(Instant at, uint32_t node, bool on) {
     member.paused = on;
     const bool is_leader = member.state.role == Role::leader;
     add({at, on ? Kind::paused : Kind::resumed, node, member.state.term,
-         node_name(node) + (on ? " stands still" : " goes on"),
-         on && is_leader ? "its process is stopped; it still believes that it leads" : "", "",
+         node_name(node) + (on ? " is paused" : " resumes"),
+         on && is_leader ? "its process is suspended, but it still considers itself the leader" : "", "",
          on ? "# nothing is delivered to " + node_name(node) : ""});
     MemberState now = member.state;
     now.at = at;
@@ -159,19 +164,20 @@ bool History::on_turn(Instant at, uint32_t node, const raft::Core& core) {
 
 std::string History::explain_lost_leader(Instant at, uint32_t node) const {
     const Member& member = members_.at(node);
-    if (member.last_leader == 0) return "nobody led yet";
-    if (member.last_leader == node) return "it led itself, and has heard of no other leader";
+    if (member.last_leader == 0) return "it has not heard from any leader yet";
+    if (member.last_leader == node) return "it was the last leader and has not heard from a new one";
     const std::string leader_name = node_name(member.last_leader);
-    const std::string silence = "it has heard nothing from " + leader_name + " for " +
-                                format_elapsed(at - member.last_heard_at, uses_step_time);
+    const std::string silence = fmt::format("it has not heard from {} for {}", leader_name,
+                                            format_elapsed(at - member.last_heard_at, uses_step_time));
     const auto leader = members_.find(member.last_leader);
-    if (leader == members_.end() || !leader->second.up) return silence + ": " + leader_name + " is down";
-    if (leader->second.paused) return silence + ": " + leader_name + " stands still";
-    if (is_blocked(member.last_leader, node)) return silence + ": the link is cut";
-    if (leader->second.state.role != Role::leader) return leader_name + " doesn't lead any more";
+    if (leader == members_.end() || !leader->second.up)
+        return fmt::format("{}: {} is down", silence, leader_name);
+    if (leader->second.paused) return fmt::format("{}: {} is paused", silence, leader_name);
+    if (is_blocked(member.last_leader, node)) return silence + ": the link is down";
+    if (leader->second.state.role != Role::leader) return leader_name + " is no longer the leader";
     for (const Fault& fault : faults)
         if (fault.node == member.last_leader && fault.peer == 0 && fault.until > at)
-            return silence + ": its " + fault.text;
+            return fmt::format("{}: the leader's {}", silence, fault.text);
     return silence;
 }
 
@@ -187,33 +193,33 @@ void History::track_role(Instant at, uint32_t node, const raft::Core& core) {
     const MemberState before = member.state;
     const uint64_t term = raw(core.term());
     if (role == before.role && term == before.term && node_number(core.leader()) == before.leader) return;
-    const std::string in_term = " term " + std::to_string(term), self = node_name(node);
+    const std::string self = node_name(node);
     const bool is_transfer = std::exchange(member.is_transfer_target, false);
     if (role == Role::pre_candidate && before.role != role)
-        add({at, Kind::pre_vote_started, node, term,
-             self + " misses its leader, and asks who would vote for it", explain_lost_leader(at, node),
-             raft::to_text(core.status()), "campaign " + self});
+        add({at, Kind::pre_vote_started, node, term, self + " times out and starts a pre-vote",
+             explain_lost_leader(at, node), raft::to_text(core.status()), "campaign " + self});
     if (role == Role::candidate && (before.role != role || before.term != term))
-        add({at, Kind::election_started, node, term, self + " asks for votes in" + in_term,
-             is_transfer                          ? "its leader handed over to it"
-             : before.role == Role::pre_candidate ? "enough would vote for it"
+        add({at, Kind::election_started, node, term, fmt::format("{} requests votes for term {}", self, term),
+             is_transfer                          ? "the leader transferred leadership to it"
+             : before.role == Role::pre_candidate ? "it won the pre-vote"
                                                   : explain_lost_leader(at, node),
              raft::to_text(core.status()), "campaign " + self});
     if (role == Role::leader && (before.role != role || before.term != term)) {
         std::vector<uint32_t> others;
         if (member.votes_term == term) others.assign(member.votes.begin(), member.votes.end());
-        add({at, Kind::elected, node, term, self + " leads" + in_term,
+        add({at, Kind::elected, node, term, fmt::format("{} becomes the leader of term {}", self, term),
              others.empty() ? "it is the only voter"
-                            : join_member_names(others) + " voted for it, as it did itself",
+                            : fmt::format("elected by its own vote and by {}", join_member_names(others)),
              raft::to_text(core.status()), "elect " + self});
         member.last_leader = node;
         member.is_transferring = false;
     }
     if (before.role == Role::leader && role != Role::leader && member.up)
-        add({at, Kind::stepped_down, node, term, self + " leads no more",
-             term > before.term                             ? "it has heard of" + in_term
-             : std::exchange(member.is_transferring, false) ? "it has handed over"
-                                                            : "no majority answers it, or its disk doesn't",
+        add({at, Kind::stepped_down, node, term, self + " steps down",
+             term > before.term ? fmt::format("it learned of term {}", term)
+             : std::exchange(member.is_transferring, false)
+                 ? "it transferred leadership"
+                 : "it lost contact with a majority, or its disk is unresponsive",
              raft::to_text(core.status()), ""});
     record_role(at, node, role, &core);
 }
@@ -230,12 +236,12 @@ void History::track_log(Instant at, uint32_t node, const raft::Core& core) {
         const uint64_t from = first_truncated(member.runs, before.last, core);
         if (base > before.commit)
             add({at, Kind::snapshot, node, raw(core.term()),
-                 node_name(node) + " gets a snapshot of everything up to entry " + std::to_string(base),
-                 "its leader no longer has the entries that it lacks", "", ""});
+                 fmt::format("n{} installs a snapshot up to entry {}", node, base),
+                 "the leader no longer has the missing entries in its log", "", ""});
         else if (from <= before.last)
             add({at, Kind::log_truncated, node, raw(core.term()),
-                 node_name(node) + " gives up " + format_entry_range(from, before.last) + " of its log",
-                 "its leader has others there; these were never committed", "", ""});
+                 fmt::format("n{} truncates {} from its log", node, format_entry_range(from, before.last)),
+                 "uncommitted entries that conflict with the leader's log are discarded", "", ""});
     }
     if (!same_runs || base != member.base) {
         member.runs.assign(log.runs().begin(), log.runs().end());
@@ -255,19 +261,20 @@ void History::track_config(Instant at, uint32_t node, const raft::Core& core) {
         const std::string text = raft::to_text(config.members);
         const bool committed = config.index <= core.commit();
         const auto [it, first] = configs_.try_emplace({index, text}, false);
-        // One that was committed when it was first seen came with a snapshot, or was there from the start.
-        const bool leader_name = first ? committed : it->second || !committed;
+        // Skip a configuration that is already committed when first seen: it came from a snapshot or the
+        // genesis.
+        const bool should_skip = first ? committed : it->second || !committed;
         if (first && committed) it->second = true;
-        if (leader_name) continue;
+        if (should_skip) continue;
         const bool joint = config.members.is_joint();
         const std::string label = joint ? "C_old,new " : "the configuration ";
         it->second = committed;
         add({at, Kind::config_changed, node, raw(core.term()),
              label + text + (committed ? " is committed" : " is in the log"),
-             committed ? (joint ? "a majority of each half has it: now the old one can go" : "")
-             : joint   ? "until it is committed and left, both majorities must agree on everything"
-                       : "a member goes by the newest in its log, committed or not",
-             "membership " + text + " of " + std::to_string(index),
+             committed ? (joint ? "both majorities have it, so the leader can move on to C_new" : "")
+             : joint   ? "during joint consensus, every decision needs both majorities"
+                       : "a member uses the latest configuration in its log, committed or not",
+             fmt::format("membership {} of {}", text, index),
              "change " + node_name(node) +
                  " to=" + format_member_list(joint ? config.members.incoming : config.members.current)});
     }
@@ -301,8 +308,10 @@ void History::on_sent(Instant at, uint32_t from, uint32_t to, const raft::msg::A
 void History::on_arrived(Instant at, uint32_t from, uint32_t to, const raft::msg::Any& message) {
     Member& member = member_at(to);
     if (const auto* append = std::get_if<raft::msg::AppendEntries>(&message);
-        append != nullptr && raw(append->term) >= member.state.term)
-        member.last_leader = from, member.last_heard_at = at;
+        append != nullptr && raw(append->term) >= member.state.term) {
+        member.last_leader = from;
+        member.last_heard_at = at;
+    }
     if (std::holds_alternative<raft::msg::TimeoutNow>(message)) member.is_transfer_target = true;
     if (const auto* vote = std::get_if<raft::msg::VoteResponse>(&message);
         vote != nullptr && vote->granted && !vote->pre_vote) {
@@ -312,7 +321,7 @@ void History::on_arrived(Instant at, uint32_t from, uint32_t to, const raft::msg
     }
     if (skips_messages_) return;
     const std::string text = raft::to_text(message);
-    constexpr size_t kSearchDepth = 4'000;  // what is older comes from a connection that was given up
+    constexpr size_t kSearchDepth = 4'000;  // older messages belong to connections that have closed
     for (size_t back = 1; back <= std::min(messages.size(), kSearchDepth); ++back) {
         Message& candidate = messages[messages.size() - back];
         if (candidate.from != from || candidate.to != to || candidate.received_at != kNever ||

@@ -2,12 +2,13 @@
 
 #include <cerrno>
 
+#include "base/format.h"
 #include "sim/world/process_exit.h"
 
 namespace raftd::sim {
 namespace {
 
-// Ids apart from those of SimFiles, so that one taken for the other is found at once.
+// File IDs are disjoint from those of SimFiles, so that passing an ID to the wrong object fails a check.
 constexpr uint32_t kFirstId = 0x4000'0000;
 
 std::string_view parent_of(std::string_view path) {
@@ -38,8 +39,8 @@ io::FileId SimDisk::open(std::string_view path, int& error) {
 
 void SimDisk::close(io::FileId file) {
     inode_of(file);
-    handles_[static_cast<uint32_t>(file) - kFirstId] =
-        nullptr;  // what is asked already holds the inode itself
+    // Pending operations keep their own reference to the inode.
+    handles_[static_cast<uint32_t>(file) - kFirstId] = nullptr;
 }
 
 Duration SimDisk::random_latency(Duration base, uint64_t bytes) {
@@ -52,7 +53,10 @@ Duration SimDisk::random_latency(Duration base, uint64_t bytes) {
 
 void SimDisk::write(io::FileId file, uint64_t offset, std::span<const Slice> parts, io::Token token) {
     Op op;
-    op.kind = Op::write, op.token = token, op.file = inode_of(file), op.offset = offset;
+    op.kind = Op::write;
+    op.token = token;
+    op.file = inode_of(file);
+    op.offset = offset;
     op.parts.assign(parts.begin(), parts.end());
     for (const Slice& part : parts) op.bytes += part.size();
     queue_write(std::move(op));
@@ -60,21 +64,30 @@ void SimDisk::write(io::FileId file, uint64_t offset, std::span<const Slice> par
 
 void SimDisk::create(std::string_view path, uint64_t bytes, io::Token token) {
     Op op;
-    op.kind = Op::create, op.token = token, op.path = path, op.bytes = bytes;
+    op.kind = Op::create;
+    op.token = token;
+    op.path = path;
+    op.bytes = bytes;
     start_metadata_op(std::move(op), random_latency(model_.create_latency, bytes));
 }
 
 void SimDisk::recycle(std::string_view recycled_path, std::string_view path, uint64_t bytes,
                       uint64_t zeroed_bytes, io::Token token) {
     Op op;
-    op.kind = Op::create, op.token = token, op.path = path, op.bytes = bytes,
-    op.recycled_path = recycled_path, op.zeroed_bytes = zeroed_bytes;
+    op.kind = Op::create;
+    op.token = token;
+    op.path = path;
+    op.bytes = bytes;
+    op.recycled_path = recycled_path;
+    op.zeroed_bytes = zeroed_bytes;
     start_metadata_op(std::move(op), random_latency(model_.sync_latency * 4, zeroed_bytes));
 }
 
 void SimDisk::remove(std::string_view path, io::Token token) {
     Op op;
-    op.kind = Op::remove, op.token = token, op.path = path;
+    op.kind = Op::remove;
+    op.token = token;
+    op.path = path;
     start_metadata_op(std::move(op), random_latency(model_.sync_latency, 0));
 }
 
@@ -98,7 +111,7 @@ void SimDisk::start_metadata_op(Op op, Duration time) {
     kernel_.schedule_in(time, actor_, metadata_op_done, slot);
 }
 
-/// The visible half of an operation.
+/// Performs the first half of an operation, which makes its effect visible.
 void SimDisk::start(Op& op) {
     switch (op.kind) {
         case Op::write: {
@@ -121,8 +134,8 @@ void SimDisk::start(Op& op) {
     }
 }
 
-/// As the real one does it, step by step; the last ones are finish_create()'s. False: it doesn't fit, and is
-/// gone.
+/// Recycles a file with the same steps as the real disk. finish_create() performs the final steps. If the old
+/// file is unsuitable, removes it and returns false.
 bool SimDisk::start_recycle(Op& op) {
     const std::string temp_path = op.path + io::kUnfinishedSuffix;
     int error = 0;
@@ -166,15 +179,15 @@ void SimDisk::fire(uint32_t kind, uint64_t data) {
 
 void SimDisk::sync_or_exit(Inode& file) {
     if (storage_.sync(file) != 0 && !storage_.is_down())
-        fatal(ExitCode::sync_failed, "sync of " + file.path + " failed");
+        fatal(ExitCode::sync_failed, fmt::format("sync of {} failed", file.path));
 }
 
 void SimDisk::sync_dir_or_exit(std::string_view path) {
     if (storage_.sync_dir(path) != 0 && !storage_.is_down())
-        fatal(ExitCode::sync_failed, "sync of directory " + std::string(path) + " failed");
+        fatal(ExitCode::sync_failed, fmt::format("sync of directory {} failed", path));
 }
 
-/// The durable half, and the answer.
+/// Performs the second half of an operation, which makes its effect durable, and posts the completion.
 void SimDisk::finish(Op& op) {
     io::Completed done{op.token, op.error, io::kNoFile, nullptr};
     switch (op.kind) {
@@ -186,7 +199,7 @@ void SimDisk::finish(Op& op) {
             if (op.error == 0) sync_dir_or_exit(parent_of(op.path));
             break;
     }
-    if (storage_.is_down()) return;  // no process is there to hear it
+    if (storage_.is_down()) return;  // the process is dead
     inbox_.post({kernel_.now(), std::move(done)}, Inbox::kCompletions);
 }
 
@@ -198,7 +211,7 @@ void SimDisk::finish_create(Op& op, io::Completed& done) {
         sync_or_exit(*op.file);
         sync_dir_or_exit(parent_of(op.path));
         done.file = add_handle(op.file);
-    } else if (op.file != nullptr) {  // a full disk: leave nothing behind
+    } else if (op.file != nullptr) {  // remove the partial file, for example on a full disk
         storage_.remove(op.recycled_path.empty() ? op.path : temp_path);
         sync_dir_or_exit(parent_of(op.path));
     }

@@ -1,6 +1,4 @@
-// A process's asynchronous disk over its machine's SimStorage. Writes go through one FIFO lane: a
-// request changes what is visible when the lane takes it up and is synced when it finishes, so a power cut
-// between finds it half done. create and remove go beside the lane.
+// The simulated implementation of the asynchronous io::Disk.
 #pragma once
 
 #include <algorithm>
@@ -14,32 +12,38 @@
 
 namespace raftd::sim {
 
-/// How fast a machine's disk is, and what delays it. Belongs to the machine: it outlives processes.
+/// The latency and throughput of a machine's disk. The model belongs to the machine and outlives its
+/// processes.
 struct DiskModel {
     Duration write_latency = microseconds(15), sync_latency = microseconds(150),
              create_latency = milliseconds(2);
-    double tail_chance = 0.01;            // chance of a slow operation
-    Duration tail_max = milliseconds(5);  // its extra time, at most
+    double tail_chance = 0.01;            // probability that an operation is slow
+    Duration tail_max = milliseconds(5);  // maximum extra latency of a slow operation
     uint64_t bytes_per_second = 400u << 20;
     uint64_t read_bytes_per_second = 0;  // of background jobs; 0: their reads take no time
-    Duration archive_delay{};            // added to each job on Lane::compact
-    Instant hung_until{};                // nothing finishes before
-    /// When what is held up looks again: the disk may be released early.
+    Duration archive_delay{};            // added to each job on WorkQueue::compact
+    Instant hung_until{};                // no operation completes before this time
+    /// Returns the time at which an operation on a hung disk should check again, since the hang may end
+    /// early.
     Instant next_poll(Instant now) const { return std::min(hung_until, now + milliseconds(100)); }
 };
 
-/// Where a process's parts put what has happened to it.
+/// Receives the events that a process's disk, network and timers produce.
 class Inbox {
 public:
     virtual ~Inbox() = default;
-    /// Lower priorities are handed over first within a turn.
+    /// Queues `event` for the process. Within a turn, events with lower `priority` values are delivered
+    /// first.
     virtual void post(io::Event&& event, uint8_t priority) = 0;
     static constexpr uint8_t kCompletions = 0, kPeers = 1, kClients = 2;
 };
 
+/// Implements io::Disk on a SimStorage. Writes run one at a time in FIFO order. A write becomes visible when
+/// it starts and durable when it completes, so a power loss in between can tear it. Creations and removals
+/// run concurrently with writes.
 class SimDisk : public io::Disk {
 public:
-    enum Kind : uint32_t { write_done = 16, metadata_op_done = 17 };  // of fire()
+    enum Kind : uint32_t { write_done = 16, metadata_op_done = 17 };  // event kinds for fire()
 
     SimDisk(Kernel& kernel, uint32_t actor, SimStorage& storage, DiskModel& model, Inbox& inbox,
             uint64_t seed)
@@ -50,14 +54,17 @@ public:
     void create(std::string_view path, uint64_t bytes, io::Token token) override;
     void recycle(std::string_view recycled_path, std::string_view path, uint64_t bytes, uint64_t zeroed_bytes,
                  io::Token token) override;
-    void expedite() override { ++expedite_count_; }  // how long it takes was drawn when it began
+    void expedite() override { ++expedite_count_; }  // the latency was fixed at the start
     void remove(std::string_view path, io::Token token) override;
     void close(io::FileId file) override;
     uint64_t free_bytes() override { return storage_.free_bytes(); }
     bool has_free_inodes() override { return storage_.has_free_inodes(); }
 
+    /// Completes the operation that a scheduled event refers to. Throws ProcessExit on power loss or a failed
+    /// sync.
     void fire(uint32_t kind, uint64_t data);
     uint64_t expedite_count() const { return expedite_count_; }
+    /// Returns the number of operations that are queued or in progress.
     size_t in_flight() const { return write_queue_.size() + metadata_op_count_; }
 
 private:
@@ -88,7 +95,7 @@ private:
     DiskModel& model_;
     Inbox& inbox_;
     Random random_;
-    std::deque<Op> write_queue_;  // the first is being done
+    std::deque<Op> write_queue_;  // the front operation is in progress
     std::vector<Op> metadata_ops_;
     std::vector<uint32_t> free_slots_;
     size_t metadata_op_count_ = 0;

@@ -37,8 +37,8 @@ int SimNetwork::Endpoint::listen(ConnClass kind, std::string_view address) {
     return 0;
 }
 
-/// Frames are cut apart and copied here: what a process does to its memory later doesn't change what it sent.
-/// A frame may come in several calls of one turn.
+/// Splits the data into frames and copies them, so that later changes to the sender's memory have no effect.
+/// One frame may span several calls in the same turn.
 void SimNetwork::Endpoint::send(ConnId id, std::span<const Slice> parts) {
     size_t end = 0;
     Conn* conn = find_conn(id, end);
@@ -88,13 +88,13 @@ void SimNetwork::Endpoint::close(ConnId id) {
     Conn* conn = find_conn(id, end);
     if (conn == nullptr) return;
     flush_conn(*conn, end);
-    if (find_conn(id, end) == nullptr) return;  // its last frames broke the connection
+    if (find_conn(id, end) == nullptr) return;  // the flush triggered a reset
     network_.enqueue_close(*conn, end, CloseReason::remote);
     network_.release_end(*conn, end);
 }
 
 void SimNetwork::Endpoint::flush_conn(Conn& conn, size_t end) {
-    CHECK(conn.ends[end].partial_frame.empty());  // a turn ends with whole frames
+    CHECK(conn.ends[end].partial_frame.empty());  // a turn must not end in the middle of a frame
     std::vector<Slice> frames;
     frames.swap(conn.ends[end].unflushed);
     network_.enqueue(conn, end, frames);

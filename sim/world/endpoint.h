@@ -1,10 +1,11 @@
-// One process's end of the simulated network (inside sim/network only).
+// The per-process part of SimNetwork. Only the network implementation includes this header.
 #pragma once
 
 #include "sim/world/network.h"
 
 namespace raftd::sim {
 
+/// Implements io::Network for one simulated process. Destroying the endpoint ends the process's connections.
 class SimNetwork::Endpoint : public NetworkInterface {
 public:
     Endpoint(SimNetwork& network, Machine& machine) : network_(network), machine_(machine) {}
@@ -21,20 +22,23 @@ public:
     void on_resumed() override;
 
     Machine& machine() { return machine_; }
+    /// Returns the connection class of the listener on `address`. Requires: this endpoint listens there.
     io::ConnClass kind_of(std::string_view address) const { return listening_.find(address)->second; }
+    /// Queues `event` for the process, with the priority of `kind`, and marks the process as needing a turn.
     void post(io::Event&& event, io::ConnClass kind);
 
     io::Lookups lookups;
 
 private:
-    /// The connection and which end of it is mine; null when it has ended for me.
+    /// Returns the connection `id` and stores this endpoint's side in `end`. Returns null if that side is
+    /// closed.
     Conn* find_conn(io::ConnId id, size_t& end);
     void flush_conn(Conn& conn, size_t end);
 
     SimNetwork& network_;
     Machine& machine_;
     std::map<std::string, io::ConnClass, std::less<>> listening_;
-    std::vector<uint64_t> dirty_;  // connections with frames to leave at the end of the turn
+    std::vector<uint64_t> dirty_;  // connections with frames to flush at the end of the turn
     std::vector<std::byte> scratch_;
 };
 

@@ -1,6 +1,4 @@
-// The bytes of one simulated file: a sparse list of counted 4 KiB blocks, copied when written. A block that
-// was never written reads as zeros and costs nothing, and a copy of an image shares all blocks; so the
-// visible and the durable content of a file stand side by side for the price of what differs.
+// Copy-on-write storage for the contents of simulated files.
 #pragma once
 
 #include <cstdint>
@@ -11,14 +9,16 @@
 namespace raftd::sim {
 
 inline constexpr uint64_t kBlockBytes = 4096;
-inline constexpr uint64_t kSectorBytes = 512;  // what a disk writes whole or not at all (or tears, once)
+inline constexpr uint64_t kSectorBytes = 512;  // the unit of atomic writes, apart from one torn sector
 
+/// A reference-counted 4 KiB block of file data.
 struct Block {
     uint32_t ref_count = 0;
     std::byte bytes[kBlockBytes];
 };
 
-/// A counted block; null stands for zeros. Plain counts: the simulator has one thread.
+/// A shared pointer to a Block. A null reference represents a block of zeros. The count is not atomic because
+/// the simulator is single-threaded.
 class BlockRef {
 public:
     BlockRef() = default;
@@ -44,19 +44,25 @@ private:
     Block* block_ = nullptr;
 };
 
+/// The contents of one file, as a sparse list of copy-on-write blocks. Unwritten blocks read as zeros and use
+/// no memory. Copies share their blocks, so keeping both the visible and the durable version of a file is
+/// cheap.
 class FileImage {
 public:
     uint64_t size() const { return size_; }
-    /// Cut bytes are forgotten; new ones are zero.
+    /// Sets the size to `bytes`, truncating the image or extending it with zeros.
     void resize(uint64_t bytes);
-    /// Reads what there is; returns how much.
+    /// Copies data at `offset` into `into`. Returns the number of bytes read, which is short at the end of
+    /// the file.
     uint64_t read(uint64_t offset, MutableBytes into) const;
-    /// Grows the image when needed.
+    /// Writes `bytes` at `offset` and extends the image if necessary.
     void write(uint64_t offset, ByteView bytes);
+    /// Fills the range [from, to) with zeros and extends the image if necessary.
     void zero(uint64_t from, uint64_t to);
-    /// Takes over the blocks that [from, to) touches from `other`, whole. Leaves the size alone.
+    /// Replaces every block that overlaps [from, to) with the same block of `other`. Does not change the
+    /// size.
     void share_blocks(const FileImage& other, uint64_t from, uint64_t to);
-    /// Blocks that hold something, for stale content.
+    /// Returns the blocks in file order. Null or missing blocks contain zeros.
     const std::vector<BlockRef>& blocks() const { return blocks_; }
 
 private:
@@ -64,7 +70,7 @@ private:
     std::byte* mutable_block(uint64_t number);
 
     uint64_t size_ = 0;
-    std::vector<BlockRef> blocks_;  // may be shorter than the size: zeros
+    std::vector<BlockRef> blocks_;  // missing blocks at the end are zeros
 };
 
 }  // namespace raftd::sim

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <cerrno>
 
+#include "base/format.h"
+
 namespace raftd::sim {
 
 using io::FileId;
@@ -16,17 +18,17 @@ Inode& SimFiles::inode(FileId file) {
     return *handles_[slot - 1];
 }
 
-/// The power went: nothing returns to the program any more, except for a job, which may not throw.
+/// Throws ProcessExit if the machine has lost power, unless a job is running. Otherwise returns `error`.
 FileResult SimFiles::check_power(int error) {
     if (storage_.is_down() && !in_job_) throw ProcessExit(ProcessExit::power_loss, ExitCode::ok, "power cut");
     return {error, 0};
 }
 
-/// For calls whose failure is fatal.
+/// Ends the process if `error` is not 0. Inside a job, defers the exit and returns the error.
 FileResult SimFiles::exit_on_error(int error, const char* operation, std::string_view path) {
     if (error == 0 || storage_.is_down()) return check_power(error);
     ProcessExit exit_reason(ProcessExit::fatal, ExitCode::sync_failed,
-                            std::string(operation) + " of " + std::string(path) + " failed");
+                            fmt::format("{} of {} failed", operation, path));
     if (!in_job_) throw exit_reason;
     if (!pending_exit_) pending_exit_ = exit_reason;
     return {error, 0};

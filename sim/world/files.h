@@ -1,5 +1,4 @@
-// A process's blocking view of its machine's disk. A failed sync ends the process (ProcessExit); inside a
-// job, which may not throw, it ends when the job has returned (`ended`).
+// The simulated implementation of the blocking io::Files.
 #pragma once
 
 #include <optional>
@@ -10,6 +9,8 @@
 
 namespace raftd::sim {
 
+/// Implements io::Files on a SimStorage. A failed sync or a power loss ends the process by throwing
+/// ProcessExit. Background jobs must not throw, so inside a job the exit is deferred until the job returns.
 class SimFiles : public io::Files {
 public:
     explicit SimFiles(SimStorage& storage) : storage_(storage) {}
@@ -28,9 +29,11 @@ public:
     io::FileResult fill_zeros(io::FileId file, uint64_t from, uint64_t to) override;
     std::vector<std::string> list(std::string_view dir, int& error) override;
 
-    uint32_t open_count() const;  // handles not closed yet
+    /// Returns the number of open files.
+    uint32_t open_count() const;
+    /// Sets whether a background job is running. During a job, fatal errors are returned instead of thrown.
     void set_in_job(bool in_job) { in_job_ = in_job; }
-    /// Why the process has to end, if a job met it.
+    /// Returns the exit that a failed sync inside a job has deferred, if any.
     const std::optional<ProcessExit>& pending_exit() const { return pending_exit_; }
 
 private:
@@ -39,7 +42,7 @@ private:
     io::FileResult check_power(int error);
 
     SimStorage& storage_;
-    std::vector<InodeRef> handles_;  // FileId is the place + 1
+    std::vector<InodeRef> handles_;  // indexed by FileId - 1
     bool in_job_ = false;
     std::optional<ProcessExit> pending_exit_;
 };

@@ -1,6 +1,5 @@
-// Virtual time: the queue of everything that is going to happen, in order of time and then of request. All
-// that the simulator does is a `fire` out of this queue, so the same seed gives the same run; `hash` proves
-// it.
+// The discrete-event core of the simulator. Every action is an event from one queue, ordered by virtual time
+// and then by scheduling order, so a seed always produces the same run.
 #pragma once
 
 #include <cstddef>
@@ -11,7 +10,8 @@
 
 namespace raftd::sim {
 
-/// Something that happens to an actor. What `kind` and `data` mean is the actor's own business.
+/// A pending call of Actor::fire() at virtual time `at`, in nanoseconds. The actor defines the meaning of
+/// `kind` and `data`.
 struct ScheduledEvent {
     int64_t at;
     uint64_t sequence;
@@ -21,11 +21,12 @@ struct ScheduledEvent {
 };
 static_assert(sizeof(ScheduledEvent) == 32);
 
-/// A 4-ary heap: half the depth of a binary one, and the four children of a node share two cache lines.
+/// A priority queue of events, earliest first. It uses a 4-ary heap, which has half the depth of a binary
+/// heap and keeps the children of a node within two cache lines.
 class EventQueue {
 public:
     void push(const ScheduledEvent& item);
-    /// Requires: not empty.
+    /// Removes and returns the earliest event. Requires: the queue is not empty.
     ScheduledEvent pop();
     const ScheduledEvent& top() const { return heap_.front(); }
     bool empty() const { return heap_.empty(); }
@@ -37,36 +38,49 @@ private:
     std::vector<ScheduledEvent> heap_;
 };
 
+/// An object that receives scheduled events from the Kernel.
 class Actor {
 public:
     virtual ~Actor() = default;
+    /// Handles an event. `kind` and `data` are the values that were passed to Kernel::schedule().
     virtual void fire(uint32_t kind, uint64_t data) = 0;
 };
 
+/// Owns virtual time and delivers scheduled events to actors in a deterministic order. Not thread-safe.
 class Kernel {
 public:
     explicit Kernel(uint64_t seed) : random(seed) {}
 
-    /// Numbers are never used again, so a request of an actor that is gone goes nowhere.
+    /// Registers `actor` and returns its ID. IDs are never reused, so events for a removed actor are dropped.
     uint32_t add_actor(Actor* actor);
     void remove_actor(uint32_t actor) { actors_[actor] = nullptr; }
+    /// Schedules a call of fire(kind, data) on `actor` at time `at`, or at the current time if `at` is in the
+    /// past.
     void schedule(Instant at, uint32_t actor, uint32_t kind, uint64_t data);
+    /// Schedules a call of fire(kind, data) on `actor` after the virtual duration `wait`.
     void schedule_in(Duration wait, uint32_t actor, uint32_t kind, uint64_t data) {
         schedule(now_ + wait, actor, kind, data);
     }
-    /// Fires the next occurrence; false when there is none.
+    /// Advances virtual time to the next event and fires it. Returns false if the queue is empty.
     bool step();
-    /// Fires all that happens until then; the time is then `until`.
+    /// Fires all events up to and including time `until`, and then advances virtual time to `until`.
     void run_until(Instant until);
+    /// Returns the time of the next event, or kNever if the queue is empty.
     Instant next_at() const { return queue_.empty() ? kNever : Instant{queue_.top().at}; }
 
     Instant now() const { return now_; }
+    /// Returns the number of events fired so far.
     uint64_t event_count() const { return event_count_; }
-    /// Mixes a fact of the run into its hash.
-    void add_to_hash(uint64_t value) { hash_ = (hash_ ^ value) * 0x9e3779b97f4a7c15u, hash_ ^= hash_ >> 29; }
+    /// Mixes `value` into the hash of the run.
+    void add_to_hash(uint64_t value) {
+        hash_ = (hash_ ^ value) * 0x9e3779b97f4a7c15u;
+        hash_ ^= hash_ >> 29;
+    }
+    /// Returns a hash of all fired events and delivered frames. Two runs of the same seed must have equal
+    /// hashes.
     uint64_t hash() const { return hash_; }
 
-    Random random;  // for decisions of the world; parts that draw much take a split
+    Random random;  // shared generator; components that need many values seed their own from it
 
 private:
     EventQueue queue_;

@@ -32,10 +32,10 @@ struct Machine::Clock : io::Clock {
                                        1;
         machine_.kernel_.schedule_in(Duration{wait}, machine_.actor_, woken, static_cast<uint64_t>(at.ns));
     }
-    /// False for a timer that an earlier one replaced.
+    /// Returns true and clears the deadline if the timer for `at` is due. Returns false if it was superseded.
     bool expire_timer(uint64_t at) {
         if (deadline_ == kNever || deadline_.ns != static_cast<int64_t>(at)) return false;
-        if (machine_.local_now() < deadline_) {  // the clock runs slower than when this was asked
+        if (machine_.local_now() < deadline_) {  // the clock slowed down after the timer was set
             schedule(deadline_);
             return false;
         }
@@ -68,7 +68,7 @@ struct Machine::Workers : io::Worker {
                                       job_done, queue);
             return;
         }
-        // A lane gets one event for each job, and another one when the job's reads have ended.
+        // A queue gets one event for each job, and a second event when the job's reads finish.
         std::unique_ptr<io::Job> job = std::move(reading_jobs_[queue]);
         if (job == nullptr) {
             job = std::move(queues_[queue].front());
@@ -92,7 +92,7 @@ struct Machine::Workers : io::Worker {
     }
 
 private:
-    /// Runs the job and returns how long its reads take. The lane stays busy for that time.
+    /// Runs the job and returns how long its reads take. The queue stays busy for that time.
     Duration run(io::Job& job) {
         const uint64_t read_before = machine_.storage_.bytes_read();
         machine_.files_.set_in_job(true);
@@ -183,7 +183,7 @@ void Machine::process_inbox() {
     }
 }
 
-/// Gives a turn now, or a little later, when more may have come.
+/// Runs a turn immediately or, if `can_wait`, sometimes after a delay so that more events can accumulate.
 void Machine::schedule_turn(bool can_wait) {
     if (inbox_.empty() || paused_ || turn_scheduled_) return;
     if (can_wait && random_.chance(turn_model.batch_chance)) {
@@ -196,7 +196,7 @@ void Machine::schedule_turn(bool can_wait) {
     run_turn();
 }
 
-/// Takes what this turn may have out of the inbox, in its order.
+/// Moves events from the inbox to turn_events_ in priority order, up to the limits of one turn.
 void Machine::collect_turn_events() {
     turn_events_.clear();
     if (inbox_.size() > 1)

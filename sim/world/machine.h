@@ -1,6 +1,4 @@
-// One process in the simulated world: its clock, disk, workers and network end, and the turns it is given.
-// Made again for each start; the machine's SimStorage, DiskModel and ClockModel outlive it. When the process
-// ends itself (fatal, failed check, power cut), `ended` says why and nothing more is delivered.
+// A simulated process with its clock, disk, background workers and network interface.
 #pragma once
 
 #include <array>
@@ -14,67 +12,78 @@
 
 namespace raftd::sim {
 
-/// A machine's clocks against virtual time. The monotonic one runs at a rate that may change; the wall clock
-/// may jump.
+/// Maps virtual time to a machine's clocks. The monotonic clock runs at an adjustable rate, and the wall
+/// clock can jump.
 struct ClockModel {
     double rate = 1.0;
     int64_t wall_offset_ms = 0;
-    Instant since{}, local_since{};  // when the rate was set, by both clocks
+    Instant since{}, local_since{};  // the virtual and the local time of the last rate change
     struct PastOffset {
         int64_t wall_offset_ms;
         Instant until;
     };
-    std::vector<PastOffset> past_offsets{};  // offsets before the present one, for checks
+    std::vector<PastOffset> past_offsets{};  // earlier offsets, for LogTimeChecker
 
+    /// Returns the reading of the machine's monotonic clock at virtual time `now`.
     Instant local_time(Instant now) const {
         if (rate == 1.0) return local_since + (now - since);
         return local_since + Duration{static_cast<int64_t>(static_cast<double>((now - since).ns) * rate)};
     }
+    /// Changes the clock rate to `to` at virtual time `now`, without making the clock jump.
     void set_rate(Instant now, double to) {
         local_since = local_time(now);
         since = now;
         rate = to;
     }
+    /// Makes the wall clock jump by setting its offset to `offset_ms` at virtual time `now`.
     void set_wall_offset(Instant now, int64_t offset_ms) {
         past_offsets.push_back({wall_offset_ms, now});
         wall_offset_ms = offset_ms;
     }
 };
+/// The Unix time, in milliseconds, at which simulated wall clocks start.
 inline constexpr int64_t kWallStartMs = 1'700'000'000'000;
 
-/// How a process is given its events.
+/// Controls how a process's events are batched into turns.
 struct TurnModel {
-    double batch_chance = 0.2;                     // chance that a turn waits for more events
-    Duration batch_delay_max = microseconds(500);  // how long at most
+    double batch_chance = 0.2;                     // probability that a turn waits for more events
+    Duration batch_delay_max = microseconds(500);  // the longest such wait
 };
 
+/// A log sink that passes each line, preceded by `prefix` and the level, to the callback `out`.
 class SimLog : public LogSink {
 public:
     bool is_enabled(LogLevel level) const override { return static_cast<int>(level) <= level_max; }
     void write(LogLevel level, std::string_view line) override;
-    int level_max = -1;  // nothing: no text is built
+    int level_max = -1;  // the most verbose enabled LogLevel; -1 disables logging
     std::string prefix;
     std::function<void(std::string_view line)> out;
 };
 
-/// A process's network end, as the machine needs it.
+/// An io::Network with the additional hooks that Machine needs to drive it.
 class NetworkInterface : public io::Network {
 public:
-    virtual void flush() = 0;       // what was sent in this turn leaves
-    virtual void on_resumed() = 0;  // the process takes events again after a pause
+    /// Transmits the frames that the process sent during this turn.
+    virtual void flush() = 0;
+    /// Resumes the delivery of incoming frames after the process was paused.
+    virtual void on_resumed() = 0;
 };
 
 class Machine;
-/// What processes are connected by.
+/// The network that connects simulated processes.
 class NetworkFabric {
 public:
     virtual ~NetworkFabric() = default;
+    /// Connects `machine` to the network and returns its interface.
     virtual std::unique_ptr<NetworkInterface> attach(Machine& machine) = 0;
 };
 
+/// One simulated process. Provides its io::World and delivers events to its handler in turns. Each start
+/// creates a new Machine, while the SimStorage, DiskModel and ClockModel persist. After a fatal error, failed
+/// check or power loss, exit_status() is set and no more events are delivered.
 class Machine : public Actor, public Inbox {
 public:
-    /// `host`: its place in the network. `seed` drives all draws of this life.
+    /// Creates a process on network host `host`. `seed` determines all random choices of this process.
     Machine(Kernel& kernel, SimStorage& storage, DiskModel& disk, ClockModel& clock, NetworkFabric& fabric,
             uint32_t host, uint64_t seed);
     ~Machine() override;
@@ -87,28 +96,32 @@ public:
     SimLog& log() { return log_; }
     NetworkInterface& network() { return *network_; }
     uint32_t host() const { return host_; }
+    /// Returns the current reading of this machine's monotonic clock.
     Instant local_now() const;
     TurnModel turn_model;
 
     void set_handler(io::Handler* handler) { handler_ = handler; }
-    /// Runs `part` as the process would at start-up: what ends the process is caught. False when it has
-    /// ended.
+    /// Runs `body` as part of the process, outside any turn, and catches ProcessExit. Intended for startup
+    /// code. Returns false if the process has exited.
     bool run(const std::function<void()>& body);
     void post(io::Event&& event, uint8_t priority) override;
     void fire(uint32_t kind, uint64_t data) override;
-    /// Something was posted from outside: gives a turn now or soon.
+    /// Runs a turn for the posted events, either immediately or after a short delay. Call after post().
     void process_inbox();
 
-    /// Stops being given turns, as by SIGSTOP; events wait.
+    /// Suspends or resumes the process, like SIGSTOP and SIGCONT. Events are queued while it is suspended.
     void set_paused(bool paused);
     bool is_paused() const { return paused_; }
+    /// Ends the process with `reason`, discards its queued events and calls `on_exit`. Later calls do
+    /// nothing.
     void terminate(const ProcessExit& reason);
+    /// Returns the reason that the process exited, or std::nullopt if it is still running.
     const std::optional<ProcessExit>& exit_status() const { return exit_status_; }
-    /// No event waits and no request is unanswered (timers aside).
+    /// Returns true if no event, disk operation or background job is pending. Timers are ignored.
     bool is_idle() const;
 
-    std::function<void()> after_turn;  // for checkers: after end_turn, before what was sent leaves
-    std::function<void()> on_exit;     // the process ended itself
+    std::function<void()> after_turn;  // called after end_turn(), before sent frames are flushed
+    std::function<void()> on_exit;     // called by terminate()
 
 private:
     enum Kind : uint32_t { turn = 0, woken = 1, job_done = 2 };
@@ -142,7 +155,7 @@ private:
     std::optional<ProcessExit> exit_status_;
 };
 
-/// A world of one process, for tests of what runs on a node: it is alone in its network.
+/// A complete simulation with a single process, for testing components that need an io::World.
 class SimWorld {
 public:
     explicit SimWorld(SimStorage& storage, uint64_t seed = 1);
@@ -153,13 +166,16 @@ public:
     Kernel& kernel() { return kernel_; }
     DiskModel& disk_model() { return disk_model_; }
     ClockModel& clock_model() { return clock_model_; }
-    /// The handler of the events; a function for short tests.
+    /// Sets the handler that receives the process's events.
     void set_handler(io::Handler* handler) { machine_.set_handler(handler); }
+    /// Sets a function as the event handler, replacing any previous handler.
     void on_event(std::function<void(io::Event&)> handler);
-    /// One occurrence; false when nothing is left to happen or the process has ended.
+    /// Fires the next event. Returns false if no event is scheduled or the process has exited.
     bool step();
-    /// Until nothing is left to happen, the process ended, or `virtual_time` has passed.
+    /// Fires events until none is left, the process exits, or the next event is more than `virtual_time`
+    /// after the start of the call.
     void run_until_idle(Duration virtual_time = seconds(3600));
+    /// Fires events and advances virtual time by `virtual_time`. Stops early if the process exits.
     void run_for(Duration virtual_time);
     const std::optional<ProcessExit>& exit_status() const { return machine_.exit_status(); }
 

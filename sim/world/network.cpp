@@ -97,11 +97,11 @@ std::optional<Principal> SimNetwork::principal_of(uint32_t host) const {
     return found == certificates.end() ? std::nullopt : std::optional(found->second);
 }
 
-/// The first packet has come to the other host, or would have.
+/// Handles a connection request at the time it would reach the remote host.
 void SimNetwork::on_syn(Conn& conn) {
     uint32_t from = conn.ends[0].host, to = conn.ends[1].host;
     if (is_blocked(from, to) || !is_host_up(to) || conn.ends[0].endpoint == nullptr)
-        return;  // dial_timeout ends it
+        return;  // dial_timeout closes the connection
     auto listener = listeners_.find(conn.address);
     Duration return_delay = random_delay(to, from);
     if (listener != listeners_.end()) {
@@ -135,7 +135,7 @@ void SimNetwork::finish_dial(Conn& conn) {
     resume_delivery(conn, 1, microseconds(1));
 }
 
-/// This end learns that the connection is over.
+/// Posts io::Closed to one end of the connection and releases that end.
 void SimNetwork::close_end(Conn& conn, size_t end, CloseReason reason) {
     if (conn.ends[end].endpoint == nullptr) return;
     conn.ends[end].endpoint->post({kernel_.now(), io::Closed{ConnId{id_of(conn, end)}, reason}},
@@ -145,7 +145,7 @@ void SimNetwork::close_end(Conn& conn, size_t end, CloseReason reason) {
     release_end(conn, end);
 }
 
-/// This end takes no part any more; the connection goes when the other has ended too.
+/// Detaches one end from the connection. The slot is freed when both ends are detached.
 void SimNetwork::release_end(Conn& conn, size_t end) {
     conn.ends[end].endpoint = nullptr;
     conn.ends[end].unflushed.clear();
@@ -154,11 +154,13 @@ void SimNetwork::release_end(Conn& conn, size_t end) {
         return;
     }
     conn.in_use = false;
-    conn.ends[0].in_flight.clear(), conn.ends[1].in_flight.clear();
+    conn.ends[0].in_flight.clear();
+    conn.ends[1].in_flight.clear();
     free_slots_.push_back(conn.slot);
 }
 
-/// The process is over. Killed: its host resets what it had, some of what was sent still arrives.
+/// Removes the endpoint of a process that has exited. If the host still has power, a prefix of the frames in
+/// flight is delivered, followed by a reset.
 void SimNetwork::detach(Endpoint& endpoint) {
     std::erase_if(listeners_, [&](const auto& item) { return item.second == &endpoint; });
     std::erase(notified_, &endpoint);
@@ -188,8 +190,8 @@ void SimNetwork::check_timeouts(Conn& conn) {
         if (conn.ends[end].endpoint != nullptr && conn.ends[end].is_open) check_timeout(conn, end);
 }
 
-/// Gives a connection up when this end has heard nothing for too long, and resets it when the other process
-/// is gone.
+/// Times out this end if the peer has been unreachable for too long, or resets it if the peer process is
+/// gone.
 void SimNetwork::check_timeout(Conn& conn, size_t end) {
     Socket &local = conn.ends[end], &remote = conn.ends[1 - end];
     bool is_reachable = !is_blocked(local.host, remote.host) && !is_blocked(remote.host, local.host) &&
@@ -255,7 +257,8 @@ void SimNetwork::fire(uint32_t kind, uint64_t data) {
     run_notified_machines();
 }
 
-/// Turns last: a turn may open, close and send, so that no reference held here would stay good.
+/// Runs the turns of the notified processes. Must be called last, because a turn may open, close and send on
+/// connections, which invalidates references.
 void SimNetwork::run_notified_machines() {
     while (!notified_.empty()) {
         Endpoint* next = notified_.front();
@@ -295,8 +298,8 @@ void SimNetwork::heal_all() {
 void SimNetwork::stop_faults(const NetModel& healthy) {
     model = healthy;
     heal_all();
-    drop_delayed_after_ =
-        kernel_.now() + healthy.reorder_delay_max;  // heartbeats a minute old keep a dead leader alive
+    // Drop long-delayed frames, because minute-old heartbeats would make a dead leader appear alive.
+    drop_delayed_after_ = kernel_.now() + healthy.reorder_delay_max;
     for (Conn& conn : conns_) {
         for (size_t end = 0; end < 2 && conn.in_use; ++end) {
             Socket& local = conn.ends[end];
@@ -304,7 +307,7 @@ void SimNetwork::stop_faults(const NetModel& healthy) {
             Instant at = kernel_.now() + random_delay(local.host, conn.ends[1 - end].host);
             for (Packet& parcel : local.in_flight) parcel.at = std::min(parcel.at, at);
             local.last_arrival = local.in_flight.back().at;
-            local.arrival_scheduled = false;  // a second arrival for the same is harmless
+            local.arrival_scheduled = false;  // a duplicate arrival event is harmless
             schedule_arrival(conn, end, local.in_flight.front().at);
         }
     }
@@ -337,7 +340,7 @@ void SimNetwork::reset_between(uint32_t a, uint32_t b) {
     run_notified_machines();
 }
 
-// Frames on their way through the simulated network: when they arrive, and what may go wrong with them.
+// Frame delivery: arrival times and the faults that affect frames in flight.
 
 using io::CloseReason;
 using io::ConnId;
@@ -363,7 +366,7 @@ Duration SimNetwork::random_delay(uint32_t from, uint32_t to) {
     return latency;
 }
 
-/// All that one turn sent on one connection leaves together and arrives together.
+/// Transmits the frames that one turn sent on a connection. The frames arrive together.
 void SimNetwork::enqueue(Conn& conn, size_t end, std::span<const Slice> frames) {
     Socket& local = conn.ends[end];
     if (frames.empty()) return;
@@ -402,7 +405,7 @@ void SimNetwork::enqueue(Conn& conn, size_t end, std::span<const Slice> frames) 
     }
 }
 
-/// The datagram fault. True: the frame doesn't go the usual way.
+/// May drop, duplicate or reorder a Raft message. Returns true if the normal delivery must be skipped.
 bool SimNetwork::inject_datagram_fault(Conn& conn, size_t end, const Slice& frame) {
     if (model.datagram_drop + model.datagram_duplicate + model.datagram_reorder == 0) return false;
     proto::FrameHeader header;
@@ -433,7 +436,7 @@ bool SimNetwork::inject_datagram_fault(Conn& conn, size_t end, const Slice& fram
     return reordered;
 }
 
-/// As if a proxy on the way had sent it twice: a client that numbers its appends doesn't mind.
+/// Decides whether to duplicate an append, as a proxy might. Only appends of idempotent producers qualify.
 bool SimNetwork::should_duplicate_append(const Slice& frame) {
     proto::FrameHeader header;
     std::memcpy(&header, frame.data(), sizeof header);
@@ -446,7 +449,7 @@ bool SimNetwork::should_duplicate_append(const Slice& frame) {
     return true;
 }
 
-/// After all that was sent, the connection's end follows.
+/// Queues the close of the connection after the frames in flight.
 void SimNetwork::enqueue_close(Conn& conn, size_t end, CloseReason reason) {
     Socket& local = conn.ends[end];
     Instant at =
@@ -462,14 +465,14 @@ void SimNetwork::schedule_arrival(Conn& conn, size_t end, Instant at) {
     kernel_.schedule(at, actor_, arrive, id_of(conn, end));
 }
 
-/// What was held up continues.
+/// Schedules the delivery of stalled frames, no sooner than `wait` from now.
 void SimNetwork::resume_delivery(Conn& conn, size_t end, Duration wait) {
     if (!conn.in_use || conn.ends[end].in_flight.empty() || conn.ends[end].arrival_scheduled) return;
     schedule_arrival(conn, end, std::max(conn.ends[end].in_flight.front().at, kernel_.now() + wait));
 }
 
-/// `end` sent it; the other end takes what has arrived. Anything that stops the flow calls this again when it
-/// is over.
+/// Delivers the frames from `end` that have arrived. If a condition stalls delivery, the code that clears the
+/// condition must call resume_delivery().
 void SimNetwork::deliver_arrived(Conn& conn, size_t end) {
     Socket &local = conn.ends[end], &remote = conn.ends[1 - end];
     local.arrival_scheduled = false;
@@ -479,7 +482,7 @@ void SimNetwork::deliver_arrived(Conn& conn, size_t end) {
             schedule_timeout_check();
             return;
         }
-        if (remote.endpoint == nullptr) {  // no process takes it: reset, if the answer gets through
+        if (remote.endpoint == nullptr) {  // the peer is closed: reset, if the reverse link works
             local.in_flight.clear();
             local.in_flight_bytes = 0;
             if (local.endpoint != nullptr && is_acked) close_end(conn, end, CloseReason::reset);
@@ -499,7 +502,7 @@ void SimNetwork::deliver_arrived(Conn& conn, size_t end) {
         }
         local.in_flight_bytes -= parcel.frame.size();
         deliver(conn, 1 - end, parcel.frame);
-        if (!conn.in_use) return;  // it was damaged on its way, and the reader gave the connection up
+        if (!conn.in_use) return;  // a corrupt frame closed the connection
     }
     if (is_acked)
         local.unacked_since = local.in_flight.empty() ? kNever : kernel_.now();
@@ -507,14 +510,15 @@ void SimNetwork::deliver_arrived(Conn& conn, size_t end) {
         schedule_timeout_check();
     if (local.above_high_water && local.in_flight_bytes < model.kernel_bytes + io::Network::kHighWaterBytes) {
         local.above_high_water = false;
-        resume_delivery(conn, 1 - end, microseconds(1));  // a client that didn't read wasn't read from
+        resume_delivery(conn, 1 - end, microseconds(1));  // backpressure had paused reads from this client
         if (local.endpoint != nullptr)
             local.endpoint->post({kernel_.now(), io::Writable{ConnId{id_of(conn, end)}}}, local.kind);
     }
     if (!local.in_flight.empty()) schedule_arrival(conn, end, local.in_flight.front().at);
 }
 
-/// Flips a bit. True when the reader notices: its end of the connection is over, as over a real socket.
+/// Flips a bit in `frame`. If the receiver would detect the corruption, closes the connection as the real
+/// transport does and returns true.
 bool SimNetwork::corrupt_frame(Conn& conn, size_t to_end, Slice& frame) {
     ++stats.corrupted;
     frame = Slice::copy_of(frame.view());
@@ -525,7 +529,7 @@ bool SimNetwork::corrupt_frame(Conn& conn, size_t to_end, Slice& frame) {
     proto::FrameHeader header;
     std::memcpy(&header, frame.data(), sizeof header);
     ByteView payload = frame.view().subspan(sizeof header);
-    // With a wrong length the reader takes other bytes for the frame's, and no checksum fits.
+    // A corrupt length makes the receiver checksum the wrong bytes, so it is always detected.
     if (header.length == sent_bytes && proto::check_payload(header, payload) == proto::FrameError::none)
         return false;
     enqueue_close(conn, to_end, CloseReason::reset);

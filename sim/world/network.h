@@ -1,10 +1,15 @@
-// The simulated network: connections of whole frames between hosts. Inside one living connection frames are
-// never lost nor reordered, as with TCP; what goes wrong is delay (loss costs a retransmission), cuts of one
-// direction, resets, half-open connections, a peer that stops reading. A flipped bit costs the connection
-// when it hits what the frame's checksum covers, else it arrives (bodies have their own checksums). Besides
-// that a *datagram* fault drops, doubles and reorders frames between members, which TCP never does, since the
-// core has to stand it. A killed process resets its connections; a host without power says nothing, and its
-// peers time out.
+// The simulated network, which carries whole frames over connections between hosts.
+//
+// As with TCP, an open connection does not lose or reorder frames. The faults are delays (packet loss costs a
+// retransmission), one-way partitions, resets, half-open connections and peers that stop reading. A flipped
+// bit closes the connection if the frame checksum covers that bit. Otherwise the frame is delivered, because
+// entry bodies have their own checksums.
+//
+// In addition, datagram faults drop, duplicate and reorder Raft messages. TCP never does this, but the Raft
+// core must tolerate it.
+//
+// The connections of a killed process are reset. A host that loses power sends no reset, so its peers time
+// out.
 #pragma once
 
 #include <deque>
@@ -19,43 +24,42 @@
 
 namespace raftd::sim {
 
-/// How the network behaves; may change while it runs.
+/// The latency, bandwidth and fault probabilities of the network. May be changed during a run.
 struct NetModel {
     Duration delay_min = microseconds(50), delay_spread = microseconds(150);
-    double tail_chance = 0.001;  // chance of a slow way
+    double tail_chance = 0.001;  // probability of an extra delay of up to tail_max
     Duration tail_max = milliseconds(20);
-    double loss = 0;  // chance that a frame waits for a retransmission
+    double loss = 0;  // probability that a frame is delayed by a retransmission
     Duration retransmit = milliseconds(200);
-    double reset = 0;    // chance, a frame, that its connection breaks
-    double corrupt = 0;  // chance, a frame, that one of its bits arrives flipped
+    double reset = 0;    // probability that a send resets its connection
+    double corrupt = 0;  // probability that a frame arrives with a flipped bit
     double datagram_drop = 0, datagram_duplicate = 0, datagram_reorder = 0;
-    double append_duplicate = 0;              // of a client's numbered append: only those bear it
-    Duration reorder_delay_max = seconds(2);  // how late a doubled or reordered frame comes, at most
-    Duration user_timeout = seconds(3);       // unacknowledged for longer: the connection is given up
+    double append_duplicate = 0;              // probability of duplicating an idempotent append
+    Duration reorder_delay_max = seconds(2);  // maximum delay of a duplicated or reordered frame
+    Duration user_timeout = seconds(3);       // like TCP_USER_TIMEOUT
     uint64_t bytes_per_second = 100u << 20;
-    uint64_t kernel_bytes = 256u << 10;  // buffers of both kernels together, a direction
+    uint64_t kernel_bytes = 256u << 10;  // send and receive buffers combined, per direction
 };
 
+/// Counters of the traffic and the injected faults in a SimNetwork.
 struct NetStats {
     uint64_t frames = 0, bytes = 0, dropped = 0, duplicated = 0, reordered = 0, delayed = 0, resets = 0,
              timed_out = 0, connections = 0, corrupted = 0, appends_duplicated = 0, unresolved = 0;
 };
 
-/// Sees each frame when it leaves and when it arrives, and each link that is cut or healed. For checkers and
-/// traces.
+/// Receives a callback when a frame is sent or delivered and when a link is blocked or restored. Used by
+/// checkers and traces.
 class FrameObserver {
 public:
     virtual ~FrameObserver() = default;
     virtual void on_sent(uint32_t from, uint32_t to, io::ConnClass kind, const proto::FrameHeader& header,
                          ByteView payload) = 0;
-    virtual void on_arrived(uint32_t from, uint32_t to, const proto::FrameHeader& header, ByteView payload) {
-        static_cast<void>(from), static_cast<void>(to), static_cast<void>(header), static_cast<void>(payload);
-    }
-    virtual void on_link_blocked(uint32_t from, uint32_t to, bool blocked) {
-        static_cast<void>(from), static_cast<void>(to), static_cast<void>(blocked);
-    }
+    virtual void on_arrived(uint32_t /*from*/, uint32_t /*to*/, const proto::FrameHeader& /*header*/,
+                            ByteView /*payload*/) {}
+    virtual void on_link_blocked(uint32_t /*from*/, uint32_t /*to*/, bool /*blocked*/) {}
 };
 
+/// Simulates TCP connections and name lookups between numbered hosts, with injectable faults.
 class SimNetwork : public NetworkFabric, public Actor {
 public:
     SimNetwork(Kernel& kernel, uint64_t seed)
@@ -68,10 +72,11 @@ public:
     NetModel model;
     NetStats stats;
     FrameObserver* observer = nullptr;
-    /// The certificate that each host shows to its peers, as with TLS. A host without one here shows nothing.
+    /// The certificate that each host presents to its peers, as with TLS. Hosts without an entry present
+    /// none.
     std::map<uint32_t, Principal> certificates;
 
-    /// From now on nothing gets from `from` to `to` (one way).
+    /// Blocks or unblocks all traffic from host `from` to host `to`. The opposite direction is not affected.
     void block_link(uint32_t from, uint32_t to, bool blocked);
     bool is_blocked(uint32_t from, uint32_t to) const { return blocked_links_.contains({from, to}); }
     size_t blocked_link_count() const { return blocked_links_.size(); }
@@ -86,43 +91,44 @@ public:
     io::HostRecord look_up(Machine& machine, const std::string& name, uint32_t host);
     bool has_slow_name(uint32_t host) const { return slow_names_.contains(host); }
     bool has_slow_names() const { return !slow_names_.empty(); }
+    /// Unblocks all links and ends all link delays and lookup faults. Does not change `model`.
     void heal_all();
-    /// Heals all and behaves well from now on; what is under way arrives soon.
+    /// Calls heal_all(), replaces `model` with `healthy`, and makes the frames in flight arrive promptly.
     void stop_faults(const NetModel& healthy);
-    /// More delay on one way.
+    /// Adds a random delay with a mean of `extra` to the traffic from `from` to `to`, until heal_all().
     void slow_link(uint32_t from, uint32_t to, Duration extra);
-    /// Without power a host neither answers nor resets anything.
+    /// Sets whether a host has power. A host without power neither responds nor resets connections.
     void set_host_up(uint32_t host, bool up);
-    /// Breaks each connection of `a` and `b` (or all of `a`, when equal).
+    /// Resets all connections between hosts `a` and `b`. If `a` equals `b`, resets all connections of that
+    /// host.
     void reset_between(uint32_t a, uint32_t b);
 
 private:
     class Endpoint;
     struct Packet {
         Instant at;
-        Slice frame;  // header included; empty: the connection's end
+        Slice frame;  // includes the header; empty if the packet closes the connection
         io::CloseReason close_reason{};
     };
     struct Socket {
-        Endpoint* endpoint = nullptr;  // null: closed, or its process is gone
+        Endpoint* endpoint = nullptr;  // null if this end is closed or its process has exited
         uint32_t host = 0;
         io::ConnClass kind{};
-        bool is_open = false;  // Opened was given
-        bool reading_paused = false, above_high_water = false,
-             arrival_scheduled = false;        // armed: an arrival is scheduled
+        bool is_open = false;  // io::Opened was posted
+        bool reading_paused = false, above_high_water = false, arrival_scheduled = false;
         std::vector<Slice> unflushed;          // sent in this turn
-        std::vector<std::byte> partial_frame;  // of a frame whose rest is still to come in this turn
-        std::deque<Packet> in_flight;          // sent by this end, not yet taken by the other
+        std::vector<std::byte> partial_frame;  // the start of a frame that this turn will complete
+        std::deque<Packet> in_flight;          // sent by this end and not yet delivered
         uint64_t in_flight_bytes = 0;
         Instant last_arrival{};
-        Instant unacked_since = kNever;  // something of mine is unacknowledged since
+        Instant unacked_since = kNever;  // when this end began to wait for an acknowledgment
     };
     struct Conn {
         uint64_t serial = 0;
         uint32_t slot = 0;
         bool in_use = false, dialing = false, is_resolving = false;
         std::string address;
-        Socket ends[2];  // 0 dialed, 1 accepted
+        Socket ends[2];  // 0 is the dialing end, 1 the accepting end
     };
     enum Kind : uint32_t {
         arrive,
@@ -154,7 +160,7 @@ private:
         return std::string(address.substr(0, address.rfind(':')));
     }
     Conn* find(uint64_t id);
-    // Connections begin and end
+    // Connection setup and teardown.
     uint64_t dial(Endpoint& dialer, io::ConnClass kind, std::string_view address);
     void finish_query(uint64_t id);
     void connect_resolved(Conn& conn);
@@ -169,7 +175,7 @@ private:
     void run_notified_machines();
     bool is_host_up(uint32_t host) const { return !down_hosts_.contains(host); }
     std::optional<Principal> principal_of(uint32_t host) const;
-    // Frames on their way
+    // Frame delivery.
     Duration random_delay(uint32_t from, uint32_t to);
     void enqueue(Conn& conn, size_t end, std::span<const Slice> frames);
     void enqueue_close(Conn& conn, size_t end, io::CloseReason reason);
@@ -184,7 +190,7 @@ private:
     Kernel& kernel_;
     uint32_t actor_;
     Random random_;
-    std::deque<Conn> conns_;  // stable places
+    std::deque<Conn> conns_;  // a deque keeps references valid
     std::vector<uint32_t> free_slots_;
     uint64_t serial_ = 0;
     std::map<std::string, Endpoint*, std::less<>> listeners_;
@@ -198,7 +204,7 @@ private:
     std::vector<DelayedFrame> delayed_frames_;
     Instant drop_delayed_after_ = kNever;
     std::vector<uint32_t> free_delayed_slots_;
-    std::vector<Endpoint*> notified_;  // got events in this fire: their turn comes at its end
+    std::vector<Endpoint*> notified_;  // endpoints that get a turn at the end of this fire()
     bool timeout_check_scheduled_ = false;
 };
 

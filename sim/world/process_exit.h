@@ -1,4 +1,4 @@
-// How a simulated process ends itself: fatal() and failed checks throw this, and only the world catches it.
+// Turns fatal errors and failed checks into exceptions, so that they end only one simulated process.
 #pragma once
 
 #include <exception>
@@ -8,6 +8,8 @@
 
 namespace raftd::sim {
 
+/// The exception that ends a simulated process after fatal(), a failed check or a power loss. Only the
+/// simulator may catch it.
 struct ProcessExit : std::exception {
     enum Kind : uint8_t { fatal, check_failed, power_loss } kind;
     ExitCode code;
@@ -16,7 +18,7 @@ struct ProcessExit : std::exception {
     const char* what() const noexcept override { return message.c_str(); }
 };
 
-/// From here on fatal() and failed checks throw ProcessExit. Called by each simulated world; harmless again.
+/// Makes fatal() and failed checks throw ProcessExit instead of ending the real process. Idempotent.
 void install_exit_hooks();
 
 }  // namespace raftd::sim

@@ -48,13 +48,17 @@ SimStorage& SimStorage::operator=(const SimStorage& other) {
         if (clone == nullptr && inode != nullptr) clone = std::make_shared<Inode>(*inode);
         return clone;
     };
-    visible_.clear(), durable_.clear(), unsynced_names_.clear();
+    visible_.clear();
+    durable_.clear();
+    unsynced_names_.clear();
     for (const auto& [path, inode] : other.visible_) visible_[path] = copy(inode);
     for (const auto& [path, inode] : other.durable_) durable_[path] = copy(inode);
     for (const NameChange& change : other.unsynced_names_)
         unsynced_names_.push_back({change.kind, change.path, change.to, copy(change.inode)});
     freed_blocks_ = other.freed_blocks_;
-    capacity_ = other.capacity_, used_ = other.used_, has_free_inodes_ = other.has_free_inodes_;
+    capacity_ = other.capacity_;
+    used_ = other.used_;
+    has_free_inodes_ = other.has_free_inodes_;
     is_down_ = other.is_down_;
     return *this;
 }
@@ -97,7 +101,7 @@ InodeRef SimStorage::open(std::string_view path, bool create, bool exclusive, bo
     DiskFault fault = begin_call({DiskOp::open, path, 0, 0, creates});
     error = fault.error;
     if (error != 0) return nullptr;
-    // Only now: a test's `fault` may let the member run, which may remove the file.
+    // Look the file up again, because a test's fault hook may run the member, which may remove the file.
     if (const auto found = visible_.find(path); found != visible_.end()) {
         if (exclusive)
             error = EEXIST;
@@ -192,7 +196,7 @@ int SimStorage::sync(Inode& file) {
             file.durable.share_blocks(file.visible, write.offset, write.offset + write.bytes);
         if (file.durable.size() != file.visible.size()) file.durable.resize(file.visible.size());
     }
-    file.unsynced.clear();  // after a failed sync too: the pages look clean
+    file.unsynced.clear();  // even a failed sync marks the pages clean
     return fault.error;
 }
 
@@ -281,7 +285,7 @@ int SimStorage::make_dir(std::string_view path) {
 int SimStorage::drop_cache(Inode& file) {
     DiskFault fault = begin_call({DiskOp::drop_cache, file.path});
     if (fault.error != 0) return fault.error;
-    if (file.unsynced.empty()) file.visible = file.durable;  // dirty pages stay
+    if (file.unsynced.empty()) file.visible = file.durable;  // dirty pages cannot be dropped
     return 0;
 }
 
@@ -397,7 +401,7 @@ bool SimStorage::has_unsynced() const {
     return false;
 }
 
-// What a power cut leaves of one disk (SimStorage::crash). Its rules are at the top of storage.h.
+// Simulation of a power loss. The comment at the top of storage.h describes the model.
 
 CrashPolicy CrashPolicy::sample(Random& random) {
     switch (random.below(6)) {
@@ -445,7 +449,7 @@ void SimStorage::crash(CrashChoices& choices) {
     for (const NameChange& change : unsynced_names_)
         if (choices.choose(Decision::name, 2) == 1) apply(durable_, change);
     unsynced_names_.clear();
-    for (auto it = durable_.begin(); it != durable_.end();) {  // parents stand before their children
+    for (auto it = durable_.begin(); it != durable_.end();) {  // parents sort before their children
         size_t slash = it->first.rfind('/');
         bool orphan = slash != std::string::npos && slash != 0 &&
                       durable_.find(std::string_view(it->first).substr(0, slash)) == durable_.end();
@@ -469,7 +473,7 @@ void SimStorage::recount_used() {
 void SimStorage::crash_content(Inode& file, CrashChoices& choices) {
     const uint64_t size_before = file.durable.size();
     uint64_t size = size_before;
-    size_t torn = file.unsynced.size();  // which pending write has a torn sector: none
+    size_t torn = file.unsynced.size();  // index of the write with a torn sector; initially none
     if (!file.unsynced.empty()) torn = choices.choose(Decision::tear, torn + 1);
     for (size_t i = 0; i < file.unsynced.size(); ++i) {
         const Inode::UnsyncedWrite& write = file.unsynced[i];

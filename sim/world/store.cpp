@@ -5,7 +5,7 @@
 namespace raftd::sim {
 namespace {
 
-constexpr size_t kRecentBatchesMax = 64;  // what is older has long been written by the system
+constexpr size_t kRecentBatchesMax = 64;  // older batches count as written back by the OS
 
 Error no_space_error() { return error(Errc::io, "state: no space left on device"); }
 

@@ -1,5 +1,4 @@
-// The replicated state's store on a simulated machine: batches in memory, of which a power cut may lose any
-// suffix that wasn't synced. Survives its process. Faults delete it, put an older one back, or change it.
+// An in-memory implementation of the replicated state's store, with injectable faults.
 #pragma once
 
 #include <deque>
@@ -9,27 +8,30 @@
 
 namespace raftd::sim {
 
-/// What one machine's disk has of it. One open store at a time.
+/// The persistent contents of one machine's state store, which outlive its processes. Only one store may be
+/// open on it at a time.
 class SimStoreDisk {
 public:
-    // What happens to the machine.
+    /// Simulates a power loss, which discards a random suffix of the unsynced batches.
     void cut_power(Random& random);
-    /// An operator deletes the directory. Only while no process has it open.
+    /// Deletes the contents, as an operator might delete the directory. Requires: no store is open.
     void delete_all();
-    /// The newest batches are gone, as after an old copy was put back. At most as many as are remembered.
+    /// Discards up to `batches` of the newest batches, as if an old copy had been restored. Only the 64 most
+    /// recent batches can be discarded.
     void roll_back(size_t batches);
-    /// Bits change: the next open finds damage.
+    /// Marks the store as corrupt, so that opening it fails with Errc::damaged until it is deleted.
     void corrupt() { is_corrupt_ = true; }
-    /// Content of another machine's.
+    /// Replaces the contents with those of another machine's store.
     void copy_from(const SimStoreDisk& other);
-    /// The Nth operation from now on fails, and with `lasting` all after it; 0: none. After one refusal the
-    /// store must be opened again.
+    /// Makes the `n`th operation from now fail and, if `permanent` is true, all later operations too. 0
+    /// disables the fault. After a failure, the store must be reopened.
     void fail_at(uint64_t n, bool permanent) {
         fail_at_ = n;
         fail_permanently_ = permanent;
         operations_ = 0;
         has_failed_ = false;
     }
+    /// Returns true if an operation has failed since the last call of fail_at().
     bool has_failed() const { return has_failed_; }
 
     bool empty() const { return recent_.empty() && !base_marker_; }
@@ -40,15 +42,16 @@ private:
     void fold_oldest();
     bool should_fail();
 
-    std::map<std::string, std::string> base_;  // content before recent_
+    std::map<std::string, std::string> base_;  // the contents before the batches in recent_
     std::optional<snapshot::AppliedMarker> base_marker_;
     std::deque<snapshot::StoreBatch> recent_;
-    size_t synced_ = 0;  // of recent_, from the front
+    size_t synced_ = 0;  // the number of synced batches at the front of recent_
     bool is_corrupt_ = false;
     uint64_t fail_at_ = 0, operations_ = 0;
     bool fail_permanently_ = false, has_failed_ = false;
 };
 
+/// Opens and removes the simulated state store on a SimStoreDisk.
 class SimStoreFactory final : public snapshot::StoreFactory {
 public:
     explicit SimStoreFactory(SimStoreDisk& disk) : disk_(disk) {}
