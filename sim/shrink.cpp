@@ -12,6 +12,8 @@ namespace {
 constexpr uint64_t kShrinkEventsMax = 10'000'000;  // kernel events over all runs; about 30 seconds
 constexpr uint64_t kTimingsMax = 9;
 
+std::string first_line(std::string_view text) { return std::string(text.substr(0, text.find('\n'))); }
+
 bool is_source_location(const std::string& word) {
     return word.find(".cpp:") != std::string::npos || word.find(".h:") != std::string::npos;
 }
@@ -19,7 +21,7 @@ bool is_source_location(const std::string& word) {
 /// Returns the failure kind and the first line of the message without the words that contain a digit, because
 /// members, indexes and file names differ between runs. The source location of a failed check is kept.
 std::string failure_signature(const SimulationResult& result) {
-    std::istringstream line(result.message.substr(0, result.message.find('\n')));
+    std::istringstream line(first_line(result.message));
     std::string signature = std::to_string(static_cast<int>(result.failure));
     for (std::string word; line >> word;)
         if (word.find_first_of("0123456789") == std::string::npos || is_source_location(word))
@@ -197,7 +199,7 @@ ShrinkResult shrink(const SimulationOptions& options, SimulationResult failed, c
 std::string format_scenario(const SimulationOptions& options, std::string_view comment) {
     const Schedule& schedule = *options.schedule;
     std::ostringstream text;
-    text << "# " << comment.substr(0, comment.find('\n')) << "\nseed " << options.seed << "\nprofile "
+    text << "# " << first_line(comment) << "\nseed " << options.seed << "\nprofile "
          << text_of(options.profile);
     if (options.length) text << "\ntime " << format_seconds(*options.length);
     text << "\nnodes " << options.members << "\nclients " << schedule.clients << "\ntiming "

@@ -112,7 +112,7 @@ private:
     bool appending_ = true, probe_pending_ = false;
     bool restart_pending_ = false;
     bool is_named_ = false, has_seen_producer_ = false;
-    uint64_t producer_id_ = 0;  // of the current session
+    uint64_t producer_id_ = 0;  // assigned to the current session
     uint32_t producer_epoch_ = 0;
     // The records acknowledged and sent under the client's producer name, over all restarts.
     uint64_t named_acked_ = 0, named_sent_ = 0, named_id_ = 0;

@@ -19,7 +19,7 @@ namespace raftd::sim {
 /// than in production, so that short runs reach the limits.
 struct ClusterOptions {
     uint32_t members = 3;               // the initial number of members
-    std::vector<uint8_t> priorities{};  // of the initial members, in order; the default is 0
+    std::vector<uint8_t> priorities{};  // one per initial member; missing values are 0
     Duration heartbeat = milliseconds(100), election_timeout = seconds(1);
     uint64_t segment_bytes = 64u << 10;
     uint64_t buffer_bytes = 256u << 10;

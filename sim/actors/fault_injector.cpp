@@ -150,6 +150,15 @@ void FaultInjector::partition(const std::set<uint32_t>& side) {
             if (side.contains(a) != side.contains(b)) network_.block_link(a, b, true);
 }
 
+/// Also reconnects a previously isolated member, which may then regain leadership.
+void FaultInjector::isolate_leader() {
+    const uint32_t leader = cluster_.checker().leader();
+    if (leader == 0) return;
+    record("isolate_leader", leader);
+    network_.heal_all();
+    partition({leader});
+}
+
 void FaultInjector::inject_network_fault() {
     if ((network_.blocked_link_count() > 0 || network_.has_slow_names()) && random_.chance(0.6)) {
         record("heal_links", 0);
@@ -205,14 +214,7 @@ void FaultInjector::inject_network_fault() {
             if (random_.chance(0.5)) network_.block_link(target, client, true);
             break;
         }
-        case 6: {  // also reconnects a previously isolated member, which may then regain leadership
-            const uint32_t leader = cluster_.checker().leader();
-            if (leader == 0) break;
-            record("isolate_leader", leader);
-            network_.heal_all();
-            partition({leader});
-            break;
-        }
+        case 6: isolate_leader(); break;
         default: record("reset", target); network_.reset_between(target, other_member);
     }
 }

@@ -44,6 +44,7 @@ private:
     uint32_t random_member();
     void inject_network_fault();
     void partition(const std::set<uint32_t>& side);
+    void isolate_leader();
     void inject_process_fault();
     void crash(uint32_t member);
     void inject_store_fault(uint32_t member);

@@ -193,6 +193,19 @@ void randomize_disks(Knobs& knobs, Profile profile, uint64_t seed) {
                          (5 + cluster.disk_free_min) * cluster.segment_bytes;
 }
 
+/// Calls `number` with the name and the value of each network fault parameter.
+void describe_network(const NetModel& net, const auto& number) {
+    number("delay_ms", static_cast<double>(net.delay_spread.ns) / 1e6);
+    number("tail", net.tail_chance);
+    number("loss", net.loss);
+    number("reset", net.reset);
+    number("corrupt", net.corrupt);
+    number("drop", net.datagram_drop);
+    number("double", net.datagram_duplicate);
+    number("reorder", net.datagram_reorder);
+    number("stray_s", static_cast<double>(net.reorder_delay_max.ns) / 1e9);
+}
+
 }  // namespace
 
 std::optional<Profile> parse_profile(std::string_view text) {
@@ -272,17 +285,7 @@ std::string Knobs::text() const {
     number("retention_bytes", static_cast<double>(retention_bytes));
     if (retention_bytes != 0) number("disk_bytes", static_cast<double>(cluster.disk_bytes));
     flag("[network]", network);
-    if (network) {
-        number("delay_ms", static_cast<double>(net.delay_spread.ns) / 1e6);
-        number("tail", net.tail_chance);
-        number("loss", net.loss);
-        number("reset", net.reset);
-        number("corrupt", net.corrupt);
-        number("drop", net.datagram_drop);
-        number("double", net.datagram_duplicate);
-        number("reorder", net.datagram_reorder);
-        number("stray_s", static_cast<double>(net.reorder_delay_max.ns) / 1e9);
-    }
+    if (network) describe_network(net, number);
     flag("[topology]", topology);
     if (topology) number("every_s", static_cast<double>(topology_every.ns) / 1e9);
     flag("[process]", process);

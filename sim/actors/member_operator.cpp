@@ -196,7 +196,7 @@ void MemberOperator::run_stage(const pb::MemberList& list) {
         return run_stage(list);
     }
     if (client::has_same_members(list, *target))
-        return sleep_for(kMemberOperatorPoll * 2);  // wait for the automatic promotion
+        return delay_next_step(kMemberOperatorPoll * 2);  // wait for the automatic promotion
     if (!lagging_.empty()) return send(Phase::status);
     pb::Request request;
     pb::ChangeMembers& change = *request.mutable_change_members();
@@ -221,7 +221,7 @@ void MemberOperator::on_status(const pb::Status& status) {
     }
     if (lagging_.empty()) plan_->stages[stage_].must_catch_up.clear();
     phase_ = Phase::list;  // the membership may have changed in the meantime
-    sleep_for(lagging_.empty() ? Duration{} : kMemberOperatorPoll * 2);
+    delay_next_step(lagging_.empty() ? Duration{} : kMemberOperatorPoll * 2);
 }
 
 void MemberOperator::on_refusal(const Error& refusal) {
@@ -243,7 +243,7 @@ void MemberOperator::on_refusal(const Error& refusal) {
     if (refusal.code == Errc::bad_input || (would_lose_quorum && random_.chance(0.5)) || random_.chance(0.1))
         return finish(ChangeStats::Outcome::refused);
     phase_ = Phase::list;
-    sleep_for(is_changing ? milliseconds(100) : milliseconds(500));
+    delay_next_step(is_changing ? milliseconds(100) : milliseconds(500));
 }
 
 void MemberOperator::on_transfer_response(const pb::Response& response) {

@@ -59,7 +59,7 @@ private:
     void complete(const pb::MemberList& list);
     void check_settled(const pb::MemberList& list) const;
     void finish(ChangeStats::Outcome result);
-    void sleep_for(Duration time) { next_at_ = kernel_.now() + time; }
+    void delay_next_step(Duration time) { next_at_ = kernel_.now() + time; }
     std::string change_name() const;
     void trace(const std::string& text);
 
