@@ -97,7 +97,7 @@ constexpr Setting kTable[] = {
      64 * kKiB, kGiB, "", false, "size at which raftd.log is rotated; one old file is kept", kReloadable},
 
     {"debug", "faults", BoolField{[](S& s) -> bool& { return s.debug.faults; }}, 0, 0, "", false,
-     "allows raftctl fault to inject faults into this member's connections; for test clusters only"},
+     "allows fault injection with `raftctl fault`; for test clusters only"},
 };
 
 std::string format_field(const Setting& setting, NodeSettings& settings) {

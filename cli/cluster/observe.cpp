@@ -43,8 +43,8 @@ ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query) {
 
     // The early responses may be stale after a wait for hung members: the others may since have elected a new
     // leader or noticed the loss of the quorum.
-    if (const ClusterView first = build_cluster_view(replies, cluster.spec);
-        first.leader == nullptr || first.count_up() * 2 <= first.members.size()) {
+    const ClusterView first = build_cluster_view(replies, cluster.spec);
+    if (first.leader == nullptr || first.count_up() * 2 <= first.members.size()) {
         std::vector<std::string> up;
         for (const MemberResponse& reply : replies)
             if (reply.has_status()) up.push_back(reply.endpoint);

@@ -266,7 +266,7 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
         }
         const std::string expiry = format_expiry(*certificate.info).substr(0, 10);
         if (first_expiry.empty() || expiry < first_expiry) first_expiry = expiry;
-        if (certificate.info->ends_soon())
+        if (certificate.info->expires_soon())
             findings.push_back({certificate.info->remaining_s > 0 ? Verdict::warning : Verdict::bad, "tls",
                                 fmt::format("{} {} on {}: {}", certificate.file,
                                             certificate.info->remaining_s > 0 ? "expires" : "expired", expiry,

@@ -64,11 +64,11 @@ std::string format_fsck_report(const FsckReport& report) {
         text += "  " + label + rest + "\n";
     };
     for (const auto& [part, summary] : report.facts) add_line(part, summary);
-    for (const FsckFinding& finding : report.finds)
-        add_line(severity_name(finding.weight),
+    for (const FsckFinding& finding : report.findings)
+        add_line(severity_name(finding.severity),
                  finding_location(finding) + ": " + finding.what +
                      (finding.repair_action.empty() ? "" : " [" + finding.repair_action + "]"));
-    const uint64_t unrepaired = report.damages(), repaired = report.repaired();
+    const uint64_t unrepaired = report.count_corruptions(), repaired = report.repaired();
     add_line("result", (unrepaired == 0 ? std::string("good") : format_count(unrepaired, "problem")) +
                            (repaired == 0 ? "" : ", " + std::to_string(repaired) + " repaired"));
     return text;
@@ -76,7 +76,7 @@ std::string format_fsck_report(const FsckReport& report) {
 
 Json fsck_to_json(const FsckFinding& finding) {
     Json json = Json::object();
-    json.add("weight", severity_name(finding.weight)).add("part", finding.part).add("file", finding.file);
+    json.add("weight", severity_name(finding.severity)).add("part", finding.part).add("file", finding.file);
     return json.add("offset", finding.offset)
         .add("what", finding.what)
         .add("repaired", null_if_empty(finding.repair_action));
@@ -85,13 +85,13 @@ Json fsck_to_json(const FsckFinding& finding) {
 Json fsck_to_json(const FsckReport& report, bool with_findings) {
     Json facts = Json::object(), findings = Json::array();
     for (const auto& [part, summary] : report.facts) facts.add(part, summary);
-    for (const FsckFinding& finding : report.finds) findings.add(fsck_to_json(finding));
+    for (const FsckFinding& finding : report.findings) findings.add(fsck_to_json(finding));
     Json json = Json::object();
     json.add("dir", report.dir)
         .add("name", report.name)
         .add("cluster", report.cluster)
-        .add("good", report.damages() == 0)
-        .add("damages", report.damages())
+        .add("good", report.count_corruptions() == 0)
+        .add("damages", report.count_corruptions())
         .add("repaired", report.repaired())
         .add("facts", facts);
     if (with_findings) json.add("finds", findings);
@@ -109,7 +109,7 @@ void print_fsck_reports(const Context& context, const std::vector<FsckReport>& r
             dirs.add(fsck_to_json(report, true));
             continue;
         }
-        for (const FsckFinding& finding : report.finds)
+        for (const FsckFinding& finding : report.findings)
             print_json(
                 Json::object().add("kind", "find").add("dir", report.dir).add("find", fsck_to_json(finding)));
         print_json(Json::object().add("kind", "directory").add("directory", fsck_to_json(report, false)));
@@ -122,12 +122,12 @@ void print_fsck_hints(const Context& context, const std::vector<FsckReport>& rep
     bool is_repairable = false, is_corrupt = false, is_only_member = false;
     std::string name = "NODE";
     for (const FsckReport& report : reports)
-        for (const FsckFinding& finding : report.finds) {
+        for (const FsckFinding& finding : report.findings) {
             if (!finding.repair_action.empty()) continue;
-            is_repairable |= finding.weight == Severity::repairable;
-            is_corrupt |= finding.weight == Severity::damaged;
-            if (finding.weight == Severity::damaged && !report.name.empty()) name = report.name;
-            is_only_member |= finding.weight == Severity::damaged && report.is_only_member;
+            is_repairable |= finding.severity == Severity::repairable;
+            is_corrupt |= finding.severity == Severity::damaged;
+            if (finding.severity == Severity::damaged && !report.name.empty()) name = report.name;
+            is_only_member |= finding.severity == Severity::damaged && report.is_only_member;
         }
     if (is_corrupt && is_only_member)
         print_hint(
@@ -164,7 +164,7 @@ ExitCode run_fsck(const Context& context, const FsckOptions& options) {
                                      return !is_interrupted();
                                  }};
         reports.push_back(fsck_directory(fsck_context, dir));
-        corruptions += reports.back().damages();
+        corruptions += reports.back().count_corruptions();
         if (is_interrupted()) return ExitCode::interrupted;
     }
     print_fsck_reports(context, reports);

@@ -175,7 +175,7 @@ Json certificate_to_json(const LocatedCluster& cluster, const CertificateFile& c
         .add("hosts", Json::string_array(certificate.info->hosts))
         .add("ends", format_expiry(*certificate.info))
         .add("days_left", certificate.info->days_left())
-        .add("ends_soon", certificate.info->ends_soon());
+        .add("ends_soon", certificate.info->expires_soon());
 }
 
 void print_certificates(const Context& context, const LocatedCluster& cluster,
@@ -197,7 +197,7 @@ void print_certificates(const Context& context, const LocatedCluster& cluster,
     write_stdout(format_table(rows, "lllrl"));
     std::vector<std::string> hints;
     for (const CertificateFile& certificate : certificates) {
-        if (certificate.info && certificate.problem.empty() && !certificate.info->ends_soon()) continue;
+        if (certificate.info && certificate.problem.empty() && !certificate.info->expires_soon()) continue;
         print_note(context, "warning: " + relative_to_cluster(cluster, certificate.file) +
                                 (!certificate.info              ? ": " + certificate.info.error().message
                                  : !certificate.problem.empty() ? ": " + certificate.problem

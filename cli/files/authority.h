@@ -61,7 +61,7 @@ struct CertificateInfo {
     int64_t remaining_s = 0;              // seconds until expiry; 0 or less if expired
     bool has_started = true;              // false if the certificate is not valid yet
     /// Returns true if the certificate has expired or expires within 30 days.
-    bool ends_soon() const { return remaining_s < 30 * 86'400; }
+    bool expires_soon() const { return remaining_s < 30 * 86'400; }
     /// Returns the number of days until expiry, rounded up, or 0 if the certificate has expired.
     int days_left() const { return remaining_s <= 0 ? 0 : static_cast<int>((remaining_s + 86'399) / 86'400); }
 };

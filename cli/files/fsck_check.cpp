@@ -45,7 +45,7 @@ Result<snapshot::BootsFile> parse_boots_text(std::string_view text) {
 
 void fsck_unknown_files(FsckRun& run) {
     int err = 0;
-    const size_t first = run.report.finds.size();
+    const size_t first = run.report.findings.size();
     for (const std::string& name : run.context.files.list(run.report.dir, err)) {
         if (std::find(std::begin(kDataDirEntries), std::end(kDataDirEntries), name) !=
             std::end(kDataDirEntries))
@@ -61,8 +61,8 @@ void fsck_unknown_files(FsckRun& run) {
 
 }  // namespace
 
-const char* severity_name(Severity weight) {
-    switch (weight) {
+const char* severity_name(Severity severity) {
+    switch (severity) {
         case Severity::leftover: return "leftover";
         case Severity::harmless: return "harmless";
         case Severity::repairable: return "repairable";
@@ -71,29 +71,30 @@ const char* severity_name(Severity weight) {
     return "damaged";
 }
 
-uint64_t FsckReport::damages() const {
-    return static_cast<uint64_t>(std::count_if(finds.begin(), finds.end(), [](const FsckFinding& finding) {
-        return finding.weight != Severity::leftover && finding.repair_action.empty();
-    }));
+uint64_t FsckReport::count_corruptions() const {
+    return static_cast<uint64_t>(
+        std::count_if(findings.begin(), findings.end(), [](const FsckFinding& finding) {
+            return finding.severity != Severity::leftover && finding.repair_action.empty();
+        }));
 }
 
 uint64_t FsckReport::repaired() const {
-    return static_cast<uint64_t>(std::count_if(finds.begin(), finds.end(), [](const FsckFinding& finding) {
-        return !finding.repair_action.empty();
-    }));
+    return static_cast<uint64_t>(
+        std::count_if(findings.begin(), findings.end(),
+                      [](const FsckFinding& finding) { return !finding.repair_action.empty(); }));
 }
 
-FsckFinding& FsckRun::add_finding(Severity weight, const char* part, std::string file, std::string message,
+FsckFinding& FsckRun::add_finding(Severity severity, const char* part, std::string file, std::string message,
                                   std::optional<uint64_t> offset) {
-    return report.finds.emplace_back(
-        FsckFinding{weight, part, std::move(file), offset, std::move(message), {}});
+    return report.findings.emplace_back(
+        FsckFinding{severity, part, std::move(file), offset, std::move(message), {}});
 }
 
-FsckFinding& FsckRun::add_finding(Severity weight, const char* part, const Error& error) {
-    if (!error.file) return add_finding(weight, part, std::string(), error.message);
+FsckFinding& FsckRun::add_finding(Severity severity, const char* part, const Error& error) {
+    if (!error.file) return add_finding(severity, part, std::string(), error.message);
     std::string file = error.file->path;
     if (file.starts_with(report.dir + "/")) file.erase(0, report.dir.size() + 1);
-    return add_finding(weight, part, std::move(file), error.file->description, error.file->offset);
+    return add_finding(severity, part, std::move(file), error.file->description, error.file->offset);
 }
 
 void FsckRun::add_removable(const char* part, std::string file, std::string message) {
@@ -104,10 +105,10 @@ void FsckRun::remove_leftovers(size_t first_finding, const std::string& dir) {
     if (!can_repair()) return;
     // A killed daemon may have left an unsynced rename. Sync it first: if a power loss undid the rename, the
     // leftover files would be needed again.
-    if (first_finding < report.finds.size() && context.files.sync_dir(dir).error != 0) return;
+    if (first_finding < report.findings.size() && context.files.sync_dir(dir).error != 0) return;
     bool removed = false;
-    for (size_t i = first_finding; i < report.finds.size(); ++i) {
-        FsckFinding& finding = report.finds[i];
+    for (size_t i = first_finding; i < report.findings.size(); ++i) {
+        FsckFinding& finding = report.findings[i];
         if (!finding.is_removable) continue;
         const int err = context.files.remove(path(finding.file)).error;
         if (err != 0) {
@@ -153,13 +154,13 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
         run.add_finding(Severity::repairable, "snapshot", "snapshot/CURRENT",
                         "one byte is corrupt but can be recovered from the manifest");
     const bool is_corrupt =
-        std::any_of(report.finds.begin(), report.finds.end(),
-                    [](const FsckFinding& finding) { return finding.weight == Severity::damaged; });
+        std::any_of(report.findings.begin(), report.findings.end(),
+                    [](const FsckFinding& finding) { return finding.severity == Severity::damaged; });
     if (!is_corrupt) {
         auto inspected = snapshot::inspect_data_dir(context.files, dir);
         run.is_metadata_valid = inspected.has_value();
         if (!inspected) run.add_finding(Severity::damaged, "identity", inspected.error());
-        for (FsckFinding& finding : report.finds) {
+        for (FsckFinding& finding : report.findings) {
             if (!inspected || !run.can_repair()) break;
             if (finding.part == "boots" && snapshot::write_boots(context.files, dir, inspected->boots))
                 finding.repair_action = "rewritten from the intact copy";

@@ -20,11 +20,11 @@ enum class Severity : uint8_t {
     repairable,  // corruption in data that can be rebuilt from other files in this directory
     damaged,     // corruption in data that only the other members can supply
 };
-const char* severity_name(Severity weight);
+const char* severity_name(Severity severity);
 
 /// One problem that fsck found in a data directory.
 struct FsckFinding {
-    Severity weight = Severity::damaged;
+    Severity severity = Severity::damaged;
     std::string part;                // identity, boots, addresses, log, snapshot, state, files
     std::string file;                // relative to the data directory
     std::optional<uint64_t> offset;  // in bytes
@@ -38,11 +38,11 @@ struct FsckReport {
     std::string dir;
     std::string name, cluster;                               // member and cluster name; empty if unknown
     std::vector<std::pair<std::string, std::string>> facts;  // pairs of a part and a summary of its contents
-    std::vector<FsckFinding> finds;
+    std::vector<FsckFinding> findings;
     bool is_only_member = false;  // the snapshot lists no other member
 
     /// Returns the number of findings that are still unrepaired, not counting leftovers.
-    uint64_t damages() const;
+    uint64_t count_corruptions() const;
     /// Returns the number of findings that were repaired.
     uint64_t repaired() const;
 };

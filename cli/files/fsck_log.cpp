@@ -32,7 +32,7 @@ std::vector<ScannedSegment> scan_segments(FsckRun& run) {
     const std::string dir = run.path("wal");
     const std::vector<std::string> names = run.context.files.list(dir, err);
     if (err != 0) run.add_finding(Severity::damaged, "log", "wal", std::strerror(err));
-    const size_t first = run.report.finds.size();
+    const size_t first = run.report.findings.size();
     for (const std::string& name : names) {
         const std::string file = "wal/" + name;
         const auto id = wal::parse_segment_name(name);
@@ -97,12 +97,12 @@ std::optional<AssembledLog> assemble_log(FsckRun& run, const std::vector<Scanned
     }
     // Do not report corruption that the scan of an individual segment has already found.
     FsckFinding finding = run.add_finding(Severity::damaged, "log", recovery.error());
-    run.report.finds.pop_back();
+    run.report.findings.pop_back();
     for (const ScannedSegment& scanned : segments)
         for (const wal::Corruption& corruption : scanned.dumped.corruptions)
             if (scanned.file == finding.file && corruption.part != wal::SegmentPart::footer)
                 return std::nullopt;
-    run.report.finds.push_back(std::move(finding));
+    run.report.findings.push_back(std::move(finding));
     return std::nullopt;
 }
 
@@ -199,19 +199,19 @@ void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments,
                 not_rebuilt.insert(scanned.file);
     int err = 0;
     const std::vector<std::string> remaining = run.context.files.list(run.path("wal"), err);
-    for (FsckFinding& finding : run.report.finds) {
+    for (FsckFinding& finding : run.report.findings) {
         if (finding.part != "log" || !finding.repair_action.empty() || !finding.file.starts_with("wal/"))
             continue;
         const bool is_seal = finding.offset == wal::kSealOffset;
-        if (finding.weight == Severity::repairable &&
+        if (finding.severity == Severity::repairable &&
             (is_seal ? is_recovered : !not_rebuilt.contains(finding.file)) &&
             !is_still_corrupt(run, finding.file, is_seal ? wal::SegmentPart::seal : wal::SegmentPart::footer))
             finding.repair_action =
                 is_seal ? "rewritten from the next segment's header" : "rebuilt from the groups";
         const bool is_removed =
             std::find(remaining.begin(), remaining.end(), finding.file.substr(4)) == remaining.end();
-        if (finding.weight != Severity::damaged && is_removed) finding.repair_action = "removed";
-        if (finding.weight == Severity::leftover && is_recovered && finding.offset)
+        if (finding.severity != Severity::damaged && is_removed) finding.repair_action = "removed";
+        if (finding.severity == Severity::leftover && is_recovered && finding.offset)
             finding.repair_action = "truncated and zeroed";
     }
 }

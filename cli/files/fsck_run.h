@@ -23,10 +23,10 @@ struct FsckRun {
     /// Returns the path of the file `name` in the data directory.
     std::string path(const std::string& name) const { return report.dir + "/" + name; }
     /// Adds a finding to the report. The returned reference is valid until the next finding is added.
-    FsckFinding& add_finding(Severity weight, const char* part, std::string file, std::string message,
+    FsckFinding& add_finding(Severity severity, const char* part, std::string file, std::string message,
                              std::optional<uint64_t> offset = std::nullopt);
     /// Adds a finding for `error`. Takes the path and the offset from Error::file if it is set.
-    FsckFinding& add_finding(Severity weight, const char* part, const Error& error);
+    FsckFinding& add_finding(Severity severity, const char* part, const Error& error);
     /// Adds a finding for a leftover file that remove_leftovers() may delete.
     void add_removable(const char* part, std::string file, std::string message);
     /// If can_repair(), deletes the removable files among the findings from index `first_finding` onward and

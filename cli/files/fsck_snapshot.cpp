@@ -43,7 +43,7 @@ void check_state_file(FsckRun& run, const std::string& dir) {
 void check_leftovers(FsckRun& run, const std::string& dir) {
     const auto incoming = snapshot::list_incoming_files(run.context.files, dir);
     auto names = snapshot::find_leftovers(run.context.files, dir, *run.current, incoming);
-    const size_t first = run.report.finds.size();
+    const size_t first = run.report.findings.size();
     if (!names) return void(run.add_finding(Severity::damaged, "snapshot", names.error()));
     for (const std::string& name : *names)
         run.add_removable("snapshot", "snapshot/" + name, "is not referenced by CURRENT");

@@ -13,7 +13,7 @@ namespace raftd::proto {
 
 struct Reply {
     std::optional<pb::Response> response;
-    std::string failure;  // why there is none: "connection refused", "no answer", ...
+    std::string failure;  // why there is none: "connection refused", "no response", ...
     /// Of the failure: conflict (the member is of another cluster), denied (one end doesn't take the other's
     /// certificate), else unavailable.
     Errc code = Errc::ok;
