@@ -115,7 +115,7 @@ def check_link(package, loads):
         assert (done.returncode, done.stdout) == (0, "timer\n"), f"Asio application with {package}: {done}"
         for nowhere in ("nowhere", "127.0.0.1", "127.0.0.1:0", "127.0.0.1:x", "::1:7201", "unix:"):
             done = subprocess.run([program, nowhere, "x"], text=True, capture_output=True, check=False, env=there)
-            assert done.returncode == 2 and "is not HOST:PORT" in done.stderr, f"{nowhere}: {done}"
+            assert done.returncode == 2 and "expected HOST:PORT" in done.stderr, f"{nowhere}: {done}"
 
 
 def check_symbols():

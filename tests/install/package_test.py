@@ -75,9 +75,9 @@ class Members:
 def check_members(members):
     system = members.system
     assert members.raftctl("append", "hello") == "1\n"
-    until(lambda: any(members.show(n, "StatusText").startswith("leads term ") for n in (1, 2, 3)),
+    until(lambda: any(members.show(n, "StatusText").startswith("leader (term ") for n in (1, 2, 3)),
           "the leader reports its role")
-    until(lambda: any(members.show(n, "StatusText").startswith("follows n") for n in (1, 2, 3)),
+    until(lambda: any(members.show(n, "StatusText").startswith("following n") for n in (1, 2, 3)),
           "a follower reports its role")
     assert system.run("stat", "-c", "%U %a", f"{HOME}/n1/raftd.log").stdout == "raftd 600\n"
 

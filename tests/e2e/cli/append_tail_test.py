@@ -40,7 +40,7 @@ class Arguments(unittest.TestCase):
         return done
 
     def back(self, count):
-        """The last records, byte for byte."""
+        """Returns the last `count` records as bytes."""
         data, records = self.ctl("tail", "-n", str(count), "--format", "length").stdout, []
         while data:
             size = int.from_bytes(data[:4], "big")
@@ -48,7 +48,7 @@ class Arguments(unittest.TestCase):
             data = data[4 + size:]
         return records
 
-    def test_a_record_is_what_was_typed(self):
+    def test_record_arguments_are_stored_verbatim(self):
         for text in AWKWARD:
             self.ctl("append", text)
             self.assertEqual(self.back(1), [as_bytes(text)])
@@ -59,7 +59,7 @@ class Arguments(unittest.TestCase):
         self.assertEqual(self.back(len(AWKWARD + DASHED)), [as_bytes(text) for text in AWKWARD + DASHED])
 
     @long_tier
-    def test_so_is_a_name(self):
+    def test_names_are_used_verbatim_and_must_not_be_empty(self):
         for text in AWKWARD + DASHED:
             if text == "" or len(text) > 100:
                 continue
@@ -67,16 +67,16 @@ class Arguments(unittest.TestCase):
             self.ctl("cursor", "set", "--", text, "1")
             self.assertEqual(self.ctl("cursor", "get", "--", text).stdout, b"1\n")
             self.ctl("append", b"--producer" + option, "x")
-            self.assertIn(b"has appended 1 records before", self.ctl("append", b"--producer" + option, "x").stderr)
+            self.assertIn(b"has already appended 1 record;", self.ctl("append", b"--producer" + option, "x").stderr)
             self.ctl("tail", "--count", "0", b"--cursor" + option)
-            self.assertIn(b"no member is called", self.ctl("tail", b"--node" + option, wanted=6).stderr)
+            self.assertIn(b"no member named", self.ctl("tail", b"--node" + option, wanted=6).stderr)
             self.ctl("cursor", "delete", "--yes", "--", text)
         for line in (["tail", "--node", ""], ["tail", "--cursor="], ["cursor", "get", ""],
                      ["append", "--producer", "", "x"],
                      ["status", "--cluster", ""]):
             self.assertIn(b"empty", self.ctl(*line, wanted=2).stderr)
 
-    def test_a_dash_is_standard_input(self):
+    def test_dash_reads_standard_input(self):
         self.ctl("append", "-", stdin=b"one\ntwo\n")
         self.assertEqual(self.back(2), [b"one", b"two"])
         for line in (["append", "a", "-"], ["append", "-", "--file", "/dev/null"]):
@@ -86,7 +86,7 @@ class Arguments(unittest.TestCase):
                        stdout=subprocess.DEVNULL)
         self.assertEqual(self.back(1), [b"-.5 x"])
 
-    def test_the_name_of_a_file_is_a_text_and_a_hint_says_so(self):
+    def test_file_name_is_appended_literally_with_a_hint(self):
         (self.cluster.dir / "a file").write_text("what is in it\n")
         done = self.ctl("append", "a file")
         self.assertEqual(self.back(1), [b"a file"])
@@ -108,7 +108,7 @@ class TailFlags(unittest.TestCase):
     def tearDownClass(cls):
         cls.cluster.__exit__(None, None, None)
 
-    def test_flags_together(self):
+    def test_flag_combinations_select_the_right_range(self):
         for line, wanted in {
                 "-n 3 --to 55": [53, 54, 55], "-n 3 --to 68": [66, 67, 68], "-n 3 --to 900": [66, 67, 68],
                 "-n 3 --to 2": [1, 2], "-n 0 --to 5": [], "-n all --to 3": [1, 2, 3], "--to 3": [1, 2, 3],
@@ -121,7 +121,7 @@ class TailFlags(unittest.TestCase):
             with self.subTest(line):
                 self.assertEqual([int(text) for text in self.cluster.run("tail", *line.split()).stdout.split()], wanted)
 
-    def test_what_makes_no_sense_is_refused_before_anybody_is_asked(self):
+    def test_invalid_arguments_are_rejected_before_connecting(self):
         for line in ("tail -n many", "tail -n -1", "tail --from @nonsense", "tail --to nonsense", "tail -n 3 --from 5",
                      "tail --from 5 --to 3", "tail --from -1h --to -2h", "tail -f -o json", "tail -f --to end",
                      "tail --cursor x -n 3", "tail --max-lag 1s", "tail --data base64", "tail -o json --format nul",
@@ -137,12 +137,12 @@ class TailFlags(unittest.TestCase):
                 done = self.cluster.run(*line.split(), "--endpoint", "127.0.0.1:1", check=code)
                 self.assertNotIn("127.0.0.1", done.stderr)
 
-    def test_a_name_that_nobody_knows(self):
+    def test_unresolvable_host_is_reported(self):
         for command in ("append x", "tail", "get 1", "status"):
             done = self.cluster.run(*command.split(), "--endpoint", "no-such-host.invalid:1", check=3)
-            self.assertIn("can't be resolved", done.stderr)
+            self.assertIn("cannot resolve the host name", done.stderr)
 
-    def test_a_bundle_replaces_nothing(self):
+    def test_bundle_unpacks_into_its_own_directory(self):
         folder = self.cluster.dir
         before = (folder / "cluster.toml").read_bytes()
         for name, inside in (("raftd-bundle.tar", "raftd-bundle"), ("x/report.tar", "report"), ("plain", "plain-files"),
@@ -169,38 +169,35 @@ class Errors(unittest.TestCase):
 
     def refused(self, *arguments, code, says, stdin=""):
         done = self.cluster.run(*arguments, check=code, stdin=stdin)
-                ("raftd --log-file= --config", 2, "--config needs a value"),
-                ("raftsim --scenario x --seed=1", 64, "has its own seed"),
-                ("raftsim --nodes 10", 64, "--nodes: invalid value `10`"),
         self.assertTrue(done.stderr.startswith("raftctl: "), done.stderr)
         for text in (says, "hint: "):
             self.assertIn(text, done.stderr)
         self.assertEqual(done.stdout, "")
 
-    def test_unknown_command_names_the_nearest(self):
+    def test_unknown_command_suggests_closest_match(self):
         self.refused("stauts", code=2, says="status")
 
-    def test_unknown_flag_names_the_nearest(self):
+    def test_unknown_flag_suggests_closest_match(self):
         self.refused("tail", "--folow", code=2, says="--follow")
 
-    def test_lsn_0_is_no_record(self):
+    def test_lsn_0_is_rejected(self):
         done = self.cluster.run("get", "0", check=2)
-        self.assertRegex(done.stderr, "^raftctl: .*numbers from 1")
+        self.assertRegex(done.stderr, "^raftctl: .*is not an LSN: expected a positive integer")
 
-    def test_lsn_beyond_the_end(self):
+    def test_lsn_past_the_end_is_not_found(self):
         self.refused("get", "999999", code=6, says="999999")
 
-    def test_record_over_the_limit(self):
+    def test_oversized_record_reports_limit_and_line(self):
         done = self.cluster.run("append", stdin="fits\n" + "x" * ((1 << 20) + 1) + "\n", check=2)
         self.assertIn("1048576", done.stderr)
         self.assertIn("line 2", done.stderr)
 
-    def test_no_cluster(self):
+    def test_missing_cluster_gives_a_hint(self):
         done = raftctl("status", cwd=self.cluster.work, check=False)
         self.assertIn(done.returncode, (2, 6), done.stderr)
         self.assertIn("hint: ", done.stderr)
 
-    def test_nobody_there(self):
+    def test_unreachable_endpoint_is_reported(self):
         with socket.socket() as unused:
             unused.bind(("127.0.0.1", 0))
             port = unused.getsockname()[1]
@@ -217,7 +214,7 @@ class Errors(unittest.TestCase):
         process.stderr.close()
         self.assertEqual(process.wait(TIMEOUT), 0)
 
-    def test_interrupt_of_a_follower(self):
+    def test_sigint_terminates_tail_follow(self):
         process = subprocess.Popen(["raftctl", "tail", "-f", "-n", "1"], cwd=self.cluster.dir, env=ENVIRONMENT,
                                    stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         self.cluster.run("append", "seen")
@@ -228,7 +225,7 @@ class Errors(unittest.TestCase):
         process.stdout.close()
         process.stderr.close()
 
-    def test_records_of_any_bytes_come_back(self):
+    def test_binary_record_round_trips(self):
         data = bytes(range(256)) * 100
         done = subprocess.run(["raftctl", "append", "--format", "raw"], cwd=self.cluster.dir, env=ENVIRONMENT,
                               input=data, capture_output=True, timeout=TIMEOUT, check=True)
@@ -238,17 +235,18 @@ class Errors(unittest.TestCase):
 
 
 class Messages(unittest.TestCase):
-    def test_a_log_without_a_record_left(self):
+    def test_fully_trimmed_log_is_reported(self):
         with Cluster(1) as cluster:
             cluster.run("append", *range(3))
             cluster.run("trim", "--before", 4, "--yes")
             for lsn in (3, 4):
                 said = cluster.run("get", lsn, check=6).stderr
-                self.assertIn("no record is left; the next one gets LSN 4\nhint: raftctl retention show\n", said)
+                self.assertIn("all records were trimmed; the next record will get LSN 4\n"
+                              "hint: raftctl retention show\n", said)
             self.assertIn("save.tar: 0 records, ", cluster.run("snapshot", "save", "save.tar").stdout)
-            self.assertIn("with 0 records of demo", cluster.run("snapshot", "restore", "save.tar", "../new").stderr)
+            self.assertIn("and 0 records from demo", cluster.run("snapshot", "restore", "save.tar", "../new").stderr)
 
-    def test_bounds_say_what_stays_and_not_what_is_still_there(self):
+    def test_retention_set_reports_removed_or_retained_records(self):
         with Cluster(1) as cluster:
             cluster.run("append", stdin="".join(f"{n}\n" for n in range(1, 1001)))
             said = cluster.run("retention", "set", "--records", 10, "--age", "100h", "--yes")
@@ -256,13 +254,13 @@ class Messages(unittest.TestCase):
             self.assertRegex(said.stderr, r"^this will remove about .* LSN 1 to 990\n$")
             until(lambda: '"kept_records":10,' in cluster.run("retention", "show", "-o", "json").stdout, "a trim")
             said = cluster.run("retention", "set", "--records", 20).stderr
-            self.assertRegex(said, "^kept: 10 records from LSN 991, ")
+            self.assertRegex(said, "^retained: 10 records from LSN 991, ")
 
-    def test_a_measurement_says_that_its_records_stay(self):
+    def test_bench_warns_that_its_records_are_permanent(self):
         with Cluster(1) as cluster:
             bench = ("bench", "append", "--duration", "1s", "--warm-up", "0s")
             self.assertEqual(cluster.run(*bench).stderr, "")
-            self.assertIn("append random records for good, after the ", cluster.run(*bench).stderr)
+            self.assertIn("permanently append random records to a log that already has ", cluster.run(*bench).stderr)
             done = cluster.run(*bench, "--yes")
             self.assertEqual(done.stderr, "")
             self.assertRegex(done.stdout, r"(?m)^client   p50 \d.*\nSTEP +n1 P50 +P99\nturn( +[\d.]+ .?s){2}$")
@@ -271,7 +269,7 @@ class Messages(unittest.TestCase):
             code, seen = run_on_tty(cluster.dir, "n", *bench)
             self.assertEqual((code, cluster.status()["commit_lsn"]), (1, before), seen)
 
-    def test_a_long_append_shows_how_far_it_is(self):
+    def test_long_append_shows_progress(self):
         with Cluster(1) as cluster:
             (cluster.work / "big").write_text(("x" * 999 + "\n") * 1000)
             os.mkfifo(cluster.work / "slow")
@@ -283,7 +281,7 @@ class Messages(unittest.TestCase):
                 slow.close()
                 self.assertEqual(append.wait(TIMEOUT), 0)
 
-    def test_inputs_are_not_mixed_once_nobody_reads_the_answers(self):
+    def test_closed_output_does_not_join_partial_line_with_next_input(self):
         with Cluster(1) as cluster:
             (cluster.work / "second").write_text("three\n")
             command = ["raftctl", "append", "--file", "-", "--file", cluster.work / "second"]
@@ -296,9 +294,9 @@ class Messages(unittest.TestCase):
                 self.assertEqual(append.wait(TIMEOUT), 0)
             self.assertEqual(cluster.records("n1"), [(1, "one")])
 
-    def test_a_log_without_records_says_so(self):
+    def test_empty_log_is_reported(self):
         with Cluster(1) as cluster:
-            self.assertIn("there is no record yet", cluster.run("get", "1", check=6).stderr)
+            self.assertIn("the log has no records yet", cluster.run("get", "1", check=6).stderr)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
-"""Completion scripts: bash really completes with them; zsh and fish check the syntax where they are installed, and each
-shell offers every command and flag that the help names."""
+"""Tests the shell completion scripts, and that every command and flag in the help is offered as a completion.
+
+The zsh and fish cases are skipped if those shells are not installed."""
 
 import os
 import pathlib
@@ -51,7 +52,7 @@ class Bash(unittest.TestCase):
         shutil.rmtree(cls.dir)
 
     def complete(self, line, where="."):
-        """What is offered for the last word of the line; `=` is a word of its own, as readline splits."""
+        """Returns the completions for the last word of `line`. As in readline, `=` is a separate word."""
         words = re.sub("=", " = ", line).split(" ")
         words = [word for i, word in enumerate(words) if word or i == len(words) - 1]
         ask = ('source "$1"; shift; COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1)); _raftctl; '
@@ -62,7 +63,7 @@ class Bash(unittest.TestCase):
         self.assertEqual(done.stderr, "")
         return sorted(filter(None, done.stdout.splitlines()))
 
-    def test_commands_and_their_parts(self):
+    def test_completes_commands_and_subcommands(self):
         self.assertEqual(self.complete("raftctl sta"), ["start", "status"])
         self.assertIn("append", self.complete("raftctl "))
         self.assertEqual(self.complete("raftctl config "), ["check", "show"])
@@ -72,27 +73,26 @@ class Bash(unittest.TestCase):
         self.assertEqual(self.complete("raftctl --timeout 3s sta"), ["start", "status"])
         self.assertEqual(self.complete("raftctl --cluster status sta"), ["start", "status"])
 
-    def test_flags(self):
+    def test_completes_flags(self):
         self.assertEqual(self.complete("raftctl tail --fo"), ["--follow", "--format"])
         self.assertEqual(self.complete("raftctl -q config check --ver"), ["--verbose"])
         self.assertNotIn("--follow", self.complete("raftctl append --f"))
 
-    def test_values(self):
+    def test_completes_flag_values(self):
         self.assertEqual(self.complete("raftctl tail --format "), ["length", "lines", "nul", "raw"])
         self.assertEqual(self.complete("raftctl status -o js"), ["json", "jsonl"])
         self.assertEqual(self.complete("raftctl status --output=js"), ["json", "jsonl"])
         self.assertEqual(self.complete("raftctl tail --from "), [])
         self.assertEqual(self.complete("raftctl start --wait no"), ["none"])
 
-    def test_members_and_files(self):
+    def test_completes_members_and_files(self):
         self.assertEqual(self.complete("raftctl stop "), ["north", "south"])
         self.assertEqual(self.complete("raftctl stop so", "below"), ["south"])
         self.assertEqual(self.complete("raftctl tail --node n"), ["north"])
         self.assertEqual(self.complete("raftctl append --file rec"), ["records one"])
         self.assertEqual(self.complete("raftctl config check clu"), ["cluster.toml"])
 
-    def test_in_a_terminal(self):
-        """Typed into an interactive bash: the tab completes the word."""
+    def test_tab_completes_in_interactive_shell(self):
         process, terminal = pty.fork()
         if process == 0:
             os.chdir(self.dir)
@@ -122,7 +122,7 @@ class Bash(unittest.TestCase):
 
 class EveryShell(unittest.TestCase):
     def names(self):
-        """Commands of `help all`, and flags of each."""
+        """Returns the commands that `help all` lists, and the flags of each command."""
         listed = re.findall(r"^  ([a-z][a-z-]*)\b", raftctl("help", "all").stdout, re.M)
         commands = sorted(set(listed))
         self.assertGreater(len(commands), 12)
@@ -130,12 +130,12 @@ class EveryShell(unittest.TestCase):
                  for command in commands}
         return commands, flags
 
-    def test_each_names_every_command_and_flag(self):
+    def test_every_command_and_flag_is_offered(self):
         commands, flags = self.names()
 
         def offered(*words):
             done = subprocess.run(["raftctl", "__complete", *words], env=ENVIRONMENT, text=True, check=True,
-                                  capture_output=True, timeout=PATIENCE)
+                                  capture_output=True, timeout=TIMEOUT)
             return {line.split("\t")[0] for line in done.stdout.splitlines()}
 
         self.assertLessEqual(set(commands), offered(""))
@@ -150,17 +150,17 @@ class EveryShell(unittest.TestCase):
     @long_tier
     def test_fish_completes(self):
         if shutil.which("fish") is None:
-            self.skipTest("NOT TESTED: completion in fish (there is no fish)")
+            self.skipTest("NOT TESTED: completion in fish (fish is not installed)")
         for line, expected in (("tail --with-l", "--with-lsn"), ("status --output=t", "--output=text")):
             done = subprocess.run(["fish", "--no-config", "-c", f"{script('fish')}complete -C 'raftctl {line}'"],
-                                  env=ENVIRONMENT, text=True, check=True, capture_output=True, timeout=PATIENCE)
+                                  env=ENVIRONMENT, text=True, check=True, capture_output=True, timeout=TIMEOUT)
             self.assertEqual([offer.split("\t")[0] for offer in done.stdout.splitlines()], [expected])
 
     @long_tier
-    def test_zsh_finds_it_in_its_path(self):
-        """As it is installed: the file's first use must complete already."""
+    def test_zsh_autoloads_script_from_fpath(self):
+        """When zsh autoloads the script from fpath, the very first completion must already work."""
         if shutil.which("zsh") is None:
-            self.skipTest("NOT TESTED: completion in zsh (there is no zsh)")
+            self.skipTest("NOT TESTED: completion in zsh (zsh is not installed)")
         with tempfile.TemporaryDirectory() as folder:
             (pathlib.Path(folder) / "_raftctl").write_text(script("zsh"))
             begin = f"PS1=; fpath=({folder} $fpath); autoload -U compinit; compinit -D -u; echo ready$((40+2))"
@@ -172,7 +172,7 @@ class EveryShell(unittest.TestCase):
         self.assertIn("found", done.stdout)
 
     @long_tier
-    def test_syntax(self):
+    def test_scripts_have_valid_syntax(self):
         for shell, flag in (("bash", "-n"), ("zsh", "-n"), ("fish", "--no-execute")):
             with self.subTest(shell), tempfile.NamedTemporaryFile("w", suffix=f".{shell}") as file:
                 if shutil.which(shell) is None:
@@ -181,7 +181,7 @@ class EveryShell(unittest.TestCase):
                 file.flush()
                 subprocess.run([shell, flag, file.name], check=True, timeout=TIMEOUT)
 
-    def test_another_shell_is_refused(self):
+    def test_unsupported_shell_is_rejected(self):
         done = raftctl("completion", "tcsh", check=2)
         self.assertIn("tcsh", done.stderr)
 

@@ -14,7 +14,7 @@ from cluster import Cluster, ENVIRONMENT, TIMEOUT, main, until
 
 
 def address(cluster, key, name="n1"):
-    """The host and port of a member, out of cluster.toml."""
+    """Returns the host and port of a member's `key` address in cluster.toml."""
     block = (cluster.dir / "cluster.toml").read_text().split(f'name = "{name}"')[1]
     host, port = block.split(f'{key} = "')[1].split('"')[0].split(":")
     return host, int(port)
@@ -22,7 +22,7 @@ def address(cluster, key, name="n1"):
 
 class Settings(unittest.TestCase):
     def refused(self, change, says, code=2):
-        """Changes raftd.toml of n1 and starts it: it says where and why, with file, line and column."""
+        """Applies `change` to n1's raftd.toml and checks that startup fails with the file, line and column."""
         with Cluster(1, start=False) as cluster:
             file = cluster.dir / "n1" / "raftd.toml"
             file.write_text(change(file.read_text()))
@@ -35,27 +35,27 @@ class Settings(unittest.TestCase):
             self.assertNotEqual(done.returncode, 0)
             self.assertIn(says, done.stderr + done.stdout)
 
-    def test_addresses_on_the_command_line(self):
+    def test_invalid_address_flags_are_rejected(self):
         with Cluster(1, start=False) as cluster:
             file = cluster.dir / "n1" / "raftd.toml"
-            for given, says in ((["--peer", "foo", "--client", "h:1"], "foo is not HOST:PORT"),
-                                (["--peer", "h:1", "--client", "h:0"], "h:0 is not HOST:PORT"),
-                                (["--peer", "h:1"], "--peer and --client go together")):
+            for given, says in ((["--peer", "foo", "--client", "h:1"], "invalid address foo: expected HOST:PORT"),
+                                (["--peer", "h:1", "--client", "h:0"], "invalid address h:0: expected HOST:PORT"),
+                                (["--peer", "h:1"], "--peer and --client must be used together")):
                 done = subprocess.run(["raftd", "--config", file, *given], env=ENVIRONMENT, text=True,
                                       capture_output=True, timeout=5, check=False)
                 self.assertEqual(done.returncode, 2, done.stderr)
                 self.assertIn(says, done.stderr)
 
     def daemon(self, cluster, *given, limit=None):
-        """Starts n1 by hand, with at most `limit` open files; it must end by itself."""
+        """Runs the daemon of n1 with at most `limit` open files and waits until it exits."""
         files = limit and (lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit)))
         return subprocess.run(["raftd", "--config", cluster.dir / "n1" / "raftd.toml", *given], env=ENVIRONMENT,
                               text=True, capture_output=True, timeout=TIMEOUT, check=False, preexec_fn=files)
 
-    def test_what_keeps_the_daemon_from_starting(self):
+    def test_daemon_reports_startup_errors(self):
         with Cluster(1, start=False) as cluster:
             self.assertIn("usage: raftd", self.daemon(cluster, "-h", "--unknown").stdout)
-            refusals = [(self.daemon(cluster, "--log-file", cluster.work / "none" / "log"), "can't open the log file"),
+            refusals = [(self.daemon(cluster, "--log-file", cluster.work / "none" / "log"), "cannot open the log file"),
                         (self.daemon(cluster, limit=40), "ulimit -n")]
             (cluster.dir / "cluster.toml").write_text("[[")
             refusals.append((self.daemon(cluster), "cluster.toml:1:"))
@@ -63,7 +63,7 @@ class Settings(unittest.TestCase):
                 self.assertEqual(done.returncode, 2, done.stderr)
                 self.assertIn(says, done.stderr)
 
-    def test_a_file_that_the_daemon_cant_take_has_its_exit_code_and_a_way_out(self):
+    def test_unusable_file_gives_specific_exit_code_and_hint(self):
         def of_clients(file):
             file.write_bytes(file.with_name("clients-ca.pem").read_bytes())
         with Cluster(1, start=False, flags=["--tls"]) as cluster:
@@ -85,8 +85,8 @@ class Settings(unittest.TestCase):
                     self.assertEqual(done.returncode, code, done.stderr)
                     self.assertIn(says, done.stderr)
 
-    def test_the_daemon_logs_where_and_how_it_is_told(self):
-        """Without a cluster.toml, as in a container. A setting that fails only in an emergency is a warning."""
+    def test_daemon_honors_log_file_and_format_flags(self):
+        """Runs without a cluster.toml, as in a container. A risky but valid setting causes only a warning."""
         with Cluster(1, start=False) as cluster:
             cluster.configure("n1", "log", disk_free_reserve="1MiB")
             (cluster.dir / "cluster.toml").unlink()
@@ -95,30 +95,30 @@ class Settings(unittest.TestCase):
                 line = ["raftd", "--config", "n1/raftd.toml", f"--log-file={log}", "--log-format", form]
                 with subprocess.Popen(line, cwd=cluster.dir, env=ENVIRONMENT) as member:
                     try:
-                        until(lambda log=log: log.exists() and "became_leader" in log.read_text(), "it leads")
+                        until(lambda log=log: log.exists() and "became_leader" in log.read_text(), "n1 is the leader")
                     finally:
                         member.terminate()
                 self.assertEqual(member.returncode, 0)
                 self.assertEqual({line[0] for line in log.read_text().splitlines()}, {begins})
                 self.assertIn("settings_doubtful", log.read_text())
 
-    def test_unknown_key_names_the_nearest(self):
+    def test_unknown_key_suggests_closest_match(self):
         self.refused(lambda text: text + "\n[raft]\nelection_timout = \"2s\"\n"
                      if "\n[raft]\n" not in text
                      else text.replace("\n[raft]\n", "\n[raft]\nelection_timout = \"2s\"\n"), "election_timeout")
 
-    def test_bare_number_shows_the_right_form(self):
+    def test_duration_without_unit_shows_correct_form(self):
         self.refused(lambda text: text + "\n[raft]\nelection_timeout = 2\n"
                      if "\n[raft]\n" not in text
                      else text.replace("\n[raft]\n", "\n[raft]\nelection_timeout = 2\n"),
                      'write election_timeout = "2s"')
 
-    def test_heartbeat_close_to_election_timeout(self):
+    def test_heartbeat_close_to_election_timeout_is_rejected(self):
         self.refused(lambda text: text + "\n[raft]\nheartbeat_interval = \"900ms\"\n"
                      if "\n[raft]\n" not in text
                      else text.replace("\n[raft]\n", "\n[raft]\nheartbeat_interval = \"900ms\"\n"), "heartbeat")
 
-    def test_port_in_use(self):
+    def test_port_in_use_is_reported(self):
         with Cluster(1, start=False) as cluster, socket.socket() as taken:
             host, port = address(cluster, "client")
             taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -131,7 +131,7 @@ class Settings(unittest.TestCase):
 
 
 class ConfigCheck(unittest.TestCase):
-    def test_every_problem_is_named_with_its_place(self):
+    def test_reports_every_error_with_its_location(self):
         with Cluster(2, start=False) as cluster:
             toml = cluster.dir / "cluster.toml"
             good = toml.read_text()

@@ -1,5 +1,7 @@
-"""Commands ask before something is lost for good: at a terminal, else they need --yes; never when nothing would be
-lost. And no forgotten variable makes a command remove something elsewhere."""
+"""Tests the safeguards of destructive commands.
+
+A command that would lose data asks for confirmation on a terminal and requires --yes otherwise. A forgotten
+environment variable must not redirect such a command to another cluster."""
 
 import hashlib
 import json
@@ -29,7 +31,7 @@ class Records(unittest.TestCase):
         return json.loads(self.cluster.run("retention", "show", "-o", "json").stdout)["first_lsn"]
 
     def asks(self, says, *command):
-        """Refused without --yes, and only told with --dry-run: nothing is done."""
+        """Checks that the command is refused without --yes, and that --dry-run reports the loss without causing it."""
         policy = self.cluster.run("retention", "show", "-o", "json").stdout
         refused = self.cluster.run(*command, check=2)
         self.assertRegex(refused.stderr, says)
@@ -37,21 +39,21 @@ class Records(unittest.TestCase):
         self.assertRegex(self.cluster.run(*command, "--dry-run").stdout, says)
         self.assertEqual(self.cluster.run("retention", "show", "-o", "json").stdout, policy)
 
-    def test_trims_and_bounds_ask_for_what_would_go(self):
+    def test_trim_and_retention_confirm_only_if_records_are_lost(self):
         folder = self.cluster.dir
         (folder / "state.bin").write_text("state")
         self.asks(r"about [\d.]+ KiB, LSN 1 to 899\b", "trim", "--before", 900)
         self.asks(r"LSN 1 to 990\b", "retention", "set", "--records", 10)
-        self.asks(r"about [\d.]+ KiB, LSN 1 to 9\d\d\b", "retention", "set", "--bytes", 10)  # 10GiB was meant
+        self.asks(r"about [\d.]+ KiB, LSN 1 to 9\d\d\b", "retention", "set", "--bytes", 10)  # a typo for 10GiB
         self.cluster.run("append", "young")
         self.asks(r"LSN 1 to 100[01]\b", "retention", "set", "--age", "1ms")
         self.asks(r"LSN 1 to 500\b", "checkpoint", "put", "state.bin", "--upto", 500, "--trim")
         self.assertEqual(self.cluster.run("checkpoint", "list").stdout, "")
-        # What is held stays, so it isn't counted.
+        # Records that a cursor holds are kept, so they are not counted.
         self.cluster.run("cursor", "set", "audit", 301, "--hold")
         self.asks(r"LSN 1 to 300\b", "trim", "--before", 900)
         self.cluster.run("cursor", "delete", "audit")
-        # A checkpoint that a trim passes is lost with the records.
+        # Trimming past a checkpoint also deletes the checkpoint.
         self.cluster.run("checkpoint", "put", "state.bin", "--upto", 5)
         self.asks("the newest checkpoint, for LSN 5", "trim", "--before", 900)
 
@@ -61,22 +63,22 @@ class Records(unittest.TestCase):
         self.assertEqual((code, self.first()), (0, 11), seen)
         self.assertIn("LSN 1 to 10", seen)
 
-        # Nothing would go, so nothing is asked.
+        # These commands delete nothing, so they need no confirmation.
         self.cluster.run("trim", "--before", 11)
         self.cluster.run("retention", "set", "--bytes", "10GiB", "--records", 5000, "--age", "7d")
         self.cluster.run("retention", "set", "--bytes", "20GiB", "--records", "off")
         self.cluster.run("checkpoint", "put", "state.bin", "--upto", 10, "--trim")
         self.cluster.run("retention", "set", "--records", 500, "--yes")
-        until(lambda: self.first() == 502, "the policy's look")
+        until(lambda: self.first() == 502, "the retention policy is applied")
         self.cluster.run("retention", "set", "--records", 500)
         self.assertIn("nothing would be lost", self.cluster.run("trim", "--before", 400, "--dry-run").stdout)
 
 
-    def test_a_hold_that_would_end_lets_records_go(self):
+    def test_hold_limit_that_releases_records_needs_confirmation(self):
         with Cluster(1) as cluster:
             cluster.run("append", stdin=("x" * 1000 + "\n") * 3000)
             cluster.run("cursor", "set", "audit", 1, "--hold")
-            cluster.run("retention", "set", "--records", 20)  # all are held
+            cluster.run("retention", "set", "--records", 20)  # the cursor holds all records
             limited = ["cursor", "set", "audit", 1, "--hold-max", "1MiB"]
             self.assertRegex(cluster.run(*limited, check=2).stderr, r"LSN 1 to 2980\b")
             self.assertRegex(cluster.run(*limited, "--dry-run").stdout, r"LSN 1 to 2980\b")
@@ -128,7 +130,7 @@ class DryRun(unittest.TestCase):
 
 
 class Clusters(unittest.TestCase):
-    def test_destroy_given_twice_leaves_the_cluster_above(self):
+    def test_repeated_destroy_spares_cluster_in_parent_directory(self):
         with Cluster(1, start=False) as cluster:
             cluster.run("init", "inner", "--nodes", 1)
             inner = cluster.dir / "inner"
@@ -138,12 +140,12 @@ class Clusters(unittest.TestCase):
             self.assertIn("--cluster", again.split("hint: ")[1])
             self.assertTrue((cluster.dir / "n1" / "data" / "identity.toml").exists())
 
-    def test_a_hint_means_the_cluster_that_the_line_named(self):
+    def test_hint_repeats_cluster_flag(self):
         with Cluster(1) as cluster, Cluster(1, start=False) as other:
             hint = other.run("--cluster", cluster.dir, "destroy", check=7).stderr.split("hint: ")[1]
             self.assertEqual(hint.count(f"raftctl --cluster {cluster.dir}"), hint.count("raftctl"))
 
-    def test_a_destroyed_cluster_is_the_one_that_was_meant(self):
+    def test_local_commands_reject_ambiguous_cluster(self):
         with Cluster(1, start=False) as cluster:
             raftctl("init", "prod", "--nodes", 1, cwd=cluster.work)
             prod = cluster.work / "prod"
@@ -152,17 +154,17 @@ class Clusters(unittest.TestCase):
                 done = subprocess.run(["raftctl", *command], cwd=cluster.dir, env=meant, text=True,
                                       capture_output=True, timeout=TIMEOUT, check=False)
                 self.assertEqual(done.returncode, 2, done.stderr)
-                self.assertIn("names another cluster", done.stderr)
+                self.assertIn("names a different cluster", done.stderr)
             self.assertTrue((prod / "n1" / "data" / "identity.toml").exists())
-            # The same one, by both; and what stands on the line.
+            # The target is unambiguous if the variable is unset or names the cluster in the working directory.
             code, seen = run_on_tty(cluster.dir, "demo", "destroy")
             self.assertEqual(code, 0, seen)
             subprocess.run(["raftctl", "destroy", "--yes"], cwd=prod, env=meant, check=True, timeout=TIMEOUT,
                            capture_output=True)
             self.assertFalse(prod.exists())
 
-    def test_a_copied_folder_leaves_the_original_alone(self):
-        """Its settings and links still lead to the original's data."""
+    def test_commands_in_copied_directory_spare_the_original(self):
+        """The settings or symbolic links in the copy still point to the original's data."""
         for how in ("link", "settings"):
             with self.subTest(how), Cluster(1) as cluster:
                 data = cluster.dir / "n1" / "data"
@@ -179,13 +181,13 @@ class Clusters(unittest.TestCase):
                 copy = cluster.work / "copy"
                 shutil.copytree(cluster.dir, copy, symlinks=True, ignore=shutil.ignore_patterns("admin.sock"))
                 for command in (["stop"], ["destroy", "--yes"]):
-                    self.assertIn("isn't this cluster's", raftctl(*command, cwd=copy, check=7).stderr)
+                    self.assertIn("belongs to another cluster", raftctl(*command, cwd=copy, check=7).stderr)
                 cluster.run("stop")
-                self.assertIn("was kept", raftctl("destroy", "--yes", cwd=copy).stderr)
+                self.assertIn("because it is outside", raftctl("destroy", "--yes", cwd=copy).stderr)
                 cluster.run("start")
                 self.assertEqual(cluster.records("n1"), [(1, "one")])
 
-    def test_a_trim_elsewhere_by_a_forgotten_variable(self):
+    def test_environment_variable_cannot_redirect_destructive_commands(self):
         with Cluster(1) as prod, Cluster(1, start=False) as other:
             prod.run("append", "one", "two")
             endpoint = json.loads(prod.run("member", "list", "-o", "json").stdout)["members"][0]["client"]
@@ -195,16 +197,16 @@ class Clusters(unittest.TestCase):
                     done = subprocess.run(["raftctl", *command], cwd=other.dir, text=True, capture_output=True,
                                           env=dict(ENVIRONMENT, **{variable: value}), timeout=TIMEOUT, check=False)
                     self.assertEqual(done.returncode, 2, (variable, command, done.stderr))
-                    self.assertIn("names another cluster", done.stderr)
+                    self.assertIn("names a different cluster", done.stderr)
             self.assertEqual(prod.run("tail", "-n", "all").stdout, "one\ntwo\n")
-            # What goes by the folder would take this one, and not the one that is named.
+            # These commands act on the cluster in the working directory, which differs from the variable's cluster.
             other.run("start")
             named = dict(ENVIRONMENT, RAFTCTL_ENDPOINTS=endpoint)
             for command in (["stop"], ["restart"], ["destroy", "--yes"]):
                 done = subprocess.run(["raftctl", *command], cwd=other.dir, text=True, capture_output=True,
                                       env=named, timeout=TIMEOUT, check=False)
                 self.assertEqual(done.returncode, 2, (command, done.stderr))
-                self.assertIn("names members of another cluster", done.stderr)
+                self.assertIn("names members of a different cluster", done.stderr)
             subprocess.run(["raftctl", "stop"], cwd=prod.dir, env=named, check=True, timeout=TIMEOUT)
 
 

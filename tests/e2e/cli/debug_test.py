@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""What operators watch a cluster with, and send when it fails: `debug metrics` and `debug bundle`. Dashboards rest on
-the names of metrics, and a bundle goes to strangers: it must have no record in it, and no key."""
+"""Tests `raftctl debug metrics` and `debug bundle`.
+
+Dashboards depend on the metric names. Bundles are sent to third parties, so they must not contain records or keys."""
 
 import json
 import pathlib
@@ -17,12 +18,12 @@ SAMPLE = re.compile(r'(raftd_\w+)\{cluster="demo",member="(n\d)"(?:,(\w+)="([^"]
 
 
 def scrape(cluster, *arguments):
-    """({name: (type, help)}, {(name, member, further label): value}), read as strictly as the format is."""
+    """Parses the metrics strictly. Returns ({name: (type, help)}, {(name, member, extra label): value})."""
     families, samples, name = {}, {}, None
     for line in cluster.run("debug", "metrics", *arguments).stdout.splitlines():
         if line.startswith("# HELP "):
             _, _, name, text = line.split(" ", 3)
-            assert name not in families, f"{name} comes twice"
+            assert name not in families, f"duplicate metric {name}"
             families[name] = (None, text)
         elif line.startswith("# TYPE "):
             assert line.split()[2] == name, line
@@ -30,7 +31,7 @@ def scrape(cluster, *arguments):
         else:
             sample = SAMPLE.fullmatch(line)
             assert sample and sample[1] == name, f"not a sample of {name}: {line}"
-            assert (name, sample[2], sample[4]) not in samples, f"twice: {line}"
+            assert (name, sample[2], sample[4]) not in samples, f"duplicate sample: {line}"
             samples[name, sample[2], sample[4]] = float(sample[5])
     return families, samples
 
@@ -45,13 +46,13 @@ class Metrics(unittest.TestCase):
     def tearDownClass(cls):
         cls.cluster.__exit__(None, None, None)
 
-    def test_each_is_documented(self):
+    def test_every_metric_is_documented(self):
         families, _ = scrape(self.cluster)
         printed = [f"| `{name}` | {kind} | {text.removesuffix('.')} |" for name, (kind, text) in families.items()]
         documented = re.findall(r"^\| `raftd_\w+` \| (?:gauge|counter) \|.*\|$", PAGE.read_text(), re.M)
         self.assertEqual(documented, printed, "the table of docs/reference.md should be:\n" + "\n".join(printed))
 
-    def test_they_say_what_is(self):
+    def test_values_match_cluster_state(self):
         def all_have_both():
             samples = scrape(self.cluster)[1]
             return samples if all(samples["raftd_last_lsn", name, None] == 2 for name in self.cluster.names) else None
@@ -65,7 +66,7 @@ class Metrics(unittest.TestCase):
         for once in ("raftd_leader", "raftd_appends_total"):
             self.assertEqual(sum(samples[once, name, None] for name in self.cluster.names), 1, once)
 
-    def test_counters_never_fall(self):
+    def test_counters_never_decrease(self):
         families, before = scrape(self.cluster)
         _, after = scrape(self.cluster)
         counters = [key for key in before if families[key[0]][0] == "counter"]
@@ -73,15 +74,15 @@ class Metrics(unittest.TestCase):
         for key in counters:
             self.assertGreaterEqual(after[key], before[key], key)
 
-    def test_of_one_member(self):
+    def test_member_argument_selects_one_member(self):
         _, samples = scrape(self.cluster, "n2")
         self.assertEqual({member for _, member, _ in samples}, {"n2"})
         self.assertIn("did you mean", self.cluster.run("debug", "metrics", "n22", check=6).stderr)
         self.cluster.run("debug", "metrics", "-o", "json", check=2)
 
 
-class Down(unittest.TestCase):
-    def test_a_member_that_is_down_is_a_result(self):
+class MetricsOfStoppedMembers(unittest.TestCase):
+    def test_stopped_member_is_reported_as_down(self):
         with Cluster(3) as cluster:
             cluster.run("stop", "n3")
             _, samples = scrape(cluster)
@@ -95,7 +96,7 @@ class Bundle(unittest.TestCase):
     SECRET = "my-own-record-7316"
 
     def bundle(self, cluster, name):
-        """{file: bytes} of a new bundle."""
+        """Creates a bundle and returns its contents as {file name: bytes}."""
         said = json.loads(cluster.run("debug", "bundle", name, "-o", "json").stdout)
         path = cluster.dir / name
         self.assertNotIn(self.SECRET.encode(), path.read_bytes())
@@ -106,7 +107,7 @@ class Bundle(unittest.TestCase):
                          {name: len(data) for name, data in files.items()})
         return {name.removeprefix(path.stem + "/"): data for name, data in files.items()}
 
-    def test_it_has_what_a_report_needs_and_no_record(self):
+    def test_contains_diagnostics_but_no_records_or_keys(self):
         with Cluster(3) as cluster:
             cluster.run("append", "--producer", "job", self.SECRET, self.SECRET * 100)
             cluster.run("snapshot", "take")
@@ -128,7 +129,7 @@ class Bundle(unittest.TestCase):
             self.assertIn(b"identity.toml  ", files["n1.files.txt"])
             self.assertNotIn(b"tls", files["n1.files.txt"])
 
-    def test_it_needs_no_member_and_replaces_no_file(self):
+    def test_works_on_stopped_cluster_and_never_overwrites(self):
         with Cluster(2) as cluster:
             cluster.run("append", self.SECRET)
             cluster.run("stop")
@@ -136,7 +137,7 @@ class Bundle(unittest.TestCase):
             self.assertIn(b"exit code 3", files["status.txt"])
             self.assertIn(b"stopped", files["n1.raftd.log"])
             before = (cluster.dir / "one.tar").read_bytes()
-            self.assertIn("exists already", cluster.run("debug", "bundle", "one.tar", check=7).stderr)
+            self.assertIn("already exists", cluster.run("debug", "bundle", "one.tar", check=7).stderr)
             self.assertEqual((cluster.dir / "one.tar").read_bytes(), before)
             self.assertIn("raftd-bundle.tar: ", cluster.run("debug", "bundle").stdout)
             cluster.run("debug", "bundle", "no/such/folder.tar", check=1)

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""How commands that follow something end: when nobody reads their output any more, whatever that output is, and by
-Ctrl-C. A process that lives on unseen would poll the cluster for good, and take a core with it."""
+"""Tests that long-running commands exit on Ctrl-C and when the reader closes their output, be it a pipe or a socket.
+
+A process that failed to exit would poll the cluster forever and waste CPU time."""
 
 import os
 import pathlib
@@ -25,7 +26,7 @@ def pipe():
 
 
 def socket_pair():
-    """What Node.js gives its children."""
+    """Node.js connects the standard streams of child processes to socket pairs."""
     mine, theirs = socket.socketpair()
     return mine, theirs.detach()
 
@@ -36,7 +37,7 @@ def tcp():
         return server.accept()[0], theirs.detach()
 
 
-class Unread(unittest.TestCase):
+class ClosedOutput(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.cluster = Cluster(1).__enter__()
@@ -56,13 +57,13 @@ class Unread(unittest.TestCase):
         self.addCleanup(process.kill)
         return process
 
-    def test_each_follower_ends_with_its_reader(self):
+    def test_commands_exit_when_reader_closes_output(self):
         for kind in (pipe, socket_pair, tcp):
             for command in FOLLOWERS:
                 with self.subTest(f"{command} {kind.__name__}"):
                     reader, output = kind()
                     process = self.start(command, output)
-                    if command == ["append"]:  # its input stays open
+                    if command == ["append"]:  # standard input stays open
                         process.stdin.write(b"typed\n")
                         process.stdin.flush()
                     read = reader.read if kind is pipe else reader.recv
@@ -71,22 +72,23 @@ class Unread(unittest.TestCase):
                     self.assertEqual(process.wait(TIMEOUT), 0)
                     self.assertEqual(process.stderr.read(), b"")
 
-    def test_wait_ends_too_but_not_as_if_it_had_come_true(self):
+    def test_wait_fails_when_reader_closes_output(self):
         reader, output = socket_pair()
         process = self.start(["wait", "lsn", "1000000", "--timeout", "1h"], output)
         reader.close()
         self.assertEqual(process.wait(TIMEOUT), 1)
 
-    def test_who_waits_for_a_record_that_is_far_away_is_told(self):
+    def test_tail_reports_waiting_for_future_lsn(self):
         reader, output = pipe()
         with reader:
             process = self.start(["tail", "-f", "--from", "1000000"], output)
-            until(lambda: select.select([process.stderr], [], [], 0)[0], "a word about what it waits for")
+            until(lambda: select.select([process.stderr], [], [], 0)[0], "tail reports that it is waiting")
             last = self.cluster.status()["commit_lsn"]
-            self.assertIn(f"waiting for record 1000000: the last one is {last}\n", process.stderr.readline().decode())
+            self.assertIn(f"waiting for LSN 1000000; the last record is LSN {last}\n",
+                          process.stderr.readline().decode())
 
-    def test_half_of_a_socket_is_no_reader_gone(self):
-        """systemd shuts down the half of the journal's socket that nobody needs."""
+    def test_half_closed_socket_does_not_stop_tail(self):
+        """systemd shuts down the unused direction of the journal's socket."""
         reader, output = socket_pair()
         with reader:
             reader.settimeout(TIMEOUT)
@@ -98,7 +100,7 @@ class Unread(unittest.TestCase):
                 self.assertEqual(reader.recv(100), text + b"\n")
             self.assertIsNone(process.poll())
 
-    def test_what_is_under_way_is_appended_though_nobody_reads(self):
+    def test_append_finishes_input_after_output_closes(self):
         before = self.cluster.status()["commit_lsn"]
         subprocess.run("seq 100000 | raftctl append | head -1", shell=True, cwd=self.cluster.dir, env=ENVIRONMENT,
                        stdout=subprocess.DEVNULL, timeout=TIMEOUT, check=True)
@@ -106,7 +108,7 @@ class Unread(unittest.TestCase):
 
 
 class Interrupted(unittest.TestCase):
-    def test_a_shell_ends_its_loop(self):
+    def test_ctrl_c_aborts_enclosing_shell_loop(self):
         with Cluster(1) as cluster:
             cluster.run("append", "first")
             for command in ("tail -f", "events -f", "logs -f", "status --watch", "append"):
@@ -120,16 +122,16 @@ class Interrupted(unittest.TestCase):
                 awaited = {"append": b"round 1"}.get(command, b"\n")
                 while seen.count(b"\n") < 2 and not (command == "append" and awaited in seen):
                     seen += os.read(mine, 4096)
-                if command == "append":  # once it reads
+                if command == "append":  # wait until append reads its input
                     os.write(mine, b"typed\n")
-                    while b"\n2\r" not in seen:  # its LSN
+                    while b"\n2\r" not in seen:  # the LSN of the typed record
                         seen += os.read(mine, 4096)
                 os.write(mine, b"\x03")
                 self.assertEqual(shell.wait(TIMEOUT), -signal.SIGINT, command)
                 os.close(mine)
                 self.assertNotIn(b"round 2", seen)
 
-    def test_the_shell_sees_130(self):
+    def test_shell_sees_exit_code_130(self):
         with Cluster(1) as cluster:
             cluster.run("append", "first")
             shell = subprocess.Popen(["bash", "-c", "trap : INT; raftctl tail -f; echo $?"], cwd=cluster.dir,

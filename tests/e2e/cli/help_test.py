@@ -17,19 +17,19 @@ def last_hint(done):
 
 
 def run_hint(hint, cwd):
-    """Runs the hint as a shell would."""
+    """Runs the hint in a shell."""
     return subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
                           stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
 
 
 def commands():
-    """Each command and each part of one, as they are typed."""
+    """Yields each command and subcommand as a list of words."""
     lines = raftctl("help", "all").stdout.split("flags that work")[0].splitlines()
     for name in (line.split()[0] for line in lines if line.startswith("  ") and line[2] != " "):
         yield [name]
         text = raftctl(name, "--help").stdout
         for line in text.partition("Subcommands:\n")[2].split("\n\n")[0].splitlines():
-            if line[2] != " ":  # else the line before goes on
+            if line[2] != " ":  # skip continuation lines
                 yield [name, line.split()[0]]
 
 
@@ -40,19 +40,19 @@ def shell(command, cwd):
 
 
 def hint_of(done):
-    """The command of the hint, to be run."""
+    """Returns the text of the first hint."""
     return next(line[len("hint: "):] for line in done.stderr.splitlines() if line.startswith("hint: "))
 
 
 class Usage(unittest.TestCase):
-    def test_the_help_that_is_named_is_that_of_the_command(self):
+    def test_usage_error_points_to_subcommand_help(self):
         for line in (["wait", "lsn"], ["member", "add"], ["snapshot", "save"], ["cursor", "set", "a", "0"],
                      ["member", "set", "n1", "--priority", "999"]):
             hint = last_hint(raftctl(*line, check=2))
             self.assertEqual(hint, f"raftctl {line[0]} {line[1]} --help")
             self.assertIn(f"Usage: raftctl {line[0]} {line[1]} ", run_hint(hint, "/").stdout)
 
-    def test_each_help_begins_with_two_examples_and_names_no_types(self):
+    def test_help_begins_with_two_examples_and_omits_parser_types(self):
         for command in commands():
             text = raftctl(*command, "--help").stdout
             for line in text.splitlines()[:2]:
@@ -60,7 +60,7 @@ class Usage(unittest.TestCase):
             for noise in ("UINT", "TEXT", "REQUIRED", "Excludes", "POSITIVE"):
                 self.assertNotIn(noise, text, command)
 
-    def test_numbers(self):
+    def test_invalid_values_give_short_errors(self):
         for line, says in ((["trim", "--before", "x"], "`x` is not a number of 1 or more"),
                            (["init", "x", "--max-members", "99"], "`99` is not a number from 1 to 16"),
                            (["init", "x", "--nodes", "x"], "--nodes: `x` is not a number"),
@@ -71,21 +71,21 @@ class Usage(unittest.TestCase):
             self.assertIn(says, said)
             self.assertLess(len(said), 200, said)
 
-    def test_the_program_s_version(self):
+    def test_version_flags_match_version_command(self):
         for flag in ("--version", "-V"):
             self.assertEqual(raftctl(flag).stdout, raftctl("version").stdout)
         self.assertIn('"version":', raftctl("--version", "-o", "json").stdout)
 
-    def test_behind_two_dashes_nothing_is_a_flag(self):
-        self.assertIn("there is no help on `-o`", raftctl("help", "--", "-o", "json", check=2).stderr)
+    def test_double_dash_ends_flag_parsing(self):
+        self.assertIn("unknown help topic `-o`", raftctl("help", "--", "-o", "json", check=2).stderr)
 
-    def test_a_word_unlike_any_other_is_no_typing_error(self):
+    def test_only_similar_flags_are_suggested(self):
         self.assertNotIn("did you mean", raftctl("append", "--nope", check=2).stderr)
         self.assertIn("did you mean --file?", raftctl("append", "--fil", "x", check=2).stderr)
 
 
 class Programs(unittest.TestCase):
-    def test_each_says_its_version_and_helps(self):
+    def test_every_program_supports_version_and_help(self):
         for program in ("raftctl", "raftd", "raftgate", "raftsim"):
             for flag in ("--version", "-V", "--help"):
                 done = subprocess.run([program, flag], env=ENVIRONMENT, text=True, capture_output=True, check=True)
@@ -94,28 +94,31 @@ class Programs(unittest.TestCase):
         for line in (["tail", "--version"], ["-q", "-V"], ["append", "x", "-V"]):
             self.assertEqual(raftctl(*line).stdout, version)
 
-    def test_the_daemon_and_the_simulator_say_what_is_wrong_with_their_arguments(self):
+    def test_raftd_and_raftsim_report_invalid_arguments(self):
         for line, code, words in (
                 ("raftd", 2, "--config FILE is missing"),
                 ("raftd --conf=x", 2, "unknown argument --conf\n"),
                 ("raftd --config", 2, "--config needs a value"),
-                ("raftd --config=x --log-format=xml", 2, "text or json, not xml"),
+                ("raftd --config=x --log-format=xml", 2, "invalid --log-format xml: expected text or json"),
+                ("raftd --log-file= --config", 2, "--config needs a value"),
+                ("raftsim --scenario x --seed=1", 64, "--scenario cannot be combined with --seed"),
+                ("raftsim --nodes 10", 64, "--nodes: invalid value `10`"),
                 ("raftsim --scenario /dev/null", 64, "is empty"),
-                ("raftsim --scenario x --seed 3", 64, "has its own seed"),
+                ("raftsim --scenario x --seed 3", 64, "--scenario cannot be combined with --seed"),
                 ("raftsim --shrink --trace", 64, "--scenario FILE"),
                 ("raftsim --shrink --profile quiet --time 5", 0, "nothing to shrink")):
             done = subprocess.run(line.split(), env=ENVIRONMENT, text=True, capture_output=True, check=False)
             self.assertEqual((done.returncode, done.stdout), (code, ""), line)
             self.assertIn(words, done.stderr)
 
-    def test_help_all_has_the_parts_of_commands(self):
+    def test_help_all_lists_subcommands(self):
         text = raftctl("help", "all").stdout
         for group in ("member", "fault", "debug", "snapshot", "cursor", "checkpoint", "tls", "config"):
             parts = raftctl(group, "--help").stdout.partition("Subcommands:\n")[2].split("\n\n")[0]
             for part in (line.split()[0] for line in parts.splitlines() if line[2] != " "):
                 self.assertRegex(text, rf"(?m)^    {part} ", group)
 
-    def test_help_fits_on_a_terminal(self):
+    def test_help_fits_in_80_columns(self):
         text, command = raftctl("help", "all").stdout, None
         shown = text + raftctl().stdout + raftctl("help", "exit-codes").stdout
         for line in text.split("flags that work")[0].splitlines():
@@ -126,7 +129,7 @@ class Programs(unittest.TestCase):
 
 
 class Aliases(unittest.TestCase):
-    """Each hint is a line that can be run: it is, as it stands, and isn't wrong usage again."""
+    """For commands and flags borrowed from other tools, the hint gives a valid raftctl command line."""
 
     LINES = {
         "backup": "snapshot save --help", "backup b.tar": "snapshot save b.tar", "dump": "snapshot save --help",
@@ -159,7 +162,7 @@ class Aliases(unittest.TestCase):
         "append --fil x": "append --file x",
     }
 
-    def test_words_of_other_tools(self):
+    def test_terms_of_other_tools_suggest_valid_commands(self):
         with Cluster(1) as cluster:
             cluster.run("append", *range(10))
             for line, meant in self.LINES.items():
@@ -175,16 +178,16 @@ class Aliases(unittest.TestCase):
                     self.assertNotIn("unknown", again.stderr)
                     self.assertNotIn("--help", again.stderr)
 
-    def test_a_hint_is_about_the_same_cluster(self):
+    def test_suggestion_keeps_cluster_flag(self):
         for line in (["--cluster", "demo", "ls"], ["ls", "--cluster=demo"], ["--cluster", "demo", "status", "--json"]):
             self.assertIn("demo", raftctl(*line, check=2).stderr.split("hint: ")[1])
 
 
 class QuotedCommands(unittest.TestCase):
-    """What a message or an example tells people to type exists, and isn't refused for a flag that is missing."""
+    """Every command that a message or example quotes must exist and must include its required flags."""
 
-    # What follows `raftctl` in a sentence about it.
-    PROSE = {"COMMAND", "acts", "creates", "fault disturb", "for", "is", "itself", "needs", "nor", "raftctl"}
+    # Words that follow `raftctl` in ordinary sentences, where it does not begin a command.
+    PROSE = {"COMMAND", "acts", "creates", "fault to", "itself", "nor", "process", "raftctl"}
 
     @functools.cache
     def help_of(self, *command):
@@ -194,9 +197,10 @@ class QuotedCommands(unittest.TestCase):
         for file in sorted(path for folder in ("cli", "conf", "daemon", "snapshot", "lib/view")
                            for path in (ROOT / folder).rglob("*.cpp")):
             text = re.sub(r"//[^\n]*", "", file.read_text())
-            text = re.sub(r'"\s*\n\s*"', "", text)  # one literal on two lines
+            text = re.sub(r'"\s*\n\s*"', "", text)  # join adjacent literals
             text = re.sub(r'"\s*\+\s*[^";{}]+?\s*\+\s*"', "VALUE", text)
             for literal in re.findall(r'"((?:[^"\\\n]|\\.)*)"', text):
+                literal = re.sub(r" ?\{\d*\}", " VALUE", literal)  # fmt placeholders
                 for phrase in re.findall(r"(?<!_)raftctl ([^;:,&|`()\\]+)", literal):
                     yield file.name, phrase
 
@@ -216,7 +220,7 @@ class QuotedCommands(unittest.TestCase):
                     text = self.help_of(words[0], words[1].rstrip("."))
                 for flag in re.findall(r" (--[a-z][a-z-]+)", phrase):
                     self.assertIn(flag, text + everything)
-                if re.search(r" [A-Z]{4,}", phrase):  # with its arguments, so it is to be typed like that
+                if re.search(r" [A-Z]{4,}", phrase):  # a phrase with arguments is meant to be typed as is
                     for flag in re.findall(r"(--[a-z-]+) \S* ?\(required\)", text):
                         self.assertIn(flag, phrase)
             seen += 1
@@ -224,7 +228,7 @@ class QuotedCommands(unittest.TestCase):
 
 
 class Hints(unittest.TestCase):
-    def test_each_hint_is_a_line_that_helps(self):
+    def test_error_hints_run_successfully(self):
         with Cluster(1) as cluster:
             cluster.run("append", *range(1, 69))
             cluster.run("cursor", "set", "--hold", "--", "-a b", 1)
@@ -240,7 +244,7 @@ class Hints(unittest.TestCase):
                                ("cursor set far 900", 6), ("snapshot verify cluster.toml", 2)):
                 if "--resume" in line:
                     cluster.run("append", "--producer", "job", "one", "two")
-                elif line.startswith("cursor delete"):  # it holds what the bound would remove
+                elif line.startswith("cursor delete"):  # the cursor holds records that this limit would remove
                     cluster.run("retention", "set", "--records", 60)
                 done = subprocess.run(["bash", "-c", f"raftctl {line}"], cwd=cluster.dir, env=ENVIRONMENT, text=True,
                                       stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT, check=False)
@@ -250,10 +254,10 @@ class Hints(unittest.TestCase):
                                        stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT, check=False)
                 self.assertEqual(again.returncode, 0, f"{hint}: {again.stderr}")
 
-    def test_hints_help(self):
+    def test_status_hints_restore_health(self):
         with Cluster(3) as cluster:
             cluster.kill("n2")
-            cluster.wait_leader()  # it may have been the leader: until there is another, status is "unavailable" (4)
+            cluster.wait_leader()  # if n2 was the leader, status exits with code 4 until the election ends
             done = cluster.run("status")
             self.assertIn("n2", hint_of(done))
             code, _, _ = shell(hint_of(done), cluster.dir)

@@ -22,7 +22,7 @@ def hints_of(done):
 
 
 class InTemporaryDirectory(unittest.TestCase):
-    """A folder of its own."""
+    """Gives each test its own temporary directory."""
 
     def setUp(self):
         self.work = pathlib.Path(tempfile.mkdtemp(prefix="raftd-e2e-"))
@@ -34,7 +34,7 @@ def last_hint(done):
 
 
 def run_hint(hint, cwd):
-    """Runs the hint as a shell would."""
+    """Runs the hint in a shell."""
     return subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
                           stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
 
@@ -43,9 +43,9 @@ class Defaults(InTemporaryDirectory):
     def init(self, *arguments, **options):
         return raftctl("init", "x", "--base-port", BASE_PORT, *arguments, cwd=self.work, **options)
 
-    def test_what_is_no_host(self):
+    def test_invalid_host_is_rejected(self):
         for host in ("my host", "http://localhost", "", "localhost:80", "a,b"):
-            self.assertIn(f"`{host}` is no host name" if host else "is empty",
+            self.assertIn(f"`{host}` is not a valid host name" if host else "is empty",
                               self.init("--host", host, check=2).stderr)
             self.assertEqual(os.listdir(self.work), [])
         done = self.init("--host", "[::1]", "-o", "json")
@@ -65,10 +65,10 @@ class Defaults(InTemporaryDirectory):
             self.assertEqual(len(addresses), 18)
             self.assertCountEqual(addresses, set(addresses))
 
-    def test_two_voters_bear_no_failure(self):
-        self.assertIn("2 voters survive no failure", self.init("--nodes", 2).stderr)
+    def test_warns_that_two_voters_tolerate_no_failure(self):
+        self.assertIn("2 voters cannot tolerate a failure", self.init("--nodes", 2).stderr)
         shutil.rmtree(self.work / "x")
-        self.assertNotIn("survive", self.init("--nodes", 3).stderr)
+        self.assertNotIn("tolerate", self.init("--nodes", 3).stderr)
 
 
 class Init(unittest.TestCase):
@@ -79,7 +79,7 @@ class Init(unittest.TestCase):
             member = json.loads(done.stdout)["members"][0]
             self.assertNotEqual(member["peer"], f"127.0.0.1:{BASE_PORT}")
 
-    def test_what_cannot_be_leaves_nothing(self):
+    def test_invalid_arguments_create_no_files(self):
         with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
             for arguments in (["--nodes", 0], ["--nodes", 10], ["--nodes", 9, "--learners", 8],
                               ["--member", "n1=127.0.0.1"], ["--member", "a b=127.0.0.1:7000"],
@@ -89,11 +89,11 @@ class Init(unittest.TestCase):
                 self.assertTrue(done.stderr.startswith("raftctl: "), done.stderr)
                 self.assertEqual(os.listdir(work), [], arguments)
 
-    def test_members_on_several_machines_begin_alike(self):
+    def test_remote_members_get_identical_manifests(self):
         with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
             done = raftctl("init", "x", "--member", f"a=127.0.0.1:{BASE_PORT}", "--member", "b=240.0.0.1:23102",
                            cwd=work)
-            self.assertIn("move x/b", done.stderr)  # no machine has that address
+            self.assertIn("move x/b", done.stderr)  # 240.0.0.1 is not a local address
             self.assertNotIn("move x/a", done.stderr)
             manifests = {name: pathlib.Path(work, "x", name, "data", "snapshot", "manifest-0.json").read_bytes()
                          for name in "ab"}
@@ -106,12 +106,12 @@ class Directories(unittest.TestCase):
         self.addCleanup(work.cleanup)
         self.work = pathlib.Path(work.name)
 
-    def test_any_name_and_the_folders_above_it(self):
+    def test_accepts_any_name_and_creates_parent_directories(self):
         done = raftctl("init", "new folder/it's", "--nodes", 1, cwd=self.work)
         self.assertEqual(run_hint(last_hint(done).split(" && ")[0] + " && ls", self.work).stdout, "cluster.toml\nn1\n")
         raftctl("init", "", cwd=self.work, check=2)
 
-    def test_of_several_inits_at_once_one_wins(self):
+    def test_exactly_one_concurrent_init_succeeds(self):
         for turn in range(12):
             folder = self.work / f"new{turn}"
             calls = [subprocess.Popen(["raftctl", "init", folder, "--base-port", str(BASE_PORT)], env=ENVIRONMENT,
@@ -121,41 +121,41 @@ class Directories(unittest.TestCase):
             self.assertEqual(sorted(os.listdir(folder)), ["cluster.toml", "n1", "n2", "n3"])
             raftctl("fsck", cwd=folder)
 
-    def test_a_working_folder_that_was_removed(self):
+    def test_deleted_working_directory_is_an_error(self):
         done = run_hint("mkdir gone && cd gone && rmdir ../gone && raftctl init x -o json", self.work)
         self.assertEqual(json.loads(done.stdout)["error"]["exit"], done.returncode)
         done = run_hint("mkdir gone && cd gone && rmdir ../gone && raftctl init x", self.work)
         self.assertEqual((done.returncode, done.stderr[:9]), (1, "raftctl: "), done.stderr)
 
-    def test_a_member_s_folder_is_no_place_for_a_cluster(self):
+    def test_init_rejects_member_directory(self):
         raftctl("init", "demo", "--nodes", 1, cwd=self.work)
-        self.assertIn("folder of a member", raftctl("init", "demo/n1", cwd=self.work, check=7).stderr)
+        self.assertIn("is a member's directory", raftctl("init", "demo/n1", cwd=self.work, check=7).stderr)
         self.assertEqual(sorted(os.listdir(self.work / "demo" / "n1")), ["data", "raftd.toml"])
 
-    def test_a_member_s_folder_in_place_of_its_cluster_s(self):
+    def test_member_directory_as_cluster_flag_suggests_parent(self):
         raftctl("init", "demo", "--nodes", 1, cwd=self.work)
         hint = last_hint(raftctl("status", "--cluster", "demo/n1", cwd=self.work, check=6))
         self.assertIn("n1", run_hint(f"raftctl status {hint}", "/").stdout)
 
-    def test_addresses_beyond_this_machine_need_a_word_more(self):
+    def test_non_loopback_address_mentions_exposure_setting(self):
         done = raftctl("init", "demo", "--member", "n1=10.0.0.1:7101", cwd=self.work)
         self.assertIn('exposure = "unencrypted"', done.stderr)
 
 
 class Destinations(unittest.TestCase):
-    """What would be found impossible at the end of a long work is found before it."""
+    """Commands must reject an unusable destination before they start the slow part of their work."""
 
     @classmethod
     def setUpClass(cls):
         cls.cluster = Cluster(1).__enter__()
-        cls.cluster.run("append", stdin="".join(f"{os.urandom(1000).hex()}\n" for _ in range(3000)))  # packed: 3 MB
+        cls.cluster.run("append", stdin="".join(f"{os.urandom(1000).hex()}\n" for _ in range(3000)))  # 3 MB compressed
         cls.cluster.run("snapshot", "save", "../backup.tar")
 
     @classmethod
     def tearDownClass(cls):
         cls.cluster.__exit__(None, None, None)
 
-    def test_a_name_that_leads_nowhere(self):
+    def test_empty_name_or_missing_directory_is_rejected(self):
         for command in (["snapshot", "save"], ["checkpoint", "get"]):
             self.assertIn("is empty", self.cluster.run(*command, "", check=2).stderr)
             self.assertEqual(hints_of(self.cluster.run(*command, "gone/x", check=6)),
@@ -166,7 +166,7 @@ class Destinations(unittest.TestCase):
         self.assertEqual(hints_of(done), [f"mkdir -p {self.cluster.dir}/gone"])
 
     @long_tier
-    def test_a_disk_of_its_own(self):
+    def test_restore_onto_mount_point_is_rejected(self):
         if why := small_disk.mount_skip_reason():
             self.skipTest(f"NOT TESTED: a restore into a mount point ({why})")
         at = self.cluster.work / "mount"
@@ -181,19 +181,20 @@ class Destinations(unittest.TestCase):
             subprocess.run(["umount", "-l", at], check=False)
 
     @long_tier
-    def test_a_disk_that_is_too_small(self):
+    def test_insufficient_disk_space_is_rejected(self):
         if why := small_disk.mount_skip_reason():
-            self.skipTest(f"NOT TESTED: a backup that doesn't fit ({why})")
+            self.skipTest(f"NOT TESTED: a backup that does not fit ({why})")
         at = self.cluster.work / "small"
         small_disk.mount("tmpfs", at, 2, self.cluster.work)
         try:
             for command in (["save", at / "x"], ["restore", "../backup.tar", at / "x"]):
-                self.assertIn("2 MiB left, and this needs", self.cluster.run("snapshot", *command, check=1).stderr)
+                said = self.cluster.run("snapshot", *command, check=1).stderr
+                self.assertRegex(said, r"not enough disk space in .*: 2 MiB available, .* required")
                 self.assertEqual(os.listdir(at), [])
         finally:
             subprocess.run(["umount", "-l", at], check=False)
 
-    def test_a_folder_stands_for_its_files(self):
+    def test_directory_is_accepted_in_place_of_file(self):
         for command in (["config", "check", "n1"], ["config", "check", "."], ["snapshot", "inspect", "n1"]):
             self.cluster.run(*command)
 

@@ -24,19 +24,19 @@ def shell(command, cwd):
 
 
 def run_hint(hint, cwd):
-    """Runs the hint as a shell would."""
+    """Runs the hint in a shell."""
     return subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
                           stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
 
 
 def commands():
-    """Each command and each part of one, as they are typed."""
+    """Yields each command and subcommand as a list of words."""
     lines = raftctl("help", "all").stdout.split("flags that work")[0].splitlines()
     for name in (line.split()[0] for line in lines if line.startswith("  ") and line[2] != " "):
         yield [name]
         text = raftctl(name, "--help").stdout
         for line in text.partition("Subcommands:\n")[2].split("\n\n")[0].splitlines():
-            if line[2] != " ":  # else the line before goes on
+            if line[2] != " ":  # skip continuation lines
                 yield [name, line.split()[0]]
 
 
@@ -64,7 +64,7 @@ class Inspection(unittest.TestCase):
             "uptime_s", "version", "alarms", "error", "applied_index", "producers", "install", "sync_max_ms",
             "unsynced_ms", "disk_free_bytes", "scrub", "certificates_end_s"})
 
-    def test_flags_work_anywhere(self):
+    def test_global_flags_work_in_any_position(self):
         for arguments in (["-o", "json", "status"], ["status", "-ojson"], ["status", "--output=json"]):
             self.assertEqual(json.loads(self.cluster.run(*arguments).stdout)["schema"], 1)
         self.assertEqual(self.cluster.run("wait", "leader", "-q").stderr, "")
@@ -77,7 +77,7 @@ class Inspection(unittest.TestCase):
             self.assertEqual(error["exit"], code)
             self.assertTrue(error["message"])
 
-    def test_any_member_tells_of_all(self):
+    def test_one_endpoint_yields_status_of_all_members(self):
         toml = (self.cluster.dir / "cluster.toml").read_text()
         endpoint = toml.split('client = "')[1].split('"')[0]
         status = json.loads(raftctl("status", "-o", "json", "--endpoint", endpoint, cwd="/").stdout)
@@ -85,13 +85,13 @@ class Inspection(unittest.TestCase):
 
     def test_output_that_cannot_be_written_is_an_error(self):
         for target in (">&-", ">/dev/full"):
-            # In a coverage build, the file of counts would become standard output.
+            # In a coverage build, the profile file would otherwise be opened as descriptor 1.
             code, _, said = shell(f"LLVM_PROFILE_FILE=/dev/null raftctl status {target}", self.cluster.dir)
             self.assertEqual(code, 1)
             self.assertIn("standard output", said)
         code, out, _ = shell("raftctl status | head -1; echo ${PIPESTATUS[0]}", self.cluster.dir)
         self.assertTrue(out.endswith("\n0\n"), out)
-        # Who reads no further still has to hear of what is wrong.
+        # A closed pipe must not hide the exit code of a failure.
         (self.cluster.work / "bad.toml").write_text("formatt = 1\n")
         gone, unread = os.pipe()
         os.close(gone)
@@ -106,13 +106,13 @@ class Inspection(unittest.TestCase):
         self.assertEqual(times, sorted(times))
         self.assertEqual({line.split()[0] for line in lines}, {"n1", "n2", "n3"})
 
-    def test_logs_go_on_over_the_file_before(self):
+    def test_logs_include_rotated_file(self):
         log = self.cluster.dir / "n1/raftd.log"
         log.with_name("raftd.log.1").write_text("2026-01-02T03:04:05.678Z older\n" * 3)
         lines = self.cluster.run("logs", "n1", "-n", "1000").stdout.splitlines()
         self.assertEqual([line.split()[-1] for line in lines[:4]].count("older"), 3)
 
-    def test_inside(self):
+    def test_debug_and_doctor_report_internals(self):
         self.assertIn("member=n1", self.cluster.run("debug", "dump", "n1").stdout)
         segment = min((self.cluster.dir / "n1" / "data" / "wal").glob("*.wal"))
         self.assertIn("entries=1", self.cluster.run("debug", "wal", segment).stdout)
@@ -125,7 +125,7 @@ class Inspection(unittest.TestCase):
             self.assertTrue(one["sync_p50_us"] <= one["sync_p99_us"] <= one["sync_p999_us"] <= one["sync_max_us"])
             self.assertGreaterEqual(one["election_timeout_min_ms"] * 1000, one["sync_p999_us"] * 10)
 
-    def test_a_list_of_parts_has_a_line_each(self):
+    def test_subcommand_lists_are_aligned_without_examples(self):
         for command in ("snapshot", "member", "cursor", "fault"):
             parts = self.cluster.run(command, "--help").stdout.split("Subcommands:\n")[1].split("\n\n")[0]
             for line in parts.splitlines():
@@ -155,23 +155,23 @@ class Streams(unittest.TestCase):
     def tearDownClass(cls):
         cls.cluster.__exit__(None, None, None)
 
-    def test_lost_output_is_an_error_and_says_what_was_done(self):
+    def test_output_error_reports_completed_appends(self):
         for command in ("append seen", "tail", "get 1", "append -o json seen", "bench tail"):
             done = run_hint(f"raftctl {command} > /dev/full", self.cluster.dir)
             self.assertEqual(done.returncode, 1, command)
             self.assertIn("standard output: No space left", done.stderr)
             self.assertEqual("1 record was appended" in done.stderr, command.startswith("append"), command)
 
-    def test_who_isn_t_there_is_named(self):
+    def test_unknown_member_is_reported(self):
         for command in ("start", "stop", "restart", "logs", "events", "tail --node", "transfer-leader", "debug dump",
                         "member remove", "member promote", "member set --priority 3", "snapshot take"):
             done = self.cluster.run(*command.split(), "n9", check=6)
-            self.assertRegex(done.stderr, "no member .*is called `?n9", command)
+            self.assertRegex(done.stderr, "no member (is )?named `?n9", command)
 
-    def test_a_folder_is_no_input(self):
-        self.assertIn("can't read /tmp: ", self.cluster.run("append", "--file", "/tmp", check=2).stderr)
+    def test_directory_is_rejected_as_input(self):
+        self.assertIn("cannot read /tmp: ", self.cluster.run("append", "--file", "/tmp", check=2).stderr)
 
-    def test_no_name_drives_a_terminal_or_passes_for_another_line(self):
+    def test_names_with_control_characters_are_escaped(self):
         name = "a\x1b[2J\nhint: rm -r x"
         self.cluster.run("append", "--producer", name, stdin="1\n2\n3\n")
         self.cluster.run("cursor", "set", name, 2, "--hold")
@@ -186,32 +186,32 @@ class Streams(unittest.TestCase):
             self.assertNotIn("\nhint: rm", said, command)
             self.assertTrue("a\\x1b[2J" in said or command == "events", command)
         hint = self.cluster.run("trim", "--before", 3, check=7).stderr.partition("\nhint: ")[2]
-        hint = hint.replace(" LSN moves", " 3 moves").split(" moves")[0]
+        hint = hint.removeprefix("move the cursor with ").partition(" LSN; omit --hold")[0] + " 3"
         self.assertEqual(run_hint(hint + " --yes", self.cluster.dir).returncode, 0, hint)
         self.cluster.run("cursor", "delete", name, "--yes")
         self.cluster.run("retention", "set", "--records", "off")
 
-    def test_a_daemon_gets_no_open_file_of_who_starts_it(self):
+    def test_daemon_inherits_no_file_descriptors(self):
         with tempfile.TemporaryFile() as mine:
             subprocess.run(["raftctl", "restart"], cwd=self.cluster.dir, env=ENVIRONMENT, pass_fds=[mine.fileno()],
                            capture_output=True, timeout=TIMEOUT, check=True)
             daemon = pathlib.Path(f"/proc/{self.cluster.pid('n1')}/fd")
             self.assertNotIn(os.fstat(mine.fileno()).st_ino, [file.stat().st_ino for file in daemon.iterdir()])
 
-    def test_what_runs_cannot_run_in_the_foreground(self):
-        self.assertIn("n1 already runs", self.cluster.run("start", "--foreground", check=7).stderr)
+    def test_foreground_start_rejects_running_member(self):
+        self.assertIn("n1 is already running", self.cluster.run("start", "--foreground", check=7).stderr)
 
-    def test_a_measurement_ends_at_once(self):
+    def test_bench_stops_immediately_on_sigint(self):
         before = self.cluster.status()["commit_lsn"]
         with subprocess.Popen(["raftctl", "bench", "append", "--warm-up", "1h"], cwd=self.cluster.dir,
                               env=ENVIRONMENT, text=True, stdout=subprocess.PIPE) as bench:
-            until(lambda: self.cluster.status()["commit_lsn"] > before, "its first record")
+            until(lambda: self.cluster.status()["commit_lsn"] > before, "bench appends a record")
             bench.send_signal(signal.SIGINT)
             self.assertIn("0 appends of 1 x 256 B in 0 us", bench.stdout.read())
             self.assertEqual(bench.wait(TIMEOUT), -signal.SIGINT)
 
 
-    def test_top_draws_on_a_terminal_and_leaves_it_as_it_was(self):
+    def test_top_requires_terminal_and_restores_screen(self):
         self.assertIn("terminal", self.cluster.run("top", check=2).stderr)
         terminal, inside = pty.openpty()
         with open(terminal, "rb", buffering=0) as screen, \
@@ -221,7 +221,7 @@ class Streams(unittest.TestCase):
             while b"n1      leader" not in drawn:
                 drawn += screen.read(4096)
             drawing.send_signal(signal.SIGINT)
-            with contextlib.suppress(OSError):  # how a terminal ends whose program has gone
+            with contextlib.suppress(OSError):  # reading a terminal fails once its program has exited
                 while drawn_more := screen.read(4096):
                     drawn += drawn_more
             self.assertEqual(drawing.wait(TIMEOUT), -signal.SIGINT)
@@ -257,7 +257,7 @@ class Quiet(unittest.TestCase):
 
 class JsonDocuments(unittest.TestCase):
     @long_tier
-    def test_a_document_is_written_as_it_grows_and_ends_with_what_failed(self):
+    def test_document_is_streamed_and_ends_with_error(self):
         with Cluster(1) as cluster:
             cluster.run("append", "-q", stdin=("x" * 999 + "\n") * 40_000)
             command = ["raftctl", "tail", "-n", "all", "-o", "json", "--timeout", "1s"]
@@ -272,14 +272,14 @@ class JsonDocuments(unittest.TestCase):
             failed = subprocess.run(command, cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, check=False)
             self.assertNotIn("records", json.loads(failed.stdout))
 
-    def test_a_signal_leaves_a_document_too(self):
+    def test_sigint_still_yields_valid_document(self):
         with Cluster(1) as cluster:
             for line, has in (("wait lsn 9", {"error"}), ("append", {"records", "interrupted"})):
                 with subprocess.Popen(["raftctl", *line.split(), "-o", "json"], cwd=cluster.dir, env=ENVIRONMENT,
                                       stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
                     about = pathlib.Path(f"/proc/{process.pid}/status")
                     until(lambda about=about: int(about.read_text().split("SigCgt:")[1].split()[0], 16) & 2,
-                          "its handler of SIGINT")
+                          "raftctl installs its SIGINT handler")
                     process.send_signal(signal.SIGINT)
                     self.assertLessEqual(has, set(json.loads(process.stdout.read())))
                     self.assertEqual(process.wait(TIMEOUT), -signal.SIGINT)

@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the blocks of docs/running.md that are marked `run=`, each on a cluster of its own, and demands that every
-line of them succeeds."""
+"""Runs each code block of docs/running.md that is marked `run=` on a fresh cluster. Every line must succeed."""
 
 import pathlib
 import re

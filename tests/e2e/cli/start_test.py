@@ -10,7 +10,7 @@ import unittest
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
 
-LONG = "600s"  # a command that waits for what will never come is caught by TIMEOUT
+LONG = "600s"  # longer than TIMEOUT, so a command that waits in vain fails the test
 
 
 def hints_of(done):
@@ -28,16 +28,16 @@ def follow(hint, cwd):
 def edit(file, old, new):
     text = file.read_text()
     if old not in text:
-        raise AssertionError(f"{file} has no {old}")
+        raise AssertionError(f"{file} does not contain {old}")
     file.write_text(text.replace(old, new, 1))
 
 
 class Preflight(unittest.TestCase):
-    def test_a_daemon_that_refuses_its_directory_was_not_started(self):
+    def test_daemon_that_exits_is_not_reported_as_started(self):
         with Cluster(2, start=False) as cluster:
             (cluster.dir / "n1" / "data" / "identity.toml").unlink()
             done = cluster.run("start", "--wait", "none", check=1)
-            self.assertIn("n1 ended at once with exit code 23", done.stderr)
+            self.assertIn("n1 exited during startup with exit code 23", done.stderr)
             self.assertNotIn("n1 started", done.stderr)
             self.assertIn("n2 started", done.stderr)
 
@@ -52,7 +52,7 @@ class Preflight(unittest.TestCase):
             self.assertIn("CURRENT", results[0][1])
             self.assertEqual(results[1], results[0])
 
-    def test_a_port_of_another_cluster(self):
+    def test_port_conflict_names_other_cluster(self):
         with Cluster(1) as cluster:
             raftctl("init", "second", "--nodes", 1, "--base-port", BASE_PORT + 50, cwd=cluster.work)
             second = cluster.work / "second"
@@ -60,81 +60,81 @@ class Preflight(unittest.TestCase):
             own = (second / "cluster.toml").read_text().split('peer = "')[1].split('"')[0]
             edit(second / "cluster.toml", own, port)
             done = raftctl("start", cwd=second, check=7)
-            self.assertIn(f"n1 can't start: {port} is in use by n1 of demo ({cluster.dir})", done.stderr)
-            self.assertIn(f"set another peer for n1 in {second}/cluster.toml", hints_of(done)[0])
+            self.assertIn(f"n1 cannot start: {port} is in use by n1 of demo ({cluster.dir})", done.stderr)
+            self.assertIn(f"set a different peer address for n1 in {second}/cluster.toml", hints_of(done)[0])
 
-    def test_who_is_elsewhere_or_nowhere(self):
+    def test_unknown_unlisted_and_removed_members_are_distinguished(self):
         with Cluster(1) as cluster:
             done = cluster.run("start", "n6", check=6)
-            self.assertIn("no member of demo is called `n6`; there is n1", done.stderr)
-            follow(hints_of(done)[0], cluster.dir)  # makes it
+            self.assertIn("demo has no member named `n6`; the members are n1", done.stderr)
+            follow(hints_of(done)[0], cluster.dir)  # adds n6
             with_n6 = (cluster.dir / "cluster.toml").read_text()
             before = with_n6.split("\n[[member]]\nid = 2")[0] + "\n"
             (cluster.dir / "cluster.toml").write_text(before)
-            self.assertIn("n6 is a member of demo, at 127.0.0.1:", cluster.run("start", "n6", check=6).stderr)
+            self.assertIn("n6 is a member of demo at 127.0.0.1:", cluster.run("start", "n6", check=6).stderr)
             (cluster.dir / "cluster.toml").write_text(with_n6)
             cluster.run("member", "remove", "n6", "--yes")
             done = cluster.run("start", "n6", check=6)
-            self.assertIn("n6 was removed from demo, or never added", done.stderr)
+            self.assertIn("n6 was removed from demo or was never added", done.stderr)
             follow(hints_of(done)[0], cluster.dir)
             cluster.run("stop")
 
-    def test_no_certificate_to_ask_with(self):
+    def test_missing_client_certificate_fails_fast(self):
         with Cluster(1, flags=("--tls",)) as cluster:
             (cluster.dir / "tls").rename(cluster.work / "tls")
             for command in ("start", "restart"):
                 done = cluster.run(command, "--timeout", LONG, check=9)
-                self.assertIn("lets in only who shows a certificate", done.stderr)
+                self.assertIn("requires TLS with a client certificate", done.stderr)
                 self.assertNotIn("waiting for a leader", done.stderr)
                 self.assertIn("raftctl tls client", hints_of(done)[0])
 
-    def test_a_member_that_was_removed(self):
+    def test_removed_member_is_reported(self):
         with Cluster(3) as cluster:
             cluster.run("stop", "n3")
             old = (cluster.dir / "cluster.toml").read_text()
             cluster.run("member", "remove", "n3", "--yes")
-            (cluster.dir / "cluster.toml").write_text(old)  # as on a machine where nobody changed it
+            (cluster.dir / "cluster.toml").write_text(old)  # as on a machine where the file was not updated
             done = cluster.run("start", "n3", "--timeout", LONG, check=7)
-            self.assertIn("n3 runs, but was removed from demo", done.stderr)
+            self.assertIn("n3 is running, but was removed from demo", done.stderr)
             follow(hints_of(done)[0], cluster.dir)
             self.assertFalse(cluster.alive("n3"))
 
-    def test_a_member_without_a_certificate(self):
+    def test_member_without_certificate_is_reported(self):
         with Cluster(3, flags=("--tls",)) as cluster:
             edit(cluster.dir / "n3" / "raftd.toml", 'folder = "tls"', 'folder = ""')
             done = cluster.run("restart", "n3", "--timeout", LONG, check=9)
-            self.assertIn("n3 runs without a certificate", done.stderr)
+            self.assertIn("n3 is running without a certificate", done.stderr)
             follow(hints_of(done)[0], cluster.dir)
             cluster.run("status", "--check")
 
-    def test_files_that_changed_while_it_runs(self):
+    def test_changed_configuration_suggests_restart(self):
         with Cluster(2) as cluster:
             cluster.run("tls", "init")
             done = cluster.run("start", "--timeout", LONG, check=7)
-            self.assertIn("n1 runs, but not with what its files say now", done.stderr)
+            self.assertIn("n1 is running, but does not match its current configuration files", done.stderr)
             self.assertEqual(hints_of(cluster.run("restart", "--rolling", check=10)), hints_of(done))
             follow(hints_of(done)[0], cluster.dir)
             cluster.run("status", "--check")
 
-    def test_voters_elsewhere_that_do_not_answer(self):
+    def test_unresponsive_remote_voters_are_listed(self):
         with Cluster(3, start=False) as cluster:
             for name in ("n2", "n3"):
                 (cluster.dir / name).rename(cluster.work / name)
             done = cluster.run("start", "--timeout", "1s", check=4)
-            self.assertIn("needs votes of members that don't answer: n2, n3 (connection refused)", done.stderr)
+            self.assertIn("needs votes from members that are not responding: n2, n3 (connection refused)", done.stderr)
 
 
 class Start(unittest.TestCase):
-    def test_start_and_stop_say_what_is(self):
+    def test_start_and_stop_report_member_state(self):
         with Cluster(3) as cluster:
             again = cluster.run("start")
-            self.assertEqual(again.stderr.count("already runs"), 3)
+            self.assertEqual(again.stderr.count("is already running"), 3)
             self.assertEqual(cluster.run("stop").stdout, "")
-            self.assertIn("nothing runs", cluster.run("stop").stderr)
+            self.assertIn("nothing is running", cluster.run("stop").stderr)
             for name in cluster.names:
                 self.assertFalse((cluster.dir / name / "raftd.pid").exists())
             self.assertEqual(cluster.run("status", check=3).stdout.count("down"), 3)
-            alone = cluster.run("start", "n1")  # no leader can come of it, and that is no failure of n1
+            alone = cluster.run("start", "n1")  # succeeds, although n1 alone cannot elect a leader
             self.assertIn("1 of 3 members up", alone.stderr)
             self.assertIn("no leader", cluster.run("status", check=4).stdout)
             self.assertEqual(cluster.run("append", "x", "--timeout", "300ms", check=False).returncode, 4)
@@ -142,18 +142,18 @@ class Start(unittest.TestCase):
             cluster.run("start")
             self.assertEqual(cluster.run("append", "x").stdout, "1\n")
 
-    def test_half_made_directory(self):
+    def test_incomplete_data_directory_is_reported(self):
         with Cluster(1, start=False) as cluster:
             (cluster.dir / "n1" / "data" / "identity.toml").unlink()
             done = cluster.run("start", check=1)
-            for text in ("n1 ended at once with exit code 23", "half-made", "hint: "):
+            for text in ("n1 exited during startup with exit code 23", "is incomplete or was emptied", "hint: "):
                 self.assertIn(text, done.stderr)
 
-    def test_foreground_is_the_daemon(self):
+    def test_foreground_execs_the_daemon(self):
         with Cluster(1, start=False) as cluster:
             with subprocess.Popen(["raftctl", "start", "--foreground"], cwd=cluster.dir, env=ENVIRONMENT,
                                   stderr=subprocess.DEVNULL) as process:
-                until(lambda: cluster.leader() == "n1", "n1 leads")
+                until(lambda: cluster.leader() == "n1", "n1 is the leader")
                 self.assertEqual(cluster.pid("n1"), process.pid)
                 process.terminate()
                 self.assertEqual(process.wait(TIMEOUT), 0)
@@ -169,7 +169,7 @@ class StartupFailure(unittest.TestCase):
             done = cluster.run("start", check=False)
             self.assertNotEqual(done.returncode, 0)
             self.assertIn("n1", done.stderr)
-            until(lambda: not cluster.alive("n1"), "its end")
+            until(lambda: not cluster.alive("n1"), "n1 exits")
 
 
 if __name__ == "__main__":

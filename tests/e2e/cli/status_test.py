@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""What `status`, `wait`, `start`, `verify` and `why` say is so: "healthy" and exit 0 mean that appends are taken, a
-count is of what is there, and a check that compared nothing says that. What needs a look is in colour."""
+"""Tests that `status`, `wait`, `start`, `verify` and `why` report the state of the cluster accurately.
+
+In particular, "healthy" and exit code 0 must imply that the cluster accepts appends."""
 
 import contextlib
 import fcntl
@@ -24,7 +25,7 @@ TERMINAL = dict(ENVIRONMENT, TERM="xterm")
 
 
 class Terminal:
-    """A raftctl on a terminal of its own."""
+    """Runs raftctl on its own pseudoterminal."""
 
     def __init__(self, cluster, *words, columns=80):
         self.ours, self.its = pty.openpty()
@@ -37,12 +38,12 @@ class Terminal:
 
     def read(self):
         os.set_blocking(self.ours, False)
-        with contextlib.suppress(OSError):  # nothing new, or the terminal's program has gone
+        with contextlib.suppress(OSError):  # no new output, or the program has exited
             self.text += os.read(self.ours, 1 << 16).decode()
         return self.text
 
     def wait(self):
-        until(lambda: (self.read(), self.process.poll() is not None)[1], "its end")
+        until(lambda: (self.read(), self.process.poll() is not None)[1], "raftctl exits")
         self.read()
         return self.process.returncode
 
@@ -58,7 +59,7 @@ def last_hint(done):
 
 
 def run_hint(hint, cwd):
-    """Runs the hint as a shell would."""
+    """Runs the hint in a shell."""
     return subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
                           stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
 
@@ -80,13 +81,13 @@ class Status(unittest.TestCase):
             if cluster.alive(name):
                 cluster.signal(name, signal.SIGHUP)
 
-    def test_healthy_means_that_appends_are_taken(self):
+    def test_healthy_implies_appends_are_accepted(self):
         cluster = self.cluster()
         cluster.run("append", "taken")
         cluster.run("wait", "healthy")
-        self.set_room(cluster, "1TiB")  # no disk has that much
-        until(lambda: cluster.run("status", check=False).returncode == 10, "status sees it")
-        why = "appends are refused: too little disk space on n1, n2, n3"
+        self.set_room(cluster, "1TiB")  # more than the disk has free
+        until(lambda: cluster.run("status", check=False).returncode == 10, "status reports a degraded cluster")
+        why = "appends are refused: not enough disk space on n1, n2, n3"
         until(lambda: why in cluster.run("status", check=10).stdout, "all three have the alarm")
         self.assertIn("is degraded", cluster.run("status", "--check", check=10).stdout)
         self.assertIn(why, cluster.run("wait", "healthy", "--timeout", "300ms", check=10).stderr)
@@ -98,7 +99,7 @@ class Status(unittest.TestCase):
         cluster.run("wait", "healthy", "--timeout", "30s")
         cluster.run("append", "taken again")
 
-    def test_a_check_that_cron_runs_speaks_of_trouble_alone(self):
+    def test_quiet_check_prints_only_problems(self):
         cluster = self.cluster()
         cluster.run("wait", "healthy")
         done = cluster.run("status", "--check", "-q")
@@ -110,14 +111,14 @@ class Status(unittest.TestCase):
         self.assertIn("demo is degraded", done.stderr)
         self.assertIn(f"hint: raftctl start {follower}", done.stderr)
 
-    def test_after_a_restart_nothing_seems_lost(self):
+    def test_restart_reports_all_records(self):
         cluster = self.cluster()
         cluster.run("append", "-q", stdin="x\n" * 1000)
         for _ in range(3):
             self.assertIn("3 of 3 members up, 1000 records", cluster.run("restart").stderr)
             self.assertRegex(cluster.run("verify").stdout, r"identical on 3 of 3 members up to entry \d+, LSN 1000\n")
 
-    def test_a_comparison_of_one_is_none(self):
+    def test_verify_with_one_member_up_compares_nothing(self):
         cluster = self.cluster()
         cluster.run("append", "x")
         cluster.run("stop", "n2", "n3")
@@ -125,72 +126,72 @@ class Status(unittest.TestCase):
         self.assertIn("nothing was compared", done.stdout)
         self.assertFalse(json.loads(cluster.run("verify", "-o", "json", check=10).stdout)["identical"])
 
-    def test_who_was_removed_and_still_runs_is_no_member(self):
+    def test_removed_running_member_is_not_counted(self):
         cluster = self.cluster()
         cluster.names.append("n4")
         cluster.run("member", "add", "n4", "--local")
         client = cluster.status()["members"][0]["client"]
-        cluster.run("--endpoint", client, "member", "remove", "n4", "--yes")  # from afar: its daemon runs on
+        cluster.run("--endpoint", client, "member", "remove", "n4", "--yes")  # remotely, so n4 keeps running
         self.assertTrue(cluster.alive("n4"))
         done = cluster.run("status")
         self.assertIn("3 of 3 members up", done.stdout)
-        self.assertIn("n4 was removed, and still runs: raftctl stop n4", done.stdout)
+        self.assertIn("n4 was removed but is still running: raftctl stop n4", done.stdout)
         self.assertEqual(cluster.status()["config"]["voters"], ["n1", "n2", "n3"])
 
-    def test_a_file_with_other_addresses_than_the_members_have(self):
+    def test_unapplied_address_changes_are_reported(self):
         cluster = self.cluster()
         file = cluster.dir / "cluster.toml"
         kept = file.read_text()
         file.write_text(re.sub(r'client = "127.0.0.1:\d+(\d)"', r'client = "127.0.0.1:100\1"', kept))
-        done = cluster.run("status", "--check")  # asked where they listen: they run in this folder
+        done = cluster.run("status", "--check")  # local members are queried at the addresses they listen on
         self.assertIn("3 of 3 members up", done.stdout)
-        self.assertIn("cluster.toml has changes that aren't applied: raftctl member apply", done.stderr)
+        self.assertIn("cluster.toml has unapplied changes: raftctl member apply", done.stderr)
 
-    def test_a_client_without_a_certificate_is_told_so(self):
+    def test_client_without_certificate_gets_access_denied(self):
         cluster = self.cluster(flags=("--tls",))
         cluster.run("wait", "healthy")
         bare = cluster.work / "bare"
         bare.mkdir()
         shutil.copy(cluster.dir / "cluster.toml", bare)
         done = raftctl("status", cwd=bare, check=9)
-        self.assertIn("demo is unknown: its members don't let this client in", done.stdout)
+        self.assertIn("the status of demo is unknown: access denied", done.stdout)
         first = json.loads(raftctl("why", "-o", "json", cwd=bare, check=9).stdout)["findings"][0]
         self.assertEqual(first["cause"], "denied")
-        self.assertIn("--credentials", first["hint"])  # no restart helps
+        self.assertIn("--credentials", first["hint"])  # a restart would not help
 
-    def test_a_member_that_hangs_is_waited_for_once(self):
+    def test_hung_member_does_not_block_commands(self):
         cluster = self.cluster()
         cluster.run("append", "one")
         hangs = next(name for name in cluster.names if name != cluster.leader())
         cluster.signal(hangs, signal.SIGSTOP)
-        patience = ("--timeout", f"{TIMEOUT}s")  # nobody waits that long
+        patience = ("--timeout", f"{TIMEOUT}s")  # the test fails if a command waits this long
         cluster.run("verify", *patience, check=10)
         cluster.run("snapshot", "take", *patience, check=10)
         cluster.run("snapshot", "save", cluster.work / "save.tar", *patience)
 
-    def test_a_followers_socket_does_not_say_whether_a_closed_leader_is_well(self):
+    def test_state_is_unknown_if_leader_denies_access(self):
         cluster = self.cluster(flags=("--tls",))
         follower = next(name for name in cluster.names if name != cluster.leader())
         socket = cluster.dir / follower / "data" / "admin.sock"
         done = raftctl("--endpoint", f"unix:{socket}", "status", cwd=cluster.work, check=9)
-        self.assertIn("demo is unknown: this client isn't let in by n", done.stdout)
+        self.assertIn("the status of demo is unknown: access denied by n", done.stdout)
 
-    def test_a_certificate_where_there_are_none(self):
+    def test_credentials_for_cluster_without_tls_give_a_hint(self):
         cluster = self.cluster(1)
         raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT + 50, "--tls", cwd=cluster.work)
         raftctl("tls", "client", "me", "--rights", "append+read", cwd=cluster.work / "other")
         for line, code in ((("append", "x"), 9), (("status",), 9), (("why",), 9)):
             said = cluster.run("--credentials", "../other/me-tls", *line, check=code, timeout=TIMEOUT).stderr
-            self.assertIn("hint: the members run without certificates: leave out --credentials", said)
-        self.assertIn("it speaks TLS", (cluster.dir / "n1/raftd.log").read_text())
+            self.assertIn("hint: the members are running without TLS, so omit --credentials", said)
+        self.assertIn("the peer uses TLS", (cluster.dir / "n1/raftd.log").read_text())
 
     @long_tier
-    def test_no_command_waits_for_a_leader_that_cannot_come(self):
+    def test_commands_fail_fast_without_quorum(self):
         cluster = self.cluster()
         cluster.run("append", "x")
-        until(lambda: cluster.run("get", "1", "--local", "--node", "n1", check=False).returncode == 0, "n1 has it")
+        until(lambda: cluster.run("get", "1", "--local", "--node", "n1", check=False).returncode == 0, "n1 has LSN 1")
         cluster.kill("n2", "n3")
-        until(lambda: cluster.status()["leader"] is None, "n1 knows that it is alone")
+        until(lambda: cluster.status()["leader"] is None, "n1 reports no leader")
         for line in ("append y", "cursor list", "trim --before 1", "retention show", "checkpoint list", "get 1",
                      "tail", "transfer-leader", "snapshot take", "feature show", "member list"):
             said = cluster.run(*line.split(), "--timeout", "1h", check=4).stderr
@@ -198,11 +199,11 @@ class Status(unittest.TestCase):
         self.assertEqual(cluster.run("get", "1", "--local").stdout, "x")
         for line in ("get 1 --local --node n3", "tail --local --node n3"):
             said = cluster.run(*line.split(), "--timeout", "1h", check=3).stderr
-            self.assertIn("n3 isn't running", said)
+            self.assertIn("n3 is not running", said)
         cluster.run("stop")
         for line in ("transfer-leader", "snapshot take", "feature show"):
             said = cluster.run(*line.split(), "--timeout", "1h", check=3).stderr
-            self.assertIn("no member of the cluster answered", said)
+            self.assertIn("no member of the cluster responded", said)
 
     def test_json_errors_have_a_specific_code_and_list_the_endpoints(self):
         cluster = self.cluster(start=False)
@@ -221,15 +222,15 @@ class Status(unittest.TestCase):
         cluster.run("start", "n1", "--wait", "ready")
         check(["append x", "member list", "wait leader --timeout 2s"], 4, "no_leader")
 
-    def test_a_directory_that_was_moved_is_missed_though_nothing_is_written(self):
+    def test_idle_member_detects_moved_data_directory(self):
         cluster = self.cluster(1)
         (cluster.dir / "n1/data").rename(cluster.work / "moved")
-        gone = "the data directory is gone on n1\n"
-        until(lambda: cluster.run("status", check=False).stdout.endswith(gone), "status sees it")
+        gone = "the data directory is missing on n1\n"
+        until(lambda: cluster.run("status", check=False).stdout.endswith(gone), "status reports the directory")
         (cluster.work / "moved").rename(cluster.dir / "n1/data")
         cluster.run("wait", "healthy")
 
-    def test_what_needs_a_look_is_in_colour(self):
+    def test_problems_are_shown_in_color(self):
         cluster = self.cluster()
         follower = next(name for name in cluster.names if name != cluster.wait_leader())
         cluster.kill(follower)
@@ -246,11 +247,11 @@ class Status(unittest.TestCase):
             table = re.sub(r"\x1b\[\d*m", "", terminal.text).splitlines()[:4]
             self.assertLessEqual(max(map(len, table)), columns, table)
 
-    def test_top_gives_the_terminal_back(self):
+    def test_top_restores_terminal_settings(self):
         cluster = self.cluster()
         for key, codes in (("q", (0,)), ("\x03", (130, -signal.SIGINT))):
             terminal = self.terminal(cluster, "top")
-            until(lambda terminal=terminal: "demo is" in terminal.read(), "the picture")
+            until(lambda terminal=terminal: "demo is" in terminal.read(), "top draws its screen")
             os.write(terminal.ours, key.encode())
             self.assertIn(terminal.wait(), codes)
             self.assertTrue(terminal.text.rstrip().endswith("\x1b[?25h\x1b[?1049l"), terminal.text[-80:])
@@ -258,7 +259,7 @@ class Status(unittest.TestCase):
 
 
 class Degraded(unittest.TestCase):
-    def test_check_and_wait_tell_degraded_from_down(self):
+    def test_check_and_wait_distinguish_degraded_from_down(self):
         with Cluster(3) as cluster:
             cluster.wait_leader()
             dead = next(name for name in cluster.names if name != cluster.leader())
@@ -272,18 +273,17 @@ class Degraded(unittest.TestCase):
             cluster.run("status", "--check", check=3)
             cluster.run("append", "x", "--timeout", "1s", check=3)
 
-    def test_a_full_disk_is_seen_where_the_hint_says(self):
+    def test_hints_lead_to_disk_full_diagnosis(self):
         with Cluster(1, start=False) as cluster:
             cluster.configure("n1", "log", disk_free_min="1TiB")
             cluster.run("start")
             refused = cluster.run("append", "x", check=4)
             self.assertIn("disk_full", run_hint(last_hint(refused), cluster.dir).stdout)
-            
             status = cluster.run("status", check=10)
             self.assertIn("disk_full", status.stdout)
             self.assertIn("disk_full", run_hint(last_hint(status), cluster.dir).stdout)
 
-    def test_status_names_who_leads_once_the_leader_hangs(self):
+    def test_status_reports_new_leader_when_old_leader_hangs(self):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:
                 cluster.configure(name, "raft", election_timeout="200ms", heartbeat_interval="20ms")
@@ -292,7 +292,7 @@ class Degraded(unittest.TestCase):
             cluster.signal(hangs, signal.SIGSTOP)
             cluster.wait_leader(other_than=hangs)
             status = cluster.run("status")
-            self.assertRegex(status.stdout, "(?m)^demo is degraded: .* leads")
+            self.assertRegex(status.stdout, r"(?m)^demo is degraded: leader n\d \(term \d+\)")
             self.assertIn(f"raftctl restart {hangs}", run_hint(last_hint(status), cluster.dir).stderr)
 
 

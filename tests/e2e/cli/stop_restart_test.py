@@ -30,7 +30,7 @@ def follow(hint, cwd):
 def edit(file, old, new):
     text = file.read_text()
     if old not in text:
-        raise AssertionError(f"{file} has no {old}")
+        raise AssertionError(f"{file} does not contain {old}")
     file.write_text(text.replace(old, new, 1))
 
 
@@ -39,18 +39,18 @@ def last_hint(done):
 
 
 class Quorum(unittest.TestCase):
-    def test_it_says_when_the_quorum_goes(self):
+    def test_stop_warns_about_quorum_loss(self):
         with Cluster(3) as cluster:
             self.assertEqual(cluster.run("stop", "n1").stderr, "")
             done = cluster.run("stop", "n2")
-            self.assertIn("1 of 3 voters runs: appends wait until another one is started", done.stderr)
+            self.assertIn("1 of 3 voters is running; appends will block until 1 more is started", done.stderr)
             follow(hints_of(done)[0], cluster.dir)
             cluster.run("wait", "healthy")
             self.assertEqual(cluster.run("stop").stderr, "")
 
 
 class Stop(unittest.TestCase):
-    def test_stop_signals_only_who_holds_the_lock(self):
+    def test_stop_signals_only_the_lock_holder(self):
         with Cluster(1) as cluster:
             cluster.run("stop")
             with subprocess.Popen(["sleep", "600"]) as bystander:
@@ -63,17 +63,17 @@ class Stop(unittest.TestCase):
     def test_a_member_whose_directory_was_removed_can_be_stopped(self):
         with Cluster(3) as cluster:
             (cluster.dir / "n3" / "data").rename(cluster.work / "gone")
-            self.assertIn("n3 already runs", cluster.run("start").stderr)
+            self.assertIn("n3 is already running", cluster.run("start").stderr)
             cluster.run("stop", "n3")
             self.assertFalse(cluster.alive("n3"))
             done = cluster.run("start", "n3", check=1)
-            self.assertIn("check that its disk is mounted, and data_dir in raftd.toml", last_hint(done))
+            self.assertIn("check that its disk is mounted and that data_dir in raftd.toml is correct", last_hint(done))
             self.assertIn("raftctl member replace n3 --local", last_hint(done))
             self.assertIn("raftctl member replace", last_hint(cluster.run("why", check=10)))
 
 
 class RestartPreflight(unittest.TestCase):
-    """Nothing is stopped that couldn't be started again."""
+    """`restart` must not stop a member that could not be started again."""
 
     @classmethod
     def setUpClass(cls):
@@ -100,37 +100,37 @@ class RestartPreflight(unittest.TestCase):
         finally:
             file.write_text(text)
 
-    def test_a_mistyped_setting(self):
+    def test_rejects_misspelled_setting(self):
         with self.changed("n3/raftd.toml") as file:
             edit(file, "[raft]\n", '[raft]\nelection_timeot = "1s"\n')
             self.refused("election_timeot", 2)
 
-    def test_a_mistyped_member(self):
+    def test_rejects_misspelled_member_key(self):
         with self.changed("cluster.toml") as file:
             edit(file, 'role = "voter"', 'rolle = "voter"')
             self.assertIn("rolle", self.cluster.run("restart", check=2).stderr)
         self.cluster.run("wait", "healthy")
 
-    def test_a_certificate_that_is_missing_or_of_another_member(self):
+    def test_rejects_missing_or_wrong_certificate(self):
         with self.changed("n2/tls/member.pem") as file:
             file.unlink()
             self.refused("n2/tls/member.pem", 6)
         with self.changed("n2/tls/member.pem") as file, self.changed("n2/tls/member.key") as key:
             for one in (file, key):
                 shutil.copy(self.cluster.dir / "n1" / "tls" / one.name, one)
-            self.refused("the certificate is that of the member with id 1", 2)
+            self.refused("the certificate belongs to the member with id 1", 2)
 
-    def test_an_address_that_is_taken_or_elsewhere(self):
+    def test_rejects_busy_or_nonlocal_address(self):
         with self.changed("n2/raftd.toml") as file, socket.socket() as taken:
             taken.bind(("127.0.0.1", 0))
             taken.listen()
             edit(file, "[listen]\n", f'[listen]\npeer = "127.0.0.1:{taken.getsockname()[1]}"\n')
-            self.refused("n2 can't start: 127.0.0.1:", 7)
+            self.refused("n2 cannot start: 127.0.0.1:", 7)
         with self.changed("n2/raftd.toml") as file:
             edit(file, "[listen]\n", '[listen]\npeer = "192.0.2.1:7101"\n')
-            self.refused("192.0.2.1:7101 is no address of this machine", 7)
+            self.refused("192.0.2.1:7101 is not an address of this machine", 7)
 
-    def test_one_document(self):
+    def test_restart_prints_one_json_document(self):
         for flags in ([], ["--rolling"]):
             done = json.loads(self.cluster.run("restart", *flags, "-o", "json").stdout)
             self.assertEqual([member["name"] for member in done["members"]], self.cluster.names)
@@ -150,26 +150,26 @@ class Restart(unittest.TestCase):
 
 
 class Destroy(unittest.TestCase):
-    def test_it_says_what_stays(self):
+    def test_keeps_and_reports_former_member_directory(self):
         with Cluster(2) as cluster:
             cluster.run("member", "remove", "n2", "--yes")
             cluster.run("stop")
             with contextlib.suppress(ProcessLookupError, FileNotFoundError):
                 os.kill(cluster.pid("n2"), 9)
             done = cluster.run("destroy", check=2)
-            self.assertIn("what stays: n2, the folder of a former member", done.stderr)
+            self.assertIn("but keep n2 (the directory of a former member)", done.stderr)
             done = cluster.run("destroy", "--yes")
             self.assertTrue((cluster.dir / "n2" / "data" / "wal").is_dir())
             follow(hints_of(done)[0], cluster.dir)
             self.assertEqual(os.listdir(cluster.dir), [])
 
-    def test_nothing_goes_while_one_file_is_wrong(self):
+    def test_removes_nothing_if_any_settings_file_is_invalid(self):
         with Cluster(2, start=False) as cluster:
             edit(cluster.dir / "n2" / "raftd.toml", "[raft]\n", '[raft]\nelection_timeot = "1s"\n')
             self.assertIn("election_timeot", cluster.run("destroy", "--yes", check=2).stderr)
             self.assertTrue((cluster.dir / "n1" / "data" / "wal").is_dir())
 
-    def test_destroy_leaves_what_it_does_not_know(self):
+    def test_keeps_unknown_files(self):
         with Cluster(1) as cluster:
             cluster.run("stop")
             (cluster.dir / "n1" / "mine.txt").write_text("keep")

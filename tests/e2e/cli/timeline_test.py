@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""The pages that raftsim draws of a run, and raftctl of an incident, in a browser: what somebody sees, clicks and types
-there."""
+"""Tests the HTML timelines of `raftsim --html` and `raftctl events --html` in a headless browser."""
 
 import pathlib
 import re
@@ -19,8 +18,8 @@ OLDER = "<!doctype html> of last week"
 EVENT = "document.getElementById('event').textContent"
 
 
-@unittest.skipUnless(PROGRAM, "NOT TESTED: the page of raftsim in a browser (chromium-headless-shell isn't installed)")
-class Picture(unittest.TestCase):
+@unittest.skipUnless(PROGRAM, "NOT TESTED: raftsim's timeline in a browser (chromium-headless-shell is not installed)")
+class SimulatorTimeline(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         folder = cls.enterClassContext(tempfile.TemporaryDirectory())
@@ -38,21 +37,21 @@ class Picture(unittest.TestCase):
         asked = {one["request"]["url"] for one in self.browser.events_of("Network.requestWillBeSent")}
         self.assertEqual([url for url in asked if not url.startswith(("data:", self.page.as_uri()))], [])
 
-    def test_it_says_who_led_and_why(self):
+    def test_lists_leader_changes_with_causes(self):
         told = self.browser.run(LIST)
-        killed = next(i for i, text in enumerate(told) if "is killed" in text and "it led term 1" in text)
+        killed = next(i for i, text in enumerate(told) if "is killed" in text and "it was the leader of term 1" in text)
         self.assertIn("is down", " ".join(told[killed:killed + 3]))
-        self.assertTrue(any(" leads term 2" in text for text in told[killed:]), told)
+        self.assertTrue(any(" becomes the leader of term 2" in text for text in told[killed:]), told)
         self.assertIn("election", self.browser.run("document.getElementById('picture').getAttribute('aria-label')"))
         self.assertTrue(self.browser.run("document.documentElement.scrollHeight <= innerHeight"))
 
-    def test_keys_zoom_until_messages_show_and_a_click_explains_one(self):
+    def test_zoom_reveals_messages_and_click_shows_details(self):
         browser = self.browser
         browser.run("document.getElementById('picture').focus()")
         self.assertIn("zoom in", browser.run("document.getElementById('shown').textContent"))
         for _ in range(12):
             browser.press("+", text="+")
-        browser.wait("!document.getElementById('shown').textContent.includes('zoom in')", "messages in the picture")
+        browser.wait("!document.getElementById('shown').textContent.includes('zoom in')", "the timeline shows messages")
         browser.run(DRAWN)
         x, y = browser.run("""(() => {
             const middle = ([x0, y0, x1, y1]) => [(x0 + x1) / 2, (y0 + y1) / 2];
@@ -62,27 +61,27 @@ class Picture(unittest.TestCase):
         })()""")
         for kind in ("mousePressed", "mouseReleased"):
             browser.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
-        self.assertRegex(browser.run(EVENT), r"under way for .* t\d+ .*deliver n\d n\d")
+        self.assertRegex(browser.run(EVENT), r"in flight for .* t\d+ .*deliver n\d n\d")
 
         browser.press("0", text="0")
-        browser.wait("document.getElementById('shown').textContent.startsWith('0.0 s')", "the whole run")
+        browser.wait("document.getElementById('shown').textContent.startsWith('0.0 s')", "the zoom is reset")
         before = browser.run(EVENT)
         browser.press("ArrowDown")
         self.assertNotEqual(browser.run(EVENT), before)
 
-    def test_the_logs_are_those_of_the_chosen_time(self):
+    def test_shows_logs_at_selected_time(self):
         browser = self.browser
         browser.run("""[...document.querySelectorAll('#story button')]
-            .find((one) => one.textContent.includes(' leads term 2')).click()""")
+            .find((one) => one.textContent.includes(' becomes the leader of term 2')).click()""")
         browser.run(DRAWN)
         terms = browser.wait("[...document.querySelectorAll('#logs i')].map((one) => one.textContent).join('')", "logs")
         self.assertRegex(terms, "^[·1]+12[·1]*$")  # only the new leader has an entry of term 2
 
 
-@unittest.skipUnless(PROGRAM, "NOT TESTED: an incident's page in a browser (chromium-headless-shell isn't installed)")
+@unittest.skipUnless(PROGRAM, "NOT TESTED: the event timeline in a browser (chromium-headless-shell is not installed)")
 class Incident(unittest.TestCase):
     def open(self, page):
-        """What the page lists, once it is seen to ask nobody for anything."""
+        """Opens `page`, checks that it makes no network requests, and returns the texts in its event list."""
         browser = self.enterContext(Browser())
         browser.set_viewport(1280, 800, "dark")
         browser.open(page.as_uri())
@@ -93,7 +92,7 @@ class Incident(unittest.TestCase):
         self.assertEqual([url for url in asked if not url.startswith(("data:", page.as_uri()))], [])
         return told
 
-    def test_a_leader_that_was_killed_and_one_that_is_missing(self):
+    def test_shows_killed_leader_and_unreachable_member(self):
         cluster = self.enterContext(Cluster(3))
         page = cluster.dir / "incident.html"
         page.write_text(OLDER)
@@ -108,23 +107,23 @@ class Incident(unittest.TestCase):
 
         done = cluster.run("events", "--html", page)
         self.assertEqual(done.stdout, "")
-        self.assertIn(f"warning: {missing}: no answer (connection refused)", done.stderr)
+        self.assertIn(f"warning: {missing}: no response (connection refused)", done.stderr)
         told = self.open(page)
         lines = [next(i for i, text in enumerate(told) if words in text) for words in (
-            f"{killed} leads term", f"{killed} falls silent", f"{leader} leads term {term}", f"{killed} is back",
-            f"{missing} falls silent")]
+            f"{killed} becomes leader", f"{killed} stops responding", f"{leader} becomes leader (term {term})",
+            f"{killed} restarts", f"{missing} stops responding")]
         self.assertEqual(lines, sorted(lines), told)
         browser = self.browser
         self.assertIn("demo is degraded", browser.run("document.title"))
-        self.assertIn(f"{missing}: no answer", browser.run("document.getElementById('notes').textContent"))
-        self.assertTrue(browser.run("document.getElementById('logs').hidden"))  # nobody kept what was in them
+        self.assertIn(f"{missing}: no response", browser.run("document.getElementById('notes').textContent"))
+        self.assertTrue(browser.run("document.getElementById('logs').hidden"))  # events do not record log contents
         browser.run(f"""[...document.querySelectorAll('#story button')]
-            .find((one) => one.textContent.includes('{leader} leads term {term}')).click()""")
+            .find((one) => one.textContent.includes('{leader} becomes leader (term {term})')).click()""")
         self.assertIn(f"became_leader term={term} leader={leader}", browser.run(EVENT))
 
-        cluster.kill(killed, leader)  # their logs are here
+        cluster.kill(killed, leader)  # their log files can still be read locally
         self.assertIn("connection refused", cluster.run("events", "--html", page).stderr)
-        self.assertIn(f"{leader} leads term {term}", " ".join(self.open(page)))
+        self.assertIn(f"{leader} becomes leader (term {term})", " ".join(self.open(page)))
         self.assertEqual(cluster.run("events", "--html", "-").stdout[:15], "<!doctype html>")
 
     def test_only_measured_log_lengths_are_drawn(self):
@@ -145,7 +144,7 @@ class Incident(unittest.TestCase):
         events = re.findall(r" info (?:recovered|became_leader|following) ", log)
         self.assertIn(len([call for call in calls if call[3:] == [4, 4]]), range(3, len(events) + 2))
 
-    def test_what_can_t_be_drawn_or_written_changes_nothing(self):
+    def test_errors_leave_existing_files_unchanged(self):
         cluster = self.enterContext(Cluster(1))
         page = cluster.dir / "page.html"
         page.write_text(OLDER)
@@ -153,23 +152,23 @@ class Incident(unittest.TestCase):
             done = cluster.run("events", "--html", page, *wrong, check=2)
             self.assertIn("--html", done.stdout + done.stderr)
         toml = (cluster.dir / "cluster.toml").read_text()
-        self.assertIn("exists already", cluster.run("events", "--html", "cluster.toml", check=7).stderr)
+        self.assertIn("already exists", cluster.run("events", "--html", "cluster.toml", check=7).stderr)
         self.assertEqual((cluster.dir / "cluster.toml").read_text(), toml)
         cluster.run("events", "--html", page, "n7", check=6)
         cluster.run("events", "--html", cluster.dir / "none" / "page.html", check=6)
         full = subprocess.run(["bash", "-c", "trap '' XFSZ; ulimit -f 8; exec raftctl events --html page.html"],
                               cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, text=True, check=False)
         self.assertEqual((full.returncode, full.stdout), (1, ""))
-        self.assertIn("can't write", full.stderr)
+        self.assertIn("cannot write", full.stderr)
         self.assertEqual(page.read_text(), OLDER)
         cluster.run("events", "--html", page, "-n", 1, "n1")
         self.assertEqual(page.read_text()[:15], "<!doctype html>")
         self.assertEqual([file.name for file in cluster.dir.glob("page*")], ["page.html"])
 
 
-@unittest.skipUnless(PROGRAM, "NOT TESTED: Raft by example in a browser (chromium-headless-shell isn't installed)")
+@unittest.skipUnless(PROGRAM, "NOT TESTED: Raft by example in a browser (chromium-headless-shell is not installed)")
 class Examples(unittest.TestCase):
-    def test_each_run_of_the_document_is_drawn_and_does_what_it_says(self):
+    def test_every_documented_scenario_passes_and_renders(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         made = subprocess.run([ROOT / "scripts" / "pictures", "--programs", BUILD, folder], check=True, text=True,
                               stdout=subprocess.PIPE).stdout

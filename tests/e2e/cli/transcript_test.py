@@ -21,7 +21,7 @@ from cluster import BUILD, ENVIRONMENT, ROOT, TIMEOUT, main, raftctl, stop_proce
 
 DEFAULT_PORTS = [*range(7101, 7105), *range(7201, 7205), *range(7301, 7305)]
 MASKS = [
-    (r"^n\d(?= +(leader|follower|-) )|n\d(?= leads)|(?<=from )n\d$", "nX"),
+    (r"^n\d(?= +(leader|follower|-) )|(?<=leader )n\d(?= \(term )|(?<=from )n\d$", "nX"),
     (r"(leader|follower) +up +\d+", r"\1 up TERM"),
     (r"(follower up TERM) +\d+", r"\1 COMMIT"),  # A follower learns of a commit from the leader's next message.
     (r"127\.0\.0\.1:720\d", "ADDRESS"),

@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""`raftctl why` names the cause of each situation and the command that helps; where that is a command, it is run, and
-it helps."""
+"""Tests that `raftctl why` diagnoses each kind of failure, and that running the suggested command repairs it."""
 
 import contextlib
 import json
@@ -19,7 +18,7 @@ from cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
 
 class Why(unittest.TestCase):
     def cluster(self, nodes=3, **raft):
-        """A started cluster that takes faults."""
+        """Starts a cluster with fault injection enabled."""
         cluster = Cluster(nodes, start=False).__enter__()
         self.addCleanup(cluster.__exit__, None, None, None)
         for name in cluster.names:
@@ -39,7 +38,7 @@ class Why(unittest.TestCase):
         return done.returncode, json.loads(done.stdout)["findings"]
 
     def finding(self, cluster, cause, *words, member=None):
-        """Waits until `why` names the cause; (exit code, that finding)."""
+        """Waits until `why` reports `cause`, and returns the exit code and that finding."""
         def found():
             code, findings = self.why(cluster, *words)
             for one in findings:
@@ -47,24 +46,24 @@ class Why(unittest.TestCase):
                 if one["cause"] == cause and member in (None, one["member"]):
                     return code, one
             return None
-        return until(found, f"why names {cause}")
+        return until(found, f"why reports {cause}")
 
     def follow(self, cluster, hint, *flags):
-        """Runs the hint, which begins with a command."""
+        """Runs the command at the start of `hint`."""
         command = re.match(r"raftctl ([a-z0-9 -]+)", hint)
         self.assertIsNotNone(command, hint)
         cluster.run(*command[1].split(), "--timeout", "30s", *flags)
 
     def heals(self, cluster):
-        until(lambda: self.why(cluster) == (0, []), "why has nothing left to say")
+        until(lambda: self.why(cluster) == (0, []), "why reports no findings")
         cluster.run("append", "works")
 
-    def test_nothing_is_wrong(self):
+    def test_healthy_cluster_has_no_findings(self):
         cluster = self.cluster()
         self.assertEqual(self.why(cluster), (0, []))
         self.assertIn("is healthy", cluster.run("why").stdout)
 
-    def test_nobody_runs(self):
+    def test_diagnoses_stopped_cluster(self):
         cluster = self.cluster()
         cluster.run("stop")
         code, one = self.finding(cluster, "nobody_answers")
@@ -72,17 +71,17 @@ class Why(unittest.TestCase):
         self.follow(cluster, one["hint"])
         self.heals(cluster)
 
-    def test_no_quorum(self):
+    def test_diagnoses_lost_quorum(self):
         cluster = self.cluster()
         _, others = self.followers(cluster)
         cluster.kill(*others)
         code, one = self.finding(cluster, "no_quorum")
         self.assertEqual((code, one["blocks"]), (4, True))
-        self.assertEqual(one["what"], "only 1 of 3 voters answer, 2 are needed")
+        self.assertEqual(one["what"], "only 1 of 3 voters are responding; a quorum needs 2")
         self.follow(cluster, one["hint"])
         self.heals(cluster)
 
-    def test_a_member_was_killed(self):
+    def test_diagnoses_killed_member(self):
         cluster = self.cluster()
         _, others = self.followers(cluster)
         cluster.kill(others[0])
@@ -91,7 +90,7 @@ class Why(unittest.TestCase):
         self.follow(cluster, one["hint"])
         self.heals(cluster)
 
-    def test_a_member_is_stopped_by_a_signal(self):
+    def test_diagnoses_suspended_member(self):
         cluster = self.cluster()
         _, others = self.followers(cluster)
         cluster.signal(others[0], signal.SIGSTOP)
@@ -100,8 +99,8 @@ class Why(unittest.TestCase):
         self.follow(cluster, one["hint"])
         self.heals(cluster)
 
-    def test_a_members_files_are_damaged(self):
-        """Whichever it is that a start can't do without: there is a way out, and it is said at once."""
+    def test_diagnoses_corrupt_member_files(self):
+        """For each file that startup requires, both `start` and `why` must suggest replacing the member."""
         cluster = self.cluster()
         _, others = self.followers(cluster)
         name = others[0]
@@ -120,31 +119,31 @@ class Why(unittest.TestCase):
                 self.assertTrue(one["hint"].startswith(way), one["hint"])
                 if file.name != "identity.toml":
                     file.write_bytes(kept)
-        self.addCleanup(cluster.run, "stop", check=False)  # also the new one, which has another folder
+        self.addCleanup(cluster.run, "stop", check=False)  # also stops the replacement, which has a new directory
         self.follow(cluster, one["hint"], "--yes")
         self.heals(cluster)
 
-    def test_one_way_of_a_link_is_cut(self):
+    def test_diagnoses_one_way_partition_from_leader(self):
         cluster = self.cluster()
         leader, others = self.followers(cluster)
         cluster.run("fault", "disconnect", others[0], "--from", leader, "--for", "10m")
         code, one = self.finding(cluster, "link_cut", member=others[0])
         self.assertEqual((code, one["blocks"]), (10, False))
-        self.assertIn(f"nothing gets from the leader {leader} to {others[0]},", one["what"])
+        self.assertIn(f"messages from leader {leader} are not reaching {others[0]},", one["what"])
         _, injected = self.finding(cluster, "fault", member=others[0])
         self.follow(cluster, injected["hint"])
         self.heals(cluster)
 
-    def test_the_other_way_of_a_link_is_cut(self):
+    def test_diagnoses_one_way_partition_to_leader(self):
         cluster = self.cluster()
         leader, others = self.followers(cluster)
         cluster.run("fault", "disconnect", others[0], "--to", leader, "--for", "10m")
         _, one = self.finding(cluster, "link_cut", member=others[0])
-        self.assertIn(f"nothing gets from {others[0]} to the leader {leader},", one["what"])
+        self.assertIn(f"messages from {others[0]} are not reaching leader {leader},", one["what"])
         cluster.run("fault", "clear", others[0])
         self.heals(cluster)
 
-    def test_nobody_is_elected_since_nobody_hears_another(self):
+    def test_diagnoses_no_leader_in_full_partition(self):
         cluster = self.cluster()
         for name in cluster.names:
             cluster.run("fault", "disconnect", name, "--for", "10m")
@@ -156,7 +155,7 @@ class Why(unittest.TestCase):
         self.follow(cluster, one["hint"])
         self.heals(cluster)
 
-    def test_the_new_half_of_a_change_is_down(self):
+    def test_diagnoses_joint_consensus_without_new_majority(self):
         cluster = self.cluster(5, election_timeout="6s")
         leader, others = self.followers(cluster)
         goes, stays, lost = others[:1], others[1:2], others[2:]
@@ -171,13 +170,13 @@ class Why(unittest.TestCase):
         cluster.kill(*lost)
         code, one = self.finding(cluster, "joint_half")
         self.assertEqual((code, one["blocks"]), (4, True))
-        self.assertIn("new half; missing: " + ", ".join(lost), one["what"])
+        self.assertIn("new voters; missing: " + ", ".join(lost), one["what"])
         self.follow(cluster, one["hint"])
         self.assertEqual(change.wait(TIMEOUT), 0)
         cluster.run("wait", "members-stable", "--timeout", "30s")
         self.heals(cluster)
 
-    def test_a_learner_lags(self):
+    def test_diagnoses_lagging_learner(self):
         cluster = self.cluster(1)
         cluster.names.append("n2")
         cluster.run("member", "add", "n2", "--local", "--learner")
@@ -198,7 +197,7 @@ class Why(unittest.TestCase):
         self.follow(cluster, one["hint"])
         self.heals(cluster)
 
-    def test_leadership_is_being_handed_over(self):
+    def test_diagnoses_leadership_transfer(self):
         cluster = self.cluster(election_timeout="4s", heartbeat_interval="100ms")
         leader, others = self.followers(cluster)
         cluster.run("fault", "delay", others[0], "1500ms", "--from", leader, "--for", "10m")
@@ -213,21 +212,21 @@ class Why(unittest.TestCase):
         cluster.run("fault", "clear", others[0])
         self.heals(cluster)
 
-    def test_the_disk_is_full(self):
+    def test_diagnoses_full_disk(self):
         cluster = self.cluster()
-        for name in cluster.names:  # no disk has that much
+        for name in cluster.names:  # require more space than the disk has free
             cluster.configure(name, "log", disk_free_min="1TiB")
             cluster.signal(name, signal.SIGHUP)
         code, one = self.finding(cluster, "disk_full", member=cluster.wait_leader())
         self.assertEqual((code, one["blocks"]), (4, True))
         cluster.run("append", "--timeout", "1s", "no room", check=4)
-        for name in cluster.names:  # room is made
+        for name in cluster.names:  # simulate freeing disk space
             cluster.configure(name, "log", disk_free_min="1MiB", disk_free_reserve="1MiB")
             cluster.signal(name, signal.SIGHUP)
         self.heals(cluster)
 
     @long_tier
-    def test_the_disk_hangs(self):
+    def test_diagnoses_stalled_disk(self):
         cluster = self.cluster()
         _, others = self.followers(cluster)
         with contextlib.ExitStack() as stack:
@@ -245,7 +244,7 @@ class Why(unittest.TestCase):
             cluster.kill(others[0])
 
     def disk_that_freezes(self, cluster, name, stack):
-        """The member's data on a file system of its own, in a file."""
+        """Moves the member's data to a loop-mounted file system that fsfreeze can freeze. Returns the mount point."""
         cluster.kill(name)
         image, data = cluster.work / "disk", cluster.dir / name / "data"
         subprocess.run(["truncate", "-s", "400M", image], check=True)
@@ -265,7 +264,7 @@ class Why(unittest.TestCase):
         cluster.configure(name, "log", disk_free_min="1MiB", disk_free_reserve="1MiB")
         return there
 
-    def test_another_cluster_answers_at_an_address(self):
+    def test_diagnoses_address_used_by_another_cluster(self):
         cluster = self.cluster()
         _, others = self.followers(cluster)
         lost = others[0]
@@ -281,23 +280,23 @@ class Why(unittest.TestCase):
         other.run("start")
         code, one = self.finding(cluster, "other_cluster", member=lost)
         self.assertEqual((code, one["blocks"]), (10, False))
-        other.run("stop")  # the first of the two ways out
+        other.run("stop")  # the first of the two remedies in the hint
         cluster.run("start", lost)
         self.heals(cluster)
 
-    def test_a_record_that_is_committed_or_beyond_the_end(self):
+    def test_explains_committed_and_nonexistent_lsn(self):
         cluster = self.cluster(1)
         cluster.run("append", "only")
         code, one = self.finding(cluster, "lsn_committed", "1")
         self.assertEqual((code, one["hint"]), (0, "raftctl get 1"))
         self.follow(cluster, one["hint"])
         _, one = self.finding(cluster, "lsn_beyond_end", "2")
-        self.assertEqual(one["what"], "record 2 doesn't exist: the last one has LSN 1")
+        self.assertEqual(one["what"], "record 2 does not exist; the last LSN is 1")
         self.follow(cluster, one["hint"])
         cluster.run("why", "0", check=2)
         cluster.run("why", "nonsense", check=2)
 
-    def test_a_record_that_waits_for_a_majority(self):
+    def test_explains_record_waiting_for_majority(self):
         cluster = self.cluster()
         leader, others = self.followers(cluster)
         for name in others:

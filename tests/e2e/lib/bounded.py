@@ -1,5 +1,5 @@
-"""Watches a cluster that keeps a bounded part of what is written to it: disk, memory and descriptors of each member,
-and what a start after kill -9 reads and replays. For e2e.bounded and `scripts/soak cluster bounded`."""
+"""Measures a cluster with a retention limit under sustained writes: each member's disk, memory and file descriptor
+usage, and the recovery work after kill -9. Used by e2e.bounded and `scripts/soak cluster bounded`."""
 
 import dataclasses
 import json
@@ -15,10 +15,10 @@ import time
 from cluster import ENVIRONMENT, TIMEOUT, until
 
 MIB = 1 << 20
-ARCHIVE_BYTES = 64 * MIB  # encoded; also an archive's most entries bound it
+ARCHIVE_BYTES = 64 * MIB  # encoded size limit of an archive; ARCHIVE_ENTRIES also applies
 ARCHIVE_ENTRIES = 65_536
-RSS_MAX = 256 * MIB  # at defaults
-DESCRIPTORS_MAX = 128  # of a member with few clients; each kept archive and segment adds none
+RSS_MAX = 256 * MIB  # with the default settings
+DESCRIPTORS_MAX = 128  # with few clients; independent of the number of archives and segments
 
 
 @dataclasses.dataclass
@@ -29,17 +29,17 @@ class Settings:
     transfer_keep: int = 1024 * MIB
 
     def kept_max(self):
-        """What the policy leaves: the archive in which the newest `retention` bytes begin stays whole."""
+        """Returns the most bytes that retention may keep. The archive that straddles the limit is kept in full."""
         return self.retention + ARCHIVE_BYTES + MIB
 
     def disk_max(self):
-        """docs/reference.md, "Disk and memory requirements"."""
+        """Returns the bound on a member's disk usage from "Disk and memory requirements" in docs/reference.md."""
         wal = max(2 * self.wal_keep, self.wal_keep + self.transfer_keep)
         return self.retention + wal + 6 * ARCHIVE_BYTES + 3 * self.segment + 64 * MIB
 
 
 def disk_usage(folder):
-    """Bytes that the files take; they come and go meanwhile."""
+    """Returns the allocated bytes under `folder`. Tolerates files that are deleted during the scan."""
     total = 0
     for at, _, files in os.walk(folder):
         for file in files:
@@ -51,7 +51,7 @@ def disk_usage(folder):
 
 
 class ResourceMonitor(threading.Thread):
-    """Looks at the members all the time, and keeps the most that it has seen of each."""
+    """Samples the members' resource usage periodically and records each member's peaks."""
 
     def __init__(self, cluster, every_s=0.1):
         super().__init__(daemon=True)
@@ -74,13 +74,13 @@ class ResourceMonitor(threading.Thread):
             now["rss"] = int(re.search(r"VmRSS:\s+(\d+)", (process / "status").read_text())[1]) * 1024
             now["descriptors"] = len(os.listdir(process / "fd"))
         except (OSError, ValueError, TypeError, IndexError):
-            pass  # it is down, or not up yet
+            pass  # the member is not running
         for what, value in now.items():
             most[what] = max(most[what], value)
 
     def stop(self):
         if not self.is_alive():
-            raise AssertionError("nobody watched until the end")
+            raise AssertionError("the resource monitor exited early")
         self.stopping.set()
         self.join(TIMEOUT)
 
@@ -89,8 +89,7 @@ class ResourceMonitor(threading.Thread):
 
 
 class BulkWriter:
-    """Records that can't be compressed, in a process and a thread of their own, until `total` bytes have been given or
-    `until_s` has come. A member's end is nothing to it: its client goes on with another."""
+    """Appends incompressible records through a `raftctl append` process, which fails over if a member dies."""
 
     def __init__(self, cluster, record_bytes):
         self.record_bytes, self.given = record_bytes, 0
@@ -110,16 +109,16 @@ class BulkWriter:
     def end(self):
         told = self.process.communicate(timeout=TIMEOUT * 5)[1].decode()
         if self.process.returncode != 0:
-            raise AssertionError(f"append ended with {self.process.returncode}: {told[-500:]}")
+            raise AssertionError(f"append exited with code {self.process.returncode}: {told[-500:]}")
 
 
 class SleepingReader:
-    """A tail that doesn't read: it must cost the members no more than its window."""
+    """A suspended `raftctl tail`. It must not make the members buffer more than its flow-control window."""
 
     def __init__(self, cluster):
         self.process = subprocess.Popen(["raftctl", "tail", "-n", "all", "-f"], cwd=cluster.dir, env=ENVIRONMENT,
                                         stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        until(lambda: (pathlib.Path(f"/proc/{self.process.pid}/fd")).exists(), "a reader")
+        until(lambda: (pathlib.Path(f"/proc/{self.process.pid}/fd")).exists(), "the reader starts")
         self.process.send_signal(signal.SIGSTOP)
 
     def end(self):
@@ -130,10 +129,10 @@ class SleepingReader:
 @dataclasses.dataclass
 class Restart:
     member: str
-    bytes_read: int  # of the log's files
-    replayed: int  # entries behind what the state's store had, or the snapshot
-    lag: int  # entries that came while it was down
-    seconds: float  # from the start of the process until its state is that of the log
+    bytes_read: int  # from the WAL
+    replayed: int  # entries after the stored state or the snapshot
+    lag: int  # entries appended while the member was down
+    seconds: float  # from process start until the state has caught up with the log
 
 
 def events(cluster, name, since, event):
@@ -143,7 +142,7 @@ def events(cluster, name, since, event):
 
 
 def restart(cluster, name):
-    """kill -9 and start again, under load."""
+    """Kills the member with SIGKILL, restarts it, and returns measurements of its recovery."""
     cluster.kill(name)
     log = cluster.dir / name / "raftd.log"
     since = len(log.read_text(errors="replace"))
@@ -153,10 +152,10 @@ def restart(cluster, name):
     seconds = time.monotonic() - began
     recovered = events(cluster, name, since, "wal_recovered")
     state = events(cluster, name, since, "state_loaded")
-    if state is None:  # the snapshot's, so that the next one gets saved
-        state = events(cluster, name, since, 'state_rebuilt why="an archive has ended that no snapshot has"')
+    if state is None:  # rebuilt from the snapshot, so that the missing snapshot is taken
+        state = events(cluster, name, since, 'state_rebuilt why="a completed archive has no snapshot"')
     if state is None:
-        raise AssertionError(f"{name} lost its stored state by a kill")
+        raise AssertionError(f"{name} lost its stored state when it was killed")
     current = events(cluster, name, since, "state_current")
     end, applied = int(state["log_end"]), int(state.get("applied") or state["from"])
     return Restart(name, int(recovered["bytes_read"]), max(end - applied, 0),

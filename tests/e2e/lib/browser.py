@@ -1,4 +1,4 @@
-"""One page in a real browser without a window, driven over a pair of pipes by Chromium's own protocol."""
+"""Drives one page in headless Chromium through the DevTools protocol, over a pair of pipes."""
 
 import base64
 import contextlib
@@ -17,7 +17,7 @@ PROGRAM = next(filter(None, map(shutil.which, ("chromium-headless-shell", "chrom
 
 
 class Browser:
-    """`with Browser() as browser:` has an empty page; `events` is what the browser said of it."""
+    """A context manager that opens a blank page. `events` collects the protocol events that the browser sends."""
 
     def __init__(self):
         self.events = []
@@ -30,7 +30,7 @@ class Browser:
         theirs_in, self._out = os.pipe()
         self._in, theirs_out = os.pipe()
 
-        def descriptors():  # the protocol is spoken on 3 and 4, which may be among these four
+        def descriptors():  # the protocol uses descriptors 3 and 4, which the pipes may already occupy
             ends = [os.dup2(end, 100 + i) for i, end in enumerate((theirs_in, theirs_out))]
             os.dup2(ends[0], 3)
             os.dup2(ends[1], 4)
@@ -39,13 +39,13 @@ class Browser:
                    "--disable-background-networking", "--disable-component-update", "--no-first-run",
                    "--disable-dev-shm-usage", "--no-proxy-server"]
         if os.geteuid() == 0:
-            command.append("--no-sandbox")  # which needs another user than root
+            command.append("--no-sandbox")  # the sandbox does not work as root
         self._log = pathlib.Path(self.home, "log").open("wb")
         self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=self._log, stderr=self._log,
                                          preexec_fn=descriptors, close_fds=False, start_new_session=True)
         os.close(theirs_in)
         os.close(theirs_out)
-        # Not the page that it begins with, which may still be loading its own emptiness.
+        # Create a new page, because the initial page may still be loading.
         page = self.call("Target.createTarget", url="about:blank")["targetId"]
         self._session = self.call("Target.attachToTarget", targetId=page, flatten=True)["sessionId"]
         for domain in ("Page", "Runtime", "Network", "Log"):
@@ -78,20 +78,20 @@ class Browser:
                 if answer.get("id") == self._last:
                     assert "result" in answer, (method, answer)
                     return answer["result"]
-        raise AssertionError(f"the browser doesn't answer {method}")
+        raise AssertionError(f"the browser did not respond to {method}")
 
     def _read(self, seconds):
         if not select.select([self._in], [], [], seconds)[0]:
             return []
         piece = os.read(self._in, 1 << 20)
-        assert piece, "the browser has ended: " + pathlib.Path(self.home, "log").read_text(errors="replace")[-2000:]
+        assert piece, "the browser exited: " + pathlib.Path(self.home, "log").read_text(errors="replace")[-2000:]
         *whole, self._rest = (self._rest + piece).split(b"\0")
         messages = [json.loads(one) for one in whole]
         self.events += [one for one in messages if "method" in one]
         return messages
 
     def events_of(self, *methods):
-        """The parameters of all events of these kinds so far."""
+        """Returns the parameters of all events of the given kinds that were received so far."""
         self.run("0")
         return [one["params"] for one in self.events if one["method"] in methods]
 
@@ -100,7 +100,7 @@ class Browser:
         until(lambda: self.run(f"location.href === {json.dumps(url)} && document.readyState === 'complete'"), url)
 
     def run(self, script):
-        """What the script's last expression gives, as JSON has it; a promise is waited for."""
+        """Evaluates `script` and returns the value of its last expression. Awaits the value if it is a promise."""
         got = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True, userGesture=True)
         assert "exceptionDetails" not in got, (script, got["exceptionDetails"])
         return got["result"].get("value")
@@ -109,7 +109,7 @@ class Browser:
         return until(lambda: self.run(script), what)
 
     def press(self, key, code=0, text=""):
-        """A key by its name, as KeyboardEvent.key has it."""
+        """Presses and releases a key. `key` is a KeyboardEvent.key name."""
         for kind in ("keyDown", "keyUp"):
             self.call("Input.dispatchKeyEvent", type=kind, key=key, code=key, windowsVirtualKeyCode=code,
                       **({"text": text} if text and kind == "keyDown" else {}))

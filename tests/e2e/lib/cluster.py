@@ -20,8 +20,8 @@ import unittest
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 BUILD = pathlib.Path(os.environ.get("RAFTD_BUILD", ROOT / "build-dev"))
-TIMEOUT = 60  # seconds until a condition that must come true is taken for one that never will
-# Coverage counts are written, and leaks are looked for, only when a process ends by itself.
+TIMEOUT = 60  # seconds to wait for a condition before the test fails
+# A process writes its coverage counts and checks for leaks only if it exits normally.
 STOP_GRACEFULLY = bool(os.environ.get("RAFTD_STOP_GENTLY"))
 BUG = re.compile(r"^.*(: check failed: |Sanitizer: |: runtime error: )", re.M)
 
@@ -69,7 +69,7 @@ def raftctl(*arguments, cwd=None, stdin="", check=True, timeout=TIMEOUT):
                           text=True, capture_output=True, timeout=timeout, check=False)
     wanted = 0 if check is True else check
     if wanted is not False and done.returncode != wanted:
-        raise AssertionError(f"raftctl {' '.join(map(str, arguments))}: exit {done.returncode}, not {wanted}\n"
+        raise AssertionError(f"raftctl {' '.join(map(str, arguments))}: exit {done.returncode}, expected {wanted}\n"
                              f"{done.stdout[-2000:]}{done.stderr[-2000:]}")
     return done
 
@@ -82,11 +82,11 @@ def until(condition, what):
         if found:
             return found
         time.sleep(min(0.02 + waited / 5, 0.25))  # most conditions start a raftctl, which costs CPU time
-    raise AssertionError(f"waited {TIMEOUT} s in vain: {what}")
+    raise AssertionError(f"timed out after {TIMEOUT} s waiting for: {what}")
 
 
 class Cluster:
-    """`with Cluster(3) as cluster:` is a started cluster named demo; its folder is cluster.dir.
+    """A context manager that creates and starts a cluster named demo in the directory `dir`.
 
     To save processes, only the first `gateways` members keep the gateway that `init` gives them."""
 
@@ -95,7 +95,7 @@ class Cluster:
         self.work = pathlib.Path(tempfile.mkdtemp(prefix="raftd-e2e-"))
         self.dir = self.work / "demo"
         self._start = start
-        self._flags = flags  # of init
+        self._flags = flags  # passed to `raftctl init`
         self._gateways = gateways
 
     def __enter__(self):
@@ -120,14 +120,14 @@ class Cluster:
         bugs = list(self.bugs())
         if kind not in (None, KeyboardInterrupt):
             for log in sorted(self.dir.glob("n*/raftd.log")):
-                print(f"--- {log.parent.name}/raftd.log, its end ---", file=sys.stderr)
+                print(f"--- end of {log.parent.name}/raftd.log ---", file=sys.stderr)
                 print("\n".join(log.read_text(errors="replace").splitlines()[-15:]), file=sys.stderr)
         shutil.rmtree(self.work, ignore_errors=True)
         if bugs:
             raise AssertionError("\n".join(bugs))
 
     def bugs(self):
-        """Failed checks and reports of sanitizers. A cluster hides the death of a member, so no test would notice."""
+        """Yields the failed checks and sanitizer reports in the logs. Failover would otherwise hide a crash."""
         for log in sorted(self.work.glob("*/*/raft*.log*")):
             text = log.read_text(errors="replace") if log.is_file() else ""
             if found := BUG.search(text):
@@ -137,7 +137,7 @@ class Cluster:
         return raftctl(*arguments, cwd=self.dir, **options)
 
     def configure(self, name, section, **settings):
-        """Writes settings into a member's raftd.toml; they count from its next start, or a SIGHUP."""
+        """Writes settings to a member's raftd.toml. They take effect at the next start or SIGHUP."""
         file = self.dir / name / "raftd.toml"
         lines = [line for line in file.read_text().splitlines() if line.split("=")[0].strip() not in settings]
         at = lines.index(f"[{section}]") + 1
@@ -151,19 +151,19 @@ class Cluster:
         try:
             state = pathlib.Path(f"/proc/{self.pid(name)}/stat").read_text().rsplit(")", 1)[1].split()[0]
             return state != "Z"
-        except (OSError, ValueError, IndexError):  # the file is made, and then written
+        except (OSError, ValueError, IndexError):  # the pid file is briefly empty after its creation
             return False
 
     def signal(self, name, number):
         os.kill(self.pid(name), number)
 
     def kill(self, *names):
-        """kill -9, and waits until each is gone."""
+        """Kills the members with SIGKILL and waits until they have exited."""
         pids = {name: self.pid(name) for name in names}
         for pid in pids.values():
             os.kill(pid, signal.SIGKILL)
         for name, pid in pids.items():
-            until(lambda pid=pid: not running(pid), f"the end of {name}")
+            until(lambda pid=pid: not running(pid), f"{name} exits")
 
     def status(self):
         done = self.run("status", "-o", "json", check=False)
@@ -177,7 +177,7 @@ class Cluster:
         return "http://" + (self.dir / "cluster.toml").read_text().split('http = "')[1].split('"')[0]
 
     def leader(self):
-        """The name of the member that leads and is up, or None."""
+        """Returns the name of the reachable leader with the highest term, or None."""
         members = self.status().get("members", [])
         leaders = [m for m in members if m.get("role") == "leader" and m.get("reachable")]
         return max(leaders, key=lambda m: m["term"])["name"] if leaders else None
@@ -189,7 +189,7 @@ class Cluster:
         return until(found, f"a leader other than {other_than}")
 
     def records(self, name):
-        """[(lsn, text)] of a member, everything that is committed."""
+        """Returns all committed records, read from the member `name`, as (LSN, text) pairs."""
         lines = self.run("tail", "-n", "all", "--node", name, "-o", "jsonl").stdout.splitlines()
         return [(record["lsn"], record["data"]) for record in map(json.loads, lines)]
 
@@ -214,7 +214,7 @@ def stop_processes_in(*directories):
 
 
 def stop_processes(pids):
-    """Ends what a test has left running."""
+    """Kills the processes. If STOP_GRACEFULLY is set, first gives them 10 seconds to handle SIGTERM."""
     def send(number):
         for pid in pids:
             with contextlib.suppress(OSError):
@@ -223,14 +223,14 @@ def stop_processes(pids):
     if STOP_GRACEFULLY:
         send(signal.SIGTERM)
         send(signal.SIGCONT)
-        end = time.monotonic() + 10  # one whose disk hangs never stops
+        end = time.monotonic() + 10  # a member with a stalled disk never exits
         while any(map(running, pids)) and time.monotonic() < end:
             time.sleep(0.02)
     send(signal.SIGKILL)
 
 
 def running(pid):
-    """Whether any thread of it is left: a disk thread may outlive the first one for a moment, and holds the lock."""
+    """Returns True while any thread is alive. A disk thread can outlive the main thread and keep the lock held."""
     try:
         threads = os.listdir(f"/proc/{pid}/task")
     except OSError:
@@ -244,7 +244,7 @@ def running(pid):
 
 
 def run_foreground(cluster, name):
-    """Runs raftd in the foreground until it ends: (exit code, what it said)."""
+    """Runs raftd in the foreground until it exits, and returns its exit code and output."""
     done = subprocess.run(["raftd", "--config", "raftd.toml"], cwd=cluster.dir / name, env=ENVIRONMENT, text=True,
                           stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                           timeout=TIMEOUT, check=False)
@@ -252,8 +252,10 @@ def run_foreground(cluster, name):
 
 
 class Writer(threading.Thread):
-    """Appends records `NAME-1`, `NAME-2` … until stopped, and remembers what was acknowledged. A raftctl that ends
-    because an outcome is unknown or nobody leads is followed by another; no record is ever sent twice."""
+    """Appends the records `NAME-1`, `NAME-2`, ... until stopped, and tracks which were acknowledged.
+
+    If raftctl exits because an outcome is unknown or there is no leader, a new raftctl continues with the next record.
+    No record is sent twice."""
 
     ALLOWED_EXITS = {0, 3, 4, 5}
 
@@ -261,11 +263,11 @@ class Writer(threading.Thread):
         super().__init__(daemon=True)
         self.cluster, self.name_, self.in_flight = cluster, name, in_flight
         self.newest = newest  # [the highest LSN that any writer has seen acknowledged]
-        self.floor = {}  # record -> that LSN before it was sent: the record must come behind it
+        self.floor = {}  # record -> value of `newest` when it was sent; its LSN must be higher
         self.acknowledged = {}  # record -> lsn
         self.sent = 0
         self.unknown = 0
-        self.sessions = 0  # 1: no raftctl ended before it was told to
+        self.sessions = 0  # number of raftctl processes started; 1 if none exited early
         self.failure = None
         self.stopping = threading.Event()
 
@@ -273,7 +275,7 @@ class Writer(threading.Thread):
         try:
             while not self.stopping.is_set() and self.failure is None:
                 self._session()
-        except Exception as error:  # shown by the test, in its own thread
+        except Exception as error:  # stop() reports the error in the test's thread
             self.failure = repr(error)
 
     def _session(self):
@@ -297,13 +299,13 @@ class Writer(threading.Thread):
             pass
         with contextlib.suppress(BrokenPipeError):
             process.stdin.close()
-        for line in process.stdout:  # what it still learns of those in flight
+        for line in process.stdout:  # acknowledgments of the records still in flight
             self._acknowledge(open_records.pop(0), int(line))
         errors = process.stderr.read()
         process.stdout.close()
         process.stderr.close()
         if process.wait(TIMEOUT) not in self.ALLOWED_EXITS:
-            self.failure = f"append ended with {process.returncode}: {errors[-500:]}"
+            self.failure = f"append exited with code {process.returncode}: {errors[-500:]}"
         self.unknown += len(open_records)
 
     def _acknowledge(self, record, lsn):
@@ -314,7 +316,7 @@ class Writer(threading.Thread):
         self.stopping.set()
         self.join(TIMEOUT)
         if self.is_alive():
-            raise AssertionError(f"writer {self.name_} does not end")
+            raise AssertionError(f"writer {self.name_} did not stop")
         if self.failure:
             raise AssertionError(f"writer {self.name_}: {self.failure}")
 
@@ -329,13 +331,13 @@ class PacedWriter(Writer):
 
 
 class SteadyWriter(Writer):
-    """No append may fail or stay unknown: changes of the members are no faults."""
+    """Fails on any refused append or unknown outcome. Use it for operations that must be invisible to clients."""
 
     ALLOWED_EXITS = {0}
 
 
 class Load:
-    """`with Load(cluster) as load:` has writers at work; load.progress() waits until each has acknowledged more."""
+    """A context manager that runs writers. progress() waits until more records of each writer are acknowledged."""
 
     def __init__(self, cluster, writers=2, writer_type=Writer):
         newest = [0]
@@ -370,20 +372,21 @@ class Load:
 
 
 def verify(cluster, writers):
-    """Every acknowledged record stands once, at its LSN, on every member; all members have one stream without gap; a
-    writer's records stand in the order in which they were sent; and no record stands before one that was acknowledged
-    before it was sent. Returns the number of records."""
+    """Checks the members' logs against the writers' histories and returns the number of records.
+
+    All members must have the same records without gaps. Each acknowledged record must appear once, at its LSN. Each
+    writer's records must be in send order, and must follow every record that was acknowledged before they were sent."""
     streams = {name: cluster.records(name) for name in cluster.names}
     first = cluster.names[0]
     for name, stream in streams.items():
         if [lsn for lsn, _ in stream] != list(range(1, len(stream) + 1)):
-            raise AssertionError(f"{name} has a gap or a repeat")
+            raise AssertionError(f"{name} has a missing or duplicate LSN")
         if stream != streams[first]:
             raise AssertionError(f"{name} and {first} differ: {len(stream)} and {len(streams[first])} records")
     at = {}
     for lsn, record in streams[first]:
         if record in at:
-            raise AssertionError(f"{record} stands twice, at {at[record]} and {lsn}")
+            raise AssertionError(f"{record} appears twice, at {at[record]} and {lsn}")
         at[record] = lsn
     for writer in writers:
         for record, lsn in writer.acknowledged.items():

@@ -1,4 +1,4 @@
-"""Changes members' files without their knowledge, and makes clusters with many small files."""
+"""Helpers that corrupt members' files and create clusters with many small files."""
 
 
 def data_files(cluster, name, pattern):
@@ -6,7 +6,7 @@ def data_files(cluster, name, pattern):
 
 
 def archives(cluster, name):
-    """In the order of what they hold."""
+    """Returns the member's archive files in log order."""
     return sorted(data_files(cluster, name, "snapshot/*.zst"), key=lambda path: int(path.name.split("-")[0]))
 
 
@@ -19,24 +19,23 @@ def flip(path, at, bits=0x10):
 
 
 def flip_in_record(segment, start):
-    """Change a byte inside the first record there that begins so. (Not just anywhere in a group: what pads one to a
-    whole block belongs to nobody, and nobody misses it.)"""
+    """Flips a bit in the first record that begins with `start`. Corruption in a group's padding would go undetected."""
     flip(segment, segment.read_bytes().index(start) + 100)
 
 
-# Of a small log whose older entries are in archives: 5 that hold it, the next one, and 4 that may become later ones.
+# Maximum WAL files of a small log whose older entries are archived: 5 in use, the next segment, and 4 for recycling.
 SMALL_LOG_FILES = 10
 
 
 def small_log(cluster, keep="4MiB"):
-    """Nobody scrubs, so that damage is met by what the test does and by nothing else."""
+    """Configures small segments. Disables the scrubber, so that only the test's own actions detect corruption."""
     for name in cluster.names:
         cluster.configure(name, "log", segment_bytes="1MiB", buffer_bytes="2MiB", scrub_rate="0")
         cluster.configure(name, "snapshot", wal_keep_bytes=keep)
 
 
 def fill(cluster, parts=3, records=1500, record_bytes=3000):
-    """Each part ends with a snapshot."""
+    """Appends `parts` runs of records and takes a snapshot after each run."""
     for part in range(parts):
         cluster.run("append", stdin="".join(f"{part}-{n}-{'z' * record_bytes}\n" for n in range(records)))
         cluster.run("snapshot", "take", "-q")

@@ -1,4 +1,4 @@
-"""kvd and kv of examples/kv for the tests: servers on a cluster, clients that remember what they saw, and faults."""
+"""Test helpers for examples/kv: kvd servers, and clients that record a history for the linearizability checker."""
 
 import contextlib
 import json
@@ -21,12 +21,12 @@ def kv(server, *arguments, stdin="", check=0):
     done = subprocess.run([EXAMPLES / "kv", "--server", server, *map(str, arguments)], input=stdin, text=True,
                           capture_output=True, timeout=TIMEOUT, check=False)
     if done.returncode != check:
-        raise AssertionError(f"kv {arguments}: exit {done.returncode}, not {check}\n{done.stdout}{done.stderr}")
+        raise AssertionError(f"kv {arguments}: exit {done.returncode}, expected {check}\n{done.stdout}{done.stderr}")
     return done
 
 
 class Kvd:
-    """One kvd, at an address of its own; what it says goes into a file of the cluster's folder."""
+    """A kvd process with its own address. Its standard error goes to a file in the cluster's directory."""
 
     def __init__(self, cluster, number, *flags):
         self.address = f"127.0.0.1:{BASE_PORT + 90 + number}"
@@ -38,24 +38,24 @@ class Kvd:
     def start(self):
         with open(self.log, "a") as log:
             self.process = subprocess.Popen(self.command, stdout=subprocess.PIPE, stderr=log, env=ENVIRONMENT,
-                                            text=True, process_group=0)  # Ctrl-C is for the test, not for it
+                                            text=True, process_group=0)  # keeps Ctrl-C from reaching kvd
         line = self.process.stdout.readline()
         if "listening on" not in line:
-            raise AssertionError(f"kvd doesn't start: {line}{self.log.read_text()[-1000:]}")
+            raise AssertionError(f"kvd did not start: {line}{self.log.read_text()[-1000:]}")
         self.begins_at = int(line.split("from LSN ")[1].split()[0])
         return self
 
     def kill(self, number=signal.SIGKILL):
-        """Its exit code."""
+        """Sends the signal, waits until kvd has exited, and returns its exit code."""
         self.process.send_signal(number)
         code = self.process.wait(TIMEOUT)
         self.process.stdout.close()
-        until(lambda: not running(self.process.pid), "the end of a kvd")
+        until(lambda: not running(self.process.pid), "kvd exits")
         return code
 
 
 class Link:
-    """A connection to a kvd: lines of JSON."""
+    """A connection to a kvd, which exchanges one JSON document per line."""
 
     def __init__(self, address, timeout=20):
         host, port = address.split(":")
@@ -69,7 +69,7 @@ class Link:
     def answer(self):
         line = self.lines.readline()
         if not line.endswith(b"\n"):
-            raise ConnectionError("the kvd has gone")
+            raise ConnectionError("kvd closed the connection")
         return json.loads(line)
 
     def ask(self, **command):
@@ -82,15 +82,16 @@ class Link:
 
 
 class Client(threading.Thread):
-    """Sends random commands for few keys, one at a time, to whichever kvd answers, and notes each with its interval.
-    Keys change with the time, so that each has a history short enough to be judged."""
+    """Sends random commands, one at a time, to any available kvd, and records the start and end time of each command.
+
+    The small set of keys changes every `key_s` seconds, which keeps each key's history short enough to check."""
 
     def __init__(self, number, servers, keys=3, key_s=1.0):
         super().__init__(daemon=True)
         self.number, self.servers, self.keys, self.key_s = number, servers, keys, key_s
         self.random = random.Random(number)
         self.history = {}  # key -> [Op]
-        self.seen = {}  # key -> the value of the last answer, for a cas that may match
+        self.seen = {}  # key -> last value seen, so that a cas has a chance to match
         self.counts = {"done": 0, "unavailable": 0, "unknown": 0, "lost": 0}
         self.values = 0
         self.failure = None
@@ -155,7 +156,7 @@ class Client(threading.Thread):
 
 
 def merged(clients):
-    """key -> what all clients noted of it."""
+    """Merges the histories of all clients into {key: [Op]}."""
     histories = {}
     for client in clients:
         if client.failure:

@@ -1,6 +1,7 @@
-"""Whether a history of one register can have happened in one order that respects real time: the search of Wing and
-Gong as Lowe refined it (a set of operations done and a value are never tried twice). Keys are independent of each
-other, so a history of many is judged key by key."""
+"""Checks whether the history of a single register is linearizable.
+
+Uses the Wing and Gong search with Lowe's memoization: no pair of completed operations and register value is explored
+twice. Keys are independent, so a history with several keys is checked one key at a time."""
 
 import dataclasses
 
@@ -9,19 +10,19 @@ NEVER = float("inf")
 
 @dataclasses.dataclass
 class Op:
-    """One command of one client. `ended` is NEVER and `result` None where the outcome is unknown: it may take effect at
-    any time after `began`, or never. What certainly didn't happen isn't in a history."""
+    """One client operation. If the outcome is unknown, `ended` is NEVER and `result` is None, and the operation may
+    take effect at any time after `began`, or never. Operations that definitely failed are left out of a history."""
     kind: str  # get, set, delete, cas
     began: float
     ended: float = NEVER
-    value: object = None  # set: the new value; cas: too
+    value: object = None  # set and cas: the new value
     old: object = None  # cas
     result: object = None  # get: the value seen; cas: True or False; the others: True
     client: object = None
 
 
 def step(value, op):
-    """(whether the outcome fits a register that holds `value`, what it holds afterwards)."""
+    """Applies `op` to a register that holds `value`. Returns (whether op's result is consistent, the new value)."""
     if op.kind == "get":
         return op.result == value, value
     if op.kind == "set":
@@ -35,7 +36,7 @@ def step(value, op):
 
 
 class _Event:
-    """A beginning or an end of an operation, in a list from which both can be taken and put back."""
+    """The start or end of an operation, as a node of a doubly linked list that supports undoing a removal."""
     __slots__ = ("op", "number", "end", "before", "after")
 
     def __init__(self, op, number, end):
@@ -54,7 +55,7 @@ class _Event:
 
 
 def _events(history):
-    """The list's head. An end of a pair has `end` None; of two events at one time the beginning comes first."""
+    """Returns the head of the time-ordered event list. End events have `end` None. On a tie, starts come first."""
     marks = []
     for number, op in enumerate(history):
         last = _Event(op, number, None)
@@ -69,8 +70,10 @@ def _events(history):
 
 
 def linearizable(history, value=None, steps_max=20_000_000):
-    """True or False for the operations of one key, which begins with `value`. An unknown one that never took effect
-    stands behind all others. ValueError: more than `steps_max` steps, so that nothing is proven."""
+    """Returns True if the operations on one key, whose initial value is `value`, are linearizable.
+
+    An operation with an unknown outcome that never took effect is ordered last. Raises ValueError if the search is
+    still undecided after `steps_max` steps."""
     head = _events(history)
     done, tried, stack = 0, set(), []
     event = head.after
@@ -92,7 +95,7 @@ def linearizable(history, value=None, steps_max=20_000_000):
         elif not stack:
             return False
         else:
-            # An end of what isn't done yet: something before was chosen wrongly.
+            # An operation ended before it was linearized, so an earlier choice was wrong. Backtrack.
             event, value, done = stack.pop()
             event.end.relink()
             event.relink()
@@ -101,7 +104,7 @@ def linearizable(history, value=None, steps_max=20_000_000):
 
 
 def first_contradiction(history):
-    """The shortest beginning of the history (by ends) that can't have happened, for people: its operations as text."""
+    """Returns, as text, the last operations of the shortest prefix (by end time) that is not linearizable."""
     ends = sorted(op.ended for op in history if op.ended != NEVER)
 
     def cut(end):

@@ -1,4 +1,4 @@
-"""A proxy in front of a gate, for what a bad connection or a paused gate does to its clients."""
+"""An HTTP proxy that simulates a bad connection or a paused gateway."""
 
 import contextlib
 import http.client
@@ -9,16 +9,16 @@ from cluster import TIMEOUT
 
 
 class LossyProxy(http.server.ThreadingHTTPServer):
-    """Passes requests on to a gate. `loses` is what happens to them instead:
-    request, answer  gets lost, and the connection ends
-    one answer       the same, once
-    time             it is carried out once `goes_on` is set, and the answer gets lost
-    patience         503 at once
-    delay            the response is lost once, and `goes_on` is awaited before the connection ends
-    duplicate        the request is passed on twice
-    a number         that status with an HTML page; a 5xx status after passing the request on
-    timeout          the gateway's own 504, after passing the request on
-    stream           a stream falls silent with its next bytes, once"""
+    """Forwards requests to a gateway. `loses` selects the fault to inject:
+    request, answer  the request or the response is dropped, and the connection is closed
+    one answer       like `answer`, but only once
+    time             the request is forwarded once `goes_on` is set, and the response is dropped
+    patience         status 503, without forwarding the request
+    delay            the response is dropped once, and the connection is closed when `goes_on` is set
+    duplicate        the request is forwarded twice
+    a number         that status with an HTML page; for a 5xx status, the request is forwarded first
+    timeout          the gateway's own 504, after forwarding the request
+    stream           a watch stream stalls at its next bytes, once"""
 
     def __init__(self, gate):
         super().__init__(("127.0.0.1", 0), Forwarder)
@@ -73,7 +73,7 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
                 if name in answer.headers:
                     self.send_header(name, answer.headers[name])
             self.end_headers()
-            with contextlib.suppress(ConnectionError, http.client.HTTPException):  # either side may be gone
+            with contextlib.suppress(ConnectionError, http.client.HTTPException):  # either side may have disconnected
                 while piece := answer.read1():
                     if self.server.loses == "stream" and self.path.endswith("/watch"):
                         self.server.loses = ""

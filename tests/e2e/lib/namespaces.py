@@ -1,7 +1,7 @@
-"""Hosts in network namespaces, for end-to-end tests: each with an address of its own on one switch, all made by the
-test and gone at its end. The test itself moves onto the switch, so that whatever it starts can reach every host.
+"""Simulates hosts with network namespaces, each with its own address on one bridge (the switch).
 
-A cut of one way is a blackhole route in the sender's host, so nothing is refused or reset: packets vanish."""
+The test process moves into the switch's namespace, so the programs that it starts can reach every host. A one-way
+partition is a blackhole route on the sender, so packets are dropped without a refusal or a reset."""
 
 import atexit
 import concurrent.futures
@@ -23,7 +23,7 @@ def ip(*words, namespace=None):
 
 
 def skip_reason():
-    """Why this machine can't have namespaces; None when it can."""
+    """Returns the reason why this machine cannot create the namespaces, or None if it can."""
     name = f"{PREFIX}{os.getpid()}-try"
     try:
         ip("netns", "add", name)
@@ -39,7 +39,7 @@ def skip_reason():
 
 
 def remove_stale():
-    """Namespaces of tests that ended without a chance to clean up."""
+    """Deletes the namespaces of test processes that exited without cleaning up."""
     for line in ip("netns", "list").splitlines():
         found = re.match(PREFIX + r"(\d+)-", line)
         if found and not os.path.exists(f"/proc/{found[1]}"):
@@ -47,7 +47,7 @@ def remove_stale():
 
 
 class Hosts:
-    """`with Hosts(["n1", "n2"]) as hosts:` runs its block on the switch; hosts.address["n1"] is 10.77.0.1."""
+    """A context manager that creates the hosts and runs its block on the switch. The first host is 10.77.0.1."""
 
     def __init__(self, names, network="10.77.0"):
         self.names, self.network = names, network
@@ -109,17 +109,17 @@ class Hosts:
                 ip("netns", "del", name)
 
     def inside(self, name):
-        """What to put before a command that is to run on that host."""
+        """Returns the command prefix that runs a program on the host."""
         return ["ip", "netns", "exec", self.namespace(name)]
 
     def on(self, name, work):
-        """What work() returns, called in a thread that is on that host."""
+        """Calls work() in a thread on the host and returns the result."""
         with concurrent.futures.ThreadPoolExecutor(1) as thread:
             thread.submit(self._move, f"/run/netns/{self.namespace(name)}").result()
             return thread.submit(work).result()
 
     def cut(self, sender, receiver):
-        """From now on nothing gets from one host to the other; the way back stays open."""
+        """Drops all packets from `sender` to `receiver`. The opposite direction is unaffected."""
         ip("route", "add", "blackhole", f"{self.address[receiver]}/32", namespace=self.namespace(sender))
 
     def repair(self, sender, receiver):

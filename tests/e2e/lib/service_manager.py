@@ -1,6 +1,7 @@
-"""What raftctl sees of systemd: `systemctl` and `journalctl`, first in PATH, over the units of the package and those of
-a test. Their command lines run as they stand there, with a test's folders in place of /usr/bin and /var/lib/raftd.
-tests/install/package_test.py has the same units under the real one, where a second system can be started."""
+"""A fake systemd: puts `systemctl` and `journalctl` first in PATH, and runs the package's units and those of a test.
+
+The units' command lines run unchanged, except that test directories replace /usr/bin and /var/lib/raftd.
+tests/install/package_test.py runs the same units under the real systemd if the machine allows it."""
 
 import configparser
 import contextlib
@@ -34,7 +35,7 @@ sys.exit(exit_code)
 
 
 class Unit:
-    """A service: its file, and the thread that starts it again."""
+    """A service: its unit file and the thread that runs and restarts its process."""
 
     def __init__(self, name, text, manager):
         self.name, self.enabled, self.journal = name, False, []
@@ -42,7 +43,7 @@ class Unit:
         self.state, self.code, self.status, self.starts = "inactive", 0, 0, []
         instance = name.partition("@")[2].removesuffix(".service")
         text = text.replace("%i", instance).replace("%I", instance.replace("-", "/"))
-        text = re.sub(r"^User=raft(d|gate)\n", "", text, flags=re.M)  # the test's own user has its directories
+        text = re.sub(r"^User=raft(d|gate)\n", "", text, flags=re.M)  # the directories belong to the test's user
         text = text.replace("/usr/bin/", f"{manager.programs}/").replace("/var/lib/raftd/", f"{manager.work}/")
         self.file = configparser.ConfigParser(strict=False, interpolation=None, delimiters="=")
         self.file.read_string(text)
@@ -90,7 +91,7 @@ class Unit:
         self.signal(signal.SIGCONT)
 
     def show(self):
-        command = " ".join(shlex.split(self.get("Service", "ExecStart")))  # systemd quotes nothing here
+        command = " ".join(shlex.split(self.get("Service", "ExecStart")))  # systemd prints the arguments unquoted
         sub = {"active": "running", "activating": "start"}.get(self.state, self.state)
         return "\n".join([
             f"MainPID={self.process.pid if self.process else 0}", f"ExecMainCode={self.code}",
@@ -100,11 +101,11 @@ class Unit:
 
 
 class ServiceManager:
-    """`with ServiceManager(cluster.work) as systemd:`; what was asked of it is in systemd.calls."""
+    """A context manager that installs the fake systemd. `calls` records the systemctl commands other than `show`."""
 
     def __init__(self, work, programs=BUILD):
         self.work, self.programs, self.units, self.calls, self.refusal = work, programs, {}, [], None
-        self.answering = threading.Event()  # cleared: each call hangs
+        self.answering = threading.Event()  # clear it to make every call hang
         self.answering.set()
         self.path = ENVIRONMENT["PATH"]
 
@@ -143,7 +144,7 @@ class ServiceManager:
         self.dir.cleanup()
 
     def add(self, name, text):
-        """A unit of somebody's own, enabled."""
+        """Adds and enables a custom unit."""
         self.units[name] = Unit(name, text, self)
         self.units[name].enabled = True
 
@@ -153,7 +154,7 @@ class ServiceManager:
         return self.units[name]
 
     def loaded(self):
-        """In memory: what runs or failed, what starts with the machine, and what such a unit wants."""
+        """Returns the units that systemd would have loaded: active, failed or enabled units, and those they want."""
         loaded = [one for one in self.units.values() if one.enabled or one.state != "inactive"]
         wanted = [self.unit(name) for one in loaded for name in one.get("Unit", "Wants").split()
                   if name.endswith(".service")]
@@ -203,4 +204,4 @@ class ServiceManager:
         def given_up():
             self.units[name].signal(signal.SIGKILL)
             return self.units[name].state == "failed"
-        until(given_up, f"{name} gives up")
+        until(given_up, f"{name} reaches its start limit")

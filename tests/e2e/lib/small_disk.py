@@ -1,6 +1,7 @@
-"""Members whose data lies on a small file system of its own, which a test fills and empties. The program that uses it
-runs in a mount namespace of its own, so nothing stays mounted; where the system allows none, its tests are skipped
-loudly."""
+"""Runs members on small, separate file systems that a test can fill and empty.
+
+The test program runs in its own mount namespace, so no mounts are left behind. If the system does not allow that, the
+tests are skipped with a message."""
 
 import contextlib
 import os
@@ -15,8 +16,8 @@ MARK = "RAFTD_E2E_OWN_MOUNTS"
 
 
 def enter_own_mounts():
-    """Starts this program again in a mount namespace of its own (and a user namespace, for who isn't root), when the
-    system allows that. Called first of all."""
+    """Re-executes this program in a new mount namespace (and a user namespace, if needed), if the system allows it.
+    Call this function before anything else."""
     if MARK in os.environ:
         return
     for flags in (["-m"], ["-Urm"]):
@@ -29,8 +30,8 @@ def enter_own_mounts():
 
 
 def mount_skip_reason():
-    """Empty when file systems can be mounted here."""
-    return "" if os.environ.get(MARK) else "neither root nor a user namespace may mount here"
+    """Returns the reason why file systems cannot be mounted, or an empty string if they can."""
+    return "" if os.environ.get(MARK) else "mounting requires root or a user namespace"
 
 
 def mount_image(image, at):
@@ -60,7 +61,7 @@ def mount(kind, at, size_mib, work, mkfs_options=()):
 
 
 class SmallDisks(Cluster):
-    """A cluster whose members each have a disk of their own: cluster.fill(name) leaves no byte on it."""
+    """A cluster in which each member has its own small file system."""
 
     def __init__(self, nodes, size_mib=40, kind="tmpfs", reserve="6MiB"):
         super().__init__(nodes, start=False)
@@ -81,7 +82,7 @@ class SmallDisks(Cluster):
             data.symlink_to(disk / "data")
             self.configure(name, "log", disk_free_min="12MiB", disk_free_reserve=self.reserve)
             self.configure(name, "snapshot", wal_keep_bytes="4MiB")
-            # So that an end of the mount isn't missed: what isn't the disk's fault is not to look like it.
+            # A generous timeout avoids spurious elections, which could be mistaken for effects of the full disk.
             self.configure(name, "raft", election_timeout="1s")
         self.run("start")
         self.run("wait", "healthy")
@@ -100,7 +101,7 @@ class SmallDisks(Cluster):
         return room.f_bavail * room.f_frsize
 
     def fill(self, name, leave=0):
-        """Takes all but `leave` bytes, as another program on that disk would."""
+        """Fills the member's disk until only `leave` bytes are free, as another program on that disk might."""
         with open(self.disks[name] / "filler", "ab") as file:
             block = bytes(1 << 16)
             while self.free(name) > leave:

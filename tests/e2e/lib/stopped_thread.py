@@ -1,5 +1,5 @@
-"""Stops one thread of a process while the others go on: a member whose disk thread is stopped has a disk that hangs,
-for as long as the test likes, on any machine that lets it trace its own descendants."""
+"""Suspends one thread of a process with ptrace. Suspending a member's disk thread simulates a stalled disk on any
+machine that lets a process trace its descendants."""
 
 import contextlib
 import ctypes
@@ -16,7 +16,7 @@ WAIT_ALL = 0x40000000
 
 
 def adopt_daemons():
-    """Daemons that are started from now on stay descendants of this program, which some systems ask for."""
+    """Makes this process a subreaper, so daemons remain its descendants. Some systems require that for ptrace."""
     LIBC.prctl(SUBREAPER, 1, 0, 0, 0)
 
 
@@ -35,7 +35,7 @@ def thread_of(pid, name):
 
 @contextlib.contextmanager
 def held(pid, name):
-    """Holds that thread for the time of the block. OSError when the system doesn't let us."""
+    """Suspends the named thread for the duration of the block. Raises OSError if ptrace is not permitted."""
     thread = thread_of(pid, name)
     ptrace(SEIZE, thread)
     try:
@@ -48,7 +48,7 @@ def held(pid, name):
 
 
 def skip_reason():
-    """Why this system doesn't let us; empty when it does."""
+    """Returns the reason why ptrace is unavailable, or an empty string if it works."""
     adopt_daemons()
     child = os.fork()
     if child == 0:

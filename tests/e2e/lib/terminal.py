@@ -1,4 +1,4 @@
-"""Commands as somebody at a terminal runs them."""
+"""Runs raftctl interactively on a pseudoterminal."""
 
 import contextlib
 import os
@@ -9,17 +9,17 @@ from cluster import ENVIRONMENT, TIMEOUT
 
 
 def run_on_tty(folder, answer, *arguments):
-    """(exit code, what was seen) of somebody who types `answer` at the question, or what it returns then."""
+    """Types `answer` (or its result, if it is callable) at the confirmation prompt. Returns (exit code, output)."""
     mine, theirs = pty.openpty()
     with open(mine, "r+b", buffering=0) as screen, \
          subprocess.Popen(["raftctl", *map(str, arguments)], cwd=folder, env=ENVIRONMENT, stdin=theirs, stdout=theirs,
                           stderr=theirs) as command:
         os.close(theirs)
         seen = b""
-        with contextlib.suppress(OSError):  # how a terminal ends whose program has gone
+        with contextlib.suppress(OSError):  # reading a terminal fails once its program has exited
             while more := screen.read(4096):
                 seen += more
-                if answer is not None and (b"to go on: " in seen or b"[y/N] " in seen):
+                if answer is not None and (b"to continue: " in seen or b"[y/N] " in seen):
                     screen.write((answer() if callable(answer) else answer).encode() + b"\n")
                     answer = None
         return command.wait(TIMEOUT), seen.decode()

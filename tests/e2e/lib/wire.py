@@ -1,4 +1,4 @@
-"""Just enough of docs/protocol.md to say what raftctl never would."""
+"""A minimal implementation of docs/protocol.md, for sending frames that raftctl never sends."""
 
 import ctypes
 import socket
@@ -24,13 +24,13 @@ def frame(kind, stream, fixed, rest=b""):
 
 
 def hello():
-    """Magic 0x52414654, versions 1 to 1, in protobuf."""
+    """Returns a Hello frame: magic 0x52414654 and versions 1 to 1, encoded as protobuf."""
     message = bytes.fromhex("08d48c8592051001" "1801")
     return frame(1, 0, struct.pack("<I", 4 + len(message)) + message)
 
 
 def greet(where):
-    """A connection that has greeted."""
+    """Connects to `where`, completes the handshake, and returns the socket."""
     connection = socket.create_connection(where, timeout=60)
     connection.sendall(hello())
     assert receive(connection)[0] == HELLO_ACCEPT
@@ -38,7 +38,7 @@ def greet(where):
 
 
 def status(stream):
-    """The shortest question there is; its answer has some KiB."""
+    """Returns a status request, the shortest request. Its response has a few KiB."""
     return frame(40, stream, struct.pack("<I", 6) + bytes.fromhex("0a00"))
 
 
@@ -54,12 +54,12 @@ def put_checkpoint(stream, upto, size, sha256, data):
 
 
 def follow(stream):
-    """Opens a tail that follows the log, and lets nothing come."""
+    """Returns a request that opens a following tail with no flow-control credit."""
     return frame(34, stream, struct.pack("<IIIIQQQ", 40, 1, 1, 0, 0, 0, 0))
 
 
 def append(stream, count, body, body_bytes=None, body_checksum=None):
-    """A batch of `count` records, as a run of its own."""
+    """Returns a frame that appends a batch of `count` records as a separate run."""
     draft = struct.pack("<IBBHII6QQ2QQ", len(body) if body_bytes is None else body_bytes, 1, 0, 0, count, 0,
                         0, 0, 0, 0, 0, 0, checksum(body) if body_checksum is None else body_checksum, 0, 0, 0)
     return frame(32, stream, struct.pack("<IIQ", 112, 1, 0) + draft, body)
@@ -76,13 +76,13 @@ def exactly(connection, count):
 
 
 def receive(connection):
-    """(type, payload) of the next frame."""
+    """Reads the next frame and returns (type, payload)."""
     length, kind = struct.unpack("<IH10x", exactly(connection, 16))
     return kind, exactly(connection, length - 16)
 
 
 def append_done(connection):
-    """[(stream, code, first LSN)] of the next answer."""
+    """Reads the next append response and returns [(stream, code, first LSN)]."""
     kind, payload = receive(connection)
     assert kind == 33, kind
     size, count = struct.unpack_from("<II", payload)
