@@ -1,7 +1,8 @@
-// bench_archive DIR [--record BYTES] [--megabytes N] [--rounds N] [--level N]: how fast one thread archives
-// records that can't be compressed, and reads the archive back, and, in turns, what it can't be faster than:
-// the same bytes only written and synced, and only hashed. One line of JSON; rates are of the content, by CPU
-// time and by the clock.
+// Measures how fast one thread archives incompressible records and reads them back. As upper bounds, it also
+// measures writing and syncing the same bytes, and hashing them. Prints one line of JSON with the rates of
+// uncompressed content per CPU second and per wall-clock second.
+//
+// usage: bench_archive DIR [--record BYTES] [--megabytes N] [--rounds N] [--level N]
 #include <openssl/evp.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -26,7 +27,7 @@ struct NullLog final : LogSink {
     void write(LogLevel, std::string_view) override {}
 };
 
-/// Of one measurement, in all rounds; each as seconds.
+/// The total time of one measurement over all rounds, in seconds.
 struct Timing {
     double cpu = 0, wall = 0;
 };
@@ -47,7 +48,7 @@ void measure(Timing& sum, Work&& work) {
     sum.wall += wall() - wall_before;
 }
 
-/// A log of batches of one random record each.
+/// Returns a log whose batches each contain one random record.
 std::vector<std::byte> make_log(uint64_t bytes, uint64_t record_bytes, LogPoint& end) {
     Random random(1);
     std::vector<std::byte> log;
@@ -92,7 +93,7 @@ public:
     }
 
 private:
-    static constexpr uint64_t kWriteBytes = 1u << 20;  // as the daemon does
+    static constexpr uint64_t kWriteBytes = 1u << 20;  // the same as in the daemon
 
     void write() {
         const std::string path = dir_ + "/floor";

@@ -1,4 +1,4 @@
-// `--name value` arguments of the benchmark programs.
+// Parses the `--name value` arguments of the benchmark programs.
 #pragma once
 
 #include <cstdio>
@@ -40,6 +40,7 @@ private:
     std::map<std::string, std::string> values_;
 };
 
+/// Prints `json` and returns the exit code: 0 if `error` is empty, and 1 otherwise.
 inline int print_result(const std::string& json, const std::string& error) {
     std::puts(json.c_str());
     return error.empty() ? 0 : 1;

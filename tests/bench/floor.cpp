@@ -1,11 +1,14 @@
-// The floor under any replicated log on this machine: a leader and two followers that take framed appends
-// over TCP, write what came in groups to a zero-filled file, fdatasync, and answer when two of three have it.
-// The same frames, the same threads (loop, disk) and the same load generator as ours, but no terms, no
-// checksums on the way, no log that could be read again. What raftd needs beyond this is the price of being a
-// log. It forgets, too: it writes over the same file again and again, which many disks do at twice the rate
-// of new blocks. With --keep 1 all that was written stays until the end.
+// A baseline for any replicated log on this machine. A leader and two followers receive framed appends over
+// TCP, write them to a zero-filled file with group commit, and respond when two of the three have synced. The
+// baseline uses the same frames, threads (loop and disk) and load generator as raftd, but it has no terms,
+// verifies no checksums and cannot read its log back. The difference from raftd is the cost of these
+// features.
 //
-// bench_floor --dir DIR [--keep 1] [options of bench_load]: starts the three, runs one load, prints its JSON.
+// By default, the baseline overwrites the same file repeatedly, which many disks do twice as fast as writing
+// new blocks. With --keep 1, it keeps all data until it exits.
+//
+// usage: bench_floor --dir DIR [--keep 1] [options of bench_load]
+// Starts the three members, runs one load and prints the result as JSON.
 #include <arpa/inet.h>
 #include <fcntl.h>
 #include <netinet/in.h>
@@ -49,7 +52,7 @@ constexpr uint64_t kBlock = 4096;
     ::_exit(1);
 }
 
-/// One group at a time: written at the next block, synced, told by an eventfd.
+/// Writes and syncs one block-aligned group at a time on a thread, and signals completion through an eventfd.
 class GroupCommitDisk {
 public:
     GroupCommitDisk(std::string dir, bool keep)
@@ -65,7 +68,7 @@ public:
     }
     bool is_busy() const { return busy_; }
     int descriptor() const { return event_fd_; }
-    /// Takes all of `bytes`.
+    /// Starts writing `bytes` as one group and clears `bytes`.
     void write(std::string& bytes) {
         busy_ = true;
         {
@@ -76,7 +79,7 @@ public:
         bytes.clear();
         work_.notify_one();
     }
-    /// Bytes synced by the group that has ended.
+    /// Returns the size of the group that has been synced, or 0 if no group has completed.
     uint64_t finish() {
         uint64_t count = 0;
         if (::read(event_fd_, &count, sizeof count) != sizeof count) return 0;
@@ -85,11 +88,11 @@ public:
     }
 
 private:
-    /// Without a name, and never closed: it goes with this process.
+    /// Creates an unlinked file, which is deleted when the process exits.
     int new_file() const {
         std::string path = dir_ + "/floor.XXXXXX";
         const int file = ::mkostemp(path.data(), O_CLOEXEC);
-        if (file < 0 || ::unlink(path.c_str()) != 0) die("a file of the baseline");
+        if (file < 0 || ::unlink(path.c_str()) != 0) die("cannot create the baseline's file");
         return file;
     }
     void run() {
@@ -108,7 +111,8 @@ private:
         }
     }
 
-    /// The blocks of a new file are only reserved: zeros would have to be written as well.
+    /// Restarts at offset 0. With --keep, preallocates a new file, because zero-filling would double the
+    /// writes.
     void wrap_around() {
         at_ = 0;
         if (!keep_) return;
@@ -164,7 +168,7 @@ void send_all(int socket, std::string_view bytes) {
     }
 }
 
-/// Appends what is there; false at the end of the stream.
+/// Appends the available bytes to `into`. Returns false at the end of the stream.
 bool receive_into(int socket, std::string& into) {
     size_t before = into.size();
     into.resize(before + (256u << 10));
@@ -173,7 +177,7 @@ bool receive_into(int socket, std::string& into) {
     return received > 0;
 }
 
-/// Tells the parent that the file is there: what that took is no part of the measurement.
+/// Tells the parent that the file has been created, so that the measurement excludes the setup.
 void signal_ready(int ready) {
     if (::write(ready, "r", 1) != 1) die("ready");
 }
@@ -251,7 +255,8 @@ private:
     }
 
     void read_appends(Client& client) {
-        // The load is over. What this process took is still to be read, so it waits to be killed.
+        // When the load ends, wait to be killed, because the parent still has to read this process's CPU
+        // time.
         while (!receive_into(client.socket, client.in)) ::pause();
         size_t at = 0;
         FrameHeader header{};
@@ -298,11 +303,11 @@ private:
     std::vector<std::unique_ptr<Client>> clients_;
     std::string to_replicate_, to_write_;
     std::deque<PendingAppend> pending_;
-    std::array<uint64_t, 3> synced_{};  // followers, then this one
+    std::array<uint64_t, 3> synced_{};  // the two followers, then the leader
     uint64_t appended_ = 0, last_lsn_ = 0;
 };
 
-/// Of all these processes, in seconds.
+/// Returns the total CPU time of `processes` in seconds.
 double total_cpu_seconds(const std::vector<pid_t>& processes) {
     double total = 0;
     for (pid_t process : processes) {
@@ -314,7 +319,8 @@ double total_cpu_seconds(const std::vector<pid_t>& processes) {
     return total;
 }
 
-/// Bytes that the disk below `dir` was given so far. What /proc says of a process counts whole folios.
+/// Returns the bytes written so far to the device that holds `dir`. The per-process counters in /proc are
+/// unsuitable because they count whole folios.
 uint64_t device_bytes_written(const std::string& dir) {
     struct stat info {};
     if (::stat(dir.c_str(), &info) != 0) die("stat");
@@ -362,7 +368,7 @@ int main(int argc, char** argv) {
     }));
     char one = 0;
     for (size_t i = 0; i < children.size(); ++i)
-        if (::read(ready[0], &one, 1) != 1) die("a member of the baseline");
+        if (::read(ready[0], &one, 1) != 1) die("cannot start a baseline member");
 
     bench::LoadOptions options = arguments.load_options();
     options.address = "127.0.0.1:" + std::to_string(ports[0]);
@@ -374,6 +380,6 @@ int main(int argc, char** argv) {
     result.servers_written = device_bytes_written(dir) - written_before;
     for (pid_t child : children) ::kill(child, SIGKILL);
     for (pid_t child : children) ::waitpid(child, nullptr, 0);
-    ::sync();  // what went with their files isn't to disturb whatever is measured next
+    ::sync();  // keep the deletion of the files from disturbing the next measurement
     return bench::print_result(bench::to_json(options, result), result.error);
 }

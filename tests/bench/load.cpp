@@ -46,7 +46,7 @@ double cpu_seconds() {
     return seconds(used.ru_utime) + seconds(used.ru_stime);
 }
 
-/// A connection with its two buffers.
+/// A nonblocking connection with send and receive buffers.
 struct Connection {
     ~Connection() {
         if (socket >= 0) ::close(socket);
@@ -59,7 +59,7 @@ struct Connection {
         ::inet_pton(AF_INET, address.substr(0, colon).c_str(), &to.sin_addr);
         to.sin_port = htons(static_cast<uint16_t>(std::atoi(address.c_str() + colon + 1)));
         if (::connect(socket, reinterpret_cast<const sockaddr*>(&to), sizeof to) != 0) {
-            error = "connect to " + address + ": " + std::strerror(errno);
+            error = "cannot connect to " + address + ": " + std::strerror(errno);
             return false;
         }
         int on = 1;
@@ -78,7 +78,7 @@ struct Connection {
         sent = 0;
         return true;
     }
-    /// False when the other end has gone.
+    /// Receives the available bytes. Returns false if the peer has disconnected.
     bool fill() {
         if (begin > 0) {
             in.erase(0, begin);
@@ -90,7 +90,7 @@ struct Connection {
         in.resize(before + static_cast<size_t>(std::max<ssize_t>(received, 0)));
         return received > 0 || (received < 0 && (errno == EAGAIN || errno == EINTR));
     }
-    /// The next whole frame's payload.
+    /// Extracts the next frame. Returns false if no complete frame is buffered.
     bool next(FrameHeader& header, ByteView& payload) {
         if (in.size() - begin < sizeof header) return false;
         std::memcpy(&header, in.data() + begin, sizeof header);
@@ -116,7 +116,7 @@ struct Connection {
         ByteView payload;
         if (!flush() || !wait(header, payload) ||
             header.type != static_cast<uint16_t>(FrameType::hello_accept)) {
-            error = "no handshake";
+            error = "handshake failed";
             return false;
         }
         return true;
@@ -132,7 +132,7 @@ struct Connection {
 class LoadGenerator {
 public:
     explicit LoadGenerator(const LoadOptions& options) : options_(options), random_(options.seed) {
-        // Streams are reused long after they were answered.
+        // A slot is reused only long after its response has arrived.
         size_t slots = 1;
         while (slots < options.in_flight * 2 + 1024) slots *= 2;
         pending_.resize(slots);
@@ -171,7 +171,8 @@ private:
             int64_t now = now_ns();
             if (now < stop_) send_due(now);
             if (now >= stop_ && in_flight_ == 0) break;
-            if (in_flight_ > 0 && now - last_response > 10'000'000'000) result_.error = "no answer for 10 s";
+            if (in_flight_ > 0 && now - last_response > 10'000'000'000)
+                result_.error = "no response for 10 s";
             for (size_t i = 0; i < connections_.size(); ++i) {
                 if (!connections_[i]->flush()) result_.error = "connection lost";
                 poll_fds[i] = {connections_[i]->socket,
@@ -207,7 +208,7 @@ private:
 
     void send_one(Connection& connection, int64_t scheduled) {
         uint64_t number = sent_++;
-        uint64_t stamp = number ^ (options_.seed << 40);  // every record is another one
+        uint64_t stamp = number ^ (options_.seed << 40);  // makes every record unique
         std::memcpy(record_.data(), random_bytes_.data() + random_.next() % kRandomBytes, record_.size());
         std::memcpy(record_.data(), &stamp, std::min(sizeof stamp, record_.size()));
         ByteView record(record_);
@@ -283,13 +284,13 @@ private:
     std::vector<std::unique_ptr<Connection>> connections_;
     std::vector<Pending> pending_;
     std::vector<std::byte> body_, record_;
-    std::vector<std::byte> random_bytes_;  // records are pieces of them, from any place: they don't compress
+    std::vector<std::byte> random_bytes_;  // records are random slices, so they are incompressible
     std::vector<int64_t> latencies_;
     uint64_t sent_ = 0, in_flight_ = 0;
     int64_t start_ = 0, count_from_ = 0, stop_ = 0;
 };
 
-/// Sums the records of one TailData; false when an LSN is missing.
+/// Adds the records of one TailData frame to `result`. Returns false if an LSN is missing.
 bool sum_entries(ByteView entries, TailResult& result) {
     EntryCursor cursor(entries);
     while (const EntryHeader* header = cursor.next()) {
@@ -318,7 +319,7 @@ TailResult run_tail(const std::string& address) {
     constexpr uint64_t kCredit = 16u << 20;
     TailOpen open{};
     open.size = sizeof open;
-    open.flags = kTailLinearizable;  // also of a member that is behind: all that was acknowledged before
+    open.flags = kTailLinearizable;  // even a lagging member returns all acknowledged records
     open.from = TailFrom::first;
     open.credit = kCredit;
     connection.put(make_frame(FrameType::tail_open, 1, fixed_bytes(open)));
@@ -329,7 +330,7 @@ TailResult run_tail(const std::string& address) {
         TailData data{};
         TailEnd end{};
         if (!connection.wait(header, payload)) {
-            result.error = "the stream broke off";
+            result.error = "the stream ended unexpectedly";
         } else if (header.type == static_cast<uint16_t>(FrameType::tail_end) && read_fixed(payload, end)) {
             if (end.code != TailCode::end)
                 result.error = "tail ended with " + std::to_string(static_cast<uint32_t>(end.code));

@@ -1,6 +1,7 @@
-// A load generator that speaks the client protocol by hand, so that what it measures is the server: one
-// thread, a few connections, single-record batches. Closed loop (so many in flight) or open loop: each append
-// has its intended send time, and its latency counts from then, sent or not (no coordinated omission).
+// A single-threaded load generator that sends single-record batches. It implements the client protocol
+// directly, so that it measures the server and not the client library. In a closed loop, it keeps a fixed
+// number of appends in flight. In an open loop, it measures each latency from the scheduled send time, which
+// avoids coordinated omission.
 #pragma once
 
 #include <cstdint>
@@ -11,29 +12,30 @@ namespace raftd::bench {
 
 struct LoadOptions {
     std::string address;     // 127.0.0.1:PORT
-    bool hello = true;       // shake hands first; the floor doesn't
-    uint32_t in_flight = 1;  // closed loop; open loop: the most that may be unanswered
+    bool hello = true;       // perform the handshake; bench_floor has none
+    uint32_t in_flight = 1;  // appends in flight; in an open loop, the maximum
     uint32_t connections = 1;
     uint32_t record_bytes = 256;
-    double rate = 0;  // appends a second; 0: closed loop
+    double rate = 0;  // appends per second; 0 selects a closed loop
     double seconds = 5;
-    double warm_up = 1;  // not counted
+    double warm_up = 1;  // seconds before the measurement starts
     uint64_t seed = 1;
 };
 
 struct LoadResult {
-    std::string error;          // empty: fine
-    uint64_t acknowledged = 0;  // all, warm-up too
+    std::string error;          // empty on success
+    uint64_t acknowledged = 0;  // including the warm-up
     uint64_t refused = 0;
     uint64_t content = 0;  // sum of the checksums of all acknowledged records
     uint64_t counted = 0;  // acknowledged after the warm-up
     double seconds = 0;
     double per_second = 0, p50_us = 0, p99_us = 0, p999_us = 0, max_us = 0, mean_us = 0;
-    double cpu_seconds = 0;  // of the generator
-    // Of the baseline's members, warm-up included; raftd's are measured from outside.
+    double cpu_seconds = 0;  // CPU time of the generator
+    // Only bench_floor sets these fields, which include the warm-up. raftd is measured externally.
     double servers_cpu_seconds = 0;
-    uint64_t servers_written = 0;  // bytes, to the disk
+    uint64_t servers_written = 0;  // bytes written to disk
 };
+/// Sends appends to one member for the warm-up and the measurement period. Blocks until they complete.
 LoadResult run_load(const LoadOptions& options);
 
 struct TailResult {
@@ -41,7 +43,7 @@ struct TailResult {
     uint64_t records = 0, bytes = 0, content = 0, last_lsn = 0;
     double seconds = 0, megabytes_per_second = 0;
 };
-/// Reads the whole log of one member, checks that LSNs are dense, and sums the same checksums.
+/// Reads the entire log of one member, checks that no LSN is missing, and sums the record checksums.
 TailResult run_tail(const std::string& address);
 
 std::string to_json(const LoadOptions& options, const LoadResult& result);

@@ -1,6 +1,7 @@
-// bench_load append|tail --address HOST:PORT [--in-flight N] [--connections N] [--bytes N] [--rate N]
-// [--seconds S]
-// [--warm-up S] [--seed N]: one measurement of a running member, as one line of JSON.
+// Runs one measurement against a running member and prints the result as one line of JSON.
+//
+// usage: bench_load append|tail --address HOST:PORT [--in-flight N] [--connections N] [--bytes N]
+//        [--rate N] [--seconds S] [--warm-up S] [--seed N]
 #include <cstring>
 
 #include "tests/bench/arguments.h"

@@ -164,7 +164,7 @@ private:
         return store_->flush();
     }
 
-    /// From here on entries go to the log, which begins behind the archives.
+    /// Publishes a snapshot of the archives. Later entries go to the write-ahead log.
     Result<void> take_snapshot() {
         archiving_ = false;
         TRY_VOID(store_state());
@@ -246,7 +246,7 @@ Result<LongLogSummary> make_long_log(const std::string& path, const LongLogOptio
                                             .base = dir.base,
                                             .segment_bytes = options.segment_bytes,
                                             .salt_seed = 7}));
-    if (recovered.last.index != Index{0}) return error(Errc::conflict, path + ": has entries");
+    if (recovered.last.index != Index{0}) return error(Errc::conflict, path + ": the log is not empty");
     return LongLogBuilder(loop, std::move(dir), std::move(recovered), options).build();
 }
 

@@ -1,7 +1,5 @@
-// bench_long_log DATA_DIR [--records N] [--record-bytes B] [--batch-records N] [--archived-fraction F]
-// [--unstored N] [--producers N] [--segment-bytes B] [--archive-records N]: fills a new member's data
-// directory as if it had run for a long time (tests/bench/long_log.h), and prints what is in it as one line
-// of JSON.
+// bench_long_log fills a new member's data directory as if the member had run for a long time (see
+// tests/bench/long_log.h) and prints a summary as one line of JSON. Run it without arguments for its usage.
 #include <cstdio>
 #include <cstdlib>
 #include <map>

@@ -1,8 +1,8 @@
-// bench_reads HOST:PORT --kind get|time --first N --last N [--count N] [--warm-up N]
-// [--record-bytes B] [--seed N]: random reads of one record each of a log that bench_long_log made, one after
-// the other over one connection of the client's library; every answer is compared with what was asked for.
-//   get: by LSN, of [first, last]    time: the first record stamped at MS or later, of [first, last] ms
-// One line of JSON: microseconds from the question to the record.
+// bench_reads measures random single-record reads of a log that bench_long_log created. It sends the reads
+// sequentially through the client library, verifies each record, and prints the latencies in microseconds as
+// one line of JSON. Run it without arguments for its usage.
+//   --kind get:  reads a random LSN in [first, last].
+//   --kind time: reads the first record at or after a random time in [first, last], in milliseconds.
 #include <algorithm>
 #include <cstdio>
 #include <cstdlib>
@@ -27,13 +27,13 @@ int fail(const std::string& message) {
     return 1;
 }
 
-/// Empty: as it should be.
+/// Returns an error message, or an empty string if `record` is the expected record.
 std::string check_record(const ReadOptions& options, uint64_t value, const client::Record& record) {
     std::string text(options.record_bytes, '\0');
     fill_record(raw(record.lsn), text.data(), text.size());
-    if (as_text(record.data) != text) return "record " + std::to_string(raw(record.lsn)) + " has other bytes";
+    if (as_text(record.data) != text) return "record " + std::to_string(raw(record.lsn)) + " has wrong data";
     const uint64_t actual = options.kind == "get" ? raw(record.lsn) : record.timestamp_ms;
-    if (actual != value) return "asked for " + std::to_string(value) + ", got " + std::to_string(actual);
+    if (actual != value) return "expected " + std::to_string(value) + ", got " + std::to_string(actual);
     return {};
 }
 

@@ -1,5 +1,5 @@
-// Any bytes as an archive: refused, or all that is read of it follows by chain and body. The first byte says
-// how: 1 puts the checksums right first, so that the code after their check is reached.
+// Fuzzes the archive reader. The input must be rejected, or every returned entry must have a valid chain and
+// body. If the first byte is 1, the checksums are fixed first so that the code after their check is reached.
 #include "base/checksum.h"
 #include "snapshot/archive_reader.h"
 #include "tests/support/memory_files.h"

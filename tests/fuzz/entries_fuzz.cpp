@@ -1,4 +1,4 @@
-// Any bytes as entries that lie end to end, as they come from a peer, a file or a tail.
+// Fuzzes the parsing of concatenated entries, as they arrive from a peer, a file or a tail stream.
 #include "base/entry.h"
 
 using namespace raftd;

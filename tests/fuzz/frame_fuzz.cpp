@@ -1,5 +1,5 @@
-// Any bytes as a stream of frames: at worst they are refused, and they take no more memory than they have
-// bytes.
+// Fuzzes the parsing of a frame stream. Invalid input must be rejected without using more memory than its
+// size.
 #include "base/entry.h"
 #include "proto/client.h"
 #include "proto/frame.h"
@@ -16,7 +16,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
         if (header.length > remaining.size()) return 0;
         const ByteView payload = remaining.subspan(sizeof(header), header.length - sizeof(header));
         remaining = remaining.subspan(header.length);
-        // A wrong checksum ends the connection; go on here, or the fuzzer would never see what is behind it.
+        // A bad checksum normally closes the connection. Ignore it so that the fuzzer reaches the decoders.
         proto::check_payload(header, payload);
         proto::extract_message(payload);
         proto::AppendRequest append;

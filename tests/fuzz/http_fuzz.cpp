@@ -1,6 +1,5 @@
-// Any bytes as HTTP requests: whatever pieces they arrive in, they are the same requests, and each is refused
-// or understood. Then what the gate makes of their targets, hosts, visitors and bodies. And any bytes as its
-// file of tokens.
+// Fuzzes the HTTP parser, whose result must not depend on chunk boundaries. Also fuzzes the gateway's
+// routing, host check, authorization, record splitter and token file parser.
 #include "gateway/api/routes.h"
 #include "gateway/http/auth.h"
 #include "io/asio/http_parser.h"
@@ -64,7 +63,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
             gateway::parse_request(request.method, gateway::strip_authority(request.target), parsed);
         require(rejection.has_value() || parsed.route != nullptr);
         if (rejection) continue;
-        conf::Token token;  // nobody has one
+        conf::Token token;  // no tokens are configured
         require(gateway::authorize({}, request, parsed, token) || !parsed.route->permission);
     }
     if (const auto tokens = conf::parse_tokens(bytes)) {

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Writes the first inputs of the fuzz targets into tests/fuzz/corpus/: run once after a change of format.
+"""Writes the seed inputs of the fuzz targets to tests/fuzz/corpus/. Run this script after a format change.
 
-The bytes are made by hand here, not by the code under test; checksums are left 0 where only the fuzzer cares."""
+The inputs are encoded independently of the code under test. Most checksums are left at 0."""
 
 import json
 import pathlib
@@ -11,14 +11,14 @@ CORPUS = pathlib.Path(__file__).resolve().parent / "corpus"
 
 
 def entry(kind, body, records, index):
-    """An entry header of 96 bytes and its body (docs/formats.md)."""
+    """Returns a 96-byte entry header followed by the body (docs/formats.md)."""
     head = struct.pack("<IBBHII", len(body), kind, 0, 0, records, 0)
     head += struct.pack("<QQQQQQQ", 1, index, index, 1700000000000, 0, 0, 0)
     return head + bytes(24) + body
 
 
 def numbered(entry_bytes, producer, epoch, sequence):
-    """The same with the fields of a producer."""
+    """Returns a copy of an entry with the producer fields set."""
     head = bytearray(entry_bytes)
     struct.pack_into("<I", head, 12, epoch)
     struct.pack_into("<QQ", head, 48, producer, sequence)
@@ -31,19 +31,19 @@ def varint(number):
 
 
 def message(**fields):
-    """Of protobuf: f1=..., f2=..., each a number or bytes."""
+    """Encodes a protobuf message. The arguments f1, f2, ... are its fields, each an integer or bytes."""
     return b"".join(varint(int(name[1:]) << 3 | (0 if isinstance(value, int) else 2))
                     + (varint(value) if isinstance(value, int) else varint(len(value)) + value)
                     for name, value in fields.items())
 
 
 def command(number, request, index, **decided):
-    """An entry whose body is the control request of that number, and what the leader decided."""
+    """Returns a command entry with the control request `number` and the fields that the leader decided."""
     return entry(4, message(f1=message(**{f"f{number}": request}), **decided), 0, index)
 
 
 def configuration():
-    """A membership entry's body: one voter."""
+    """Returns the body of a membership entry with one voter."""
     info = struct.pack("<QQQ", 1, 2, 3) + b"".join(struct.pack("<I", len(t)) + t for t in (b"n1", b"h:1", b"h:2"))
     return struct.pack("<IIIQIIII", 1, 0, 1, 1, 0, 0, 0, 1) + info
 
@@ -53,7 +53,7 @@ def state_key(kind, number):
 
 
 def store(applied, keys):
-    """A store's content as tests/fuzz/state_fuzz.cpp reads it."""
+    """Encodes the contents of a store for tests/fuzz/state_fuzz.cpp."""
     pairs = b"".join(struct.pack("<B", len(k)) + k + struct.pack("<H", len(v)) + v for k, v in keys)
     return struct.pack("<BI", 0, applied) + pairs
 
@@ -85,7 +85,7 @@ def frame(kind, payload):
 
 
 def golden(name):
-    """A fixture's bytes: hex digits, `#` begins a comment."""
+    """Returns the bytes of a golden file, which consists of hex digits and `#` comments."""
     text = (CORPUS.parent.parent / "support" / "golden" / name).read_text()
     return bytes.fromhex("".join(line.split("#")[0] for line in text.splitlines()))
 
@@ -118,7 +118,7 @@ def genesis(restored):
 
 
 def boots_copies():
-    """Both copies, each with its length before it and without head and checksum, which the target adds."""
+    """Returns both copies of the boot state, length-prefixed. The fuzz target adds the headers and checksums."""
     content = struct.pack("<QQQQQQQQ", 7, 70, 1, 2, 5, 50, 1, 60)
     return b"".join(struct.pack("<HQ", 8 + len(content), version) + content for version in (4, 3))
 
@@ -128,24 +128,24 @@ def trailer():
 
 
 def append_entries(entries, count, prev):
-    """A peer's message as tests/fuzz/peer_fuzz.cpp reads it."""
+    """Encodes an AppendEntries message for tests/fuzz/peer_fuzz.cpp."""
     head = struct.pack("<BIIQQQQQQ", 16, 56, count, 1, 1 if prev else 0, prev, prev + count, prev, 9)
     return head + entries
 
 
 def identity():
-    """Without the checksum, which the target adds."""
+    """Returns an identity file. The fuzz target adds the checksum."""
     return (b'format = 1\ncluster_id = "%032x"\ncluster_name = "demo"\nid = 1\nname = "n1"\nincarnation = "%032x"\n'
             % (7, 5))
 
 
 def change(file, block, within, how, value):
-    """One change of a log as tests/fuzz/wal_fuzz.cpp reads it; how: 0 zeros, 1 another block, 2 bits."""
+    """Encodes a mutation for tests/fuzz/wal_fuzz.cpp. `how` is 0 to zero a block, 1 to copy one, 2 to flip bits."""
     return struct.pack("<BBHBB", file, block, within, how, value)
 
 
 def group(entries, count):
-    """A group header of 128 bytes (docs/formats.md) whose magic, place and checksum the target puts right."""
+    """Returns a group (docs/formats.md). The fuzz target fixes the header's magic, position and checksum."""
     head = struct.pack("<QQQQQ", 0, 1, 2, 0, 1) + struct.pack("<QQQ", 5, 1, 1)
     head += struct.pack("<QQQQQ", 0, 0, 0, 1, 0) + struct.pack("<QIIQ", 0, count, 0, 0)
     return head + entries
@@ -164,7 +164,7 @@ def state_file():
 
 
 def saved_state():
-    """Keys and values of the state that fits the folder of tests/fuzz/restore_fuzz.cpp: four entries, four records."""
+    """Returns state keys and values that match the backup in tests/fuzz/restore_fuzz.cpp (4 entries, 4 records)."""
     keys = [
         (b"f", struct.pack("<II16Q", 1, 1, 0, 4, 8, 70, 10, 1000, 5, 4, 2, 2, 2, 500, 0, 0, 0, 0)),
         (state_key(b"m", 1), struct.pack("<QQQQ", 1, 0, 0, 0)),
@@ -184,11 +184,11 @@ def main():
         "entries/noop_and_batch": entry(2, b"", 0, 1) + entry(1, body, count, 2),
         "archive/as_it_is": b"\x00" + golden("archive.hex"),
         "archive/checksums_put_right": b"\x01" + golden("archive.hex"),
-        "snapshot/genesis": b"\x00" + snapshot_manifest(),
+        "snapshot/manifest": b"\x00" + snapshot_manifest(),
         "snapshot/state": b"\x01" + state_file(),
         "snapshot/genesis": b"\x02" + genesis(False),
         "snapshot/genesis_restored": b"\x02" + genesis(True),
-        "snapshot/datadir/identity": b"\x04" + identity(),
+        "snapshot/identity": b"\x04" + identity(),
         "snapshot/boots_copies": b"\x05" + boots_copies(),
         "peer/append": append_entries(entry(2, b"", 0, 1) + entry(1, body, count, 2), 2, 0),
         "peer/append_configuration": append_entries(entry(3, configuration(), 0, 5), 1, 4),

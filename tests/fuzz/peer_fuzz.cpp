@@ -1,5 +1,5 @@
-// Any bytes as a message of another member, of the type that the first byte says: refused, or one whose
-// entries are all there, and which reads the same once it was written again.
+// Fuzzes the peer message decoder. The first byte is the frame type. An accepted message must contain all of
+// its entries and survive a round trip through the encoder.
 #include "daemon/peers/peer_codec.h"
 #include "proto/frame.h"
 #include "tests/fuzz/require.h"

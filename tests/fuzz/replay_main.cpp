@@ -1,8 +1,8 @@
-// Runs a fuzz target without a fuzzer: over the files of its corpus, and over damaged copies of them (each
-// byte changed, each prefix), so that every build's tests keep the targets alive. Exits by signal on a
-// finding.
+// Runs a fuzz target without libFuzzer, so that every build exercises the targets. The inputs are the corpus
+// files, every prefix of them, and copies with each byte corrupted. A failure kills the process with a
+// signal.
 //
-// usage: fuzz_replay TARGET FOLDER
+// usage: fuzz_replay TARGET DIRECTORY
 #include <cstdint>
 #include <cstdio>
 #include <filesystem>
@@ -23,7 +23,7 @@ const std::map<std::string, Target> kTargets{
     FUZZ_TARGETS(FUZZ_TARGET)};
 
 void run(Target target, const std::vector<uint8_t>& bytes) {
-    const std::vector<uint8_t> copy(bytes);  // its own allocation: a sanitizer sees one byte too many
+    const std::vector<uint8_t> copy(bytes);  // an exact allocation lets a sanitizer detect overreads
     target(copy.data(), copy.size());
 }
 
@@ -52,6 +52,6 @@ int main(int argc, char** argv) {
         run_with_corruptions(target->second, {text.begin(), text.end()});
         ++inputs;
     }
-    std::printf("%d inputs, each damaged at every byte and cut at every length\n", inputs);
+    std::printf("%d inputs, each corrupted at every byte and truncated at every length\n", inputs);
     return inputs > 0 ? 0 : 1;
 }

@@ -1,7 +1,7 @@
-// What a fuzz target expects of whatever it was given.
+// The assertion for fuzz targets.
 #pragma once
 
-/// Ends the process by a signal, which a fuzzer takes for a finding.
+/// Kills the process with a signal if `condition` is false, which the fuzzer reports as a crash.
 inline void require(bool condition) {
     if (!condition) __builtin_trap();
 }

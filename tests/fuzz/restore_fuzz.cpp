@@ -1,6 +1,6 @@
-// Any keys and values as the replicated state in a backup whose other files are good: refused, or restored,
-// whole or up to the record that the first byte says. In a backup as bytes (save_fuzz.cpp) the state's
-// SHA-256 stops every change of it; here the manifest names the state that is there.
+// Fuzzes the replicated state in an otherwise valid backup. If the first byte is not 0, it is the LSN to
+// restore to. In save_fuzz.cpp, the SHA-256 check rejects every change to the state, so this target updates
+// the manifest to match.
 #include "snapshot/backup/restore.h"
 
 #include "snapshot/datadir/cluster_config.h"
@@ -16,7 +16,7 @@ namespace {
 
 constexpr const char* kBackupDir = "/folder";
 
-/// A snapshot's folder without its state and CURRENT.
+/// A valid snapshot directory, except that the state file and CURRENT are missing.
 struct ValidBackupDir {
     fakes::MemoryFiles files;
     SnapshotManifest snapshot;
@@ -51,7 +51,7 @@ struct ValidBackupDir {
     }
 };
 
-/// The folder with these keys and values as its state.
+/// Adds a state file with the encoded key-value `pairs` to the directory and opens it as a backup.
 Result<BackupReader> open_backup_with_state(fakes::MemoryFiles& files, SnapshotManifest snapshot,
                                             ByteView pairs) {
     const StateFileHeader header{kStateFileMagic, snapshot.at, 0};

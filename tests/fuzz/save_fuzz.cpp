@@ -1,6 +1,5 @@
-// Any bytes as a backup: refused, or whole, and then nothing but its own names is read or written by a
-// restore. The first byte says how: 1 puts the sums of the tar's headers and the manifest's right first, so
-// that the code after their check is reached.
+// Fuzzes the backup reader and restore, which must not create files outside the data directory. If the first
+// byte is 1, the tar and manifest checksums are fixed first so that the code after their check is reached.
 #include "base/checksum.h"
 #include "snapshot/backup/restore.h"
 #include "tests/support/memory_files.h"
@@ -22,7 +21,7 @@ void fix_tar_checksums(std::string& tar) {
     }
 }
 
-/// CURRENT, which is the first file, has the checksum of the manifest that it names.
+/// Fixes the manifest checksum in CURRENT, which is the first file in the tar.
 void fix_manifest_checksum(std::string& tar) {
     const size_t space = tar.find(' ', kTarBlockBytes);
     if (space == std::string::npos || space > kTarBlockBytes + 99 || space + 17 > tar.size()) return;

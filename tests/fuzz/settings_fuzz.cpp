@@ -1,4 +1,5 @@
-// Any text as raftd.toml and cluster.toml: values or problems, never an exception.
+// Fuzzes the parsers of raftd.toml and cluster.toml, which must report problems without throwing an
+// exception.
 #include "conf/load.h"
 
 using namespace raftd;

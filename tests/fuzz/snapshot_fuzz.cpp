@@ -1,5 +1,5 @@
-// The small files of a data directory, by the first byte: a snapshot's manifest, its state, a genesis,
-// `boots` of both forms, `identity.toml`. Any bytes are refused, or the same again.
+// Fuzzes the small files of a data directory. The first byte selects the snapshot manifest, the state file,
+// the genesis, `identity.toml` or `boots`. Accepted input must survive a round trip.
 #include "base/checksum.h"
 #include "base/codec.h"
 #include "base/uuid.h"
@@ -42,7 +42,8 @@ void check_boots(ByteView file) {
             reparsed->boots.peers == boots.peers);
 }
 
-/// Two copies, each `u16 bytes`, version and content: head and sum are put right.
+/// Builds a boots file from two copies, each a u16 length, a version and content. Adds valid headers and
+/// checksums.
 void check_boots_copies(ByteReader reader) {
     std::vector<std::byte> file;
     for (int copy = 1; copy <= 2; ++copy) {
@@ -54,7 +55,7 @@ void check_boots_copies(ByteReader reader) {
         writer.put_bytes(content);
         writer.put(checksum(writer.view()));
         file.insert(file.end(), writer.view().begin(), writer.view().end());
-        file.resize(static_cast<size_t>(copy) * (16u << 10));  // the least that a copy's half has
+        file.resize(static_cast<size_t>(copy) * (16u << 10));  // the minimum size of a copy
     }
     check_boots(file);
 }

@@ -1,5 +1,5 @@
-// Any bytes as the content of the state's store, and any bytes as committed entries: damage is found or the
-// values make sense, and no entry that a client could have caused fails a check.
+// Fuzzes the replicated state with arbitrary store contents and arbitrary committed entries. Loading must
+// detect corruption or yield a consistent state, and no entry that a client could cause may fail a check.
 #include "daemon/state/state.h"
 
 #include "base/codec.h"
@@ -18,7 +18,7 @@ constexpr daemon::StateLimits kLimits{
     .retention = {.cursors_max = 2, .checkpoints_max = 2, .uploads_max = 2, .upload_idle_bytes_max = 500},
     .evicted_max = 3};
 
-/// Loading what a state says of itself gives that state.
+/// Checks that encoding and reloading `state` preserves its digest.
 void check_round_trip(const daemon::State& state) {
     snapshot::MemoryStore store;
     if (!store.write(state.encode())) __builtin_trap();

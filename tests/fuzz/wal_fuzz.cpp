@@ -1,6 +1,8 @@
-// The write-ahead log's files, by the first byte: 0, changes of a good log, found or harmless: never another
-// entry, and what a repair puts right stays right; 1, the same with all checksums put right after the
-// changes; 2, any bytes as a group; 3, any bytes as a footer.
+// Fuzzes the write-ahead log files. The first byte selects the mode:
+//   0: Mutate a valid log. Reads must never return a wrong entry, and repairs must persist.
+//   1: Mutate a valid log, and then fix its checksums.
+//   2: Parse the input as a group.
+//   3: Parse the input as a footer.
 #include <map>
 
 #include "base/checksum.h"
@@ -29,10 +31,10 @@ Options fuzz_wal_options() {
     return options;
 }
 
-/// Some segments in several terms, and what they hold.
+/// A valid log of several segments and terms, with a copy of its entries.
 struct ValidLog {
     std::map<std::string, std::string> files;
-    std::vector<LogPoint> points{LogPoint{}};  // behind entry 0, 1, ...
+    std::vector<LogPoint> points{LogPoint{}};  // points[i] is the position after entry i
     std::vector<std::vector<std::byte>> entries{{}};
 
     ValidLog() {
@@ -84,7 +86,7 @@ void store_at(std::string& file, size_t offset, const T& value) {
     std::memcpy(file.data() + offset, &value, sizeof value);
 }
 
-/// One change: bits of a byte, zeros, or a block that was written in another one's place.
+/// Applies one mutation: zeroes a block, overwrites it with another block, or flips bits in one byte.
 void mutate_files(std::map<std::string, std::string>& files, ByteReader& reader) {
     auto file = files.begin();
     std::advance(file, reader.get<uint8_t>() % files.size());
@@ -122,7 +124,7 @@ void fix_segment_checksums(const std::string& path, std::string& file) {
     }
 }
 
-/// Reads on from the first entry; what comes is the good log's, or at least follows (`known`: which).
+/// Reads the log from its first entry. If `must_match` is true, every entry must match the valid log.
 void check_readable_entries(io::Files& files, bool must_match) {
     auto walk = OfflineReader::open(files, fuzz_wal_options());
     if (!walk) return;
@@ -146,7 +148,7 @@ void check_readable_entries(io::Files& files, bool must_match) {
     }
 }
 
-/// Repairs each hole of a sealed segment, with what stood there.
+/// Repairs `hole` with the original entries. Returns false if that fails or the segment is not sealed.
 bool repair_known_hole(io::Files& files, const RecoveredFiles& recovered_files, const Hole& hole) {
     const ValidLog& log = valid_log();
     for (size_t i = 0; i + 1 < recovered_files.segments.size(); ++i) {
@@ -193,12 +195,12 @@ void check_log(ByteReader& reader, bool must_match) {
         for (const Hole& remaining : after->holes) require(remaining.from != hole.from);
     }
     check_readable_entries(files, must_match);
-    RecoveryResult repaired;  // as a start does
+    RecoveryResult repaired;  // as at startup
     auto started = recover(files, fuzz_wal_options(), repaired, RecoveryMode::repair);
     require(!must_match || (started.has_value() && repaired.last == recovered.last));
 }
 
-/// A header and what follows it, its chain and its checksums put right as far as there are entries.
+/// Parses the input as a group, after fixing the chain and the checksums of its header and entries.
 void check_group(ByteReader& reader) {
     const ByteView input = reader.remaining();
     if (input.size() < sizeof(GroupHeader)) return;

@@ -18,11 +18,11 @@ pb::Snapshots make_snapshots(const std::string& name,
     return snapshots;
 }
 
-TEST(SnapshotTake, TellsWhoHasAnotherArchive) {
+TEST(ArchiveDifferences, ReportsMembersWithDifferentArchives) {
     EXPECT_TRUE(find_archive_differences({}).empty());
     EXPECT_TRUE(find_archive_differences(
                     {make_snapshots("n1", {{1, 20, 'a'}, {21, 40, 'b'}}),
-                     make_snapshots("n2", {{21, 40, 'b'}, {41, 50, 'c'}}),  // trimmed, and further
+                     make_snapshots("n2", {{21, 40, 'b'}, {41, 50, 'c'}}),  // trimmed, and ahead of n1
                      make_snapshots("n3", {})})
                     .empty());
     const auto other_hash =

@@ -1,5 +1,5 @@
-// The file that a backup makes: complete under its name, or not there, whenever the power is cut; and if a
-// member sends something that isn't a backup, it never gets the name.
+// Verifies that a backup file is either complete or absent after a power loss, and that invalid data from a
+// member never gets the final file name.
 #include <gtest/gtest.h>
 
 #include "cli/files/backup_file.h"
@@ -28,7 +28,7 @@ Result<void> write_backup_contents(BackupFile& file, const BackupContents& conte
     TRY_VOID(file.open(force));
     for (const auto& [name, content] : contents) {
         TRY_VOID(file.begin_file(name, content.size()));
-        // In parts, as they come.
+        // Write in chunks, as the data arrives from the network.
         for (size_t at = 0; at < content.size(); at += 700)
             TRY_VOID(file.write(as_bytes(content).subspan(at, std::min<size_t>(700, content.size() - at))));
     }
@@ -54,7 +54,7 @@ std::vector<std::string> list_backup_dir(sim::SimStorage& storage) {
     return storage.list("/backup", err);
 }
 
-TEST(BackupFileInfo, IsReadBackAndKeepsNothingElse) {
+TEST(BackupFile, LeavesOnlyTheSyncedFileAndOverwritesOnlyWithForce) {
     sim::SimStorage storage = empty_backup_disk();
     sim::SimFiles files(storage);
     auto result = save_test_backup(files, sample_backup_files());
@@ -68,8 +68,8 @@ TEST(BackupFileInfo, IsReadBackAndKeepsNothingElse) {
     EXPECT_EQ(list_backup_dir(storage), std::vector<std::string>{"save"});
 }
 
-// In a folder for all somebody could have made it, and would read what is written there.
-TEST(BackupFileInfo, WritesIntoNoFileThatWasThere) {
+// In a world-writable directory, another user could have created the file in order to read the backup.
+TEST(BackupFile, NeverWritesToExistingTemporaryFile) {
     sim::SimStorage storage = empty_backup_disk();
     sim::SimFiles files(storage);
     int err = 0;
@@ -81,8 +81,8 @@ TEST(BackupFileInfo, WritesIntoNoFileThatWasThere) {
     EXPECT_EQ(list_backup_dir(storage), std::vector<std::string>{"save.7.unfinished"});
 }
 
-// A backup takes long: the name may be somebody else's by then.
-TEST(BackupFileInfo, AFileMadeMeanwhileIsNeverReplaced) {
+// A backup takes a long time, so another process may create the target file in the meantime.
+TEST(BackupFile, ReplacesConcurrentlyCreatedFileOnlyWithForce) {
     for (bool force : {false, true}) {
         sim::SimStorage storage = empty_backup_disk();
         sim::SimFiles files(storage);
@@ -105,7 +105,7 @@ TEST(BackupFileInfo, AFileMadeMeanwhileIsNeverReplaced) {
     }
 }
 
-TEST(BackupFileInfo, WhatIsNoSaveGetsNoName) {
+TEST(BackupFile, DiscardsInvalidBackup) {
     for (size_t i = 0; i < sample_backup_files().size(); ++i) {
         BackupContents corrupt = sample_backup_files();
         corrupt[i].second[corrupt[i].second.size() / 2] ^= 4;
@@ -124,7 +124,7 @@ TEST(BackupFileInfo, WhatIsNoSaveGetsNoName) {
     }
 }
 
-TEST(BackupFileInfo, APowerCutAtAnyCallLeavesTheOneBeforeOrAWholeOne) {
+TEST(BackupFile, PowerLossLeavesOldOrCompleteNewFile) {
     uint64_t new_count = 0, old_count = 0, calls = 0;
     sim::SimStorage before = empty_backup_disk();
     {
@@ -165,7 +165,7 @@ TEST(BackupFileInfo, APowerCutAtAnyCallLeavesTheOneBeforeOrAWholeOne) {
             calls = n;
         }
     }
-    printf("up to call %lu, %lu times the new one, %lu times the old one\n", calls, new_count, old_count);
+    printf("up to call %lu: new file %lu times, old file %lu times\n", calls, new_count, old_count);
     EXPECT_GT(new_count, 4u);
     EXPECT_GT(old_count, 40u);
 }

@@ -1,4 +1,4 @@
-// What goes into a bug report, which is sent to strangers: a key in it would be noticed too late.
+// Tests the contents of a debug bundle. Bundles are sent to third parties, so they must never contain a key.
 #include "cli/local/bundle.h"
 
 #include <gtest/gtest.h>
@@ -34,7 +34,7 @@ protected:
     LocalMember member_;
 };
 
-TEST_F(BundleTest, KeysAreNeitherReadNorNamed) {
+TEST_F(BundleTest, ExcludesKeysAndTheirFileNames) {
     for (const char* name : {"n1.key", "tls/n1.pem", "data/tls/ca.pem", "data/deep/tls/x", "data/other.key"})
         write(name, "secret");
     write("raftd.toml", "name = \"n1\"\n");
@@ -47,7 +47,7 @@ TEST_F(BundleTest, KeysAreNeitherReadNorNamed) {
     EXPECT_EQ(bundle.entries().size(), 2u);
 }
 
-TEST_F(BundleTest, OfALongLogTheEndInWholeLines) {
+TEST_F(BundleTest, KeepsLastCompleteLinesOfLongLog) {
     std::string log;
     for (int i = 0; i < 300'000; ++i) log += "line " + std::to_string(i) + "\n";
     write("raftd.log", log);
@@ -60,7 +60,7 @@ TEST_F(BundleTest, OfALongLogTheEndInWholeLines) {
     EXPECT_TRUE(log.ends_with(end));
 }
 
-TEST_F(BundleTest, TheNewestBlackBoxesComeWhole) {
+TEST_F(BundleTest, IncludesNewestBlackBoxes) {
     for (int i = 1; i <= 3; ++i)
         write("blackbox-170000000" + std::to_string(i) + ".bin", "box\n" + std::to_string(i));
     Bundle bundle;
@@ -70,7 +70,7 @@ TEST_F(BundleTest, TheNewestBlackBoxesComeWhole) {
     EXPECT_EQ(bundle.omitted(), std::vector<std::string>{"n1.blackbox-1700000001.bin"});
 }
 
-TEST_F(BundleTest, ItStaysWithinItsBound) {
+TEST_F(BundleTest, OmitsEntriesOverSizeLimit) {
     Bundle bundle;
     bundle.add("most", std::string(kBundleBytesMax - 10, 'x'));
     bundle.add("too much", std::string(11, 'x'));

@@ -1,5 +1,5 @@
-// Certificates as others will judge them: by OpenSSL's own verification and by their content. After a mistake
-// here no member talks to another, or a client has rights that it wasn't given.
+// Checks the contents of issued certificates and verifies them with OpenSSL. An error here would keep members
+// from connecting or give a client extra permissions.
 #include "cli/files/authority.h"
 
 #include <gtest/gtest.h>
@@ -36,7 +36,7 @@ X509Pointer parse_pem(const std::string& pem) {
     return {PEM_read_bio_X509(text.get(), nullptr, nullptr, nullptr), X509_free};
 }
 
-/// What OpenSSL says of it for a purpose, with one authority trusted: "ok", or why not.
+/// Verifies `certificate` for `purpose`, trusting only `ca_pem`. Returns "ok" or OpenSSL's error message.
 std::string openssl_verify(const std::string& certificate, const std::string& ca_pem, int purpose) {
     const auto leaf = parse_pem(certificate), issuer = parse_pem(ca_pem);
     std::unique_ptr<X509_STORE, decltype(&X509_STORE_free)> store(X509_STORE_new(), X509_STORE_free);
@@ -50,7 +50,7 @@ std::string openssl_verify(const std::string& certificate, const std::string& ca
     return X509_verify_cert_error_string(X509_STORE_CTX_get_error(chain.get()));
 }
 
-/// All names of its subject's alternatives, as OpenSSL prints them.
+/// Returns the subject alternative names as OpenSSL prints them, or "none".
 std::string subject_alt_names(const std::string& certificate) {
     const auto leaf = parse_pem(certificate);
     std::unique_ptr<BIO, decltype(&BIO_free)> text(BIO_new(BIO_s_mem()), BIO_free);
@@ -62,7 +62,7 @@ std::string subject_alt_names(const std::string& certificate) {
     return {bytes, static_cast<size_t>(length)};
 }
 
-TEST(Authority, ItsCertificatesAreTrustedForWhatTheyAreFor) {
+TEST(CertificateAuthority, CertificatesAreValidOnlyForTheirPurpose) {
     const KeyPair member = *issue_certificate(test_members_ca(), kFirstMember, "demo member n1", 365);
     const KeyPair client = *issue_certificate(test_clients_ca(), kIngestClient, "demo client ingest-2", 365);
     EXPECT_EQ(openssl_verify(member.certificate, test_members_ca().certificate, X509_PURPOSE_SSL_SERVER),
@@ -79,7 +79,7 @@ TEST(Authority, ItsCertificatesAreTrustedForWhatTheyAreFor) {
               "ok");
 }
 
-TEST(Authority, WritesExactlyOneNameIntoACertificate) {
+TEST(CertificateAuthority, WritesExactlyOneSubjectAltName) {
     const KeyPair member = *issue_certificate(test_members_ca(), kFirstMember, "demo member n1", 365);
     const KeyPair client = *issue_certificate(test_clients_ca(), kIngestClient, "demo client ingest-2", 365);
     const std::string cluster = "URI:raftd://0000000000006f1c0000000000000001/";
@@ -91,8 +91,8 @@ TEST(Authority, WritesExactlyOneNameIntoACertificate) {
     EXPECT_EQ(parse_certificate_info(test_clients_ca().certificate)->subject, "demo clients authority");
 }
 
-// A comma would begin a second name: of a member, or with more rights.
-TEST(Authority, RefusesNamesThatMeanMoreThanAName) {
+// A comma would inject a second name, which could identify a member or grant more permissions.
+TEST(CertificateAuthority, RejectsInvalidClientNames) {
     for (const char* name : {"", "a/b", "a,URI:raftd://x", "a b", "\xc3\xa4"}) {
         Principal principal = kIngestClient;
         principal.name = name;
@@ -104,7 +104,7 @@ TEST(Authority, RefusesNamesThatMeanMoreThanAName) {
     EXPECT_FALSE(issue_certificate(test_clients_ca(), no_permissions, "x", 365));
 }
 
-TEST(Authority, WhatItSignedSignsNothing) {
+TEST(CertificateAuthority, IssuedCertificateCannotSign) {
     const KeyPair member = *issue_certificate(test_members_ca(), kFirstMember, "demo member n1", 365);
     const KeyPair issued_by_member =
         *issue_certificate(member, {kOurClusterId, NodeId{2}}, "demo member n2", 365);
@@ -112,7 +112,7 @@ TEST(Authority, WhatItSignedSignsNothing) {
               "ok");
 }
 
-TEST(Authority, CheckNamesWhatIsWrong) {
+TEST(CertificateAuthority, VerificationReportsTheCause) {
     const std::string& ca = test_members_ca().certificate;
     const KeyPair good = *issue_certificate(test_members_ca(), kFirstMember, "demo member n1", 365);
     EXPECT_TRUE(verify_certificate(good, ca, kFirstMember));
@@ -121,7 +121,7 @@ TEST(Authority, CheckNamesWhatIsWrong) {
         return checked ? std::string("good") : checked.error().message;
     };
     EXPECT_NE(check_result(good, test_clients_ca().certificate, kFirstMember), "good");
-    EXPECT_NE(check_result(good, ca, {kOtherClusterId, NodeId{1}}).find("it is for raftd://"),
+    EXPECT_NE(check_result(good, ca, {kOtherClusterId, NodeId{1}}).find("was issued to raftd://"),
               std::string::npos);
     EXPECT_NE(check_result({good.certificate, test_members_ca().key}, ca, kFirstMember).find("key"),
               std::string::npos);
@@ -131,7 +131,7 @@ TEST(Authority, CheckNamesWhatIsWrong) {
     EXPECT_LT(parse_certificate_info(expired.certificate)->remaining_s, 0);
 }
 
-TEST(Authority, NothingOutlivesIt) {
+TEST(CertificateAuthority, CertificateExpiresNoLaterThanCa) {
     const KeyPair short_lived_ca = *create_ca("brief", 10);
     const KeyPair member = *issue_certificate(short_lived_ca, kFirstMember, "demo member n1", 365);
     EXPECT_EQ(parse_certificate_info(member.certificate)->expires_at_s,
@@ -140,7 +140,7 @@ TEST(Authority, NothingOutlivesIt) {
     EXPECT_FALSE(parse_certificate_info(test_members_ca().certificate)->ends_soon());
 }
 
-TEST(Authority, LongNamesAreCutAndRolesStay) {
+TEST(CertificateAuthority, TruncatesLongSubjectAndKeepsRole) {
     const std::string subject = make_subject(std::string(63, 'c'), "member", std::string(63, 'm'));
     ASSERT_TRUE(issue_certificate(test_members_ca(), kFirstMember, subject, 365));
     EXPECT_LE(subject.size(), 64u);
@@ -157,7 +157,7 @@ protected:
             conf::MemberSpec member;
             member.id = NodeId{id};
             member.name = "n" + std::to_string(id);
-            if (id != 3) member.data = member.name;  // the third is elsewhere
+            if (id != 3) member.data = member.name;  // n3 runs on another machine
             spec_.members.push_back(member);
             conf::NodeSettings settings;
             settings.cluster = "../cluster.toml", settings.name = member.name, settings.data_dir = "data";
@@ -189,7 +189,7 @@ protected:
     conf::ClusterSpec spec_;
 };
 
-TEST_F(TlsFiles, OfAWholeCluster) {
+TEST_F(TlsFiles, CreatesAllFilesOfCluster) {
     EXPECT_EQ(locate_ca(dir_, spec_), CaLocation::none);
     EXPECT_EQ(secure().settings.size(), 2u);
     EXPECT_EQ(locate_ca(dir_, spec_), CaLocation::local);
@@ -209,7 +209,7 @@ TEST_F(TlsFiles, OfAWholeCluster) {
     for (const char* dir : {"tls", "tls/authority", "n1/tls"}) EXPECT_EQ(file_mode(dir), 0700u) << dir;
 }
 
-TEST_F(TlsFiles, ASecondCallMakesOnlyWhatIsMissing) {
+TEST_F(TlsFiles, SecondCallCreatesOnlyMissingFiles) {
     secure();
     const std::string before = file_text("n1/tls/member.pem");
     TlsSetup again = secure();
@@ -220,8 +220,8 @@ TEST_F(TlsFiles, ASecondCallMakesOnlyWhatIsMissing) {
     EXPECT_EQ(file_text("n1/tls/member.pem"), before);
 }
 
-// A daemon that runs as somebody in the file's group couldn't start again.
-TEST_F(TlsFiles, WhoMayReadAFileMayReadTheNextOne) {
+// Otherwise, a daemon that reads the file through its group could not restart.
+TEST_F(TlsFiles, ReplacedFileKeepsGroupAccess) {
     fs::permissions(dir_ / "n1/raftd.toml", fs::perms(0644));
     secure();
     EXPECT_EQ(file_mode("n1/raftd.toml"), 0644u);
@@ -234,8 +234,8 @@ TEST_F(TlsFiles, WhoMayReadAFileMayReadTheNextOne) {
     EXPECT_EQ(file_mode("n1/tls/member.key"), 0640u);
 }
 
-// A stolen key of a client: what the old authority signed is trusted no more, and members stay who they are.
-TEST_F(TlsFiles, ANewClientsAuthorityLeavesMembersAsTheyAre) {
+// After a client key is stolen, the operator replaces the clients' CA to revoke the old client certificates.
+TEST_F(TlsFiles, NewClientCaKeepsMemberCertificates) {
     secure();
     const KeyPair stolen{file_text("tls/client.pem"), file_text("tls/client.key")};
     const std::string member = file_text("n1/tls/member.pem");
@@ -257,7 +257,7 @@ TEST_F(TlsFiles, ANewClientsAuthorityLeavesMembersAsTheyAre) {
     EXPECT_EQ(untrusted, "ingest-tls/client.pem");
 }
 
-TEST_F(TlsFiles, WithoutTheKeyNoOtherAuthorityIsMade) {
+TEST_F(TlsFiles, MissingCaKeyDoesNotCreateNewCa) {
     secure();
     fs::remove(dir_ / "tls/authority/members-ca.key");
     DirectoryBuilder builder;
@@ -268,7 +268,7 @@ TEST_F(TlsFiles, WithoutTheKeyNoOtherAuthorityIsMade) {
     EXPECT_EQ(locate_ca(dir_, spec_), CaLocation::remote);
 }
 
-TEST_F(TlsFiles, FindsKeysThatOthersMayReadAndRemovesOnlyItsOwn) {
+TEST_F(TlsFiles, DetectsExposedKeysAndRemovesOnlyTlsFiles) {
     secure();
     const auto dirs = all_tls_dirs(dir_, spec_);
     EXPECT_EQ(list_certificates(dirs).size(), 5u);

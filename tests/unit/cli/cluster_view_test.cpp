@@ -1,5 +1,4 @@
-// What is said of a cluster is so: state, counts and members, for each situation that the members' answers
-// can show.
+// Tests how the cluster's state, counts and members are derived from the members' status responses.
 #include "cli/cluster/observe.h"
 
 #include <gtest/gtest.h>
@@ -59,17 +58,17 @@ MemberResponse failure_from(uint64_t id, const char* failure) {
     return response;
 }
 
-TEST(View, IsHealthyWhenAllAnswer) {
+TEST(ClusterView, IsHealthyWhenAllMembersRespond) {
     ClusterView view = build_cluster_view(
         {status_from(1, "follower", 2), status_from(2, "leader", 2), status_from(3, "follower", 2)},
         three_member_spec());
     EXPECT_EQ(view.state, ClusterState::healthy);
-    EXPECT_EQ(format_summary(view), "demo is healthy: n2 leads term 2, 3 of 3 members up, 5 records");
+    EXPECT_EQ(format_summary(view), "demo is healthy: leader n2 (term 2), 3 of 3 members up, 5 records");
 }
 
-// A new leader learns what is committed by an entry of its own term. Until then it says what its files say of
-// the beginning and of the end: there were 18446744073709546627 records, or none.
-TEST(View, CountsRecordsOnceTheLeaderKnowsThem) {
+// A new leader knows the commit index only after it commits an entry of its own term. Until then, its first
+// LSN may exceed its commit LSN, and a record count would underflow.
+TEST(ClusterView, CountsRecordsAfterLeaderCommitsInItsTerm) {
     MemberResponse leader = status_from(1, "leader", 3);
     pb::Status& status = *leader.response->mutable_status();
     auto view = [&] {
@@ -79,18 +78,17 @@ TEST(View, CountsRecordsOnceTheLeaderKnowsThem) {
     status.set_first_lsn(4990);
     status.set_commit_lsn(0);
     status.set_has_committed_in_term(false);
-    EXPECT_EQ(
-        format_summary(view()),
-        "demo is degraded: n1 leads term 3, 3 of 3 members up; appends are refused: nothing is committed yet "
-        "in the term of n1");
+    EXPECT_EQ(format_summary(view()),
+              "demo is degraded: leader n1 (term 3), 3 of 3 members up; appends are refused: leader n1 has "
+              "not committed an entry in its term yet");
     EXPECT_NE(to_json(view()).text().find("\"first_lsn\":null,\"commit_lsn\":null"), std::string::npos);
     status.set_has_committed_in_term(true);
-    EXPECT_EQ(format_summary(view()), "demo is healthy: n1 leads term 3, 3 of 3 members up, 0 records");
+    EXPECT_EQ(format_summary(view()), "demo is healthy: leader n1 (term 3), 3 of 3 members up, 0 records");
     status.set_commit_lsn(5000);
-    EXPECT_EQ(format_summary(view()), "demo is healthy: n1 leads term 3, 3 of 3 members up, 11 records");
+    EXPECT_EQ(format_summary(view()), "demo is healthy: leader n1 (term 3), 3 of 3 members up, 11 records");
 }
 
-/// All three up, with these alarms, and the leader n1 refuses appends for `refused`.
+/// Returns a view of three running members with `alarms`. Leader n1 refuses appends for the reason `refused`.
 ClusterView view_with_alarms(const char* refused, const std::vector<std::vector<std::string>>& alarms) {
     std::vector<MemberResponse> responses = {status_from(1, "leader", 3), status_from(2, "follower", 3),
                                              status_from(3, "follower", 3)};
@@ -100,8 +98,7 @@ ClusterView view_with_alarms(const char* refused, const std::vector<std::vector<
     return build_cluster_view(responses, three_member_spec());
 }
 
-// "healthy" was said of clusters that took no record.
-TEST(View, IsHealthyOnlyWhileAppendsAreTakenAndAllCanWrite) {
+TEST(ClusterView, IsHealthyOnlyIfAppendsAreAcceptedAndAllCanWrite) {
     struct Case {
         const char* refused;
         std::vector<std::vector<std::string>> alarms;
@@ -111,23 +108,23 @@ TEST(View, IsHealthyOnlyWhileAppendsAreTakenAndAllCanWrite) {
     using enum ClusterState;
     for (const Case& test_case : std::vector<Case>{
              {"", {{"clock_skew member=n2"}, {}, {"retention_held cursor=a"}}, healthy, "5 records"},
-             {"", {{}, {"damaged wal/1"}}, degraded, "5 records; n2 has a damaged file"},
+             {"", {{}, {"damaged wal/1"}}, degraded, "5 records; n2 has a corrupt file"},
              {"", {{}, {}, {"snapshot"}}, degraded, "so its log keeps growing"},
              {"disk_full",
               {{"disk_full"}, {"disk_full"}, {"disk_full"}},
               degraded,
-              "; appends are refused: too little disk space on n1, n2, n3"},
-             {"disk_full", {{}, {"disk_full"}, {"disk_full"}}, degraded, "too little disk space on n2, n3"},
+              "; appends are refused: not enough disk space on n1, n2, n3"},
+             {"disk_full", {{}, {"disk_full"}, {"disk_full"}}, degraded, "not enough disk space on n2, n3"},
              {"disk_full",
               {{"disk_full no_inodes"}},
               degraded,
-              "; appends are refused: no inodes are left on the disk of n1"},
-             {"disk_stalled", {{"disk_stalled"}}, degraded, "refused: writes hang on the disk of n1"},
-             {"log_removed", {{"log_removed"}}, degraded, "refused: the data directory is gone on n1"},
-             {"stopping", {}, degraded, "refused: another member takes over from n1"},
-             {"transfer", {}, degraded, "refused: another member takes over from n1"},
-             {"", {{}, {}, {"disk_stalled"}}, degraded, "5 records; writes hang on the disk of n3"},
-             {"", {{}, {"log_removed"}}, degraded, "5 records; the data directory is gone on n2"},
+              "; appends are refused: no free inodes on n1"},
+             {"disk_stalled", {{"disk_stalled"}}, degraded, "refused: disk writes are stalled on n1"},
+             {"log_removed", {{"log_removed"}}, degraded, "refused: the data directory is missing on n1"},
+             {"stopping", {}, degraded, "refused: n1 is transferring leadership"},
+             {"transfer", {}, degraded, "refused: n1 is transferring leadership"},
+             {"", {{}, {}, {"disk_stalled"}}, degraded, "5 records; disk writes are stalled on n3"},
+             {"", {{}, {"log_removed"}}, degraded, "5 records; the data directory is missing on n2"},
          }) {
         const ClusterView view = view_with_alarms(test_case.refused, test_case.alarms);
         EXPECT_EQ(view.state, test_case.state) << test_case.expected_suffix;
@@ -135,8 +132,8 @@ TEST(View, IsHealthyOnlyWhileAppendsAreTakenAndAllCanWrite) {
     }
 }
 
-// Endpoints of two clusters were shown as one: a live voter was to be stopped.
-TEST(View, IsOfTheClusterThatAnswersFirst) {
+// Merging the endpoints of two clusters into one view would advise the operator to stop a live voter.
+TEST(ClusterView, UsesClusterOfFirstResponse) {
     std::vector<MemberResponse> responses = {status_from(1, "leader", 3), status_from(2, "leader", 9)};
     responses[1].response->mutable_status()->mutable_cluster_id()->set_high(77);
     responses[1].response->mutable_status()->set_cluster_name("other");
@@ -145,17 +142,17 @@ TEST(View, IsOfTheClusterThatAnswersFirst) {
     EXPECT_EQ(view.leader->name, "n1");
     EXPECT_TRUE(view.non_members.empty());
     ASSERT_EQ(view.failed_endpoints.size(), 1u);
-    EXPECT_EQ(view.failed_endpoints[0].result, "belongs to another cluster, other");
+    EXPECT_EQ(view.failed_endpoints[0].result, "belongs to another cluster (other)");
 }
 
-// It takes what a client sends, and can't commit it.
-TEST(View, ALeaderWithoutAMajorityTakesNoAppends) {
+// The leader still accepts appends, but it cannot commit them.
+TEST(ClusterView, ReportsLeaderWithoutMajority) {
     MemberResponse leader = status_from(1, "leader", 2);
     for (int i : {0, 1}) leader.response->mutable_status()->mutable_followers(i)->set_connected(false);
     ClusterView view = build_cluster_view(
         {leader, status_from(2, "follower", 2), status_from(3, "follower", 2)}, three_member_spec());
     EXPECT_EQ(view.refusal_name, "no_majority");
-    // While it changes, both halves count.
+    // A joint configuration needs a majority of both the old and the new voters.
     leader = status_from(1, "leader", 2);
     leader.response->mutable_status()->set_config_joint(true);
     for (uint64_t id : {4, 5}) leader.response->mutable_status()->add_next_voters(id);
@@ -164,15 +161,15 @@ TEST(View, ALeaderWithoutAMajorityTakesNoAppends) {
     EXPECT_EQ(view.refusal_name, "no_majority");
 }
 
-// It counted as one: "4 of 4 members up", and stood among the voters.
-TEST(View, WhoWasRemovedIsShownApart) {
+// A removed member that is still running must not count as a member or as a voter.
+TEST(ClusterView, ListsRemovedMemberSeparately) {
     MemberResponse removed = status_from(4, "follower", 2);
     removed.response->mutable_status()->set_config_index(3);
     MemberResponse leader = status_from(1, "leader", 2);
     leader.response->mutable_status()->set_config_index(9);
     const ClusterView view = build_cluster_view(
         {leader, status_from(2, "follower", 2), status_from(3, "follower", 2), removed}, three_member_spec());
-    EXPECT_EQ(format_summary(view), "demo is healthy: n1 leads term 2, 3 of 3 members up, 5 records");
+    EXPECT_EQ(format_summary(view), "demo is healthy: leader n1 (term 2), 3 of 3 members up, 5 records");
     ASSERT_EQ(view.non_members.size(), 1u);
     EXPECT_TRUE(was_removed(view.non_members[0]));
     EXPECT_EQ(view.find("n4"), &view.non_members[0]);
@@ -181,7 +178,7 @@ TEST(View, WhoWasRemovedIsShownApart) {
     EXPECT_NE(json.find("\"others\":[{\"id\":4,"), std::string::npos) << json;
 }
 
-TEST(View, EachHalfOfAJointConfigurationHasItsVoters) {
+TEST(ClusterView, ListsBothVoterSetsOfJointConfiguration) {
     MemberResponse leader = status_from(1, "leader", 2);
     pb::Status& status = *leader.response->mutable_status();
     status.set_config_joint(true);
@@ -193,7 +190,7 @@ TEST(View, EachHalfOfAJointConfigurationHasItsVoters) {
         << json;
 }
 
-TEST(View, NamesAddressesOfMembersThatAreDownToo) {
+TEST(ClusterView, IncludesAddressesOfDownMembers) {
     const std::string json =
         to_json(build_cluster_view({status_from(1, "leader", 2), failure_from(2, "x")}, three_member_spec()))
             .text();
@@ -202,16 +199,16 @@ TEST(View, NamesAddressesOfMembersThatAreDownToo) {
         EXPECT_NE(json.find(address), std::string::npos) << json;
 }
 
-// After a start a member knows nothing to be committed until the leader tells it.
-TEST(View, AFollowerThatDoesNotKnowYetSaysNoCount) {
+// A restarted member does not know the commit index until the leader sends it.
+TEST(ClusterView, RestartedFollowerHasUnknownCommitIndex) {
     MemberResponse restarted = status_from(2, "follower", 2);
     restarted.response->mutable_status()->set_commit_index(0);
     EXPECT_FALSE(has_known_commit(restarted.response->status()));
     restarted.response->mutable_status()->set_last_index(0);
-    EXPECT_TRUE(has_known_commit(restarted.response->status())) << "there is nothing";
+    EXPECT_TRUE(has_known_commit(restarted.response->status())) << "the log is empty";
 }
 
-TEST(View, AStateThatNeedsALookIsInColour) {
+TEST(ClusterView, ColorsOnlyUnhealthyStates) {
     auto line = [](const std::vector<MemberResponse>& responses) {
         return format_colored_summary(build_cluster_view(responses, three_member_spec()), true);
     };
@@ -224,8 +221,8 @@ TEST(View, AStateThatNeedsALookIsInColour) {
         std::string::npos);
 }
 
-// Before the first election of all; later the rule means nothing.
-TEST(View, SaysHowManyMembersTheFirstElectionWaitsFor) {
+// min_members applies only to the cluster's first election.
+TEST(ClusterView, ReportsMembersRequiredForFirstElection) {
     auto new_member = [](uint64_t id, uint64_t last_index) {
         MemberResponse response = status_from(id, "follower", 0);
         response.response->mutable_status()->set_min_members(3);
@@ -238,23 +235,23 @@ TEST(View, SaysHowManyMembersTheFirstElectionWaitsFor) {
             three_member_spec()));
     };
     EXPECT_EQ(sentence(0),
-              "demo is unavailable: waiting for members (2 of the 3 that the first election needs)");
+              "demo is unavailable: waiting for members (2 of the 3 required for the first election)");
     EXPECT_EQ(sentence(1), "demo is unavailable: no leader, 2 of 3 members up");
 }
 
-TEST(View, NamesWhoIsMissing) {
+TEST(ClusterView, ReportsMissingMember) {
     ClusterView view = build_cluster_view(
         {status_from(1, "leader", 2), failure_from(2, "connection refused"), status_from(3, "follower", 2)},
         three_member_spec());
     EXPECT_EQ(view.state, ClusterState::degraded);
     EXPECT_EQ(view.members[1].failure, "connection refused");
-    EXPECT_EQ(format_summary(view), "demo is degraded: n1 leads term 2, 2 of 3 members up, 5 records");
+    EXPECT_EQ(format_summary(view), "demo is degraded: leader n1 (term 2), 2 of 3 members up, 5 records");
     ASSERT_EQ(view.failed_endpoints.size(), 1u);
     EXPECT_EQ(view.failed_endpoints[0].endpoint, "127.0.0.1:7202");
 }
 
-// A deposed leader that hasn't heard yet must not be shown as the one that leads.
-TEST(View, TakesTheLeaderOfTheNewestTerm) {
+// A deposed leader that has not yet seen the new term must not be shown as the leader.
+TEST(ClusterView, SelectsLeaderOfNewestTerm) {
     ClusterView view = build_cluster_view(
         {status_from(1, "leader", 3), status_from(2, "leader", 4), status_from(3, "follower", 4)},
         three_member_spec());
@@ -262,7 +259,7 @@ TEST(View, TakesTheLeaderOfTheNewestTerm) {
     EXPECT_EQ(view.leader->name, "n2");
 }
 
-TEST(View, WithoutLeaderIsUnavailableAndWithoutAnswersUnknown) {
+TEST(ClusterView, IsUnavailableWithoutLeaderAndUnknownWithoutResponses) {
     ClusterView leaderless = build_cluster_view(
         {status_from(1, "candidate", 9), failure_from(2, "x"), failure_from(3, "x")}, three_member_spec());
     EXPECT_EQ(leaderless.state, ClusterState::unavailable);
@@ -271,18 +268,18 @@ TEST(View, WithoutLeaderIsUnavailableAndWithoutAnswersUnknown) {
         {failure_from(1, "x"), failure_from(2, "x"), failure_from(3, "x")}, three_member_spec());
     EXPECT_EQ(unreachable.state, ClusterState::unknown);
     EXPECT_EQ(unreachable.members.size(), 3u);
-    EXPECT_EQ(format_summary(unreachable), "demo is unknown: no member answers");
+    EXPECT_EQ(format_summary(unreachable), "the status of demo is unknown: no member is responding");
     EXPECT_EQ(cluster_error_code(unreachable), Errc::unreachable);
     MemberResponse rejected = failure_from(1, "certificate required");
     rejected.is_denied = true;
     ClusterView denied = build_cluster_view({rejected}, three_member_spec());
-    EXPECT_EQ(format_summary(denied), "demo is unknown: its members don't let this client in");
+    EXPECT_EQ(format_summary(denied), "the status of demo is unknown: access denied");
     EXPECT_EQ(cluster_error_code(denied), Errc::denied);
 }
 
-// Through a member's own socket nobody needs a certificate, and the others still want one: a healthy cluster
-// was "unavailable".
-TEST(View, MembersThatAreClosedToUsMayLead) {
+// A member's admin socket needs no certificate, but the other members still require one. The cluster may be
+// healthy, so it must not be reported as unavailable.
+TEST(ClusterView, IsUnknownIfPossibleLeaderDeniesAccess) {
     const auto denied_by = [](uint64_t id) {
         MemberResponse response = failure_from(id, "certificate required");
         response.is_denied = true;
@@ -292,27 +289,27 @@ TEST(View, MembersThatAreClosedToUsMayLead) {
     follower.response->mutable_status()->set_leader(2);
     const ClusterView with_leader =
         build_cluster_view({follower, denied_by(2), failure_from(3, "x")}, three_member_spec());
-    EXPECT_EQ(format_summary(with_leader), "demo is unknown: this client isn't let in by n2");
+    EXPECT_EQ(format_summary(with_leader), "the status of demo is unknown: access denied by n2");
     EXPECT_EQ(cluster_error_code(with_leader), Errc::denied);
     follower.response->mutable_status()->set_leader(0);
     const ClusterView undetermined =
         build_cluster_view({follower, denied_by(2), denied_by(3)}, three_member_spec());
-    EXPECT_EQ(format_summary(undetermined), "demo is unknown: this client isn't let in by n2, n3");
+    EXPECT_EQ(format_summary(undetermined), "the status of demo is unknown: access denied by n2, n3");
     const ClusterView leaderless =
         build_cluster_view({follower, denied_by(2), failure_from(3, "x")}, three_member_spec());
     EXPECT_EQ(format_summary(leaderless), "demo is unavailable: no leader, 1 of 3 members up");
 }
 
-// With --endpoint there is no file: the members come from the one that answers.
-TEST(View, LearnsMembersFromAnAnswer) {
+// With --endpoint there is no cluster.toml.
+TEST(ClusterView, LearnsMembersFromResponse) {
     ClusterView view = build_cluster_view({status_from(2, "leader", 1)}, std::nullopt);
     EXPECT_EQ(view.name, "demo");
     EXPECT_EQ(view.members.size(), 3u);
     EXPECT_EQ(view.state, ClusterState::degraded);
 }
 
-// `wait healthy` before a rolling restart must not be content with a member that the leader can't reach.
-TEST(View, IsDegradedWhileAMemberIsCutOffFromTheLeader) {
+// Before a rolling restart, `wait healthy` must not succeed while the leader cannot reach a member.
+TEST(ClusterView, IsDegradedWhileMemberIsDisconnectedFromLeader) {
     MemberResponse leader = status_from(1, "leader", 2);
     leader.response->mutable_status()->mutable_followers(0)->set_connected(false);
     ClusterView view = build_cluster_view(
@@ -322,18 +319,18 @@ TEST(View, IsDegradedWhileAMemberIsCutOffFromTheLeader) {
     EXPECT_TRUE(view.members[2].is_connected);
 }
 
-// A connection that stands says nothing of the other end: that one may hang.
-TEST(View, IsDegradedWhileTheLeaderHearsNothingFromAMember) {
+// An open connection does not prove that the peer is responsive.
+TEST(ClusterView, IsDegradedWhileMemberDoesNotRespondToLeader) {
     MemberResponse leader = status_from(1, "leader", 2);
     leader.response->mutable_status()->set_election_timeout_ms(1000);
     leader.response->mutable_status()->mutable_followers(0)->set_heard_ago_ms(1001);
     ClusterView view = build_cluster_view(
         {leader, status_from(2, "follower", 2), status_from(3, "follower", 2)}, three_member_spec());
     EXPECT_EQ(view.state, ClusterState::degraded);
-    EXPECT_EQ(view.members[1].failure, "the leader hears nothing from it");
+    EXPECT_EQ(view.members[1].failure, "not responding to the leader");
 }
 
-TEST(View, IgnoresTheLeadersContactWithAPreviousProcess) {
+TEST(ClusterView, IgnoresTheLeadersContactWithAPreviousProcess) {
     MemberResponse leader = status_from(1, "leader", 2), restarted = status_from(2, "follower", 2),
                    other = status_from(3, "follower", 2);
     leader.response->mutable_status()->set_election_timeout_ms(1000);
@@ -348,7 +345,7 @@ TEST(View, IgnoresTheLeadersContactWithAPreviousProcess) {
               ClusterState::healthy);
 }
 
-TEST(View, AGatewayOnTheLoopbackOfAnotherMachineIsNotChecked) {
+TEST(ClusterView, AGatewayOnTheLoopbackOfAnotherMachineIsNotChecked) {
     conf::ClusterSpec spec = three_member_spec();
     for (conf::MemberSpec& member : spec.members)
         member.peer = "10.0.0.2:7101", member.client = "10.0.0.2:7201";
@@ -365,7 +362,7 @@ TEST(View, AGatewayOnTheLoopbackOfAnotherMachineIsNotChecked) {
     EXPECT_EQ(view.state, ClusterState::healthy);
 }
 
-TEST(View, HasTheMembersOfTheNewestConfiguration) {
+TEST(ClusterView, UsesMembersOfNewestConfiguration) {
     MemberResponse newer = status_from(1, "leader", 2), older = status_from(2, "follower", 2);
     newer.response->mutable_status()->set_config_index(9);
     newer.response->mutable_status()->mutable_members()->RemoveLast();
@@ -374,7 +371,7 @@ TEST(View, HasTheMembersOfTheNewestConfiguration) {
         EXPECT_EQ(build_cluster_view(responses, three_member_spec()).members.size(), 2u);
 }
 
-TEST(View, CountsLagByWhatTheLeaderKnows) {
+TEST(ClusterView, ComputesLagFromLeaderStatus) {
     MemberResponse leader = status_from(1, "leader", 2);
     pb::FollowerStatus& follower = *leader.response->mutable_status()->mutable_followers(1);
     follower.set_match_lsn(2);
@@ -387,8 +384,9 @@ TEST(View, CountsLagByWhatTheLeaderKnows) {
     EXPECT_EQ(view.members[2].match_index, 4u);
 }
 
-// Its last entry isn't in the leader's memory any more: it seemed to lack the whole log.
-TEST(View, AMemberThatIsFarBehindLacksOnlyWhatItLacks) {
+// The leader reports a match LSN of 0 if the follower's last entry is no longer in memory. The lag must then
+// be computed from the follower's own status.
+TEST(ClusterView, ComputesLargeLagFromFollowerStatus) {
     MemberResponse leader = status_from(1, "leader", 2), lagging = status_from(3, "follower", 2);
     leader.response->mutable_status()->set_last_lsn(1000);
     leader.response->mutable_status()->mutable_followers(1)->set_match_lsn(0);
@@ -399,8 +397,8 @@ TEST(View, AMemberThatIsFarBehindLacksOnlyWhatItLacks) {
               100u);
 }
 
-// While a leader that hangs was waited for, those who had answered at once elected another.
-TEST(View, KnowsTheLeaderThatWasElectedWhileItAsked) {
+// While observe() waits for a hung leader, the members that already responded elect a new leader.
+TEST(ClusterView, FindsLeaderElectedDuringQuery) {
     LocatedCluster cluster;
     cluster.spec = three_member_spec();
     for (const auto& member : cluster.spec->members) cluster.endpoints.push_back(member.client);
@@ -408,17 +406,17 @@ TEST(View, KnowsTheLeaderThatWasElectedWhileItAsked) {
     ClusterView view = observe(cluster, [&](const std::vector<std::string>& endpoints) {
         calls.push_back(endpoints);
         if (calls.size() == 1)
-            return std::vector{failure_from(1, "no answer within 2s"), status_from(2, "follower", 1),
+            return std::vector{failure_from(1, "no response within 2s"), status_from(2, "follower", 1),
                                status_from(3, "follower", 1)};
         return std::vector{status_from(2, "leader", 2), status_from(3, "follower", 2)};
     });
-    EXPECT_EQ(format_summary(view), "demo is degraded: n2 leads term 2, 2 of 3 members up, 5 records");
+    EXPECT_EQ(format_summary(view), "demo is degraded: leader n2 (term 2), 2 of 3 members up, 5 records");
     ASSERT_EQ(calls.size(), 2u);
     EXPECT_EQ(calls[1], (std::vector<std::string>{"127.0.0.1:7202", "127.0.0.1:7203"}));
 }
 
-// `start` said "0 records" of a log that was full.
-TEST(View, WaitsAMomentForALeaderThatWasElectedJustNow) {
+// Otherwise, `raftctl start` could not report the number of records.
+TEST(ClusterView, WaitsForNewLeaderToCommit) {
     LocatedCluster cluster;
     cluster.spec = three_member_spec();
     for (const auto& member : cluster.spec->members) cluster.endpoints.push_back(member.client);
@@ -428,12 +426,12 @@ TEST(View, WaitsAMomentForALeaderThatWasElectedJustNow) {
         leader.response->mutable_status()->set_has_committed_in_term(++calls == 3);
         return std::vector{leader, status_from(2, "follower", 2), status_from(3, "follower", 2)};
     });
-    EXPECT_EQ(format_summary(view), "demo is healthy: n1 leads term 2, 3 of 3 members up, 5 records");
+    EXPECT_EQ(format_summary(view), "demo is healthy: leader n1 (term 2), 3 of 3 members up, 5 records");
     EXPECT_EQ(calls, 3);
 }
 
 TEST(RestartObstacle, TheOtherVotersMustBeAbleToCommit) {
-    // n1 leads and n3 is to be restarted, so everything depends on n2.
+    // n1 is the leader and n3 is to be restarted, so the quorum depends on n2.
     const auto obstacle = [](const char* alarm, bool is_caught_up, const char* appends_refused = "") {
         std::vector responses{status_from(1, "leader", 1), status_from(2, "follower", 1),
                               status_from(3, "follower", 1)};

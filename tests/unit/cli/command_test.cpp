@@ -17,7 +17,7 @@ TEST(Json, KeepsOrderAndNestsAndEscapes) {
               R"({"schema":1,"ok":true,"error":null,"members":[{"id":1,"name":"n\"1\n"}],"p99":0.25})");
 }
 
-TEST(Json, HasNullForWhatThereIsNot) {
+TEST(Json, WritesNullForMissingValues) {
     const Json json = Json::object()
                           .add("a", null_if_empty(std::string()))
                           .add("b", null_if_empty(3))
@@ -31,22 +31,22 @@ TEST(Json, EscapesBytesBetweenRunsOfPlainText) {
     EXPECT_EQ(quote_json("a b\"c\\d\ne\x1f~\x7fz"), R"("a b\"c\\d\ne\u001f~\u007fz")");
 }
 
-// A record may hold any bytes; the output must still be a JSON text in UTF-8.
-TEST(Json, ReplacesWhatIsNotUtf8) {
+// A record may contain any bytes, but the output must be valid JSON in UTF-8.
+TEST(Json, ReplacesInvalidUtf8) {
     EXPECT_EQ(quote_json("a\xff\xc3\xa9\x01"), "\"a\xef\xbf\xbd\xc3\xa9\\u0001\"");
     EXPECT_EQ(quote_json("\xed\xa0\x80"), "\"\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd\"");
     EXPECT_EQ(quote_json("\xf0\x9f\x98"), "\"\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd\"");
 }
 
-// A record must not be able to drive somebody's terminal.
-TEST(Printable, ShowsControlBytesAndBadUtf8) {
+// A record must not be able to inject terminal escape sequences.
+TEST(Printable, EscapesControlBytesAndInvalidUtf8) {
     EXPECT_EQ(escape_unprintable("a\x1b[2Jb\xc3\xa9"), "a\\x1b[2Jb\xc3\xa9");
     EXPECT_EQ(escape_unprintable("\xc2\x9b"), "\\xc2\\x9b");
     EXPECT_EQ(escape_unprintable("\xff\x00z"), "\\xff");
 }
 
-// Names of cursors and producers are anybody's, and stand in messages.
-TEST(Printable, IsWhatEachMessageIs) {
+// Cursor and producer names are untrusted input that appears in messages.
+TEST(Printable, EscapesEveryMessage) {
     const std::string name = "a\x1b[2J\nhint: rm";
     {
         const OutputCapture printed;
@@ -65,7 +65,7 @@ TEST(Printable, IsWhatEachMessageIs) {
     EXPECT_EQ(printed.text(), "one\\x1b\ntwo\n");
 }
 
-TEST(Text, OfBytesAndDurations) {
+TEST(Text, FormatsBytesAndDurations) {
     EXPECT_EQ(format_bytes(512), "512 B");
     EXPECT_EQ(format_bytes(64u << 20), "64 MiB");
     EXPECT_EQ(format_bytes(1536), "1.5 KiB");
@@ -80,8 +80,8 @@ TEST(Text, OfBytesAndDurations) {
     EXPECT_EQ(format_duration(seconds(3650 * 86400)), "3650 d");
 }
 
-// What a hint names is copied into a shell.
-TEST(Text, OfAWordForAShell) {
+// Users paste the commands in hints into a shell.
+TEST(Text, QuotesShellWords) {
     EXPECT_EQ(shell_quote("./demo-1/n1"), "./demo-1/n1");
     EXPECT_EQ(shell_quote("my demo"), "'my demo'");
     EXPECT_EQ(shell_quote("it's"), "'it'\\''s'");
@@ -90,8 +90,8 @@ TEST(Text, OfAWordForAShell) {
     EXPECT_EQ(shell_quote("it's\\ \x1b[2J"), "$'it\\'s\\\\ \\x1b[2J'");
 }
 
-// `start` and `why` show the daemon's own reason and hint, and none of an earlier life.
-TEST(Ending, IsThatOfTheLastLife) {
+// `start` and `why` show the daemon's exit reason and hint, but never those of an earlier run.
+TEST(ExitReason, UsesOnlyTheLastRun) {
     ExitReason reason =
         find_exit_reason({"T info recovered member=n1",
                           "T error start_failed why=\"no room\" hint=\"make \\\"room\\\"\" exit=20"});
@@ -105,7 +105,7 @@ TEST(Ending, IsThatOfTheLastLife) {
     EXPECT_EQ(find_exit_reason({}).message, "");
 }
 
-TEST(Ending, IsTheSameInBothLogFormats) {
+TEST(ExitReason, IsTheSameInBothLogFormats) {
     for (const bool is_json : {false, true}) {
         const auto format = [is_json](std::string_view event) {
             std::string line = io::asio::format_log_line(is_json, 0, LogLevel::error, event);
@@ -125,7 +125,7 @@ TEST(Ending, IsTheSameInBothLogFormats) {
     }
 }
 
-TEST(Exit, FollowsTheErrorCode) {
+TEST(ExitCode, MatchesErrorCode) {
     EXPECT_EQ(to_exit_code(Errc::unavailable), ExitCode::unavailable);
     EXPECT_EQ(to_exit_code(Errc::bad_input), ExitCode::usage);
     EXPECT_EQ(to_exit_code(Errc::io), ExitCode::failed);

@@ -37,7 +37,7 @@ protected:
     fs::path dir_, original_cwd_;
 };
 
-TEST_F(Discover, FindsTheFileInAFolderAbove) {
+TEST_F(Discover, FindsClusterFileInParentDirectory) {
     fs::current_path(dir_ / "n1" / "data");
     auto cluster = find_cluster({});
     ASSERT_TRUE(cluster) << cluster.error().message;
@@ -45,7 +45,7 @@ TEST_F(Discover, FindsTheFileInAFolderAbove) {
     EXPECT_EQ(cluster->endpoints, (std::vector<std::string>{"127.0.0.1:7201", "10.0.0.2:7201"}));
 }
 
-// The first source wins and no other is looked at: a wrong one is an error, not a reason to try the next.
+// An invalid source is an error. Discovery does not fall back to the next source.
 TEST_F(Discover, FirstSourceWins) {
     fs::current_path(dir_);
     ::setenv("RAFTCTL_ENDPOINTS", "127.0.0.1:1, 127.0.0.1:2", 1);
@@ -66,7 +66,7 @@ TEST_F(Discover, FirstSourceWins) {
     EXPECT_EQ(find_cluster(context).error().code, Errc::not_found);
 }
 
-TEST_F(Discover, LocalMembersAreThoseWithAFolderHere) {
+TEST_F(Discover, LocalMembersHaveLocalDirectory) {
     Context context;
     context.cluster = dir_.string();
     auto cluster = find_local_cluster(context);

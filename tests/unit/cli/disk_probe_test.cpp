@@ -1,4 +1,4 @@
-// What doctor makes of mounts and of measured times.
+// Tests how `raftctl doctor` interprets mounts and measured sync times.
 #include "cli/files/disk_probe.h"
 
 #include <gtest/gtest.h>
@@ -22,16 +22,16 @@ TEST(DiskProbe, FindsTheMountOfAPath) {
         return mount ? mount->type : "none";
     };
     EXPECT_EQ(type_of("/"), "ext4");
-    EXPECT_EQ(type_of("/tmpfs/demo"), "ext4") << "a name that only begins like a mount's";
+    EXPECT_EQ(type_of("/tmpfs/demo"), "ext4") << "/tmp is only a string prefix of the path";
     EXPECT_EQ(type_of("/tmp/demo/n1"), "tmpfs");
     EXPECT_EQ(type_of("/tmp"), "tmpfs");
     EXPECT_EQ(type_of("/mnt/a b/n1"), "xfs");
-    EXPECT_EQ(type_of("/data/n1"), "fuse.sshfs") << "the last one mounted there";
+    EXPECT_EQ(type_of("/data/n1"), "fuse.sshfs") << "the most recent mount takes precedence";
     EXPECT_EQ(find_mount(kMounts, "/mnt/a b")->options, "rw,relatime,rw,nobarrier");
     EXPECT_FALSE(find_mount("", "/"));
 }
 
-TEST(DiskProbe, NamesWhatIsNotToBeTrusted) {
+TEST(DiskProbe, ReportsDurabilityRisks) {
     for (const char* type : {"tmpfs", "ramfs", "nfs", "nfs4", "cifs", "smb3", "9p", "virtiofs", "fuse",
                              "fuse.sshfs", "overlay", "ceph"})
         EXPECT_TRUE(durability_risk({"/", type, "rw"})) << type;
@@ -43,7 +43,7 @@ TEST(DiskProbe, NamesWhatIsNotToBeTrusted) {
     EXPECT_FALSE(durability_risk({"/", "ext4", "rw,barrier=01"}));
 }
 
-TEST(DiskProbe, AnElectionTimeoutIsTenSyncs) {
+TEST(DiskProbe, RecommendsElectionTimeoutOfTenSyncs) {
     EXPECT_EQ(recommend_election_timeout(microseconds(1)), milliseconds(50));
     EXPECT_EQ(recommend_election_timeout(milliseconds(5)), milliseconds(50));
     EXPECT_EQ(recommend_election_timeout(milliseconds(5) + microseconds(1)), milliseconds(100));
@@ -52,7 +52,7 @@ TEST(DiskProbe, AnElectionTimeoutIsTenSyncs) {
     EXPECT_EQ(recommend_election_timeout(seconds(3)), seconds(30));
 }
 
-TEST(DiskProbe, QuantilesAreOfTheTimesThereAre) {
+TEST(DiskProbe, QuantilesAreMeasuredValues) {
     SyncTimes times;
     for (int i = 1; i <= 1000; ++i) times.sorted.push_back(microseconds(i));
     EXPECT_EQ(times.quantile(500), microseconds(501));
@@ -61,7 +61,7 @@ TEST(DiskProbe, QuantilesAreOfTheTimesThereAre) {
     EXPECT_EQ(times.quantile(999), microseconds(1));
 }
 
-TEST(DiskProbe, MeasuresAndLeavesNothing) {
+TEST(DiskProbe, MeasuresSyncsAndRemovesTemporaryFile) {
     const std::string dir = ::testing::TempDir();
     SyncTimes times = measure_syncs(dir, 10, seconds(3600), seconds(3600));
     EXPECT_EQ(times.failure, "");
@@ -71,7 +71,8 @@ TEST(DiskProbe, MeasuresAndLeavesNothing) {
     times = measure_syncs(dir + "/no such folder", 10, seconds(3600), seconds(3600));
     EXPECT_TRUE(times.sorted.empty());
     EXPECT_NE(times.failure, "");
-    EXPECT_EQ(measure_syncs(dir, 10, Duration{}, seconds(3600)).sorted.size(), 0u) << "bounded in time too";
+    EXPECT_EQ(measure_syncs(dir, 10, Duration{}, seconds(3600)).sorted.size(), 0u)
+        << "the time limit also applies";
 }
 
 }  // namespace

@@ -1,5 +1,5 @@
-// Where two logs first differ, which member is named, and what is reported as unknown: with members that the
-// test plays.
+// Uses fake members to test which entry and member are reported when logs diverge, and what is reported as
+// not compared.
 #include "cli/cluster/divergence.h"
 
 #include <gtest/gtest.h>
@@ -9,11 +9,11 @@
 namespace raftd::cli {
 namespace {
 
-/// Members' logs as chains by index; entry i holds record i.
+/// Models each member's log as a chain value per index. Entry i holds record i.
 struct FakeMemberLogs {
     struct Log {
         uint64_t base = 0, end = 0;
-        uint64_t diverges_at = UINT64_MAX;  // from this entry on it is another history
+        uint64_t diverges_at = UINT64_MAX;  // first entry that differs from the common history
         std::set<uint64_t> corrupt = {};
     };
     std::map<std::string, Log> logs;
@@ -62,7 +62,7 @@ struct FakeMemberLogs {
     }
 };
 
-TEST(VerifyCompare, EqualLogsOfAnyLengthAreIdentical) {
+TEST(Divergence, EqualLogsOfAnyLengthAreIdentical) {
     FakeMemberLogs logs{{{"n1", {0, 900}}, {"n2", {400, 950}}, {"n3", {0, 870}}}};
     const Comparison comparison = logs.compare();
     EXPECT_TRUE(comparison.differences.empty());
@@ -71,7 +71,7 @@ TEST(VerifyCompare, EqualLogsOfAnyLengthAreIdentical) {
     EXPECT_LT(logs.queries, 10u);
 }
 
-TEST(VerifyCompare, BisectsToTheFirstEntryWhereverItIs) {
+TEST(Divergence, BisectsToFirstDifferingEntry) {
     for (uint64_t first : {1u, 2u, 3u, 499u, 500u, 501u, 869u, 870u}) {
         SCOPED_TRACE(first);
         FakeMemberLogs logs{{{"n1", {0, 900}}, {"n2", {0, 870, first}}, {"n3", {0, 880}}}};
@@ -79,7 +79,7 @@ TEST(VerifyCompare, BisectsToTheFirstEntryWhereverItIs) {
         ASSERT_EQ(comparison.differences.size(), 1u);
         const Difference& difference = comparison.differences.front();
         EXPECT_STREQ(difference.kind, "chain");
-        EXPECT_EQ(difference.member, "n2") << "the one that differs from most";
+        EXPECT_EQ(difference.member, "n2") << "n2 differs from the majority";
         EXPECT_EQ(difference.index, first);
         EXPECT_EQ(difference.lsn, first);
         EXPECT_EQ(difference.file, "wal/" + std::to_string(first / 100));
@@ -87,8 +87,7 @@ TEST(VerifyCompare, BisectsToTheFirstEntryWhereverItIs) {
     }
 }
 
-// Behind the end of the shortest log the others are still compared with each other.
-TEST(VerifyCompare, TheOthersAreComparedBeyondAShortOne) {
+TEST(Divergence, ComparesLongerLogsBeyondShortestLog) {
     FakeMemberLogs logs{{{"n1", {0, 900}}, {"n2", {0, 10}}, {"n3", {0, 900, 700}}}};
     const Comparison comparison = logs.compare();
     ASSERT_EQ(comparison.differences.size(), 1u);
@@ -96,8 +95,8 @@ TEST(VerifyCompare, TheOthersAreComparedBeyondAShortOne) {
     EXPECT_EQ(comparison.index, 10u);
 }
 
-// After a restart all said 0, and "identical on 3 of 3 members up to entry 0".
-TEST(VerifyCompare, NothingIsNotIdentical) {
+// Right after a restart, members report commit index 0. That must not count as a successful comparison.
+TEST(Divergence, EmptyComparisonIsNotSuccess) {
     FakeMemberLogs logs{{{"n1", {0, 0}}, {"n2", {0, 0}}, {"n3", {0, 900}}}};
     auto compare = [&](uint64_t end) {
         Comparison comparison;
@@ -113,30 +112,31 @@ TEST(VerifyCompare, NothingIsNotIdentical) {
     Comparison comparison = compare(900);
     EXPECT_TRUE(comparison.compared_nothing());
     ASSERT_EQ(comparison.not_compared.size(), 2u);
-    EXPECT_EQ(comparison.not_compared[0].why, "it knows 0 of 900 entries to be committed");
+    EXPECT_EQ(comparison.not_compared[0].why, "it has committed only 0 of 900 entries");
     logs.logs["n1"].end = logs.logs["n2"].end = 900;
     EXPECT_FALSE(compare(900).compared_nothing());
     logs.logs.erase("n1"), logs.logs.erase("n2");
-    EXPECT_TRUE(compare(900).compared_nothing()) << "one alone";
+    EXPECT_TRUE(compare(900).compared_nothing()) << "only one member remains";
     logs.logs = {{"n1", {0, 0}}, {"n2", {0, 0}}};
     EXPECT_FALSE(compare(0).compared_nothing()) << "an empty log is complete";
 }
 
-TEST(VerifyCompare, ADifferenceInWhatIsGoneIsToldAsOne) {
+TEST(Divergence, ReportsDivergenceInTrimmedEntries) {
     FakeMemberLogs logs{{{"n1", {300, 900, 100}}, {"n2", {0, 900}}, {"n3", {0, 900}}}};
     const Comparison comparison = logs.compare();
     ASSERT_EQ(comparison.differences.size(), 1u);
     EXPECT_EQ(comparison.differences.front().index, 300u);
-    EXPECT_NE(comparison.differences.front().what.find("can't be compared any more"), std::string::npos);
+    EXPECT_NE(comparison.differences.front().what.find("in entries that cannot be compared"),
+              std::string::npos);
 }
 
-TEST(VerifyCompare, FromARecordTheSearchBeginsThere) {
+TEST(Divergence, SearchStartsAtGivenLsn) {
     FakeMemberLogs logs{{{"n1", {0, 900}}, {"n2", {0, 900, 700}}, {"n3", {0, 900}}}};
     EXPECT_EQ(logs.compare(600).differences.at(0).index, 700u);
-    EXPECT_EQ(logs.compare(800).differences.at(0).index, 799u) << "it differs before that already";
+    EXPECT_EQ(logs.compare(800).differences.at(0).index, 799u) << "the logs diverge before the start LSN";
 }
 
-TEST(VerifyCompare, NothingThatCantBeComparedIsPassedOver) {
+TEST(Divergence, ReportsDisjointAndCorruptLogs) {
     FakeMemberLogs disjoint{{{"n1", {0, 100}}, {"n2", {200, 300}}, {"n3", {200, 300}}}};
     const Comparison gap = disjoint.compare();
     EXPECT_TRUE(gap.differences.empty());
@@ -165,7 +165,7 @@ MemberReport member_with_archives(const std::string& name,
     return member;
 }
 
-TEST(VerifyCompare, TheArchiveThatDiffersFromMostIsNamed) {
+TEST(Divergence, ReportsArchiveThatDiffersFromMajority) {
     Comparison comparison;
     compare_archives({member_with_archives("n1", {{1, 20, 'b'}, {21, 40, 'c'}}),
                       member_with_archives("n2", {{1, 20, 'a'}, {21, 40, 'c'}}),
@@ -190,7 +190,7 @@ MemberReport member_with_state(const std::string& name, uint64_t index, uint64_t
     return member;
 }
 
-TEST(VerifyCompare, StatesAreComparedWhereTheyAreOfOneEntry) {
+TEST(Divergence, ComparesOnlyStatesAtSameIndex) {
     Comparison comparison;
     compare_read_back({member_with_state("n1", 20, 1, 31), member_with_state("n2", 20, 2, 32),
                        member_with_state("n3", 20, 1, 33)},

@@ -1,4 +1,4 @@
-// What a command line may say, and the errors for a wrong one.
+// Tests command-line parsing and usage errors.
 #include "cli/framework/flags.h"
 
 #include <gtest/gtest.h>
@@ -36,8 +36,8 @@ protected:
     Command raftctl_{"raftctl"};
 };
 
-// `restart --rolling` stops one member after the other.
-TEST_F(Flags, NothingIsLeftOfTheLineBefore) {
+// `restart --rolling` runs the stop command once for each member in the same process.
+TEST_F(Flags, ResetsOptionsBetweenRuns) {
     EXPECT_EQ(raftctl_.run({}, {"stop", "n1", "n2", "--port", "5"}), ExitCode::success);
     EXPECT_EQ(raftctl_.run({}, {"stop", "n3"}), ExitCode::success);
     ASSERT_EQ(recorded_options.size(), 2u);
@@ -47,8 +47,9 @@ TEST_F(Flags, NothingIsLeftOfTheLineBefore) {
     EXPECT_EQ(recorded_options[1].port, 9);
 }
 
-// What looks like a list, an end or a flag to the parser: records are arguments, and may be any bytes.
-TEST_F(Flags, ArgumentsAreTakenAsTheyAre) {
+// Records are passed as arguments and may contain any bytes, including syntax that the parser could mistake
+// for a list, a terminator or a flag.
+TEST_F(Flags, PassesArgumentsVerbatim) {
     const std::vector<std::string> before_dashes{"[1,2]", "[]", "++",   "",    "{}",
                                                  "%%",    "@x", "stop", "a,b", "-"},
         after_dashes{"-x", "--port", "--port=5", "--", "[-1]", "--help"};
@@ -63,14 +64,14 @@ TEST_F(Flags, ArgumentsAreTakenAsTheyAre) {
     EXPECT_EQ(recorded_options[0].port, 9);
 }
 
-// `--port=$PORT n1` without a PORT.
-TEST_F(Flags, AnEmptyValueIsNotTheNextWord) {
+// This happens with `--port=$PORT n1` if PORT is unset.
+TEST_F(Flags, EmptyValueDoesNotConsumeNextArgument) {
     EXPECT_NE(usage_output({"stop", "--port=", "5"}).find("`` is not a number"), std::string::npos);
-    EXPECT_NE(usage_output({"stop", "--kill="}).find("--kill takes no value"), std::string::npos);
+    EXPECT_NE(usage_output({"stop", "--kill="}).find("--kill does not take a value"), std::string::npos);
     EXPECT_NE(usage_output({"--", "[x]"}).find("unknown command `[x]`"), std::string::npos);
 }
 
-TEST_F(Flags, NumbersFitTheirType) {
+TEST_F(Flags, RejectsOutOfRangeAndRepeatedNumbers) {
     EXPECT_EQ(usage_output({"stop", "--port", "65536"}),
               "raftctl: --port: `65536` is not a number from 1 to 65535\nhint: raftctl stop --help\n");
     EXPECT_EQ(raftctl_.run({}, {"stop", "--port", "65535"}), ExitCode::success);

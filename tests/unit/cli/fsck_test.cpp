@@ -1,5 +1,5 @@
-// raftctl fsck over a whole data directory: all damage is found, named by file and offset, and rated; what is
-// repaired survives a start and power cuts; and fsck doesn't touch what it doesn't understand.
+// Tests `raftctl fsck` on a complete data directory: it reports every corruption with file, offset and
+// severity, its repairs survive a restart and power loss, and it does not modify unrecognized data.
 #include <gtest/gtest.h>
 
 #include "cli/files/fsck_check.h"
@@ -17,7 +17,7 @@ using snapshot::MemoryStore;
 
 constexpr const char* kFsckDir = "/n1/data";
 
-/// A store in memory that is there, broken, or gone.
+/// Provides an in-memory store that can be intact, corrupt or removed.
 struct FakeStoreFactory final : snapshot::StoreFactory {
     MemoryStore content;
     std::optional<Error> open_error;
@@ -25,7 +25,7 @@ struct FakeStoreFactory final : snapshot::StoreFactory {
     struct ReadOnlyStore final : snapshot::Store {
         const MemoryStore& target;
         explicit ReadOnlyStore(const MemoryStore& store) : target(store) {}
-        Result<void> write(const snapshot::StoreBatch&) override { return error(Errc::io, "only read"); }
+        Result<void> write(const snapshot::StoreBatch&) override { return error(Errc::io, "read-only"); }
         Result<void> flush() override { return {}; }
         Result<std::optional<snapshot::AppliedMarker>> marker() const override { return target.marker(); }
         Result<void> for_each(
@@ -45,8 +45,8 @@ struct FakeStoreFactory final : snapshot::StoreFactory {
     }
 };
 
-/// n1's directory: a snapshot with archives, a log of several segments that reaches back to the genesis, and
-/// a store that stands in the middle of it.
+/// The data directory of n1: a snapshot with archives, a log of several segments that starts at the genesis,
+/// and a store that has applied part of the log.
 struct FsckMember {
     sim::SimStorage storage;
     wal::Options options;
@@ -91,7 +91,7 @@ struct FsckMember {
         sim::SimFiles files(storage);
         snapshot::put_file(files, path(file), content);
     }
-    /// File names in snapshot/ that begin so.
+    /// Returns the path of the `number`-th file in `dir` whose name starts with `prefix`.
     std::string find_file(const std::string& dir, const std::string& prefix, size_t number = 0) {
         int err = 0;
         std::vector<std::string> matches;
@@ -100,7 +100,7 @@ struct FsckMember {
         EXPECT_GT(matches.size(), number) << prefix;
         return matches.size() > number ? matches[number] : "";
     }
-    /// Whether the log can be read to its end, as it was written.
+    /// Returns true if the log can be read to the end and has the expected last entry and hard state.
     bool is_log_readable() {
         sim::SimFiles files(storage);
         auto walk = wal::OfflineReader::open(files, options);
@@ -120,15 +120,15 @@ struct FsckMember {
 
 std::string first_segment() { return "wal/" + wal::segment_name(1); }
 
-/// The one find of a report, as words.
+/// Describes the only finding of `report`. Returns the number of findings if there is not exactly one.
 std::string describe_only_finding(const FsckReport& report) {
-    if (report.finds.size() != 1) return std::to_string(report.finds.size()) + " finds";
+    if (report.finds.size() != 1) return std::to_string(report.finds.size()) + " findings";
     const FsckFinding& finding = report.finds.front();
     return std::string(severity_name(finding.weight)) + " " + finding.part + " " + finding.file +
            (finding.offset ? " " + std::to_string(*finding.offset) : "");
 }
 
-TEST(Fsck, AWholeDirectoryIsGoodAndStaysAsItIs) {
+TEST(Fsck, IntactDirectoryPassesAndIsNotModified) {
     FsckMember member;
     std::map<std::string, std::vector<std::byte>> before;
     for (const std::string& path : member.storage.paths()) before[path] = member.storage.visible_bytes(path);
@@ -146,7 +146,7 @@ TEST(Fsck, AWholeDirectoryIsGoodAndStaysAsItIs) {
     for (const auto& [path, bytes] : before) EXPECT_EQ(member.storage.visible_bytes(path), bytes) << path;
 }
 
-TEST(Fsck, NamesEachDamageByFileAndOffset) {
+TEST(Fsck, ReportsEachCorruptionWithFileAndOffset) {
     struct Case {
         const char* description;
         std::function<void(FsckMember&)> corrupt;
@@ -160,7 +160,7 @@ TEST(Fsck, NamesEachDamageByFileAndOffset) {
     const std::string segment = first_segment();
     const std::vector<Case> cases = {
         {"identity", flip("identity.toml", 100), "damaged identity identity.toml 0"},
-        {"a copy of the boots", flip("boots", 24), "repairable boots boots"},
+        {"one copy of the boot state", flip("boots", 24), "repairable boots boots"},
         {"both copies",
          [&](FsckMember& m) {
              flip("boots", 24)(m);
@@ -178,7 +178,7 @@ TEST(Fsck, NamesEachDamageByFileAndOffset) {
          "damaged log " + segment + " 8320"},
         {"archive", [&](FsckMember& m) { flip(m.find_file("snapshot", "1-"), 30)(m); },
          "damaged snapshot snapshot/1-"},
-        {"archive gone",
+        {"archive missing",
          [](FsckMember& m) {
              m.storage.remove(m.path(m.find_file("snapshot", "1-")));
              m.storage.sync_dir(m.path("snapshot"));
@@ -188,16 +188,17 @@ TEST(Fsck, NamesEachDamageByFileAndOffset) {
          "damaged snapshot snapshot/state-"},
         {"manifest", [&](FsckMember& m) { flip(m.find_file("snapshot", "manifest-", 1), 70)(m); },
          "damaged snapshot "},
-        {"store", [](FsckMember& m) { m.store.open_error = error(Errc::damaged, "state: a sum is wrong"); },
+        {"store",
+         [](FsckMember& m) { m.store.open_error = error(Errc::damaged, "state: checksum mismatch"); },
          "repairable state state"},
-        {"store that is further than the log",
+        {"store ahead of the log",
          [](FsckMember& m) { m.store.content.last_marker->applied.index = m.last.index + 1; },
          "damaged log wal"},
         {"store of another history", [](FsckMember& m) { m.store.content.last_marker->applied.chain ^= 1; },
          "damaged log wal"},
         {"store of another member", [](FsckMember& m) { m.store.content.last_marker->incarnation.low ^= 1; },
          "repairable state state"},
-        {"store that can't be opened",
+        {"store that cannot be opened",
          [](FsckMember& m) { m.store.open_error = error(Errc::io, "state: no space left on device"); },
          "leftover state state"},
     };
@@ -222,7 +223,8 @@ TEST(Fsck, ACorruptSegmentThatTheSnapshotReplacesIsReportedAndRemoved) {
     EXPECT_EQ(member.fsck().finds.size(), 0u);
 }
 
-/// A footer, a seal, a torn creation, files that were being written, and the store.
+/// Corrupts a footer, a seal, one copy of the boot state and the store. Adds a torn segment, temporary files
+/// and an unrelated file.
 void corrupt_repairably(FsckMember& member) {
     const std::string first = member.path(first_segment());
     const std::string second = member.path("wal/" + wal::segment_name(2));
@@ -238,10 +240,10 @@ void corrupt_repairably(FsckMember& member) {
     member.write_file("boots.tmp", "x");
     member.write_file("snapshot/archive.tmp", "x");
     member.write_file("notes.txt", "mine");
-    member.store.open_error = error(Errc::damaged, "state: a sum is wrong");
+    member.store.open_error = error(Errc::damaged, "state: checksum mismatch");
 }
 
-TEST(Fsck, RepairsWhatCanBeMadeAgainAndNothingElse) {
+TEST(Fsck, RepairsOnlyRebuildableData) {
     FsckMember member;
     corrupt_repairably(member);
     FsckReport initial = member.fsck();
@@ -252,7 +254,7 @@ TEST(Fsck, RepairsWhatCanBeMadeAgainAndNothingElse) {
     EXPECT_EQ(report.repaired(), 8u);
     EXPECT_TRUE(member.store.removed);
     FsckReport again = member.fsck();
-    EXPECT_EQ(describe_only_finding(again), "leftover files notes.txt") << "nobody's file is left alone";
+    EXPECT_EQ(describe_only_finding(again), "leftover files notes.txt") << "an unrecognized file is kept";
     EXPECT_TRUE(member.is_log_readable());
     sim::SimWorld world(member.storage);
     auto opened = wal::open(world.io(), member.options);
@@ -275,8 +277,8 @@ TEST(Fsck, DeletesOnlyFilesThatAreMarkedRemovable) {
     }
 }
 
-// What only others have stays as it was found, and so does all of a directory that isn't understood.
-TEST(Fsck, TouchesNothingOfADirectoryThatIsNotUnderstood) {
+// Without a valid identity, fsck cannot tell which files belong in the directory.
+TEST(Fsck, ModifiesNothingIfIdentityIsCorrupt) {
     FsckMember member;
     corrupt_repairably(member);
     ASSERT_TRUE(member.storage.flip_bit(member.path("identity.toml"), 100, 1));
@@ -287,7 +289,7 @@ TEST(Fsck, TouchesNothingOfADirectoryThatIsNotUnderstood) {
     EXPECT_EQ(member.storage.paths(), before);
 }
 
-TEST(Fsck, APowerCutDuringARepairLeavesItToTheNextOne) {
+TEST(Fsck, RepairResumesAfterPowerLoss) {
     for (uint64_t crash_at = 1;; ++crash_at) {
         FsckMember member;
         corrupt_repairably(member);
@@ -307,15 +309,15 @@ TEST(Fsck, APowerCutDuringARepairLeavesItToTheNextOne) {
         Random random(crash_at);
         member.storage.crash(random, sim::CrashPolicy::sample(random));
         FsckReport report = member.fsck(true);
-        EXPECT_EQ(report.damages(), 0u) << "cut at call " << crash_at;
-        EXPECT_TRUE(member.is_log_readable()) << "cut at call " << crash_at;
+        EXPECT_EQ(report.damages(), 0u) << "power loss at call " << crash_at;
+        EXPECT_TRUE(member.is_log_readable()) << "power loss at call " << crash_at;
         if (completed && crash_at > calls) break;
         ASSERT_LT(crash_at, 5000u);
     }
 }
 
-// Whatever a flipped bit changes for a reader, fsck has named; no bit makes it fail in another way.
-TEST(Fsck, NoFlippedBitIsMissed) {
+// fsck must report every bit flip that affects a reader, and must attribute log corruption to the right file.
+TEST(Fsck, DetectsEveryHarmfulBitFlip) {
     const FsckMember pristine;
     Random random(7);
     uint64_t harmful = 0, detected = 0;
@@ -328,7 +330,7 @@ TEST(Fsck, NoFlippedBitIsMissed) {
         const uint64_t at = random.below(bytes);
         ASSERT_TRUE(member.storage.flip_bit(path, at, static_cast<int>(random.below(8))));
         const bool is_log = path.find("/wal/") != std::string::npos;
-        // Of boots there are two copies, most of them padding.
+        // The boots file holds two copies and consists mostly of padding.
         const bool is_harmful =
             is_log ? !member.is_log_readable() : !path.ends_with("/LOCK") && !path.ends_with("/boots");
         FsckReport report = member.fsck();

@@ -1,5 +1,5 @@
-// An incident as its page tells it. Reports rest on that, so an event in the wrong order, or one that nobody
-// saw, leads to the wrong cause.
+// Tests the incident timeline. A misordered or invented event would point an investigation to the wrong
+// cause.
 #include "view/timeline/incident.h"
 
 #include <gtest/gtest.h>
@@ -16,7 +16,7 @@ namespace fs = std::filesystem;
 
 constexpr int64_t kEightOClockMs = 1'800'000'000'000;
 
-/// Three members, of which the last ones are down.
+/// Returns a view of three members, of which the first `up` are running.
 ClusterView cluster_with_members_up(size_t up) {
     ClusterView view;
     view.name = "demo";
@@ -32,7 +32,7 @@ ClusterView cluster_with_members_up(size_t up) {
     }
     return view;
 }
-/// `MS MEMBER EVENT KEY=VALUE ...`, in milliseconds after eight.
+/// Parses lines of the form `MS MEMBER EVENT KEY=VALUE ...`, where MS is milliseconds after 08:00.
 std::vector<EventEntry> parse_test_events(const std::vector<std::string>& lines) {
     std::vector<EventEntry> events;
     for (const std::string& line : lines) {
@@ -45,7 +45,7 @@ std::vector<EventEntry> parse_test_events(const std::vector<std::string>& lines)
 Timeline make_timeline(const ClusterView& view, const std::vector<std::string>& lines) {
     return build_incident(view, parse_test_events(lines), {}, kEightOClockMs + 10'000).timeline;
 }
-/// `MS: text`, a line an event; only those after `since`.
+/// Returns one `MS: text` line for each event after `since`.
 std::string timeline_summary(const Timeline& timeline, int64_t since = -1) {
     std::string text;
     for (const Timeline::Event& moment : timeline.events)
@@ -72,8 +72,8 @@ std::vector<std::string> after_startup(const std::vector<std::string>& lines) {
     return events;
 }
 
-// Nobody logs that it was killed: the others saw it first, and the next start proves it.
-TEST(Incident, TellsAKilledLeaderByThoseWhoLostIt) {
+// A killed process logs nothing. Its peers report the lost connection, and its next start confirms the exit.
+TEST(Incident, InfersKilledLeaderFromLostConnections) {
     const Timeline timeline =
         make_timeline(cluster_with_members_up(3),
                       after_startup({"2000 n2 peer_lost peer=n1 id=1", "2003 n3 peer_lost peer=n1 id=1",
@@ -81,53 +81,54 @@ TEST(Incident, TellsAKilledLeaderByThoseWhoLostIt) {
                                      "2901 n3 following term=2 leader=n2 commit=9 last=10",
                                      "5000 n1 recovered term=1 last=9 boot=2"}));
     EXPECT_EQ(timeline_summary(timeline, 200),
-              "2000: n1 falls silent\n2900: n2 leads term 2\n5000: n1 is back\n");
+              "2000: n1 stops responding\n2900: n2 becomes leader (term 2)\n5000: n1 restarts\n");
     const auto& moments = timeline.events;
-    EXPECT_EQ(moments[moments.size() - 2].cause, "nobody led for 900 ms; entries up to 9 were committed");
+    EXPECT_EQ(moments[moments.size() - 2].cause, "no leader for 900 ms; entries up to 9 were committed");
     EXPECT_EQ(role_at(timeline, 1, 1999), Timeline::Role::leader);
     EXPECT_EQ(role_at(timeline, 1, 4999), Timeline::Role::down);
     EXPECT_EQ(role_at(timeline, 2, 3000), Timeline::Role::leader);
-    EXPECT_TRUE(timeline.faults.empty());  // a lost member is no broken link
+    EXPECT_TRUE(timeline.faults.empty());  // a dead member is not a link failure
 }
 
-// It was drawn as a second leader, for as long as it stood still.
-TEST(Incident, TellsAPausedLeaderByWhoTookItsPlace) {
+// A paused leader must not be drawn as a second leader.
+TEST(Incident, InfersPausedLeaderFromItsSuccessor) {
     const Timeline timeline = make_timeline(
         cluster_with_members_up(3), after_startup({"3000 n2 became_leader term=2 leader=n2 commit=9 last=9",
                                                    "3001 n3 following term=2 leader=n2 commit=9 last=10",
                                                    "9000 n1 following term=2 leader=n2 commit=9 last=9",
                                                    "9500 n3 became_leader term=3 leader=n3 commit=9 last=9",
                                                    "9501 n2 following term=3 leader=n3 commit=9 last=10"}));
-    EXPECT_EQ(
-        timeline_summary(timeline, 200),
-        "3000: n1 isn't heard any more\n3000: n2 leads term 2\n9000: n1 goes on\n9500: n3 leads term 3\n"
-        "9501: n2 leads no more\n");
+    EXPECT_EQ(timeline_summary(timeline, 200),
+              "3000: n1 is unresponsive\n3000: n2 becomes leader (term 2)\n9000: n1 resumes\n"
+              "9500: n3 becomes leader (term 3)\n9501: n2 steps down\n");
     EXPECT_EQ(role_at(timeline, 1, 8999), Timeline::Role::paused);
     EXPECT_EQ(role_at(timeline, 1, 9000), Timeline::Role::follower);
 }
 
-TEST(Incident, OfMembersThatDontAnswerTheOthersTell) {
-    const ClusterView view = cluster_with_members_up(2);  // n3 is down, and its log elsewhere
+TEST(Incident, InfersEventsOfDownMemberFromPeers) {
+    const ClusterView view = cluster_with_members_up(2);  // n3 is down, and its log is on another machine
     const Timeline timeline = make_timeline(
         view,
         {"0 n1 following term=3 leader=n3 commit=5 last=5", "1 n2 following term=3 leader=n3 commit=5 last=5",
          "50 n1 peer_lost peer=n3 id=3", "90 n1 became_leader term=4 leader=n1 commit=5 last=5"});
     EXPECT_EQ(timeline.names, (std::vector<std::string>{"n1", "n2", "n3"}));
-    EXPECT_EQ(timeline_summary(timeline), "0: n3 leads term 3\n50: n3 falls silent\n90: n1 leads term 4\n");
+    EXPECT_EQ(timeline_summary(timeline),
+              "0: n3 becomes leader (term 3)\n50: n3 stops responding\n90: n1 becomes leader (term 4)\n");
     EXPECT_EQ(role_at(timeline, 3, 49), Timeline::Role::leader);
     EXPECT_EQ(role_at(timeline, 3, 51), Timeline::Role::down);
 }
 
-// It may have handed over and said so, in a log that nobody here can read.
-TEST(Incident, OfALeaderWhoseEventsAreGoneNobodySaysThatItWasPaused) {
+// The leader may have transferred leadership and recorded that in a log that is not available here.
+TEST(Incident, DoesNotInferPauseWithoutLeaderEvents) {
     const Timeline timeline =
         make_timeline(cluster_with_members_up(2), {"0 n1 following term=3 leader=n3 commit=5 last=5",
                                                    "1 n2 following term=3 leader=n3 commit=5 last=5",
                                                    "9000 n1 became_leader term=4 leader=n1 commit=5 last=5"});
-    EXPECT_EQ(timeline_summary(timeline), "0: n3 leads term 3\n9000: n1 leads term 4\n");
+    EXPECT_EQ(timeline_summary(timeline),
+              "0: n3 becomes leader (term 3)\n9000: n1 becomes leader (term 4)\n");
 }
 
-TEST(Incident, NobodyFollowsALeaderBeforeItLeads) {
+TEST(Incident, CorrectsClockSkewSoElectionPrecedesFollowers) {
     ClusterView view = cluster_with_members_up(3);
     const Incident incident = build_incident(
         view,
@@ -138,21 +139,22 @@ TEST(Incident, NobodyFollowsALeaderBeforeItLeads) {
         {}, kEightOClockMs + 10'000);
     EXPECT_EQ(role_at(incident.timeline, 2, 4999), Timeline::Role::non_member);
     EXPECT_EQ(role_at(incident.timeline, 2, 5000), Timeline::Role::follower);
-    EXPECT_EQ(timeline_summary(incident.timeline, 5000), "5500: n2 has too little disk space left\n");
-    EXPECT_EQ(incident.clock_notes, std::vector<std::string>{"The clock of n2 was behind by 4 s or more."});
+    EXPECT_EQ(timeline_summary(incident.timeline, 5000), "5500: n2 is low on disk space\n");
+    EXPECT_EQ(incident.clock_notes, std::vector<std::string>{"The clock of n2 was behind by at least 4 s."});
 }
 
-// A machine without a battery starts in another year; one such event would make everything else a point.
-TEST(Incident, AClockThatWasSetBackMakesThePictureNoLonger) {
+// A machine without a clock battery may boot in another year. One such event would compress the rest of the
+// timeline into a point.
+TEST(Incident, BackwardClockJumpDoesNotStretchTimeline) {
     const Timeline timeline =
         make_timeline(cluster_with_members_up(3), {"99999999999 n1 recovered term=1 last=0 boot=2",
                                                    "100 n1 became_leader term=2 leader=n1 commit=0 last=0",
                                                    "101 n2 following term=2 leader=n1 commit=0 last=0"});
-    EXPECT_EQ(timeline_summary(timeline), "0: n1 is back\n0: n1 leads term 2\n");
+    EXPECT_EQ(timeline_summary(timeline), "0: n1 restarts\n0: n1 becomes leader (term 2)\n");
     EXPECT_EQ(timeline.end, Instant{} + milliseconds(9'900));
 }
 
-TEST(Incident, LinksCountOnceTheyStayLost) {
+TEST(Incident, IgnoresBriefLinkLoss) {
     const Timeline timeline = make_timeline(
         cluster_with_members_up(3),
         after_startup({"1000 n2 peer_lost peer=n3 id=3", "1100 n2 peer_linked peer=n3 id=3",
@@ -163,7 +165,7 @@ TEST(Incident, LinksCountOnceTheyStayLost) {
     EXPECT_EQ(timeline.faults[0].until - timeline.faults[0].from, milliseconds(2500));
 }
 
-TEST(Incident, AnAlarmLastsUntilItsEndOrThatOfTheProcess) {
+TEST(Incident, AlarmLastsUntilClearedOrProcessExits) {
     const Timeline timeline = make_timeline(
         cluster_with_members_up(3),
         after_startup({"1000 n2 alarm_raised alarm=disk_full", "2000 n2 alarm_cleared alarm=disk_full",
@@ -173,15 +175,15 @@ TEST(Incident, AnAlarmLastsUntilItsEndOrThatOfTheProcess) {
     EXPECT_EQ(timeline.faults[1].until, Instant{} + milliseconds(4000));
 }
 
-// Those that matter may be too old to be kept.
-TEST(Incident, WithoutAnElectionTheLeaderOfNowLed) {
+// The election events may be too old to be retained.
+TEST(Incident, AssumesCurrentLeaderWithoutElectionEvents) {
     const Timeline timeline = make_timeline(cluster_with_members_up(3), {"0 n2 disk_slow ms=300 more=0"});
-    EXPECT_EQ(timeline_summary(timeline), "0: n1 leads term 4\n0: n2 has a slow disk\n");
+    EXPECT_EQ(timeline_summary(timeline), "0: n1 is leader (term 4)\n0: n2 has a slow disk\n");
     EXPECT_EQ(role_at(timeline, 1, 0), Timeline::Role::leader);
     EXPECT_EQ(role_at(timeline, 3, 0), Timeline::Role::follower);
 }
 
-TEST(EventOfLog, IsTheSameFromTextAndJson) {
+TEST(EventEntry, ParsesTextAndJsonIdentically) {
     const std::string text = "2027-01-15T08:00:00.250Z warn peer_refused peer=2 why=\"says \\\"n1\\\"\"";
     const std::string json =
         R"({"time":"2027-01-15T08:00:00.250Z","level":"warn","event":"peer_refused","peer":2,"why":"says \"n1\""})";
@@ -196,7 +198,7 @@ TEST(EventOfLog, IsTheSameFromTextAndJson) {
         EXPECT_FALSE(parse_event_entry("n3", line)) << line;
 }
 
-struct PastTest : testing::Test {
+struct MemberHistoryTest : testing::Test {
     void SetUp() override {
         std::string name = (fs::temp_directory_path() / "raftd-past-XXXXXX").string();
         ASSERT_NE(::mkdtemp(name.data()), nullptr);
@@ -210,7 +212,7 @@ struct PastTest : testing::Test {
     LocalMember member;
 };
 
-TEST_F(PastTest, IsWhatTheMemberHasForgotten) {
+TEST_F(MemberHistoryTest, ReadsOlderEventsFromLogFiles) {
     write("raftd.log.1", "2027-01-15T08:00:01.000Z info recovered boot=1\n");
     write("raftd.log",
           "2027-01-15T08:00:02.000Z info recovered boot=2\n2027-01-15T08:00:03.000Z info recovered boot=3\n");
@@ -222,8 +224,8 @@ TEST_F(PastTest, IsWhatTheMemberHasForgotten) {
     EXPECT_EQ(read_member_history(member, nullptr).events.size(), 3u);
 }
 
-// Nobody else keeps messages. The box knows when they came by a clock that only this machine had.
-TEST_F(PastTest, HasTheMessagesOfABlackBox) {
+// Only black boxes record messages. Their monotonic timestamps must be converted to wall-clock time.
+TEST_F(MemberHistoryTest, ReadsMessagesFromBlackBox) {
     static const std::vector<ConfigEntry> configs{
         {Index{0}, Configuration{{{NodeId{1}}, {NodeId{2}}}, {}, false}}};
     const raft::RecoveredState recovered{

@@ -1,4 +1,4 @@
-// The steps of a change, from the members as they are to those of a file.
+// Tests the steps that change the current membership to the membership in cluster.toml.
 #include "cli/membership/member_edit.h"
 
 #include <gtest/gtest.h>
@@ -33,7 +33,7 @@ conf::ClusterSpec make_cluster_spec(const TargetMembers& members) {
 const pb::MemberInfo n1 = make_member_info(1, "n1", true), n2 = make_member_info(2, "n2", true),
                      n3 = make_member_info(3, "n3", true), n4 = make_member_info(4, "n4", true);
 
-/// `1n1+ 9n2`: ids, names, + for a voter, ? for one that the leader will promote.
+/// Formats members like `1n1+ 9n2`: ID, name, `+` for a voter, and `?` for a learner that will be promoted.
 std::string summarize_members(const TargetMembers& members) {
     std::string summary;
     for (const pb::MemberInfo& member : members)
@@ -43,7 +43,7 @@ std::string summarize_members(const TargetMembers& members) {
                                        : "");
     return summary;
 }
-/// The new members have ids by then, and take the place of those with their name.
+/// Formats the membership after the new members have joined and after the complete edit, separated by `|`.
 std::string summarize_steps(const TargetMembers& current, MemberEdit edit) {
     const std::string first = summarize_members(members_after_joins(make_member_list(current), edit));
     return first + " | " +
@@ -57,14 +57,14 @@ conf::MemberSpec learner_spec(uint64_t id, const std::string& name) {
     return to_member_spec(make_member_info(id, name, false));
 }
 
-// A wrong digit in the file would remove a healthy member, whether the id was ever used or not.
+// Otherwise, a typo in the file would remove a healthy member. ID 4 was used before, and ID 9 was not.
 TEST(MemberEdit, AMistypedIdIsAnError) {
     for (const uint64_t id : {4, 9}) {
         pb::MemberList list = make_member_list({n1, n2, n3});
         list.set_next_id(6);
         const auto edit = diff_members(list, make_cluster_spec({n1, n2, make_member_info(id, "n3", true)}));
         ASSERT_FALSE(edit) << id;
-        EXPECT_EQ(edit.error().message.find("n3 has the id 3, not " + std::to_string(id)), 0u);
+        EXPECT_EQ(edit.error().message.find("n3 has id 3, not " + std::to_string(id)), 0u);
     }
 }
 
@@ -72,48 +72,50 @@ TEST(MemberEdit, OneVoterIsPromotedByTheLeader) {
     EXPECT_EQ(summarize_steps({n1}, {{voter_spec(2, "n2")}, {}}), "1n1+ 2n2? | 1n1+ 2n2?");
 }
 
-// Else there would be moments with two voters, of which none may fail.
-TEST(MemberEdit, SeveralVotersMoveTogether) {
+// Otherwise, the cluster would temporarily have two voters and tolerate no failure.
+TEST(MemberEdit, SeveralVotersArePromotedTogether) {
     EXPECT_EQ(summarize_steps({n1}, {{voter_spec(2, "n2"), voter_spec(3, "n3")}, {}}),
               "1n1+ 2n2 3n3 | 1n1+ 2n2+ 3n3+");
     EXPECT_EQ(summarize_steps({n1, n2}, {{voter_spec(3, "n3"), learner_spec(4, "n4")}, {NodeId{1}}}),
               "1n1+ 2n2+ 3n3 4n4 | 2n2+ 3n3+ 4n4");
 }
 
-TEST(MemberEdit, RolesChange) {
+TEST(MemberEdit, PromotesAndDemotesMembers) {
     EXPECT_EQ(summarize_steps({n1, n2}, {{learner_spec(2, "n2")}, {}}), "1n1+ 2n2+ | 1n1+ 2n2");
     EXPECT_EQ(summarize_steps({n1, make_member_info(2, "n2", false)}, {{voter_spec(2, "n2")}, {}}),
               "1n1+ 2n2? | 1n1+ 2n2?");
 }
 
-TEST(MemberEdit, AReplacementJoinsBesideTheOldOne) {
+TEST(MemberEdit, ReplacementJoinsBeforeOldMemberLeaves) {
     EXPECT_EQ(summarize_steps({n1, n2}, {{voter_spec(3, "n2")}, {NodeId{2}}}), "1n1+ 2n2+ 3n2 | 1n1+ 3n2+");
-    // Two learners of one name are refused: a lost learner couldn't be replaced.
+    // Two learners cannot share a name, so the old learner is removed in the same step.
     EXPECT_EQ(summarize_steps({n1, make_member_info(2, "n2", false)}, {{learner_spec(3, "n2")}, {NodeId{2}}}),
               "1n1+ 3n2 | 1n1+ 3n2");
-    // What an earlier call made is lost as well.
+    // The replacement that an earlier call added has been lost too.
     EXPECT_EQ(summarize_steps({n1, n2, make_member_info(3, "n2", false)},
                               {{voter_spec(4, "n2")}, {NodeId{2}, NodeId{3}}}),
               "1n1+ 2n2+ 4n2 | 1n1+ 4n2+");
 }
 
-// A call that ended when the new one was a learner: the next one made another, and was refused for ever.
-TEST(MemberEdit, GoesOnWithWhatAnEarlierCallMade) {
+// If a call is interrupted while the new member is a learner, the next call must reuse that member. Adding
+// another one would always be refused.
+TEST(MemberEdit, ResumesUnfinishedJoin) {
     const auto partial = make_member_list({n1, n2, make_member_info(3, "n2", false)});
     constexpr NodeId kListed{2};
     EXPECT_TRUE(is_unfinished_join(partial, voter_spec(3, "n2"), kListed));
     EXPECT_TRUE(is_unfinished_join(partial, voter_spec(4, "n2"), kListed)) << "not in the cluster yet";
     EXPECT_FALSE(is_unfinished_join(partial, voter_spec(2, "n2"), kListed));
     const auto replaced = make_member_list({n1, make_member_info(3, "n2", true)});
-    EXPECT_TRUE(is_unfinished_join(replaced, voter_spec(3, "n2"), kListed)) << "cluster.toml wasn't written";
+    EXPECT_TRUE(is_unfinished_join(replaced, voter_spec(3, "n2"), kListed)) << "cluster.toml was not updated";
     EXPECT_FALSE(is_unfinished_join(replaced, voter_spec(3, "n2"), NodeId{3}))
-        << "that is who is to be replaced";
-    EXPECT_FALSE(is_unfinished_join(replaced, voter_spec(1, "n2"), kListed)) << "another one has its id";
+        << "this is the member to replace";
+    EXPECT_FALSE(is_unfinished_join(replaced, voter_spec(1, "n2"), kListed))
+        << "the ID belongs to another member";
 }
 
-TEST(MemberEdit, ComesFromAFile) {
+TEST(MemberEdit, IsDerivedFromClusterFile) {
     conf::ClusterSpec file = make_cluster_spec({n1, n2});
-    file.members[0].id = NodeId{};  // left out: who is called so
+    file.members[0].id = NodeId{};  // without an ID, the member is matched by name
     file.members[1].priority = 4;
     file.members.push_back(voter_spec(0, "n9"));
     const auto edit = diff_members(make_member_list({n1, n2, n3}), file);
@@ -129,15 +131,15 @@ TEST(MemberEdit, ComesFromAFile) {
     EXPECT_EQ(diff_members(make_member_list({n1}), file).error().code, Errc::bad_input);
 }
 
-TEST(MemberEdit, SaysWhenTheClusterNoLongerSurvivesALoss) {
+TEST(MemberEdit, WarnsAboutLossOfFaultTolerance) {
     EXPECT_NE(describe_tolerance_loss(make_member_list({n1, n2, n3}), {{}, {NodeId{3}}}), "");
     EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3}), {{learner_spec(3, "n3")}, {}}), "")
-        << "it can vote again";
+        << "a learner can be promoted again";
     EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3, n4}), {{}, {NodeId{3}}}), "");
     EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3}), {{voter_spec(4, "n4")}, {NodeId{3}}}),
               "");
     EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2}), {{}, {NodeId{2}}}), "")
-        << "there was nothing to lose";
+        << "two voters already tolerate no failure";
 }
 
 TEST(MemberEdit, AnImpairedVoterDoesNotCountTowardFaultTolerance) {
@@ -152,8 +154,8 @@ TEST(MemberEdit, AnImpairedVoterDoesNotCountTowardFaultTolerance) {
               "");
 }
 
-// The cluster has moved on since the file was in step with `before`.
-TEST(FileBehind, WhatOthersChangedIsntUndone) {
+// The membership has changed since the file last matched `before`.
+TEST(StaleClusterFile, DetectsRevertedConcurrentChanges) {
     const TargetMembers before{n1, n2};
     auto undone_changes = [&](const TargetMembers& current, const TargetMembers& file) {
         return find_reverted_changes(before, make_member_list(current), make_cluster_spec(file));
@@ -167,11 +169,11 @@ TEST(FileBehind, WhatOthersChangedIsntUndone) {
     EXPECT_EQ(undone_changes({n1, moved}, before), Words{"n2 moved to h:9"});
     moved = n2;
     moved.set_priority(3);
-    EXPECT_EQ(undone_changes({n1, moved}, before), Words{"n2 got priority 3"});
-    EXPECT_EQ(undone_changes({n1, moved}, {n1, moved}), Words{}) << "the file has it too";
+    EXPECT_EQ(undone_changes({n1, moved}, before), Words{"n2 changed to priority 3"});
+    EXPECT_EQ(undone_changes({n1, moved}, {n1, moved}), Words{}) << "the file has the same change";
 }
 
-TEST(FileBehind, AnInterruptedChangeToThisFileGoesOn) {
+TEST(StaleClusterFile, AllowsResumingInterruptedChange) {
     const TargetMembers before{n1, n2};
     const pb::MemberInfo joining = make_member_info(3, "n3", false);
     EXPECT_TRUE(
@@ -179,7 +181,7 @@ TEST(FileBehind, AnInterruptedChangeToThisFileGoesOn) {
             .empty());
     EXPECT_TRUE(
         find_reverted_changes(before, make_member_list({n1, n2}), make_cluster_spec({n1, n3})).empty())
-        << "nothing was changed since";
+        << "the membership has not changed";
 }
 
 }  // namespace

@@ -1,4 +1,4 @@
-// A change of members in a cluster that loses answers and that others change at the same time.
+// Tests membership changes with lost responses and concurrent changes.
 #include "cli/membership/membership.h"
 
 #include <gtest/gtest.h>
@@ -9,8 +9,7 @@
 namespace raftd::cli {
 namespace {
 
-/// A leader in memory. Carries out what it is asked, and may then lose the answer: who asks again, as
-/// ask_leader() does, hears that the members changed meanwhile.
+/// An in-memory leader. It can apply a change and drop the response, in which case the retry gets a conflict.
 struct FakeMembershipLeader {
     pb::MemberList list;
     int changes_requested = 0, changes_applied = 0;
@@ -33,7 +32,7 @@ struct FakeMembershipLeader {
         pb::Response response;
         response.mutable_error()->set_code(static_cast<uint32_t>(Errc::conflict));
         response.mutable_error()->set_message("configuration " + std::to_string(list.config_index()) +
-                                              " is in force");
+                                              " is current");
         return response;
     }
 
@@ -71,13 +70,13 @@ Result<TargetMembers> without_n3(const pb::MemberList& list) {
     return target;
 }
 
-// The leader hangs, and the others have elected another one by the time that the request is given up.
-TEST(AskLeader, AsksTheOneThatWasElectedMeanwhile) {
+// The leader hangs, and the other members elect a new leader before the request times out.
+TEST(QueryLeader, RetriesWithNewlyElectedLeader) {
     std::vector<std::vector<std::string>> calls;
-    size_t hanging_calls = 1;  // so many of those that are asked
+    size_t hanging_calls = 1;  // the first calls time out
     const auto call = [&](const std::vector<std::string>& endpoints) -> Result<pb::Response> {
         calls.push_back(endpoints);
-        if (calls.size() <= hanging_calls) return error(Errc::unavailable, "the member gave no answer");
+        if (calls.size() <= hanging_calls) return error(Errc::unavailable, "the member did not respond");
         return pb::Response();
     };
     const auto get_view = [] {
@@ -93,11 +92,11 @@ TEST(AskLeader, AsksTheOneThatWasElectedMeanwhile) {
     calls.clear(), hanging_calls = 2;
     const auto failed = query_leader({"host:1", "host:2"}, call, get_view);
     ASSERT_FALSE(failed);
-    EXPECT_EQ(failed.error().message, "n2: the member gave no answer");
+    EXPECT_EQ(failed.error().message, "n2: the member did not respond");
     EXPECT_EQ(failed.error().hint, "raftctl status");
 }
 
-TEST(ChangeMembers, GoesOnWhenItsAnswerWasLost) {
+TEST(ChangeMembers, SucceedsAfterLostResponse) {
     FakeMembershipLeader cluster;
     cluster.drop_next_response = true;
     auto list = change_members(Context{}, cluster.access(), without_n3);
@@ -107,7 +106,7 @@ TEST(ChangeMembers, GoesOnWhenItsAnswerWasLost) {
     EXPECT_EQ(cluster.changes_requested, 2);
 }
 
-TEST(ChangeMembers, StartsFromTheListThatSomebodyElseMade) {
+TEST(ChangeMembers, RetriesOnTopOfConcurrentChange) {
     FakeMembershipLeader cluster;
     cluster.before_change = [&] {
         if (cluster.changes_requested > 1) return;
@@ -120,18 +119,18 @@ TEST(ChangeMembers, StartsFromTheListThatSomebodyElseMade) {
     EXPECT_EQ(list->members(0).priority(), 5u);
 }
 
-TEST(ChangeMembers, AConflictThatIsNotAboutTheListIsTheAnswer) {
+TEST(ChangeMembers, ReturnsConflictIfMembershipIsUnchanged) {
     FakeMembershipLeader cluster;
     cluster.refuse_all = true;
     auto list = change_members(Context{}, cluster.access(), without_n3);
     ASSERT_FALSE(list);
     EXPECT_EQ(list.error().code, Errc::conflict);
-    EXPECT_EQ(list.error().message, "configuration 4 is in force");
+    EXPECT_EQ(list.error().message, "configuration 4 is current");
     EXPECT_EQ(cluster.changes_requested, 1);
 }
 
-// Two commands at once: the one whose change came first writes last.
-TEST(ClusterFile, NeverGoesBackToAnOlderList) {
+// Two commands run concurrently, and the command whose change was committed first writes the file last.
+TEST(ClusterFile, NeverRevertsToOlderMembership) {
     std::string dir = "/tmp/raftd-test-XXXXXX";
     ASSERT_NE(::mkdtemp(dir.data()), nullptr);
     FakeMembershipLeader cluster;
@@ -158,7 +157,7 @@ TEST(ClusterFile, NeverGoesBackToAnOlderList) {
     remove_tree(dir);
 }
 
-TEST(ChangeMembers, NothingIsAskedWhenAllIsAsWanted) {
+TEST(ChangeMembers, SendsNoChangeIfMembershipMatches) {
     FakeMembershipLeader cluster;
     cluster.list.mutable_members()->RemoveLast();
     auto list = change_members(Context{}, cluster.access(), without_n3);

@@ -1,5 +1,5 @@
-// A new cluster from a stopped member: what it takes over, what it refuses, where it is cut. That it is
-// complete or not there after a power cut: tests/crash/directories_test.cpp.
+// Tests the creation of a new cluster from a stopped member's data directory.
+// tests/crash/directories_test.cpp covers power loss during the operation.
 #include <gtest/gtest.h>
 
 #include "tests/support/stopped_member.h"
@@ -21,14 +21,14 @@ std::map<std::string, std::string> read_tree(const sim::SimStorage& storage, con
     return contents;
 }
 
-TEST(Recover, EveryNewMemberHasAllThatTheOldOneHad) {
+TEST(Recover, EveryNewMemberHasAllData) {
     for (const LogLayout log : kLogLayouts) {
         SCOPED_TRACE(static_cast<int>(log));
         StoppedMember old(log);
         sim::SimFiles files(old.storage);
         const std::map<std::string, std::string> before = read_tree(old.storage, "/old");
         EXPECT_EQ(open_member_source(files, "/old/data")->next_id, NodeId{9})
-            << "above all that were ever used";
+            << "higher than every ID that was ever used";
         auto genesis = recover(files, restore_plan(2));
         ASSERT_TRUE(genesis) << genesis.error().message;
         EXPECT_FALSE(old.storage.has_unsynced());
@@ -39,10 +39,11 @@ TEST(Recover, EveryNewMemberHasAllThatTheOldOneHad) {
         if (log != LogLayout::no_snapshot) {
             const daemon::State state =
                 load_snapshot_state(files, *snapshot::inspect_data_dir(files, "/new/m2/data"));
-            EXPECT_NE(state.find("job"), nullptr) << "producers go on";
-            EXPECT_EQ(state.retention().cursors().size(), 6u) << "those of the log come when it is applied";
+            EXPECT_NE(state.find("job"), nullptr) << "producers are preserved";
+            EXPECT_EQ(state.retention().cursors().size(), 6u)
+                << "later cursors appear when the log is applied";
         }
-        // And it is a member's directory like any other.
+        // The result is an ordinary data directory, so it can be recovered again.
         RestoredCluster next = restore_plan(1);
         next.dir = "/newer";
         auto again = recover(files, next, "/new/m1/data");
@@ -51,8 +52,8 @@ TEST(Recover, EveryNewMemberHasAllThatTheOldOneHad) {
     }
 }
 
-// Machines that restore apart may have been given different members' directories.
-TEST(Recover, AnotherLogIsAnotherGenesis) {
+// Machines that restore independently may have been given the directories of different members.
+TEST(Recover, DifferentLogYieldsDifferentGenesis) {
     for (const LogLayout log : kLogLayouts) {
         StoppedMember old(log), same(log), other(log, {1, 2, 3});
         std::vector<uint64_t> geneses;
@@ -69,7 +70,7 @@ TEST(Recover, AnotherLogIsAnotherGenesis) {
     }
 }
 
-TEST(Recover, CutAtEveryBatchKeepsAllUpToIt) {
+TEST(Recover, RestoresToEveryBatchBoundary) {
     for (const LogLayout log : kLogLayouts) {
         const StoppedMember old(log);
         for (const uint64_t upto : old.cluster.batch_ends) {
@@ -94,9 +95,9 @@ TEST(Recover, CutAtEveryBatchKeepsAllUpToIt) {
     }
 }
 
-// A checkpoint keeps its archive after the records there were trimmed, until a later trim drops it too. A log
-// that ends before that trim would list the checkpoint and lack its bytes.
-TEST(Recover, IsNotCutOnceTheArchiveOfACheckpointIsGone) {
+// A checkpoint retains its archive after the archive's records are trimmed, until a later trim drops the
+// checkpoint too. A log that ends before the later trim would list the checkpoint without its data.
+TEST(Recover, RefusesEarlierPointIfCheckpointArchiveWasDeleted) {
     BackupSource cluster(1);
     const uint64_t first = raw(cluster.log.end.lsn_next);
     cluster.apply_entry(cluster.log.put_checkpoint(first - 1, 1, 0, 1));
@@ -121,17 +122,17 @@ TEST(Recover, IsNotCutOnceTheArchiveOfACheckpointIsGone) {
     }
 }
 
-TEST(Recover, WhatWasRemovedFromItsClusterIsRefused) {
+TEST(Recover, RefusesRemovedMember) {
     StoppedMember old(LogLayout::no_snapshot, {2, 3});
     sim::SimFiles files(old.storage);
     auto member = open_and_verify(files, "/old/data");
     ASSERT_FALSE(member);
     EXPECT_EQ(member.error().code, Errc::conflict);
-    EXPECT_NE(member.error().message.find("n1 was removed from its cluster by entry"), std::string::npos)
+    EXPECT_NE(member.error().message.find("n1 was removed from its cluster at entry"), std::string::npos)
         << member.error().message;
 }
 
-TEST(Recover, AHalfMadeDirectoryIsRefused) {
+TEST(Recover, RefusesIncompleteDirectory) {
     StoppedMember old(LogLayout::no_snapshot);
     old.storage.remove("/old/data/identity.toml");
     sim::SimFiles files(old.storage);
@@ -140,8 +141,8 @@ TEST(Recover, AHalfMadeDirectoryIsRefused) {
     EXPECT_EQ(member.error().code, Errc::conflict);
 }
 
-// A start would believe a sealed segment's footer, and reads no archives; here every entry counts.
-TEST(Recover, OneDamagedByteAnywhereIsRefused) {
+// Startup trusts the footer of a sealed segment and reads no archives, but recovery must verify every entry.
+TEST(Recover, RefusesCorruptionInAnyFile) {
     const StoppedMember intact(LogLayout::after_archives);
     uint64_t cases = 0;
     for (const std::string& path : intact.storage.paths()) {
@@ -163,17 +164,17 @@ TEST(Recover, OneDamagedByteAnywhereIsRefused) {
     EXPECT_GE(cases, 7u);
 }
 
-TEST(Recover, WhatAnInterruptedCallLeftIsNamed) {
+TEST(Recover, ReportsLeftoverStagingDirectory) {
     StoppedMember old(LogLayout::no_snapshot);
     sim::SimFiles files(old.storage);
     RestoredCluster cluster = restore_plan(1);
     cluster.should_continue = [] { return false; };
     auto stopped = recover(files, cluster);
     ASSERT_FALSE(stopped);
-    EXPECT_EQ(stopped.error().message, "interrupted; nothing was made");
+    EXPECT_EQ(stopped.error().message, "interrupted; nothing was created");
     auto again = recover(files, restore_plan(1));
     ASSERT_FALSE(again);
-    EXPECT_EQ(again.error().hint, "if no other one runs: rm -r /new.unfinished");
+    EXPECT_EQ(again.error().hint, "if no other restore is running: rm -r /new.unfinished");
 }
 
 }  // namespace

@@ -1,5 +1,5 @@
-// A new cluster from a backup: what it takes over, that machines make the same, where it is cut, what it
-// refuses. That it is complete or not there after a power cut: tests/crash/directories_test.cpp.
+// Tests the creation of a new cluster from a backup. tests/crash/directories_test.cpp covers power loss
+// during a restore.
 #include <gtest/gtest.h>
 
 #include "base/checksum.h"
@@ -12,20 +12,20 @@
 namespace raftd::cli {
 namespace {
 
-TEST(Restore, TakesOverRecordsProducersCursorsAndCheckpoints) {
+TEST(Restore, PreservesRecordsProducersCursorsAndCheckpoints) {
     sim::SimStorage storage = machine_with_backup();
     sim::SimFiles files(storage);
     auto genesis = restore(files, restore_plan());
     ASSERT_TRUE(genesis) << genesis.error().message;
     EXPECT_FALSE(storage.has_unsynced());
     EXPECT_EQ(read_cluster_spec(files, "/new").config_index, raw(backup_source().log.end.index))
-        << "`member apply` compares it";
+        << "`member apply` compares this index";
     for (uint64_t i = 1; i <= 3; ++i) {
         snapshot::DataDir dir =
             expect_valid_data_dir(files, "/new/m" + std::to_string(i) + "/data", backup_source().log.end);
         EXPECT_EQ(dir.identity.cluster_id, (ClusterId{7, 8}));
         EXPECT_EQ(dir.identity.id, NodeId{6 + i});
-        EXPECT_EQ(dir.genesis.min_members, 0u) << "a rule of the former membership";
+        EXPECT_EQ(dir.genesis.min_members, 0u) << "min_members applies only to the original cluster";
         const auto records = read_archived_records(files, dir);
         ASSERT_EQ(records.size(), backup_source().records.size());
         for (const auto& [lsn, record] : backup_source().records) EXPECT_EQ(records.at(lsn), record.text);
@@ -40,14 +40,14 @@ TEST(Restore, TakesOverRecordsProducersCursorsAndCheckpoints) {
         EXPECT_EQ(state.retention().checkpoints().size(), source_state.retention().checkpoints().size());
         EXPECT_EQ(state.first_lsn(), source_state.first_lsn());
         EXPECT_EQ(state.archives().marks(), source_state.archives().marks());
-        ASSERT_EQ(state.configs().size(), 1u) << "a plain configuration";
+        ASSERT_EQ(state.configs().size(), 1u) << "only the new configuration remains";
         EXPECT_EQ(state.configs().begin()->first, dir.base.index);
         EXPECT_EQ(state.used_ids(), (std::set<NodeId>{NodeId{1}, NodeId{2}, NodeId{3}, NodeId{6}, NodeId{7},
                                                       NodeId{8}, NodeId{9}}));
     }
 }
 
-// Several machines restore apart, each its own member, and begin from the same bytes.
+// Each machine restores its own member independently, and all must produce identical snapshot files.
 TEST(Restore, IsTheSameOnEveryMachine) {
     std::map<std::string, std::string> first;
     for (size_t local_index = 1; local_index <= 3; ++local_index) {
@@ -68,7 +68,7 @@ TEST(Restore, IsTheSameOnEveryMachine) {
     EXPECT_GE(first.size(), 7u);
 }
 
-TEST(Restore, AnotherPlanIsAnotherHistory) {
+TEST(Restore, DifferentPlanYieldsDifferentGenesis) {
     std::set<uint64_t> geneses;
     for (int i = 0; i < 4; ++i) {
         sim::SimStorage storage = machine_with_backup();
@@ -76,8 +76,8 @@ TEST(Restore, AnotherPlanIsAnotherHistory) {
         RestoredCluster cluster = restore_plan();
         if (i == 1) cluster.spec.id.low ^= 1;
         if (i == 2) cluster.spec.members[0].peer = "elsewhere:1";
-        // The last record ends the log where the backup ends but for its cut entry: other state, no
-        // producers.
+        // Restoring up to the last record omits only the final snapshot entry, but it yields a different
+        // state, without producers.
         auto genesis = restore(
             files, cluster,
             i == 3 ? std::optional(RestoreTarget{RestoreTarget::By::lsn, backup_source().batch_ends.back()})
@@ -88,7 +88,7 @@ TEST(Restore, AnotherPlanIsAnotherHistory) {
     EXPECT_EQ(geneses.size(), 4u);
 }
 
-TEST(Restore, CutAtEveryRecordKeepsWholeBatchesUpToIt) {
+TEST(Restore, TargetLsnKeepsOnlyCompleteBatches) {
     const uint64_t last = backup_source().records.rbegin()->first;
     uint64_t first_end = backup_source().batch_ends.front();
     for (uint64_t upto = 1; upto <= last; ++upto) {
@@ -96,7 +96,7 @@ TEST(Restore, CutAtEveryRecordKeepsWholeBatchesUpToIt) {
         sim::SimStorage storage = machine_with_backup();
         sim::SimFiles files(storage);
         auto genesis = restore(files, restore_plan(1), RestoreTarget{RestoreTarget::By::lsn, upto});
-        if (upto < first_end) {  // the first batch isn't whole below it
+        if (upto < first_end) {  // the target is inside the first batch
             ASSERT_FALSE(genesis);
             EXPECT_EQ(genesis.error().code, Errc::not_found);
             continue;
@@ -115,7 +115,7 @@ TEST(Restore, CutAtEveryRecordKeepsWholeBatchesUpToIt) {
         daemon::State state = load_snapshot_state(files, dir);
         EXPECT_EQ(state.producer_count(), 0u);
         EXPECT_TRUE(state.evicted_producers().is_incomplete())
-            << "`job` must not begin at its first record again";
+            << "`job` must not restart from its first record";
         EXPECT_EQ(state.retention().cursors().size(), 0u);
         EXPECT_EQ(state.archives().open_first(), dir.base.index + 1);
         uint64_t bytes = 0;
@@ -127,7 +127,7 @@ TEST(Restore, CutAtEveryRecordKeepsWholeBatchesUpToIt) {
     }
 }
 
-TEST(Restore, CutAtATimeKeepsWhatWasWrittenUntilThen) {
+TEST(Restore, TargetTimeKeepsEarlierRecords) {
     for (uint64_t ms : {uint64_t{1}, uint64_t{1200}, uint64_t{1500}, uint64_t{999'999}}) {
         SCOPED_TRACE(ms);
         uint64_t expected = 0;
@@ -147,7 +147,7 @@ TEST(Restore, CutAtATimeKeepsWhatWasWrittenUntilThen) {
     }
 }
 
-TEST(Restore, WhatIsBeyondTheEndIsRefused) {
+TEST(Restore, RefusesTargetBeyondEnd) {
     sim::SimStorage storage = machine_with_backup();
     sim::SimFiles files(storage);
     auto genesis = restore(files, restore_plan(),
@@ -157,8 +157,7 @@ TEST(Restore, WhatIsBeyondTheEndIsRefused) {
     EXPECT_NE(genesis.error().message.find("beyond the end"), std::string::npos) << genesis.error().message;
 }
 
-// A restored cluster is saved and restored in its turn, and the log goes on.
-TEST(Restore, ARestoredClusterIsSavedAndRestoredAgain) {
+TEST(Restore, RestoredClusterCanBeBackedUpAndRestored) {
     sim::SimStorage storage = machine_with_backup();
     sim::SimFiles files(storage);
     for (uint64_t generation = 1; generation <= 4; ++generation) {
@@ -167,7 +166,8 @@ TEST(Restore, ARestoredClusterIsSavedAndRestoredAgain) {
         cluster.dir = "/new" + std::to_string(generation);
         cluster.spec.id = {7, 8 + generation};
         cluster.spec.members[0].id = NodeId{6 + generation};
-        // The third one is cut where the second began, the fourth below.
+        // Generation 3 is restored to the point where generation 2 began, and generation 4 to an earlier
+        // point.
         std::optional<RestoreTarget> upto;
         if (generation >= 3)
             upto = {RestoreTarget::By::lsn, backup_source().records.size() - (generation - 3) * 40};
@@ -182,8 +182,9 @@ TEST(Restore, ARestoredClusterIsSavedAndRestoredAgain) {
     }
 }
 
-// What stands at S comes to a new member as a snapshot, never as an empty log that seems to reach S.
-TEST(Restore, AMemberAddedLaterBeginsBeforeEverything) {
+// A new member must receive the restored data as a snapshot. Its empty log must not appear to extend to the
+// restore point.
+TEST(Restore, MemberAddedLaterStartsAtIndexZero) {
     sim::SimStorage storage = machine_with_backup();
     sim::SimFiles files(storage);
     auto genesis = restore(files, restore_plan());
@@ -201,7 +202,7 @@ TEST(Restore, AMemberAddedLaterBeginsBeforeEverything) {
     EXPECT_EQ(survivor.error().code, Errc::conflict);
 }
 
-TEST(Restore, NothingIsMadeOverWhatExists) {
+TEST(Restore, NeverOverwritesExistingDirectory) {
     sim::SimStorage storage = machine_with_backup();
     sim::SimFiles files(storage);
     storage.make_dir("/new");
@@ -214,16 +215,16 @@ TEST(Restore, NothingIsMadeOverWhatExists) {
     EXPECT_EQ(content, "data");
 }
 
-// Each of two calls that begin at once may have looked before the other made anything: one of them makes the
-// cluster, and the other one changes nothing.
-TEST(Restore, OfTwoAtOnceIntoOneFolderOneWins) {
+// Two concurrent restores may both find that the directory does not exist. One of them creates the cluster,
+// and the other changes nothing.
+TEST(Restore, OnlyOneOfTwoConcurrentRestoresSucceeds) {
     sim::SimStorage storage = machine_with_backup();
     sim::SimFiles files(storage);
     uint64_t begun = 0, attempts = 0;
     RestoredCluster first = restore_plan();
     first.on_staging_created = [&] { ++begun; };
     std::vector<std::string> before;
-    first.should_continue = [&] {  // somewhere in the middle of it, again and again
+    first.should_continue = [&] {  // called repeatedly during the first restore
         before = storage.paths();
         RestoredCluster second = restore_plan();
         second.on_staging_created = [&] { ++begun; };
@@ -235,13 +236,13 @@ TEST(Restore, OfTwoAtOnceIntoOneFolderOneWins) {
         return true;
     };
     ASSERT_TRUE(restore(files, first));
-    EXPECT_EQ(begun, 1u) << "who begins may remove what is there";
+    EXPECT_EQ(begun, 1u) << "only the owner of the staging directory may clean it up";
     EXPECT_GT(attempts, 3u);
     read_archived_records(files, expect_valid_data_dir(files, "/new/m1/data", backup_source().log.end));
 }
 
-// The other one had its folder whole before this one's got its name.
-TEST(Restore, TheNameIsTakenByThen) {
+// A concurrent restore completes just before this restore renames its staging directory.
+TEST(Restore, FailsIfTargetAppearsBeforeRename) {
     struct NameTakenFiles final : sim::SimFiles {
         using SimFiles::SimFiles;
         io::FileResult rename(std::string_view from, std::string_view to) override {
@@ -255,7 +256,7 @@ TEST(Restore, TheNameIsTakenByThen) {
     EXPECT_EQ(genesis.error().code, Errc::conflict) << genesis.error().message;
 }
 
-TEST(Restore, IdsThatWereUsedAreRefusedAndRaised) {
+TEST(Restore, RefusesAndRenumbersUsedIds) {
     sim::SimStorage storage = machine_with_backup();
     sim::SimFiles files(storage);
     RestoredCluster cluster = restore_plan();
@@ -268,7 +269,7 @@ TEST(Restore, IdsThatWereUsedAreRefusedAndRaised) {
     EXPECT_FALSE(renumber_members(cluster.spec, NodeId{7}));
 }
 
-TEST(Restore, AMembersFolderIsOneInTheNewFolder) {
+TEST(Restore, MemberDirectoryMustBeDirectChildOfTarget) {
     sim::SimStorage storage = machine_with_backup();
     sim::SimFiles files(storage);
     for (const char* data : {"../x", "/x", "a/b", "."}) {

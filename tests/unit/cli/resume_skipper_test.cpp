@@ -7,7 +7,7 @@
 namespace raftd::cli {
 namespace {
 
-/// Of `texts`, cut into batches of these sizes, the last `remembered` ones.
+/// Splits `texts` into batches of the given `sizes` and returns a skipper that knows the last `remembered`.
 ResumeSkipper make_skipper(const std::vector<std::string>& texts, const std::vector<uint32_t>& sizes,
                            size_t remembered) {
     std::vector<client::BatchInfo> batches;
@@ -26,8 +26,7 @@ ResumeSkipper make_skipper(const std::vector<std::string>& texts, const std::vec
 
 const std::vector<std::string> kSkipperInput = {"a", "b", "", "d", "e", "f"};
 
-// Whatever the batches were, and however many of them are remembered.
-TEST(PassedOver, TheSameInputIsTaken) {
+TEST(ResumeSkipper, AcceptsIdenticalInput) {
     for (size_t remembered = 0; remembered <= 3; ++remembered) {
         ResumeSkipper skipper = make_skipper(kSkipperInput, {1, 3, 2}, remembered);
         for (const std::string& text : kSkipperInput) {
@@ -38,7 +37,7 @@ TEST(PassedOver, TheSameInputIsTaken) {
     }
 }
 
-TEST(PassedOver, AnotherInputIsFoundWhereItDiffersFromWhatIsRemembered) {
+TEST(ResumeSkipper, DetectsMismatchInRememberedBatches) {
     for (size_t changed = 0; changed < kSkipperInput.size(); ++changed) {
         ResumeSkipper skipper = make_skipper(kSkipperInput, {1, 3, 2}, 2);
         std::optional<uint64_t> mismatch_at;

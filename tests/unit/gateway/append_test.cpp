@@ -1,4 +1,4 @@
-// Appends over HTTP: what the log then has, and what the client learns when it hasn't.
+// Tests appends over HTTP: the resulting log contents and the responses to failed appends.
 #include "tests/unit/gateway/gateway_fixture.h"
 
 namespace raftd::gateway {
@@ -14,7 +14,7 @@ std::string three_batch_body() {
     return body;
 }
 
-TEST_F(GateTest, ABodyIsARecordWhateverItHas) {
+TEST_F(GatewayTest, BodyIsAppendedVerbatimAsOneRecord) {
     const std::string bytes("a\nb\0\xff", 5);
     const auto& reply = post("/v1/records", bytes);
     EXPECT_EQ(reply.status, 200);
@@ -23,16 +23,16 @@ TEST_F(GateTest, ABodyIsARecordWhateverItHas) {
     EXPECT_EQ(cluster.log().records(), (Strings{bytes, ""}));
 }
 
-// `curl -X POST` without data sends none: nobody means an empty record by that.
-TEST_F(GateTest, NoBodyIsNoRecord) {
+// `curl -X POST` without data sends no body, which must not append an empty record.
+TEST_F(GatewayTest, RejectsRequestWithoutBody) {
     io::HttpRequest request{
         .method = "POST", .target = "/v1/records", .headers = {{"host", "localhost"}}, .body_bytes = 0};
     EXPECT_EQ(wait_for_response(http.send_request(std::move(request))).status, 411);
     EXPECT_TRUE(cluster.log().records().empty());
 }
 
-// A client that sends a lost request again may be the first to meet a new gate, which knows no limit yet.
-TEST_F(GateTest, ANewGateRefusesNothingForItsSize) {
+// A retried request may be the first to reach a new gateway, which does not know the record size limit yet.
+TEST_F(GatewayTest, NewGatewayDoesNotAssumeRecordSizeLimit) {
     for (uint64_t id : {1, 2, 3}) cluster.member(id).record_bytes_max = 4 << 20;
     const auto& reply = post("/v1/records", std::string(3 << 20, 'x'));
     EXPECT_EQ(reply.status, 200) << reply.body;
@@ -43,8 +43,8 @@ TEST_F(GateTest, ANewGateRefusesNothingForItsSize) {
     EXPECT_TRUE(body_has(refused, "connection refused")) << refused.body;
 }
 
-// Where the network cuts a body must not show in the records, nor in how many batches they are.
-TEST_F(GateTest, ManyRecordsAreOneBatch) {
+// Network chunk boundaries must affect neither the records nor the number of batches.
+TEST_F(GatewayTest, RecordsOfOneBodyFormOneBatch) {
     for (size_t chunk_size : {1, 3, 100}) {
         const auto& reply = wait_for_response(
             http.send_request("POST", "/v1/records?format=lines", "one\n\ntwo", {}, chunk_size));
@@ -57,20 +57,20 @@ TEST_F(GateTest, ManyRecordsAreOneBatch) {
         body_has(post("/v1/records?format=lines", ""), "\"first_lsn\":null,\"last_lsn\":null,\"count\":0"));
 }
 
-// An epoch that was cut to 32 bits got past the fence; and a job with an empty file could never go on.
-TEST_F(GateTest, NumbersAreWhatTheyAre) {
+// An epoch truncated to 32 bits would bypass fencing, and an empty batch cannot consume a sequence number.
+TEST_F(GatewayTest, RejectsInvalidProducerRequests) {
     const std::string number = open_producer() + "&producer=1&sequence=1&epoch=";
     EXPECT_EQ(post("/v1/records?format=lines" + number + "4294967297", "a").status, 400);
     EXPECT_EQ(post("/v1/records?format=lines" + number + "1", "").status, 400);
     EXPECT_EQ(get("/v1/producers/nobody?sequence=1").status, 404);
-    // What a page elsewhere can make a browser ask for would end the producer of somebody else.
+    // A cross-site request must not be able to fence another client's producer.
     EXPECT_EQ(get("/v1/producers/1?sequence=1", {{"sec-fetch-site", "cross-site"}}).status, 403);
     EXPECT_EQ(get("/v1/producers/1?sequence=1", {{"origin", "http://evil.example"}}).status, 403);
     EXPECT_TRUE(cluster.log().records().empty());
 }
 
-// Someone who pipes a program's output sees each line land while it runs.
-TEST_F(GateTest, ABodyWithoutALengthIsAppendedAsItComes) {
+// When a program's output is piped to the gateway, each line is committed while the program is running.
+TEST_F(GatewayTest, ChunkedBodyIsAppendedIncrementally) {
     const io::HttpId id = http.send_request("POST", "/v1/records?format=lines", "one\ntwo\nthree\n",
                                             {{"transfer-encoding", "chunked"}}, 4);
     EXPECT_TRUE(body_has(wait_for_response(id), "\"count\":3,"));
@@ -78,7 +78,7 @@ TEST_F(GateTest, ABodyWithoutALengthIsAppendedAsItComes) {
     EXPECT_EQ(cluster.log().records(), (Strings{"one", "two", "three"}));
 }
 
-TEST_F(GateTest, ALongBodyBecomesBatchesInOrder) {
+TEST_F(GatewayTest, LongBodyIsSplitIntoOrderedBatches) {
     std::string body;
     for (int i = 0; i < 60; ++i) body += std::string(50'000, static_cast<char>('a' + i % 26)) + "\n";
     const auto& reply =
@@ -88,7 +88,7 @@ TEST_F(GateTest, ALongBodyBecomesBatchesInOrder) {
     for (size_t i = 0; i < 60; ++i) ASSERT_EQ(cluster.log().records()[i][0], static_cast<char>('a' + i % 26));
 }
 
-TEST_F(GateTest, ARecordOverTheLimitIsNamed) {
+TEST_F(GatewayTest, ReportsOversizedRecord) {
     const std::string large((1 << 20) + 1, 'x');
     const auto& single = post("/v1/records", large);
     EXPECT_EQ(single.status, 413);
@@ -100,7 +100,7 @@ TEST_F(GateTest, ARecordOverTheLimitIsNamed) {
     const auto& truncated = post("/v1/records?format=length", std::string("\0\0\0\5ab", 6));
     EXPECT_EQ(truncated.status, 400);
     EXPECT_TRUE(cluster.log().records().empty());
-    // Behind full batches, some are committed, and the answer says how many.
+    // If full batches precede the oversized record, the response reports how many records were committed.
     std::string body;
     for (int i = 0; i < 30; ++i) body += std::string(50'000, 'a') + "\n";
     const auto& late =
@@ -112,7 +112,7 @@ TEST_F(GateTest, ARecordOverTheLimitIsNamed) {
     EXPECT_GT(cluster.log().records().size(), 0u);
 }
 
-TEST_F(GateTest, NoBatchIsCommittedAfterARefusedOne) {
+TEST_F(GatewayTest, NoBatchIsCommittedAfterARefusedOne) {
     cluster.member(1).scripted_codes = {AppendCode::committed, AppendCode::too_large};
     const auto& reply = post("/v1/records?format=lines", three_batch_body());
     EXPECT_EQ(reply.status, 422);
@@ -121,7 +121,7 @@ TEST_F(GateTest, NoBatchIsCommittedAfterARefusedOne) {
     EXPECT_EQ(cluster.log().records().size(), 1u);
 }
 
-TEST_F(GateTest, APartlyCommittedBodyGetsNoRetryableStatus) {
+TEST_F(GatewayTest, APartlyCommittedBodyGetsNoRetryableStatus) {
     cluster.member(1).scripted_codes.assign(1000, AppendCode::disk_full);
     cluster.member(1).scripted_codes[0] = AppendCode::committed;
     const auto& reply = post("/v1/records?format=lines", three_batch_body());
@@ -130,7 +130,7 @@ TEST_F(GateTest, APartlyCommittedBodyGetsNoRetryableStatus) {
     EXPECT_EQ(reply.header("Retry-After"), "");
 }
 
-TEST_F(GateTest, ABusyClusterOnlyDelaysAnUpload) {
+TEST_F(GatewayTest, ABusyClusterOnlyDelaysAnUpload) {
     cluster.member(1).scripted_codes.assign(80, AppendCode::busy);  // lasts for several timeouts
     cluster.member(1).scripted_codes[0] = AppendCode::committed;
     const Instant start = cluster.now();
@@ -142,7 +142,7 @@ TEST_F(GateTest, ABusyClusterOnlyDelaysAnUpload) {
     EXPECT_EQ(order, "abc");
 }
 
-TEST_F(GateTest, ManyUploadsAreSlowedDownAndDoNotBlockSmallAppends) {
+TEST_F(GatewayTest, ManyUploadsAreSlowedDownAndDoNotBlockSmallAppends) {
     ASSERT_EQ(post("/v1/records", "first").status, 200);
     cluster.member(1).holds_responses = true;
     std::vector<io::HttpId> uploads;
@@ -160,7 +160,7 @@ TEST_F(GateTest, ManyUploadsAreSlowedDownAndDoNotBlockSmallAppends) {
     EXPECT_EQ(wait_for_response(late).status, 413);
 }
 
-TEST_F(GateTest, AnUnknownOutcomeTakesPrecedenceOverBadInput) {
+TEST_F(GatewayTest, AnUnknownOutcomeTakesPrecedenceOverBadInput) {
     ASSERT_EQ(post("/v1/records", "first").status, 200);
     cluster.member(1).responses_left = 1;
     const std::string body("\0\0\0\1a\0\0\0\1b\0\0\0\1c\xff\xff\xff\xff!", 20);
@@ -174,7 +174,7 @@ TEST_F(GateTest, AnUnknownOutcomeTakesPrecedenceOverBadInput) {
     EXPECT_EQ(cluster.log().records(), (Strings{"first", "a", "b", "c"}));
 }
 
-TEST_F(GateTest, AStoppingGatewayReportsWhatItCommitted) {
+TEST_F(GatewayTest, AStoppingGatewayReportsWhatItCommitted) {
     ASSERT_EQ(post("/v1/records", "first").status, 200);
     cluster.latency = milliseconds(100);
     const io::HttpId id = http.send_request("POST", "/v1/records?format=lines", std::string(1000, '\n'),
@@ -186,7 +186,7 @@ TEST_F(GateTest, AStoppingGatewayReportsWhatItCommitted) {
     EXPECT_EQ(response(id).value("committed"), std::to_string(cluster.log().records().size() - 1));
 }
 
-TEST_F(GateTest, AnAtomicOrNumberedBodyIsNeverSplit) {
+TEST_F(GatewayTest, AnAtomicOrNumberedBodyIsNeverSplit) {
     const std::string numbered = "&producer=1&epoch=1&sequence=1" + open_producer();
     for (const std::string& query : {numbered, std::string("&atomic")}) {
         const std::string target = "/v1/records?format=lines" + query;
@@ -201,7 +201,7 @@ TEST_F(GateTest, AnAtomicOrNumberedBodyIsNeverSplit) {
     EXPECT_EQ(cluster.log().records(), (Strings{"a", "b", "a", "b"}));
 }
 
-TEST_F(GateTest, HeadersThatWouldBeIgnoredAreRejected) {
+TEST_F(GatewayTest, HeadersThatWouldBeIgnoredAreRejected) {
     const auto status = [&](io::HttpHeaders fields) {
         return wait_for_response(
                    http.send_request("POST", "/v1/records?format=lines", "a", std::move(fields)))
@@ -222,7 +222,7 @@ TEST_F(GateTest, HeadersThatWouldBeIgnoredAreRejected) {
     EXPECT_EQ(status({{"content-encoding", "Identity"}, {"content-type", "text/plain"}}), 200);
 }
 
-TEST_F(GateTest, FailingConditionsDoNotDelayOtherAppends) {
+TEST_F(GatewayTest, FailingConditionsDoNotDelayOtherAppends) {
     ASSERT_EQ(post("/v1/records?expect_lsn=1", "first").status, 200);
     ASSERT_EQ(post("/v1/records", "second").status, 200);
     std::vector<io::HttpId> failing;
@@ -236,7 +236,7 @@ TEST_F(GateTest, FailingConditionsDoNotDelayOtherAppends) {
     EXPECT_EQ(cluster.log().records().size(), 3u);
 }
 
-TEST_F(GateTest, AProducerCannotBeUsedWithoutItsKey) {
+TEST_F(GatewayTest, AProducerCannotBeUsedWithoutItsKey) {
     ASSERT_EQ(post("/v1/records", "from producer 1, the gateway's own").status, 200);
     const std::string key = open_producer("");
     EXPECT_EQ(post("/v1/records?producer=1&epoch=1&sequence=2", "x").status, 400);
@@ -249,7 +249,7 @@ TEST_F(GateTest, AProducerCannotBeUsedWithoutItsKey) {
     EXPECT_EQ(get("/v1/producers/1").value("epoch"), "1");
 }
 
-TEST_F(GateTest, AKeyCannotBeComputedWithoutTheSecret) {
+TEST_F(GatewayTest, AKeyCannotBeComputedWithoutTheSecret) {
     const std::string target = "/v1/records?producer=1&epoch=2&sequence=1", public_key = open_producer();
     gateway->set_signing_secret("secret");
     const std::string key = open_producer();
@@ -259,7 +259,7 @@ TEST_F(GateTest, AKeyCannotBeComputedWithoutTheSecret) {
     EXPECT_EQ(post(target + key, "x").status, 200);
 }
 
-TEST_F(GateTest, AConditionOrBodyThatWouldBeIgnoredIsRejected) {
+TEST_F(GatewayTest, AConditionOrBodyThatWouldBeIgnoredIsRejected) {
     EXPECT_EQ(post("/v1/records?format=lines&expect_lsn=999", "").status, 400);
     EXPECT_EQ(wait_for_response(
                   http.send_request("POST", "/v1/producers", "name=job", {{"transfer-encoding", "chunked"}}))
@@ -267,7 +267,7 @@ TEST_F(GateTest, AConditionOrBodyThatWouldBeIgnoredIsRejected) {
               400);
 }
 
-TEST_F(GateTest, AKeyIsRefusedByARestoredCluster) {
+TEST_F(GatewayTest, AKeyIsRefusedByARestoredCluster) {
     const std::string key = open_producer();
     for (uint64_t id : {1, 2, 3}) cluster.member(id).cluster = {UINT64_MAX, 1};
     start();
@@ -275,7 +275,7 @@ TEST_F(GateTest, AKeyIsRefusedByARestoredCluster) {
     EXPECT_EQ(post("/v1/producers?id=1&epoch=1" + key, "").value("code"), "wrong_cluster");
 }
 
-TEST_F(GateTest, ProducerNamesFollowTheRulesOfTheMembers) {
+TEST_F(GatewayTest, ProducerNamesFollowTheRulesOfTheMembers) {
     EXPECT_EQ(post("/v1/producers?name=a%20b%2F%C3%BC", "").status, 200);
     EXPECT_EQ(get("/v1/producers/a%20b%2F%C3%BC").status, 200);
     EXPECT_EQ(post("/v1/producers?name=" + std::string(128, 'n'), "").status, 200);
@@ -287,7 +287,7 @@ TEST_F(GateTest, ProducerNamesFollowTheRulesOfTheMembers) {
     EXPECT_EQ(get("/v1/producers/2025").status, 404);
 }
 
-TEST_F(GateTest, AConditionThatFailsSaysWhatTheNextLsnIs) {
+TEST_F(GatewayTest, FailedConditionReportsNextLsn) {
     EXPECT_EQ(post("/v1/records?expect_lsn=1", "a").status, 200);
     const auto& late = post("/v1/records?expect_lsn=1", "b");
     EXPECT_EQ(late.status, 412);
@@ -296,8 +296,8 @@ TEST_F(GateTest, AConditionThatFailsSaysWhatTheNextLsnIs) {
     EXPECT_EQ(post("/v1/records?expect_lsn=2", "b").status, 200);
 }
 
-// A condition is about all of a request, however many batches it becomes.
-TEST_F(GateTest, NothingLandsBehindAConditionThatFailed) {
+// The condition applies to the entire request, even if the body is split into several batches.
+TEST_F(GatewayTest, NothingIsCommittedAfterFailedCondition) {
     std::string body;
     for (int i = 0; i < 60; ++i) body += std::string(50'000, 'a') + "\n";
     for (size_t chunk_size : {size_t{64 << 10}, SIZE_MAX})
@@ -311,7 +311,7 @@ TEST_F(GateTest, NothingLandsBehindAConditionThatFailed) {
     EXPECT_TRUE(body_has(reply, "\"count\":60,")) << reply.body;
 }
 
-TEST_F(GateTest, WithoutALeaderNothingHappens) {
+TEST_F(GatewayTest, AppendWithoutLeaderIsRetryable) {
     for (uint64_t id : {1, 2, 3}) cluster.disconnect(id);
     const auto& refused = post("/v1/records", "a");
     EXPECT_EQ(refused.status, 503);
@@ -319,7 +319,7 @@ TEST_F(GateTest, WithoutALeaderNothingHappens) {
     EXPECT_TRUE(cluster.log().records().empty());
 }
 
-TEST_F(GateTest, AFullDiskHasItsOwnStatus) {
+TEST_F(GatewayTest, AFullDiskHasItsOwnStatus) {
     cluster.member(1).scripted_codes.assign(1000, AppendCode::disk_full);
     EXPECT_EQ(post("/v1/records", "a").status, 507);
     cluster.member(1).scripted_codes.assign(1000, AppendCode::busy);
@@ -329,8 +329,8 @@ TEST_F(GateTest, AFullDiskHasItsOwnStatus) {
     EXPECT_EQ(post(numbered, "a").status, 507);
 }
 
-// The number in the answer stands for this batch alone: a later one that took it over would be taken for it.
-TEST_F(GateTest, AnUnknownOutcomeCanBeResolved) {
+// The sequence number in the response must identify only this batch, even after later appends.
+TEST_F(GatewayTest, AnUnknownOutcomeCanBeResolved) {
     ASSERT_EQ(post("/v1/records", "first").status, 200);
     cluster.member(1).responses_left = 0;
     const io::HttpId in_doubt = http.send_request("POST", "/v1/records", "doubted");
@@ -346,7 +346,7 @@ TEST_F(GateTest, AnUnknownOutcomeCanBeResolved) {
         << resolved.body;
 }
 
-TEST_F(GateTest, ANumberIsNeverGivenToAnotherBatch) {
+TEST_F(GatewayTest, SequenceNumberIsNeverReused) {
     ASSERT_EQ(post("/v1/records", "first").status, 200);
     for (uint64_t id : {1, 2, 3}) cluster.member(id).mute = true;
     const auto& unknown = post("/v1/records", "lost");
@@ -357,8 +357,8 @@ TEST_F(GateTest, ANumberIsNeverGivenToAnotherBatch) {
     EXPECT_TRUE(body_has(resolved, "\"outcome\":\"never\"")) << resolved.body;
 }
 
-// The promise that a client without our library lives on: the same request again, through another gate.
-TEST_F(GateTest, ANumberedBatchLandsOnceThroughAnyGate) {
+// Clients without the library rely on this: they can resend the same request through another gateway.
+TEST_F(GatewayTest, NumberedBatchIsCommittedOnceThroughAnyGateway) {
     const auto& opened = post("/v1/producers?name=job", "");
     ASSERT_EQ(opened.status, 200) << opened.body;
     const std::string id = opened.value("id") + "&key=" + opened.value("key");
@@ -382,8 +382,8 @@ TEST_F(GateTest, ANumberedBatchLandsOnceThroughAnyGate) {
     EXPECT_EQ(post("/v1/records?producer=" + id, "x").status, 400);
 }
 
-// A client that comes back took the name from the one that goes on in its place.
-TEST_F(GateTest, AnEpochThatIsNotTheNewestOpensNothing) {
+// A stale client must not take the producer name back from its successor.
+TEST_F(GatewayTest, StaleEpochCannotReopenProducer) {
     const std::string key = open_producer();
     post("/v1/records?producer=1&epoch=1&sequence=1" + key, "a");
     const std::string again = "/v1/producers?id=1" + key + "&epoch=";
@@ -394,21 +394,21 @@ TEST_F(GateTest, AnEpochThatIsNotTheNewestOpensNothing) {
         EXPECT_TRUE(body_has(fenced, "\"fenced\"") && body_has(fenced, "\"epoch\":2,\"last_sequence\":1"))
             << fenced.body;
     }
-    // It was this very request that raised the epoch, so nobody else has the name.
+    // The request itself may have raised the epoch, so the outcome is unknown and the client is not fenced.
     cluster.member(1).next_open_unknown = true;
     EXPECT_EQ(post(again + "2", "").status, 504);
 }
 
-// 503 says that nothing happened.
-TEST_F(GateTest, AChangeWithoutAnswerIsInDoubt) {
+// Status 503 would promise that nothing was changed.
+TEST_F(GatewayTest, ChangeWithoutResponseHasUnknownOutcome) {
     for (uint64_t id : {1, 2, 3}) cluster.member(id).drops_responses = true;
     EXPECT_EQ(wait_for_response(http.send_request("PUT", "/v1/cursors/reader?lsn=1")).status, 504);
     EXPECT_EQ(post("/v1/producers?name=job", "").status, 504);
     EXPECT_EQ(get("/v1/cursors").status, 503);
 }
 
-// A leader that dies with a batch is the case that numbers are for.
-TEST_F(GateTest, ANumberedBatchSurvivesAChangeOfLeader) {
+// The leader fails after it commits the batch and before it responds.
+TEST_F(GatewayTest, ANumberedBatchSurvivesAChangeOfLeader) {
     const std::string key = open_producer();
     cluster.member(1).responses_left = 0;
     const io::HttpId id = http.send_request("POST", "/v1/records?producer=1&epoch=1&sequence=1" + key, "a");
@@ -421,7 +421,7 @@ TEST_F(GateTest, ANumberedBatchSurvivesAChangeOfLeader) {
     EXPECT_EQ(cluster.log().records(), Strings{"a"});
 }
 
-TEST_F(GateTest, ABodyThatBreaksOffAppendsNothing) {
+TEST_F(GatewayTest, IncompleteBodyAppendsNothing) {
     const io::HttpId slow = http.send_request("POST", "/v1/records", "abc", {}, 1);
     http.break_body(slow, io::HttpParseError::timed_out);
     EXPECT_EQ(wait_for_response(slow).status, 408);

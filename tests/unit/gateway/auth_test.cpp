@@ -1,5 +1,4 @@
-// Who may do what through a gate with TLS: by a certificate or by a token, and never more than the gate
-// itself.
+// Tests authorization by certificate and by token. A caller never gets more permissions than the gateway has.
 #include "tests/unit/gateway/gateway_fixture.h"
 
 namespace raftd::gateway {
@@ -8,7 +7,7 @@ namespace {
 const ClusterId kClusterId{1, 2};
 const std::string kToken = "raftd_secret";
 
-/// 200, or why not, of a call that is in the table.
+/// Returns 200 if `request` is authorized, and the error status otherwise. The request must match a route.
 int authorization_status(const AuthConfig& auth, const io::HttpRequest& request) {
     ParsedRequest parsed;
     EXPECT_FALSE(parse_request(request.method, request.target, parsed)) << request.target;
@@ -30,7 +29,7 @@ AuthConfig make_auth_config(const char* gateway_permissions, const char* token_p
             conf::Tokens{{"alice", *parse_permissions(token_permissions), conf::hash_token(kToken)}}};
 }
 
-/// Whom it lets in: `r`ead, `a`ppend, `+` both, `*` admin, and `-` who shows nothing.
+/// `allowed` lists the authorized callers: `r` read, `a` append, `+` both, `*` admin, `-` anonymous.
 const struct {
     const char *method, *target, *allowed;
 } kPermissionCases[] = {
@@ -43,7 +42,7 @@ const struct {
     {"GET", "/v1/cursors", "r+*"},
     {"GET", "/v1/cursors/c", "r+*"},
     {"PUT", "/v1/cursors/c?lsn=1", "r+*"},
-    {"PUT", "/v1/cursors/c?lsn=1&hold", ""},  // this gate itself is no admin
+    {"PUT", "/v1/cursors/c?lsn=1&hold", ""},  // the gateway itself lacks the admin permission
     {"PUT", "/v1/cursors/c?lsn=1&hold_max=1GiB", ""},
     {"DELETE", "/v1/cursors/c", "r+*"},
     {"GET", "/v1/retention", "r+*"},
@@ -57,8 +56,8 @@ const struct {
     {"GET", "/readyz", "-ra+*"},
 };
 
-// A request that is added needs a line here: somebody has thought about who may make it.
-TEST(Visitors, EachCallNeedsItsRight) {
+// Every new route needs a row in kPermissionCases, which forces a decision about its permissions.
+TEST(Authorization, EachRouteRequiresItsPermission) {
     std::set<const Route*> seen;
     for (const auto& [method, target, allowed] : kPermissionCases) {
         const std::string_view allowed_signs = allowed;
@@ -85,9 +84,9 @@ TEST(Visitors, EachCallNeedsItsRight) {
     EXPECT_EQ(seen.size(), routes().size());
 }
 
-// The members see the gate's certificate alone: what they let an admin or the cursor's reader do, visitors of
-// an admin's gate, or of a gate with the cursor's name, must not get for nothing.
-TEST(Visitors, ACursorThatHoldsIsMovedByItsReaderAlone) {
+// The members see only the gateway's certificate. If the gateway is an admin or has the name of a cursor, it
+// must not extend those privileges to its callers.
+TEST(Authorization, CallersDoNotInheritGatewayCursorPrivileges) {
     const auto status = [](const char* gateway_permissions, const char* method, const std::string& target,
                            const char* name, const char* permissions = "read") {
         io::HttpRequest request = make_test_request(method, target);
@@ -97,18 +96,18 @@ TEST(Visitors, ACursorThatHoldsIsMovedByItsReaderAlone) {
     EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1", "bob"), 403);
     EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1&advance", "bob"), 403);
     EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1&advance", "backup"), 200);
-    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1", "backup"), 403);  // perhaps back
+    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1", "backup"), 403);  // could move backward
     EXPECT_EQ(status("admin", "DELETE", "/v1/cursors/backup", "backup"), 403);
     EXPECT_EQ(status("admin", "DELETE", "/v1/cursors/backup", "boss", "admin"), 200);
     EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1&hold", "boss", "admin"), 200);
-    EXPECT_EQ(status("read", "PUT", "/v1/cursors/n1?lsn=1&advance", "bob"), 403);  // the gate is called n1
+    EXPECT_EQ(status("read", "PUT", "/v1/cursors/n1?lsn=1&advance", "bob"), 403);  // the gateway is named n1
     EXPECT_EQ(status("read", "PUT", "/v1/cursors/n1?lsn=1&advance", "n1"), 200);
-    EXPECT_EQ(status("read", "PUT", "/v1/cursors/n2?lsn=1&advance", "bob"), 200);  // as the members say
+    EXPECT_EQ(status("read", "PUT", "/v1/cursors/n2?lsn=1&advance", "bob"), 200);  // the members decide
 }
 
-// A browser shows a certificate to every page that makes it ask, also to a page elsewhere. A token only its
-// owner sends.
-TEST(Visitors, APageElsewhereCantUseACertificate) {
+// A browser presents its certificate for any page, including a cross-origin page. It never sends a token
+// automatically.
+TEST(Authorization, CrossOriginPageCannotUseCertificate) {
     const auto status = [](const char* method, io::HttpHeaders headers, bool has_certificate = true) {
         io::HttpRequest request = make_test_request(method, "/v1/records", std::move(headers));
         if (has_certificate) request.principal = {kClusterId, {}, Permissions::all(), "bob"};
@@ -119,21 +118,21 @@ TEST(Visitors, APageElsewhereCantUseACertificate) {
         EXPECT_EQ(
             status(method, {{"origin", "https://log.example.org:7301"}, {"sec-fetch-site", "same-origin"}}),
             200);
-        EXPECT_EQ(status(method, {{"sec-fetch-site", "none"}}), 200);  // somebody typed it
+        EXPECT_EQ(status(method, {{"sec-fetch-site", "none"}}), 200);  // typed into the address bar
         EXPECT_EQ(status(method, {{"sec-fetch-site", "cross-site"}}), 403);
         EXPECT_EQ(status(method, {{"sec-fetch-site", "same-site"}}), 403);
         for (const char* origin : {"https://example.org", "null", "https://log.example.org"})
             EXPECT_EQ(status(method, {{"origin", origin}}), 403) << origin;
         EXPECT_EQ(status(method, {{"origin", "https://example.org"}, token}), 200);
     }
-    // One that is wrong isn't made good by a certificate.
+    // A valid certificate does not make up for an invalid token.
     EXPECT_EQ(status("GET", {{"authorization", "Bearer " + kToken + "x"}}), 401);
     EXPECT_EQ(status("GET", {{"authorization", "Basic " + kToken}}), 401);
     EXPECT_EQ(status("GET", {{"authorization", "Bearer"}}, false), 401);
 }
 
-struct GuardedGate : GateTest {
-    GuardedGate() {
+struct GatewayAuth : GatewayTest {
+    GatewayAuth() {
         gateway->set_principal({kClusterId, {}, {.read = true, .append = true}, "n1"});
         gateway->set_tokens(tokens);
     }
@@ -143,7 +142,7 @@ struct GuardedGate : GateTest {
     const conf::Tokens tokens{{"alice", {.read = true}, conf::hash_token(kToken)}};
 };
 
-TEST_F(GuardedGate, SaysHowToGetIn) {
+TEST_F(GatewayAuth, UnauthenticatedRequestGetsChallenge) {
     const auto& refused = get("/v1/records");
     EXPECT_EQ(refused.status, 401);
     EXPECT_EQ(refused.header("WWW-Authenticate"), "Bearer realm=\"raftd\"");
@@ -151,7 +150,7 @@ TEST_F(GuardedGate, SaysHowToGetIn) {
     EXPECT_EQ(get("/").status, 200);
 }
 
-TEST_F(GuardedGate, ARevokedTokenEndsItsStreams) {
+TEST_F(GatewayAuth, RevokedTokenClosesItsStreams) {
     const io::HttpId stream = get_with_token("/v1/records?from=first&follow");
     ASSERT_TRUE(run_until([&] { return response(stream).begun; }));
     gateway->set_tokens(tokens);
@@ -161,7 +160,7 @@ TEST_F(GuardedGate, ARevokedTokenEndsItsStreams) {
     EXPECT_EQ(wait_for_response(get_with_token("/v1/cursors")).status, 401);
 }
 
-TEST_F(GuardedGate, ATokenThatIsReplacedUnderItsNameLosesItsStreams) {
+TEST_F(GatewayAuth, ReplacedTokenClosesItsStreams) {
     const conf::Tokens other_secret{{"alice", {.read = true}, conf::hash_token("raftd_other")}};
     const conf::Tokens other_permissions{{"alice", {.append = true}, conf::hash_token(kToken)}};
     for (const conf::Tokens& replacement : {other_secret, other_permissions}) {
@@ -173,11 +172,11 @@ TEST_F(GuardedGate, ATokenThatIsReplacedUnderItsNameLosesItsStreams) {
     }
 }
 
-// Half a file says nothing about who was let in before.
-TEST_F(GuardedGate, AnUnreadableFileLetsInNobodyNew) {
+// A partly written token file does not show that any token was revoked.
+TEST_F(GatewayAuth, UnreadableTokenFileRejectsOnlyNewRequests) {
     const io::HttpId stream = get_with_token("/v1/records?from=first&follow");
     ASSERT_TRUE(run_until([&] { return response(stream).begun; }));
-    gateway->set_tokens(error(Errc::bad_input, "line 2 isn't whole"));
+    gateway->set_tokens(error(Errc::bad_input, "line 2 is incomplete"));
     EXPECT_FALSE(response(stream).is_finished());
     const auto& refused = wait_for_response(get_with_token("/v1/cursors"));
     EXPECT_EQ(refused.status, 503);

@@ -1,4 +1,4 @@
-// The gate over a cluster in memory, in virtual time.
+// A test fixture that runs the gateway against an in-memory cluster in virtual time.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -9,11 +9,11 @@
 
 namespace raftd::gateway {
 
-struct GateTest : ::testing::Test {
+struct GatewayTest : ::testing::Test {
     using FakeMember = fakes::FakeMember;
 
-    GateTest() { start(); }
-    /// Another process, which knows nothing of the one before.
+    GatewayTest() { start(); }
+    /// Starts a new gateway, which shares no state with the previous gateway.
     void start() {
         GatewayOptions options;
         options.session.endpoints = cluster.addresses();
@@ -35,9 +35,9 @@ struct GateTest : ::testing::Test {
         return true;
     }
     fakes::FakeResponse& response(io::HttpId id) { return http.responses.at(id); }
-    /// Its answer, whole.
+    /// Runs until the response to request `id` is complete, and returns the response.
     const fakes::FakeResponse& wait_for_response(io::HttpId id) {
-        EXPECT_TRUE(run_until([&] { return response(id).is_finished(); })) << "no answer";
+        EXPECT_TRUE(run_until([&] { return response(id).is_finished(); })) << "no response";
         return response(id);
     }
     const fakes::FakeResponse& get(const std::string& target, io::HttpHeaders fields = {}) {
@@ -53,7 +53,7 @@ struct GateTest : ::testing::Test {
     std::string open_producer(const std::string& query = "?name=job") {
         return "&key=" + post("/v1/producers" + query, "").value("key");
     }
-    /// Sends the request in the `resolve` field of `response`.
+    /// Sends the request in the `resolve` field of `reply`.
     const fakes::FakeResponse& resolve(const fakes::FakeResponse& reply) {
         const std::string request = reply.value("resolve");
         const size_t space = request.find(' ');

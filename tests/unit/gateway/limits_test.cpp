@@ -4,7 +4,7 @@
 namespace raftd::gateway {
 namespace {
 
-struct GateLimits : GateTest {
+struct GatewayLimits : GatewayTest {
     io::HttpId get_as(const std::string& peer, const std::string& target) {
         http.peer = peer;
         return http.send_request("GET", target);
@@ -14,7 +14,7 @@ struct GateLimits : GateTest {
         const size_t position = text.find("\n" + name + " ");
         return position == text.npos ? -1 : std::stod(text.substr(position + name.size() + 2));
     }
-    /// Returns a record in which a misplaced piece would show.
+    /// Returns a large, non-repeating record, so that a misplaced chunk is detected.
     static std::string large_record(int seed) {
         std::string record;
         while (record.size() < 900'000) record += std::to_string(seed++) + "\x01";
@@ -35,7 +35,7 @@ TEST(GatewayQuotas, NoCallerGetsAllOfAResource) {
     EXPECT_EQ(quotas.used(Resource::download_bytes), 0u);
 }
 
-TEST_F(GateLimits, ACallerOverItsQuotaIsRejectedAndOthersAreServed) {
+TEST_F(GatewayLimits, ACallerOverItsQuotaIsRejectedAndOthersAreServed) {
     settings.caller_streams_max = 2;
     settings.caller_connections_max = 3;
     start();
@@ -57,7 +57,7 @@ TEST_F(GateLimits, ACallerOverItsQuotaIsRejectedAndOthersAreServed) {
     EXPECT_EQ(cluster.log().records().size(), 2u);
 }
 
-TEST_F(GateLimits, StalledReadersReleaseTheirMemoryAndLaterResume) {
+TEST_F(GatewayLimits, StalledReadersReleaseTheirMemoryAndLaterResume) {
     settings.caller_buffer_bytes_max = 4u << 20;
     start();
     std::vector<std::pair<std::string, io::HttpId>> readers;
@@ -89,7 +89,7 @@ TEST_F(GateLimits, StalledReadersReleaseTheirMemoryAndLaterResume) {
     }
 }
 
-TEST_F(GateLimits, AStalledReaderReleasesItsMemoryEvenIfNoOtherReaderWaits) {
+TEST_F(GatewayLimits, AStalledReaderReleasesItsMemoryEvenIfNoOtherReaderWaits) {
     post("/v1/records", large_record(1));
     const io::HttpId reader = http.send_request("GET", "/v1/records?from=1");
     response(reader).window = 1000;
@@ -100,7 +100,7 @@ TEST_F(GateLimits, AStalledReaderReleasesItsMemoryEvenIfNoOtherReaderWaits) {
     EXPECT_LE(metric(buffered), static_cast<double>(http.queued_bytes(reader)));
 }
 
-TEST_F(GateLimits, IdleBoundedFollowersDoNotHoldMemoryThatOthersNeed) {
+TEST_F(GatewayLimits, IdleBoundedFollowersDoNotHoldMemoryThatOthersNeed) {
     settings.caller_buffer_bytes_max = 2u << 20;
     start();
     post("/v1/records", "old");
@@ -112,7 +112,7 @@ TEST_F(GateLimits, IdleBoundedFollowersDoNotHoldMemoryThatOthersNeed) {
     for (const io::HttpId id : polls) EXPECT_EQ(wait_for_response(id).body, "new\n");
 }
 
-TEST_F(GateLimits, UploadsWaitForMemoryAndAllComplete) {
+TEST_F(GatewayLimits, UploadsWaitForMemoryAndAllComplete) {
     settings.caller_buffer_bytes_max = 1u << 20;
     start();
     post("/v1/records", "connects");
@@ -133,7 +133,7 @@ TEST_F(GateLimits, UploadsWaitForMemoryAndAllComplete) {
     EXPECT_EQ(metric("raftgate_buffered_bytes{direction=\"upload\"}"), 0);
 }
 
-TEST_F(GateLimits, StalledUploadsYieldTheirMemoryToOtherCallers) {
+TEST_F(GatewayLimits, StalledUploadsYieldTheirMemoryToOtherCallers) {
     post("/v1/records", "connects");
     std::vector<io::HttpId> stalled;
     for (int i = 0; i < 200; ++i) {
@@ -155,7 +155,7 @@ TEST_F(GateLimits, StalledUploadsYieldTheirMemoryToOtherCallers) {
     EXPECT_EQ(cluster.log().records().size(), 2u);
 }
 
-TEST_F(GateLimits, QueuedBatchesOfDisconnectedCallersAreDropped) {
+TEST_F(GatewayLimits, QueuedBatchesOfDisconnectedCallersAreDropped) {
     settings.memory_bytes_max = 64u << 20;
     settings.connections_max = 384;
     start();
@@ -173,7 +173,7 @@ TEST_F(GateLimits, QueuedBatchesOfDisconnectedCallersAreDropped) {
     EXPECT_LT(cluster.log().records().size() * 60'000, MemoryBudget(settings).append_window_bytes + 200'000);
 }
 
-TEST_F(GateLimits, OutOfOrderBatchesDoNotBlockOtherCallers) {
+TEST_F(GatewayLimits, OutOfOrderBatchesDoNotBlockOtherCallers) {
     settings.memory_bytes_max = settings.caller_buffer_bytes_max = 1u << 30;  // Only the window is scarce.
     start();
     const std::string hostile = "/v1/records?producer=1&epoch=1" + open_producer("") + "&sequence=";
@@ -200,7 +200,7 @@ TEST_F(GateLimits, OutOfOrderBatchesDoNotBlockOtherCallers) {
     }
 }
 
-TEST_F(GateLimits, QueriesWaitForTheirCallersEarlierQueries) {
+TEST_F(GatewayLimits, QueriesWaitForTheirCallersEarlierQueries) {
     open_producer();
     FakeMember& leader = cluster.member(1);
     leader.drops_responses = true;
@@ -210,14 +210,15 @@ TEST_F(GateLimits, QueriesWaitForTheirCallersEarlierQueries) {
         run_until([] { return false; }, milliseconds(1));
         if (i % 2 == 0) http.disconnect(id);
     }
-    EXPECT_EQ(leader.queries, 8u) << "a query counts until it is answered, even if its client has left";
+    EXPECT_EQ(leader.queries, 8u)
+        << "a query counts until its response arrives, even if its client has disconnected";
     leader.drops_responses = false;
     const io::HttpId other = get_as("other", "/v1/producers/job");
     EXPECT_TRUE(run_until([&] { return response(other).status == 200; }, milliseconds(50)));
     EXPECT_EQ(wait_for_response(get_as("greedy", "/v1/producers/job")).status, 200);
 }
 
-TEST_F(GateLimits, ACallerListsCursorsOneRequestAtATime) {
+TEST_F(GatewayLimits, ACallerListsCursorsOneRequestAtATime) {
     open_producer();
     int responses = 0;
     cluster.edit_frame = [&](uint16_t& type, uint32_t& stream, std::vector<std::byte>&) {
@@ -230,7 +231,7 @@ TEST_F(GateLimits, ACallerListsCursorsOneRequestAtATime) {
     EXPECT_EQ(responses, 2);
 }
 
-TEST_F(GateLimits, RejectionsAreCountedAndLoggedWithARateLimit) {
+TEST_F(GatewayLimits, RejectionsAreCountedAndLoggedWithARateLimit) {
     for (int i = 0; i < 50; ++i) get("/v1/records?token=secret");
     get("/nowhere");
     ASSERT_EQ(log.lines.size(), 6u);
@@ -244,7 +245,7 @@ TEST_F(GateLimits, RejectionsAreCountedAndLoggedWithARateLimit) {
     EXPECT_EQ(metric("raftgate_rejections_total{reason=\"400\"}"), 51);
 }
 
-TEST_F(GateLimits, HealthChecksNeedNoHost) {
+TEST_F(GatewayLimits, HealthChecksNeedNoHost) {
     const auto without_host = [&](const char* target) {
         return wait_for_response(
                    http.send_request({.method = "GET", .target = target, .headers = {}, .body_bytes = 0}))
@@ -258,7 +259,7 @@ TEST_F(GateLimits, HealthChecksNeedNoHost) {
     EXPECT_EQ(without_host("/healthz"), 200);
 }
 
-TEST_F(GateLimits, OnlyAllowedOriginsCanReadResponses) {
+TEST_F(GatewayLimits, OnlyAllowedOriginsCanReadResponses) {
     settings.origins = {"http://localhost:3000"};
     start();
     const std::string header = "Access-Control-Allow-Origin";

@@ -1,12 +1,12 @@
-// Records, cursors and the look at the cluster, over HTTP.
+// Tests reading records and the cluster status over HTTP.
 #include "gateway/http/request_handler.h"
 #include "tests/unit/gateway/gateway_fixture.h"
 
 namespace raftd::gateway {
 namespace {
 
-struct GateReads : GateTest {
-    GateReads() {
+struct GatewayReads : GatewayTest {
+    GatewayReads() {
         for (const char* text : {"a", "b", "c", "d"}) post("/v1/records", text);
     }
     io::HttpId open_event_stream(const std::string& last_id = {}, const std::string& query = "from=first") {
@@ -21,7 +21,7 @@ struct GateReads : GateTest {
     }
 };
 
-TEST(CursorRange, NumbersDecideIfTheLeaderSendsNoReason) {
+TEST(CursorRange, InfersStatusFromLsnsIfLeaderSendsNoReason) {
     const Error without_reason = error(Errc::not_found, "x");
     EXPECT_EQ(cursor_range_error(without_reason, 2, 3).status, 410);
     EXPECT_EQ(cursor_range_error(without_reason, 9, 3).status, 416);
@@ -30,17 +30,17 @@ TEST(CursorRange, NumbersDecideIfTheLeaderSendsNoReason) {
     EXPECT_EQ(cursor_range_error(error(Errc::not_found, Reason::beyond_end, "x"), 9, {}).status, 416);
 }
 
-TEST_F(GateReads, ARangeInEachFormat) {
+TEST_F(GatewayReads, ReturnsRangeInEachFormat) {
     EXPECT_EQ(get("/v1/records?from=2&to=3&format=lines").body, "b\nc\n");
     EXPECT_EQ(get("/v1/records?from=first&count=2&format=nul").body, std::string("a\0b\0", 4));
     EXPECT_EQ(get("/v1/records?last=1&format=length").body, std::string("\0\0\0\1d", 5));
     EXPECT_EQ(get("/v1/records?from=2&count=1").body.substr(0, 32), "{\"schema\":1,\"lsn\":2,\"timestamp_m");
-    EXPECT_EQ(get("/v1/records?from=5").body, "");  // nothing new yet
+    EXPECT_EQ(get("/v1/records?from=5").body, "");  // no new records yet
     EXPECT_EQ(get("/v1/records?from=5").status, 200);
 }
 
-// A page that lists records must not fetch a megabyte for each.
-TEST_F(GateReads, OnlyTheBeginningOfLongRecords) {
+// A page that lists records must not have to fetch a megabyte for each record.
+TEST_F(GatewayReads, TruncatesLongRecordsOnRequest) {
     post("/v1/records", "caf\xc3\xa9 au lait");
     EXPECT_TRUE(get("/v1/records?from=5&bytes=4").body.ends_with("\"size\":13,\"data\":\"caf\"}\n"));
     EXPECT_TRUE(get("/v1/records?from=5&bytes=5").body.ends_with("\"size\":13,\"data\":\"caf\xc3\xa9\"}\n"));
@@ -49,7 +49,7 @@ TEST_F(GateReads, OnlyTheBeginningOfLongRecords) {
     EXPECT_TRUE(body_has(get("/v1/records?from=6&bytes=5"), "\"size\":9,\"data_base64\":\"gICAgIA=\""));
 }
 
-TEST_F(GateReads, OneRecordIsItsBytes) {
+TEST_F(GatewayReads, ReturnsRawBytesOfSingleRecord) {
     const auto& two = get("/v1/records/2");
     EXPECT_EQ(two.body, "b");
     EXPECT_EQ(two.header("Raftd-Lsn"), "2");
@@ -60,14 +60,14 @@ TEST_F(GateReads, OneRecordIsItsBytes) {
     EXPECT_EQ(get("/v1/records?from=9").status, 416);
 }
 
-TEST_F(GateReads, ContradictionsAreRefused) {
+TEST_F(GatewayReads, RejectsConflictingParameters) {
     for (const char* query :
          {"from=1&last=2", "from=3&to=2", "to=3", "from=1&to=end&follow", "from=1&max_lag=1s"})
         EXPECT_EQ(get(std::string("/v1/records?") + query).status, 400) << query;
 }
 
-// Browsers send the id of the last event when they connect again: no record may be missing, or come twice.
-TEST_F(GateReads, AStreamGoesOnBehindTheLastEvent) {
+// Browsers send the last event ID when they reconnect. No record may be skipped or duplicated.
+TEST_F(GatewayReads, StreamResumesAfterLastEventId) {
     const io::HttpId first = open_event_stream();
     ASSERT_TRUE(run_until([&] { return body_has(response(first), "\"data\":\"d\""); }));
     const std::string& text = response(first).body;
@@ -84,7 +84,7 @@ TEST_F(GateReads, AStreamGoesOnBehindTheLastEvent) {
     EXPECT_EQ(wait_for_response(open_event_stream(cluster_part + "-")).status, 400);
 }
 
-TEST_F(GateReads, ARelativeStartSurvivesAReconnectBeforeTheFirstEvent) {
+TEST_F(GatewayReads, ARelativeStartSurvivesAReconnectBeforeTheFirstEvent) {
     for (const std::string query : {"from=end", "last=2", "from=-1s"}) {
         cluster.run_for(seconds(5));
         const io::HttpId first = open_event_stream({}, query);
@@ -107,7 +107,7 @@ TEST_F(GateReads, ARelativeStartSurvivesAReconnectBeforeTheFirstEvent) {
     }
 }
 
-TEST_F(GateReads, ABoundedStreamKeepsItsBoundAndThenStopsReconnects) {
+TEST_F(GatewayReads, ABoundedStreamKeepsItsBoundAndThenStopsReconnects) {
     for (const char* query : {"from=2&count=2", "from=2&to=3"}) {
         const std::string all = wait_for_response(open_event_stream({}, query)).body;
         const auto& rest =
@@ -118,7 +118,7 @@ TEST_F(GateReads, ABoundedStreamKeepsItsBoundAndThenStopsReconnects) {
     }
 }
 
-TEST_F(GateReads, ARangeAnnouncesItsNumberOfRecords) {
+TEST_F(GatewayReads, ARangeAnnouncesItsNumberOfRecords) {
     for (const auto& [query, count] : {std::pair{"from=first", "4"},
                                        {"from=2&to=3", "2"},
                                        {"from=2&to=9", "3"},
@@ -131,7 +131,7 @@ TEST_F(GateReads, ARangeAnnouncesItsNumberOfRecords) {
     }
 }
 
-TEST_F(GateReads, StreamsAreAbortedWhenTheGatewayIsCutOff) {
+TEST_F(GatewayReads, StreamsAreAbortedWhenGatewayIsPartitioned) {
     for (const bool has_members : {true, false}) {
         const std::array streams{open_event_stream(), open_event_stream({}, "from=1&count=9"),
                                  http.send_request("GET", "/v1/records?follow")};
@@ -147,7 +147,7 @@ TEST_F(GateReads, StreamsAreAbortedWhenTheGatewayIsCutOff) {
     }
 }
 
-TEST_F(GateReads, AnEventSourceGetsNoErrorStatusForATemporaryFailure) {
+TEST_F(GatewayReads, AnEventSourceGetsNoErrorStatusForATemporaryFailure) {
     for (uint64_t member = 1; member <= 3; ++member) cluster.disconnect(member);
     const auto& stream = wait_for_response(open_event_stream());
     EXPECT_EQ(stream.status, 200);
@@ -155,7 +155,7 @@ TEST_F(GateReads, AnEventSourceGetsNoErrorStatusForATemporaryFailure) {
     EXPECT_EQ(get("/v1/records?follow").status, 503);
 }
 
-TEST_F(GateReads, ARejectedEventSourceKeepsItsStart) {
+TEST_F(GatewayReads, ARejectedEventSourceKeepsItsStart) {
     settings.caller_streams_max = 1;
     start();
     const io::HttpId other = open_event_stream();
@@ -178,7 +178,7 @@ TEST_F(GateReads, ARejectedEventSourceKeepsItsStart) {
     EXPECT_GT(tails_from_start, 0);
 }
 
-TEST_F(GateReads, AStreamWithoutNewsSaysThatItLives) {
+TEST_F(GatewayReads, IdleStreamSendsHeartbeats) {
     const io::HttpId id = open_event_stream({}, "from=end");
     ASSERT_TRUE(run_until([&] { return response(id).begun; }));
     ASSERT_TRUE(run_until([&] { return response(id).body.ends_with("-4\n\n:\n\n"); }));
@@ -189,9 +189,9 @@ TEST_F(GateReads, AStreamWithoutNewsSaysThatItLives) {
     EXPECT_EQ(response(lines).body, "") << "a heartbeat would become part of a record";
 }
 
-// One reader that stands still must not fill the memory, nor hold up the others.
-TEST_F(GateReads, AReaderThatDoesntReadHoldsUpNobody) {
-    // The second one isn't read for together with others: it has a last record.
+// A stalled reader must neither exhaust memory nor block other readers.
+TEST_F(GatewayReads, StalledReaderDoesNotBlockOthers) {
+    // The second reader is bounded, so it does not share the broadcast.
     for (const io::HttpId stalled : {open_event_stream(), open_event_stream({}, "from=first&count=100")}) {
         ASSERT_TRUE(run_until([&] { return response(stalled).begun; }));
         response(stalled).queued = 1 << 20;
@@ -205,8 +205,8 @@ TEST_F(GateReads, AReaderThatDoesntReadHoldsUpNobody) {
     }
 }
 
-// A thousand readers of the same records must not cost the members a thousand readings of them.
-TEST_F(GateReads, ReadersAtTheEndAreReadForTogether) {
+// The load on the members must not grow with the number of readers that follow the log.
+TEST_F(GatewayReads, CaughtUpReadersShareOneTail) {
     const io::HttpId waiting = http.send_request("GET", "/v1/records?from=7&follow&format=lines");
     ASSERT_TRUE(run_until([&] { return response(waiting).begun; }));
     std::vector<io::HttpId> readers;
@@ -229,10 +229,10 @@ TEST_F(GateReads, ReadersAtTheEndAreReadForTogether) {
     http.disconnect(waiting);
     for (const io::HttpId reader : readers) http.disconnect(reader);
     http.disconnect(plain);
-    EXPECT_TRUE(run_until([&] { return tails() == 0; })) << "for nobody";
+    EXPECT_TRUE(run_until([&] { return tails() == 0; })) << "a tail remains open without readers";
 }
 
-TEST_F(GateReads, AReaderThatFallsBehindTheOthersMissesNothing) {
+TEST_F(GatewayReads, LaggingReaderMissesNoRecords) {
     const io::HttpId quick = http.send_request("GET", "/v1/records?from=first&follow&format=lines"),
                      slow = http.send_request("GET", "/v1/records?from=first&follow&format=lines");
     ASSERT_TRUE(run_until([&] { return response(slow).body == "a\nb\nc\nd\n"; }));
@@ -247,7 +247,7 @@ TEST_F(GateReads, AReaderThatFallsBehindTheOthersMissesNothing) {
     EXPECT_TRUE(response(slow).body == response(quick).body);
 }
 
-TEST_F(GateReads, StoppingEndsStreamsAndAnswersTheRest) {
+TEST_F(GatewayReads, StopAbortsStreamsAndCompletesAppends) {
     const io::HttpId stream = open_event_stream();
     ASSERT_TRUE(run_until([&] { return response(stream).begun; }));
     cluster.member(1).holds_responses = true;
@@ -262,7 +262,7 @@ TEST_F(GateReads, StoppingEndsStreamsAndAnswersTheRest) {
     EXPECT_TRUE(gateway->is_stopped(cluster.now()));
 }
 
-TEST_F(GateReads, AFaultyRequestGetsItsStatus) {
+TEST_F(GatewayReads, MapsParseErrorsToStatuses) {
     const auto status = [&](io::HttpParseError parse_error) {
         io::HttpRequest request;
         request.parse_error = parse_error;
@@ -273,8 +273,8 @@ TEST_F(GateReads, AFaultyRequestGetsItsStatus) {
     EXPECT_EQ(status(io::HttpParseError::malformed), 400);
 }
 
-// A thousand browsers must not cost a thousand questions a second.
-TEST_F(GateReads, AllWatchersShareOneLook) {
+// The load on the members must not grow with the number of watchers.
+TEST_F(GatewayReads, WatchersShareOneStatusPoll) {
     std::vector<io::HttpId> watchers;
     for (int i = 0; i < 20; ++i) watchers.push_back(http.send_request("GET", "/v1/watch"));
     ASSERT_TRUE(run_until([&] { return body_has(response(watchers.back()), "event: status\n"); }));
@@ -286,11 +286,11 @@ TEST_F(GateReads, AllWatchersShareOneLook) {
     run_until([] { return false; }, seconds(5));
     const uint32_t after = cluster.member(1).pings;
     run_until([] { return false; }, seconds(10));
-    EXPECT_LE(cluster.member(1).pings - after, 10u);  // those of the connections themselves
+    EXPECT_LE(cluster.member(1).pings - after, 10u);  // only the connections' keepalive pings
 }
 
-// What the page may do is told to the browser, in case a record ever gets into it as more than text.
-TEST_F(GateReads, ThePageMayAskNobodyElse) {
+// The policy limits the harm if a record is ever interpreted as markup.
+TEST_F(GatewayReads, DashboardHasStrictContentSecurityPolicy) {
     const auto& page = get("/");
     EXPECT_TRUE(page.body.starts_with("<!doctype html>"));
     EXPECT_LT(page.body.size(), 60u << 10);
@@ -300,7 +300,7 @@ TEST_F(GateReads, ThePageMayAskNobodyElse) {
     EXPECT_EQ(policy.find("unsafe"), std::string::npos) << policy;
 }
 
-TEST_F(GateReads, AMemberThatHangsHoldsUpNoLook) {
+TEST_F(GatewayReads, HungMemberDoesNotBlockStatus) {
     cluster.member(3).mute = true;
     const auto& status = get("/v1/status");
     EXPECT_EQ(status.status, 200);

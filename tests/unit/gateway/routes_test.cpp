@@ -1,4 +1,4 @@
-// The table of requests, and what a request that isn't in it gets.
+// Tests the route table and the errors for invalid requests.
 #include "gateway/api/routes.h"
 
 #include <gtest/gtest.h>
@@ -12,7 +12,7 @@
 namespace raftd::gateway {
 namespace {
 
-/// "STATUS message; hint" of a refused request, or the path of its route.
+/// Returns the path of the matching route, or "STATUS message; hint" if the request is rejected.
 std::string describe_routing(std::string_view method, std::string_view target) {
     ParsedRequest parsed;
     const auto rejection = parse_request(method, target, parsed);
@@ -28,22 +28,23 @@ TEST(Routes, AreFoundByMethodAndPath) {
     EXPECT_EQ(describe_routing("GET", "/v1/records?from=@2026-11-20T10:00%2B01:00&follow&count=3"),
               "/v1/records");
     EXPECT_EQ(describe_routing("PATCH", "/v1/cursors/a"),
-              "405 /v1/cursors/a takes GET, PUT, DELETE, not PATCH; ");
+              "405 method PATCH is not allowed for /v1/cursors/a; use GET, PUT, DELETE; ");
 }
 
-// People mistype, and a name that is ignored in silence costs them an hour.
-TEST(Routes, NearNamesAreSuggested) {
+// A silently ignored typo is hard to debug.
+TEST(Routes, SuggestSimilarNames) {
     EXPECT_EQ(describe_routing("GET", "/v1/record"),
-              "404 there is nothing at /v1/record; did you mean /v1/records?");
+              "404 unknown path /v1/record; did you mean /v1/records?");
     EXPECT_EQ(describe_routing("GET", "/v1/records?form=1"),
               "400 GET /v1/records has no parameter `form`; did you mean format?");
     EXPECT_EQ(describe_routing("GET", "/v1/records?format=json"),
-              "400 format=json: format is one of jsonl, lines, nul, length, raw; did you mean jsonl?");
+              "400 invalid value `json` for `format`: expected one of jsonl, lines, nul, length, raw; did "
+              "you mean jsonl?");
     EXPECT_EQ(describe_routing("GET", "/healthz?x=1"),
-              "400 GET /healthz has no parameter `x`; it takes none");
+              "400 GET /healthz has no parameter `x`; this request has no parameters");
 }
 
-TEST(Routes, ValuesHaveTheirForms) {
+TEST(Routes, ValidateParameterValues) {
     for (const char* bad :
          {"count=0", "count=", "count=-1", "count=99999999999999999999", "from=abc", "from=0",
           "follow=perhaps", "max_lag=5", "max_lag=1us", "count=1&count=2", "count=%zz", "count=%4"})
@@ -51,11 +52,11 @@ TEST(Routes, ValuesHaveTheirForms) {
     for (const char* good :
          {"count=1", "from=-2h", "follow=1", "follow=false", "max_lag=500ms", "", "&&", "last=5"})
         EXPECT_EQ(describe_routing("GET", std::string("/v1/records?") + good), "/v1/records") << good;
-    EXPECT_TRUE(describe_routing("PUT", "/v1/cursors/c").starts_with("400 lsn is missing"));
+    EXPECT_TRUE(describe_routing("PUT", "/v1/cursors/c").starts_with("400 missing parameter `lsn`"));
 }
 
-// A page elsewhere, or a name that suddenly leads to this machine, must not reach the log.
-TEST(Entrance, LetsInWhoAsksForThisMachine) {
+// Neither a cross-origin page nor DNS rebinding may give access to the log.
+TEST(HostCheck, AcceptsOnlyAllowedHostsAndOrigins) {
     const std::vector<std::string> hosts{"log.example.org"};
     const auto status = [&](const std::string& method, const std::string& host,
                             const std::string& origin = {}) {
@@ -74,7 +75,7 @@ TEST(Entrance, LetsInWhoAsksForThisMachine) {
     EXPECT_EQ(status("POST", "localhost:7301", "http://localhost:7301"), 200);
     EXPECT_EQ(status("POST", "localhost:7301", "https://log.example.org"), 200);
     EXPECT_EQ(status("GET", "localhost:7301", "https://example.org"),
-              200);  // a browser keeps the answer from it
+              200);  // the browser hides the response from the page
     for (const char* origin :
          {"https://example.org", "null", "http://localhost:3000", "http://localhost:73011"})
         EXPECT_EQ(status("POST", "localhost:7301", origin), 403) << origin;
@@ -82,7 +83,7 @@ TEST(Entrance, LetsInWhoAsksForThisMachine) {
     EXPECT_EQ(strip_authority("http://localhost"), "/");
 }
 
-TEST(Entrance, TwoHostsAreNone) {
+TEST(HostCheck, RequiresExactlyOneHostHeader) {
     io::HttpRequest request{.method = "GET",
                             .target = "/",
                             .headers = {{"host", "localhost"}, {"host", "localhost"}},
@@ -92,8 +93,8 @@ TEST(Entrance, TwoHostsAreNone) {
     EXPECT_EQ(check_host_and_origin(request, {})->status, 400);
 }
 
-// The page is made from the table: `UPDATE_DOCS=1 build-dev/test_gate` writes it.
-TEST(Routes, AreWhatTheDocsPageSays) {
+// docs/http.md is generated from the route table. Run `UPDATE_DOCS=1 build-dev/test_gateway` to update it.
+TEST(Routes, MatchGeneratedDocs) {
     const std::string file = std::string(RAFTD_SOURCE_DIR) + "/docs/http.md";
     if (std::getenv("UPDATE_DOCS") != nullptr) std::ofstream(file) << render_api_docs();
     const auto page = conf::read_text_file(file);

@@ -1,4 +1,4 @@
-// For each situation `raftctl why` names the cause, the member concerned, and a step that helps.
+// Verifies that `raftctl why` reports the cause, the affected member and a useful hint in each situation.
 #include "view/diagnosis.h"
 
 #include <gtest/gtest.h>
@@ -76,7 +76,8 @@ std::vector<Finding> diagnose_responses(const std::vector<MemberResponse>& respo
     return diagnose(build_cluster_view(responses, three_member_spec()), log_tails, lsn);
 }
 
-/// "cause member blocks" of each finding, all with a hint.
+/// Formats each finding as "cause member", with `!` if it blocks commits. Expects every finding to have a
+/// hint.
 std::string summarize_causes(const std::vector<Finding>& findings) {
     std::string text;
     for (const Finding& finding : findings) {
@@ -87,13 +88,13 @@ std::string summarize_causes(const std::vector<Finding>& findings) {
     return text;
 }
 
-TEST(Why, AWholeClusterHasNoReason) {
+TEST(Diagnosis, HealthyClusterHasNoFindings) {
     EXPECT_EQ(summarize_causes(diagnose_responses(
                   {status_from(1, "leader"), status_from(2, "follower"), status_from(3, "follower")})),
               "");
 }
 
-TEST(Why, NobodyAnswers) {
+TEST(Diagnosis, ReportsThatNoMemberResponds) {
     LogTails log_tails = {{"n1", {true, false, {}}}, {"n2", {true, false, {}}}, {"n3", {true, false, {}}}};
     auto findings = diagnose_responses({failure_from(1), failure_from(2), failure_from(3)}, log_tails);
     EXPECT_EQ(findings.front().cause, "nobody_answers");
@@ -101,48 +102,48 @@ TEST(Why, NobodyAnswers) {
     EXPECT_TRUE(findings.front().blocks_commits);
 }
 
-TEST(Why, TooFewVotersAnswer) {
+TEST(Diagnosis, ReportsMissingQuorum) {
     LogTails log_tails = {{"n1", {true, true, {}}}, {"n2", {true, false, {}}}, {"n3", {true, false, {}}}};
     auto findings =
         diagnose_responses({status_from(1, "candidate"), failure_from(2), failure_from(3)}, log_tails);
     EXPECT_EQ(summarize_causes(findings), "no_quorum!, member_down n2, member_down n3");
-    EXPECT_EQ(findings.front().message, "only 1 of 3 voters answer, 2 are needed");
+    EXPECT_EQ(findings.front().message, "only 1 of 3 voters are responding; a quorum needs 2");
     EXPECT_EQ(findings.front().hint, "raftctl start n2 n3");
 }
 
-TEST(Why, AnElectionIsUnderWay) {
+TEST(Diagnosis, ReportsElectionInProgress) {
     EXPECT_EQ(summarize_causes(diagnose_responses(
                   {status_from(1, "candidate"), status_from(2, "follower"), status_from(3, "follower")})),
               "no_leader!");
 }
 
-TEST(Why, AMemberIsDown) {
+TEST(Diagnosis, ReportsStoppedMember) {
     LogTails log_tails = {{"n3", {true, false, {}}}};
     EXPECT_EQ(summarize_causes(diagnose_responses(
                   {status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails)),
               "member_down n3");
 }
 
-TEST(Why, AMemberOfAnotherMachineDoesNotAnswer) {
+TEST(Diagnosis, ReportsUnresponsiveRemoteMember) {
     auto findings =
         diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)});
     EXPECT_EQ(summarize_causes(findings), "member_down n3");
     EXPECT_EQ(findings.front().hint, "raftctl start n3 on its machine");
     findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"),
-                                   failure_from(3, "no answer within 2 s", Reason::response_timeout)});
+                                   failure_from(3, "no response within 2 s", Reason::response_timeout)});
     EXPECT_EQ(findings.front().hint, "raftctl restart n3 on its machine");
 }
 
-TEST(Why, AMemberIsPaused) {
+TEST(Diagnosis, ReportsPausedMember) {
     LogTails log_tails = {{"n3", {true, true, {}}}};
     EXPECT_EQ(summarize_causes(
                   diagnose_responses({status_from(1, "leader"), status_from(2, "follower"),
-                                      failure_from(3, "no answer within 2 s", Reason::response_timeout)},
+                                      failure_from(3, "no response within 2 s", Reason::response_timeout)},
                                      log_tails)),
               "member_silent n3");
 }
 
-TEST(Why, AMemberEndedByItself) {
+TEST(Diagnosis, ReportsUnexpectedExit) {
     LogTails log_tails = {{"n3", {true, false, {"the disk failed to sync (exit code 20)", ""}}}};
     auto findings = diagnose_responses(
         {status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
@@ -150,7 +151,7 @@ TEST(Why, AMemberEndedByItself) {
     EXPECT_NE(findings.front().message.find("exit code 20"), std::string::npos);
 }
 
-TEST(Why, AFollowerIsCutOff) {
+TEST(Diagnosis, ReportsDisconnectedFollower) {
     MemberResponse leader = status_from(1, "leader");
     follower_status(leader, 1).set_connected(false);
     EXPECT_EQ(summarize_causes(
@@ -158,8 +159,8 @@ TEST(Why, AFollowerIsCutOff) {
               "not_connected n3");
 }
 
-// It was said to be a matter of the network.
-TEST(Why, AMemberWhoseAdditionWasCutShort) {
+// An interrupted `member add` must not be diagnosed as a network problem.
+TEST(Diagnosis, DistinguishesJoiningFromRemovedMember) {
     MemberResponse leader = status_from(1, "leader");
     leader.response->mutable_status()->mutable_members()->RemoveLast();
     leader.response->mutable_status()->mutable_followers()->RemoveLast();
@@ -168,27 +169,29 @@ TEST(Why, AMemberWhoseAdditionWasCutShort) {
     joining.response->mutable_status()->clear_members();
     auto findings = diagnose_responses({leader, status_from(2, "follower"), joining});
     EXPECT_EQ(summarize_causes(findings), "not_a_member n3");
-    EXPECT_NE(findings.front().message.find("isn't a member yet"), std::string::npos);
-    // Its own log has it: adding it again is refused.
+    EXPECT_NE(findings.front().message.find("is not a member yet"), std::string::npos);
+    // If the member's own log lists it, the member was removed and cannot rejoin under the same ID.
     findings = diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")});
     EXPECT_EQ(summarize_causes(findings), "not_a_member n3");
-    EXPECT_NE(findings.front().message.find("it was removed"), std::string::npos);
+    EXPECT_NE(findings.front().message.find("was removed from the cluster"), std::string::npos);
 }
 
-// Which way is cut is seen at the member: whether it still hears the leader.
-TEST(Why, OneWayOfALinkIsCut) {
+// The failed direction depends on whether the member still receives messages from the leader.
+TEST(Diagnosis, ReportsDirectionOfOneWayLinkFailure) {
     MemberResponse leader = status_from(1, "leader"), third = status_from(3, "follower");
     leader.response->mutable_status()->set_election_timeout_ms(1000);
     follower_status(leader, 1).set_heard_ago_ms(1500);
     auto findings = diagnose_responses({leader, status_from(2, "follower"), third});
     EXPECT_EQ(summarize_causes(findings), "link_cut n3");
-    EXPECT_EQ(findings.front().message, "nothing gets from the leader n1 to n3, though they are connected");
+    EXPECT_EQ(findings.front().message,
+              "messages from leader n1 are not reaching n3, although the connection is open");
     third.response->mutable_status()->set_leader(1);
     findings = diagnose_responses({leader, status_from(2, "follower"), third});
-    EXPECT_EQ(findings.front().message, "nothing gets from n3 to the leader n1, though they are connected");
+    EXPECT_EQ(findings.front().message,
+              "messages from n3 are not reaching leader n1, although the connection is open");
 }
 
-TEST(Why, AMemberIsRefusedAndSaysWhy) {
+TEST(Diagnosis, IncludesReasonForRefusedPeer) {
     MemberResponse leader = status_from(1, "leader");
     follower_status(leader, 1).set_connected(false);
     leader.response->mutable_status()->mutable_links(1)->set_failure("refused: its directory is a copy");
@@ -197,24 +200,24 @@ TEST(Why, AMemberIsRefusedAndSaysWhy) {
         << findings.front().message;
 }
 
-TEST(Why, AnotherClusterAnswersAtAnAddress) {
+TEST(Diagnosis, ReportsOtherClusterAtOneAddress) {
     MemberResponse foreign = failure_from(3, "belongs to cluster 7");
     foreign.is_wrong_cluster = true;
     auto findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), foreign});
     EXPECT_EQ(summarize_causes(findings), "other_cluster n3");
 }
 
-// Then it isn't they who are wrong.
-TEST(Why, AnotherClusterAnswersAtAllAddresses) {
+// In this case, cluster.toml is more likely to be wrong than the members.
+TEST(Diagnosis, BlamesClusterFileIfOnlyOtherClusterResponds) {
     MemberResponse first = failure_from(1, "asked for cluster 8, this is 7"), second = failure_from(2);
     first.is_wrong_cluster = true;
     const auto findings = diagnose_responses({first, second, failure_from(3)});
     EXPECT_EQ(findings.front().cause, "other_cluster");
     EXPECT_NE(findings.front().message.find("this is 7"), std::string::npos) << findings.front().message;
-    EXPECT_EQ(findings.front().hint.find("correct the id in cluster.toml"), 0u);
+    EXPECT_EQ(findings.front().hint.find("correct the id or the addresses in cluster.toml"), 0u);
 }
 
-TEST(Why, LeadershipIsHandedOver) {
+TEST(Diagnosis, ReportsLeadershipTransfer) {
     MemberResponse leader = status_from(1, "leader");
     leader.response->mutable_status()->set_transfer_to(2);
     leader.response->mutable_status()->set_election_timeout_ms(1000);
@@ -223,8 +226,8 @@ TEST(Why, LeadershipIsHandedOver) {
               "transfer n2!");
 }
 
-// Its links to the others are cut for a moment. A hint to recover by force would make two clusters of one.
-TEST(Why, AllMembersAreUpAndTheLeaderHasNoMajority) {
+// The leader is only temporarily partitioned. A forced recovery would split the cluster in two.
+TEST(Diagnosis, DoesNotSuggestRecoveryWhileAllMembersAreUp) {
     MemberResponse leader = status_from(1, "leader");
     for (int i : {0, 1}) leader.response->mutable_status()->mutable_followers(i)->set_connected(false);
     const auto findings =
@@ -234,33 +237,34 @@ TEST(Why, AllMembersAreUpAndTheLeaderHasNoMajority) {
         EXPECT_EQ(finding.hint.find("recover"), std::string::npos) << finding.hint;
 }
 
-// A firewall is between this machine and the leader, which goes on leading.
-TEST(Why, ALeaderThatOnlyTheOthersReach) {
+// A firewall separates this machine from the leader, which is otherwise healthy.
+TEST(Diagnosis, ReportsLeaderUnreachableFromClient) {
     MemberResponse second = status_from(2, "follower"), third = status_from(3, "follower");
     for (MemberResponse* response : {&second, &third}) response->response->mutable_status()->set_leader(1);
     EXPECT_EQ(summarize_causes(diagnose_responses(
-                  {failure_from(1, "no answer within 2 s", Reason::response_timeout), second, third})),
+                  {failure_from(1, "no response within 2 s", Reason::response_timeout), second, third})),
               "leader_unreachable n1!");
 }
 
-// The others, which are down, may have it: it isn't lost for that.
-TEST(Why, ARecordThatThoseWhoAnswerLack) {
+// The members that are down may have the record, so it must not be reported as nonexistent.
+TEST(Diagnosis, RecordMissingFromRespondingMembersIsPending) {
     const auto findings =
         diagnose_responses({status_from(1, "follower"), failure_from(2), failure_from(3)}, {}, 8);
     EXPECT_TRUE(
         std::ranges::any_of(findings, [](const Finding& finding) { return finding.cause == "lsn_waits"; }));
 }
 
-TEST(Why, FaultsOnPurposeAndAlarmsWithDetails) {
+TEST(Diagnosis, ReportsInjectedFaultsAndAlarmDetails) {
     auto findings = diagnose_responses({status_from(1, "leader", {"clock_skew member=n2 difference=+9s"}),
                                         status_from(2, "follower"),
                                         status_from(3, "follower", {"fault disconnect to all"})});
-    EXPECT_EQ(summarize_causes(findings), "clock_skew n2, fault n3") << "the leader says it of another one";
+    EXPECT_EQ(summarize_causes(findings), "clock_skew n2, fault n3")
+        << "the leader reports the skew of another member";
     EXPECT_NE(findings[0].message.find("member=n2"), std::string::npos) << findings[0].message;
     EXPECT_EQ(findings[1].hint, "raftctl fault clear n3");
 }
 
-TEST(Why, NobodyLeadsAJointConfigurationWhoseNewHalfIsDown) {
+TEST(Diagnosis, ReportsLeaderlessJointConfiguration) {
     MemberResponse first = status_from(1, "follower");
     first.response->mutable_status()->set_config_joint(true);
     for (uint64_t id : {1, 4, 5}) first.response->mutable_status()->add_next_voters(id);
@@ -272,10 +276,10 @@ TEST(Why, NobodyLeadsAJointConfigurationWhoseNewHalfIsDown) {
     EXPECT_EQ(
         summarize_causes(diagnose_responses({first, status_from(2, "follower"), status_from(3, "follower")})),
         "no_leader!")
-        << "both halves are up";
+        << "both voter sets have a majority";
 }
 
-TEST(Why, ARecordThatWaitsWhileNobodyLeads) {
+TEST(Diagnosis, ReportsPendingRecordWithoutLeader) {
     auto findings = diagnose_responses({status_from(1, "follower"), failure_from(2), failure_from(3)}, {}, 7);
     auto waiting = std::find_if(findings.begin(), findings.end(),
                                 [](const Finding& finding) { return finding.cause == "lsn_waits"; });
@@ -283,7 +287,7 @@ TEST(Why, ARecordThatWaitsWhileNobodyLeads) {
     EXPECT_NE(waiting->message.find("there is no leader"), std::string::npos) << waiting->message;
 }
 
-TEST(Why, ARecordThatWasTrimmed) {
+TEST(Diagnosis, ReportsTrimmedRecord) {
     MemberResponse leader = status_from(1, "leader");
     leader.response->mutable_status()->set_first_lsn(4);
     EXPECT_EQ(summarize_causes(diagnose_responses(
@@ -291,7 +295,7 @@ TEST(Why, ARecordThatWasTrimmed) {
               "lsn_trimmed");
 }
 
-TEST(Why, TheLeadersDiskIsFull) {
+TEST(Diagnosis, ReportsFullDiskOfLeader) {
     MemberResponse leader = status_from(1, "leader", {"disk_full"});
     leader.response->mutable_status()->set_appends_refused("disk_full");
     EXPECT_EQ(summarize_causes(diagnose_responses(
@@ -299,8 +303,8 @@ TEST(Why, TheLeadersDiskIsFull) {
               "disk_full n1!, disk_stalled n3");
 }
 
-// No alarm of the leader says it: the others have no room.
-TEST(Why, WhatKeepsAppendsOutIsAlwaysNamed) {
+// The leader refuses appends although it has no alarm itself.
+TEST(Diagnosis, AlwaysReportsWhyAppendsAreRefused) {
     MemberResponse leader = status_from(1, "leader");
     auto causes_of = [&](const char* refused, const std::vector<std::string>& alarms) {
         leader.response->mutable_status()->set_appends_refused(refused);
@@ -312,19 +316,18 @@ TEST(Why, WhatKeepsAppendsOutIsAlwaysNamed) {
     EXPECT_EQ(causes_of("something_new", {}), "something_new!");
 }
 
-TEST(Why, TellsHowLongAWriteWaitsAndHowMuchIsFree) {
+TEST(Diagnosis, ReportsStallDurationAndFreeSpace) {
     MemberResponse full = status_from(1, "leader", {"disk_full"}),
                    hung = status_from(2, "follower", {"disk_stalled"});
     full.response->mutable_status()->set_disk_free_bytes(3 << 20);
     hung.response->mutable_status()->set_unsynced_ms(12'300);
     auto findings = diagnose_responses({full, hung, status_from(3, "follower")});
     ASSERT_EQ(findings.size(), 2u);
-    EXPECT_EQ(findings[0].message, "n1 has too little disk space left (3 MiB)");
-    EXPECT_EQ(findings[1].message,
-              "n2 has a disk that doesn't complete its writes (a write waits for its sync for 12.3 s)");
+    EXPECT_EQ(findings[0].message, "n1 is low on disk space (3 MiB)");
+    EXPECT_EQ(findings[1].message, "n2 has a stalled disk (a write has been waiting 12.3 s for fsync)");
 }
 
-TEST(Why, AHintNamesItsMember) {
+TEST(Diagnosis, HintNamesAffectedMember) {
     auto findings = diagnose_responses(
         {status_from(1, "leader"), status_from(2, "follower", {"log_removed"}),
          status_from(3, "follower", {"retention_held cursor=slow", "certificate_ends_soon"})});
@@ -334,15 +337,14 @@ TEST(Why, AHintNamesItsMember) {
     EXPECT_TRUE(findings[2].hint.starts_with("raftctl tls renew")) << findings[2].hint;
 }
 
-// There were 655 MiB left, and "too little disk space".
-TEST(Why, NoMoreFilesIsNotTooLittleSpace) {
+TEST(Diagnosis, DistinguishesInodesFromDiskSpace) {
     auto findings =
         diagnose_responses({status_from(1, "leader", {"disk_full no_inodes"}), status_from(2, "follower")});
-    EXPECT_NE(findings[0].message.find("has no inodes left"), std::string::npos) << findings[0].message;
-    EXPECT_TRUE(findings[0].hint.starts_with("remove files")) << findings[0].hint;
+    EXPECT_NE(findings[0].message.find("is out of inodes"), std::string::npos) << findings[0].message;
+    EXPECT_TRUE(findings[0].hint.starts_with("delete unneeded files")) << findings[0].hint;
 }
 
-TEST(Why, AdviceDependsOnTheReasonAndNotOnTheMessage) {
+TEST(Diagnosis, AdviceDependsOnTheReasonAndNotOnTheMessage) {
     const auto finding_for = [](Reason reason, bool is_denied = false) {
         MemberResponse absent = failure_from(3, "expired within 2 s", reason);
         absent.is_denied = is_denied;
@@ -365,38 +367,38 @@ TEST(ErrorCodes, OnlyPublishedReasonsReplaceTheCode) {
     EXPECT_STREQ(http_error_code(os_error(Errc::io, "x", EACCES)), "io");
 }
 
-TEST(Why, TheClientHasNoCertificate) {
+TEST(Diagnosis, ReportsMissingClientCertificate) {
     MemberResponse rejected[] = {failure_from(1, "certificate required"),
                                  failure_from(2, "certificate required"), failure_from(3)};
     rejected[0].is_denied = rejected[1].is_denied = true;
     LogTails log_tails = {{"n1", {true, true, {}}}, {"n2", {true, true, {}}}, {"n3", {true, false, {}}}};
     auto findings = diagnose_responses({rejected[0], rejected[1], rejected[2]}, log_tails);
     EXPECT_EQ(summarize_causes(findings), "denied!, denied n1, denied n2, member_down n3");
-    EXPECT_NE(findings[0].hint.find("--credentials"), std::string::npos) << "no restart helps";
+    EXPECT_NE(findings[0].hint.find("--credentials"), std::string::npos) << "a restart would not help";
 }
 
-// "Stopped by a signal, hangs, or overloaded", and a restart that changed nothing.
-TEST(Why, AMemberRunsAtAnotherAddressThanTheFileSays) {
+// A running member that refuses connections must not be diagnosed as hung.
+TEST(Diagnosis, ReportsMemberNotListeningOnConfiguredAddress) {
     LogTails log_tails = {{"n3", {true, true, {}, "", "127.0.0.1:7303"}}};
     auto findings = diagnose_responses(
         {status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
     EXPECT_EQ(summarize_causes(findings), "other_address n3");
-    EXPECT_NE(findings[0].message.find("runs at 127.0.0.1:7303, and not at 127.0.0.1:7203"),
+    EXPECT_NE(findings[0].message.find("is listening on 127.0.0.1:7303, but cluster.toml has 127.0.0.1:7203"),
               std::string::npos);
     log_tails["n3"].client_address = "127.0.0.1:7203";
     findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)},
                                   log_tails);
-    EXPECT_NE(findings[0].message.find("is new since it started"), std::string::npos) << findings[0].message;
+    EXPECT_NE(findings[0].message.find("changed after it started"), std::string::npos) << findings[0].message;
     EXPECT_EQ(findings[0].hint, "raftctl restart n3");
     log_tails["n3"].client_address.clear();
     findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)},
                                   log_tails);
-    EXPECT_NE(findings[0].message.find("it reads its log"), std::string::npos)
-        << "a restart would begin it again";
-    EXPECT_EQ(findings[0].hint, "raftctl logs n3 shows how far its start is");
+    EXPECT_NE(findings[0].message.find("it is still reading its log"), std::string::npos)
+        << "a restart would only repeat the recovery";
+    EXPECT_EQ(findings[0].hint, "raftctl logs n3 shows the startup progress");
 }
 
-TEST(Why, MembersThatMovedTogetherDialEachOthersOldAddresses) {
+TEST(Diagnosis, ReportsStalePeerAddresses) {
     std::vector<MemberResponse> responses = {status_from(1, "candidate"), status_from(2, "candidate"),
                                              status_from(3, "candidate")};
     for (int i = 0; i < 3; ++i) {
@@ -409,51 +411,53 @@ TEST(Why, MembersThatMovedTogetherDialEachOthersOldAddresses) {
                           {"n2", {true, true, {}, "/c/n2/data", ""}}};
     auto findings = diagnose_responses(responses, log_tails);
     EXPECT_EQ(summarize_causes(findings), "no_leader!, not_connected n1, not_connected n1, not_connected n2");
-    EXPECT_EQ(findings[1].message,
-              "n1 isn't connected to n2 at 127.0.0.1:7102: connection refused; n2 listens at 127.0.0.1:7302");
+    EXPECT_EQ(
+        findings[1].message,
+        "n1 is not connected to n2 at 127.0.0.1:7102: connection refused; n2 is listening on 127.0.0.1:7302");
     EXPECT_EQ(findings[1].hint,
-              "set that address for n2 in the cluster.toml of n1, then: raftctl restart n1");
+              "set that address for n2 in the cluster.toml of n1, then run raftctl restart n1");
 }
 
-TEST(Why, NobodyIsElectedWhoseDisksHang) {
+TEST(Diagnosis, ReportsStalledDisksThatBlockElection) {
     auto findings =
         diagnose_responses({status_from(1, "follower", {"disk_stalled"}),
                             status_from(2, "follower", {"disk_stalled"}), status_from(3, "follower")});
-    EXPECT_NE(findings[0].message.find("too few voters can write their vote: writes hang on the disk of n1"),
-              std::string::npos)
+    EXPECT_NE(
+        findings[0].message.find("too few voters can persist their vote: disk writes are stalled on n1"),
+        std::string::npos)
         << findings[0].message;
 }
 
-TEST(Why, AnUnknownAlarmIsShownAsItIs) {
+TEST(Diagnosis, ReportsUnknownAlarmVerbatim) {
     EXPECT_EQ(summarize_causes(diagnose_responses({status_from(1, "leader", {"too_hot"}),
                                                    status_from(2, "follower"), status_from(3, "follower")})),
               "too_hot n1");
 }
 
-TEST(Why, TheNewHalfOfAChangeHasNoMajority) {
+TEST(Diagnosis, ReportsNewVotersWithoutMajority) {
     MemberResponse leader = status_from(1, "leader");
     leader.response->mutable_status()->set_config_joint(true);
     for (uint64_t id : {3, 4, 5}) leader.response->mutable_status()->add_next_voters(id);
     auto findings = diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")});
     EXPECT_EQ(summarize_causes(findings), "joint_half!");
-    EXPECT_NE(findings.front().message.find("new half; missing: member 4, member 5"), std::string::npos);
+    EXPECT_NE(findings.front().message.find("new voters; missing: member 4, member 5"), std::string::npos);
 }
 
-TEST(Why, AFollowerIsFarBehind) {
+TEST(Diagnosis, ReportsLaggingFollower) {
     MemberResponse leader = status_from(1, "leader");
     leader.response->mutable_status()->set_last_index(50'000);
     follower_status(leader, 0).set_match_index(50'000);
     EXPECT_EQ(summarize_causes(
                   diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")})),
               "follower_behind n3");
-    // Elected just now, it hasn't heard how far n3 is.
+    // A newly elected leader does not know the match index of n3 yet.
     follower_status(leader, 1).set_match_index(0);
     MemberResponse third = status_from(3, "follower");
     third.response->mutable_status()->set_last_index(50'000);
     EXPECT_EQ(summarize_causes(diagnose_responses({leader, status_from(2, "follower"), third})), "");
 }
 
-TEST(Why, OneRecord) {
+TEST(Diagnosis, ExplainsStateOfOneRecord) {
     MemberResponse leader = status_from(1, "leader");
     follower_status(leader, 1).set_match_lsn(5);
     std::vector<MemberResponse> responses = {leader, status_from(2, "follower"), status_from(3, "follower")};

@@ -23,7 +23,7 @@ TEST(LogRecord, PreservesEveryByteInBothFormats) {
     }
 }
 
-TEST(EventFields, ComeApartAtSpacesOutsideQuotes) {
+TEST(EventFields, SplitAtUnquotedSpaces) {
     EXPECT_EQ(parse_event_fields("stopping"), (Fields{{"event", "stopping"}}));
     EXPECT_EQ(parse_event_fields("became_leader term=7 leader=n1"),
               (Fields{{"event", "became_leader"}, {"term", "7"}, {"leader", "n1"}}));
@@ -31,7 +31,7 @@ TEST(EventFields, ComeApartAtSpacesOutsideQuotes) {
               (Fields{{"event", "peer_refused"}, {"why", "claims to be \"n1\", a copy"}, {"peer", "2"}}));
 }
 
-TEST(EventFields, OfALineThatIsCutOffAreWhatThereIs) {
+TEST(EventFields, TolerateTruncatedLine) {
     EXPECT_EQ(parse_event_fields("x a="), (Fields{{"event", "x"}, {"a", ""}}));
     EXPECT_EQ(parse_event_fields("x a=\"half"), (Fields{{"event", "x"}, {"a", "half"}}));
     EXPECT_EQ(parse_event_fields("x lone"), (Fields{{"event", "x"}}));

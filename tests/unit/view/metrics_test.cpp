@@ -1,5 +1,4 @@
-// What Prometheus reads: one wrong character, or a counter that is called a gauge, and a monitoring system
-// drops the whole page or draws nonsense, without an error.
+// Tests the Prometheus output. A syntax error or a wrong metric type would silently break monitoring.
 #include "view/metrics.h"
 
 #include <gtest/gtest.h>
@@ -26,17 +25,17 @@ pb::Status status_of_n1() {
     return status;
 }
 
-/// The lines of that name, without their comments.
+/// Returns the sample lines of the metric `name`, without the HELP and TYPE lines.
 std::string sample_lines(const std::vector<MetricFamily>& families, const std::string& name) {
     for (const MetricFamily& family : families) {
         if (family.name != name) continue;
         const std::string text = format_prometheus({family});
         return text.substr(text.find('\n', text.find("\n# TYPE") + 1) + 1);
     }
-    return "none of that name";
+    return "no such metric";
 }
 
-TEST(Exposition, EscapesWhatWouldEndALabelOrALine) {
+TEST(Exposition, EscapesLabelsAndHelpText) {
     const MetricFamily family{
         "a_b", "back\\slash, \"quote\",\nline", false, {{{{"x", "a\\b\"c\nd"}, {"y", ""}}, 1}}};
     EXPECT_EQ(format_prometheus({family}),
@@ -56,7 +55,7 @@ TEST(Exposition, NumbersAreExactAndHaveNoExponent) {
 TEST(Metrics, NamesFollowTheConventions) {
     std::set<std::string> names;
     for (const MetricFamily& family : collect_metrics(one_member_view(status_of_n1()), "")) {
-        EXPECT_TRUE(names.insert(family.name).second) << family.name << " is there twice";
+        EXPECT_TRUE(names.insert(family.name).second) << family.name << " appears twice";
         EXPECT_TRUE(family.name.starts_with("raftd_"));
         EXPECT_EQ(family.is_counter, family.name.ends_with("_total")) << family.name;
         EXPECT_EQ(family.name.find("_ms"), std::string::npos) << family.name;
@@ -65,7 +64,7 @@ TEST(Metrics, NamesFollowTheConventions) {
     EXPECT_GT(names.size(), 50u);
 }
 
-TEST(Metrics, TimesAreInSecondsAndPartsOfOne) {
+TEST(Metrics, UsesSecondsAndRatios) {
     pb::Status status = status_of_n1();
     status.set_uptime_ms(1500);
     status.set_sync_p99_ms(2.5);
@@ -79,7 +78,7 @@ TEST(Metrics, TimesAreInSecondsAndPartsOfOne) {
               "raftd_scrub_ratio{cluster=\"demo\",member=\"n1\"} 0.25\n");
 }
 
-TEST(Metrics, AlarmsOfOneNameAreOneSeries) {
+TEST(Metrics, AlarmsWithSameNameShareOneSeries) {
     pb::Status status = status_of_n1();
     for (const char* alarm : {"damaged wal/a", "damaged wal/b", "disk_full"}) status.add_alarms(alarm);
     EXPECT_EQ(sample_lines(collect_metrics(one_member_view(status), ""), "raftd_alarm"),
@@ -87,14 +86,14 @@ TEST(Metrics, AlarmsOfOneNameAreOneSeries) {
               "raftd_alarm{cluster=\"demo\",member=\"n1\",name=\"disk_full\"} 1\n");
 }
 
-TEST(Metrics, ACounterOfANewerDaemonIsNotLost) {
+TEST(Metrics, ExportsUnknownCounters) {
     pb::Status status = status_of_n1();
     (*status.mutable_counters())["brand_new"] = 7;
     EXPECT_EQ(sample_lines(collect_metrics(one_member_view(status), ""), "raftd_brand_new_total"),
               "raftd_brand_new_total{cluster=\"demo\",member=\"n1\"} 7\n");
 }
 
-TEST(Metrics, OfAMemberThatIsDownOnlyThat) {
+TEST(Metrics, DownMemberHasOnlyAvailabilityMetrics) {
     conf::ClusterSpec spec;
     spec.name = "demo";
     spec.members.push_back({});
@@ -105,7 +104,7 @@ TEST(Metrics, OfAMemberThatIsDownOnlyThat) {
     const auto families = collect_metrics(build_cluster_view({}, spec), "n1");
     for (const MetricFamily& family : families) samples += family.samples.size();
     EXPECT_EQ(sample_lines(families, "raftd_up"), "raftd_up{cluster=\"demo\",member=\"n1\"} 0\n");
-    EXPECT_EQ(samples, 2u);  // and that it isn't connected
+    EXPECT_EQ(samples, 2u);  // the second sample reports that the member is not connected
 }
 
 }  // namespace

@@ -10,7 +10,7 @@ namespace {
 
 constexpr int64_t kTenOClockUtcMs = 1'795'168'800'000;  // 2026-11-20T10:00:00Z
 
-/// Local time of Central Europe, whatever the machine's files of time zones say.
+/// Sets the local time zone to Central European Time, independently of the installed time zone database.
 struct LocalTime : testing::Test {
     LocalTime() {
         if (const char* zone = std::getenv("TZ")) original_zone = zone;
@@ -24,7 +24,7 @@ struct LocalTime : testing::Test {
     std::string original_zone;
 };
 
-TEST(LogPosition, Forms) {
+TEST(LogPosition, ParsesAllForms) {
     using Kind = LogPosition::Kind;
     auto lsn = parse_position("17", 0);
     ASSERT_TRUE(lsn);
@@ -37,7 +37,8 @@ TEST(LogPosition, Forms) {
     EXPECT_EQ(ago->kind, Kind::time);
     EXPECT_EQ(ago->value, 10'000'000u - 7'200'000u);
     EXPECT_EQ(parse_position("-7d", 1000)->value, 0u);
-    EXPECT_EQ(parse_position("2h", 10'000'000)->value, ago->value);  // as other tools have it
+    EXPECT_EQ(parse_position("2h", 10'000'000)->value,
+              ago->value);  // the minus sign is optional, as in other tools
     EXPECT_TRUE(parse_position("2h", 0)->is_relative);
     EXPECT_EQ(parse_position("@1000", 0)->value, 1'000'000u);
     for (const char* bad :
@@ -45,17 +46,17 @@ TEST(LogPosition, Forms) {
         EXPECT_FALSE(parse_position(bad, 0)) << bad;
 }
 
-TEST(LogPosition, ErrorsSayWhatIsWrong) {
+TEST(LogPosition, ErrorsExplainTheProblem) {
     auto error_message = [](const char* text) { return parse_position(text, 0).error().message; };
-    EXPECT_NE(error_message("@2026-02-30").find("no day 2026-02-30"), std::string::npos);
-    EXPECT_NE(error_message("@2026-11-20T10:00 CET").find("\" CET\" is not a time zone"), std::string::npos);
+    EXPECT_NE(error_message("@2026-02-30").find("invalid date 2026-02-30"), std::string::npos);
+    EXPECT_NE(error_message("@2026-11-20T10:00 CET").find("invalid time zone \" CET\""), std::string::npos);
     EXPECT_NE(error_message("@1732100000000").find("milliseconds"), std::string::npos);
     EXPECT_NE(error_message("@2026-11-20T9:00").find("time of day"), std::string::npos);
     EXPECT_NE(error_message("-2").find("-2h"), std::string::npos);
-    EXPECT_EQ(parse_position("2026-11-20", 0).error().hint, "a time begins with @: @2026-11-20");
+    EXPECT_EQ(parse_position("2026-11-20", 0).error().hint, "prefix a time with @: @2026-11-20");
 }
 
-TEST(Time, WithAZone) {
+TEST(Time, ParsesTimeWithZone) {
     for (const char* text : {"2026-11-20T10:00:00Z", "2026-11-20t10:00z", "2026-11-20 11:00+01:00",
                              "2026-11-20T04:30:00-0530", "1795168800", "2026-11-19T23:00-11:00"})
         EXPECT_EQ(*parse_time_ms(text), kTenOClockUtcMs) << text;
@@ -67,21 +68,21 @@ TEST(Time, WithAZone) {
     EXPECT_EQ(*parse_time_ms("2016-12-31T23:59:60Z"), *parse_time_ms("2016-12-31T23:59:59Z"));
 }
 
-TEST_F(LocalTime, WithoutAZone) {
+TEST_F(LocalTime, ParsesTimeWithoutZone) {
     EXPECT_EQ(*parse_time_ms("2026-11-20 11:00"), kTenOClockUtcMs);
     EXPECT_EQ(*parse_time_ms("2026-11-20"), kTenOClockUtcMs - 11 * 3'600'000);
-    EXPECT_EQ(*parse_time_ms("2026-07-01T12:00"), *parse_time_ms("2026-07-01T10:00Z"));  // summer
+    EXPECT_EQ(*parse_time_ms("2026-07-01T12:00"), *parse_time_ms("2026-07-01T10:00Z"));  // DST
     EXPECT_EQ(*parse_time_ms("2026-11-20T11:00:00.5"), kTenOClockUtcMs + 500);
 }
 
-TEST_F(LocalTime, AnHourThatTheClocksLeaveOutIsNone) {
+TEST_F(LocalTime, RejectsHourSkippedByDaylightSaving) {
     auto skipped_hour = parse_time_ms("2026-03-29T02:30");
     ASSERT_FALSE(skipped_hour);
-    EXPECT_NE(skipped_hour.error().message.find("leave this time out"), std::string::npos);
+    EXPECT_NE(skipped_hour.error().message.find("does not exist in the local time zone"), std::string::npos);
     EXPECT_TRUE(parse_time_ms("2026-03-29T03:30"));
 }
 
-TEST(Time, Nonsense) {
+TEST(Time, RejectsInvalidTimes) {
     for (const char* bad : {"",
                             "x",
                             "2026-13-01",

@@ -1,4 +1,4 @@
-// Records to and from bytes, and the words for places in the log.
+// Tests record framing and encoding.
 #include "view/records.h"
 #include "view/text.h"
 
@@ -7,7 +7,7 @@
 namespace raftd::view {
 namespace {
 
-/// Cuts `input`, fed in pieces of `piece` bytes; "!" and the error's text at its end when it fails.
+/// Splits `input`, fed in chunks of `chunk_size` bytes. On failure, the last element is "!" and the message.
 std::vector<std::string> split_in_chunks(Framing framing, std::string_view input, size_t chunk_size,
                                          uint64_t max = 1000) {
     RecordSplitter splitter(framing, max);
@@ -25,8 +25,7 @@ std::vector<std::string> split_in_chunks(Framing framing, std::string_view input
     return output;
 }
 
-// Where reads happen to end must not show in the records.
-TEST(Splitter, PiecesOfAnySizeGiveTheSameRecords) {
+TEST(Splitter, RecordsDoNotDependOnChunkSize) {
     using Strings = std::vector<std::string>;
     std::string nul("a\0\0bc\0d", 7), lengths("\0\0\0\1a\0\0\0\0\0\0\0\3bcd", 16);
     std::string long_lines = std::string(300, 'x') + "\n" + std::string(299, 'y');
@@ -44,35 +43,35 @@ TEST(Splitter, PiecesOfAnySizeGiveTheSameRecords) {
     }
 }
 
-TEST(Splitter, ARecordOverTheLimitNamesItsNumber) {
+TEST(Splitter, ReportsNumberOfOversizedRecord) {
     for (size_t chunk_size : {1, 4, 100}) {
         auto lines = split_in_chunks(Framing::lines, "ok\n12345\n123456\nmore\n", chunk_size, 5);
         ASSERT_EQ(lines.size(), 3u);
         EXPECT_EQ(lines[0], "ok");
-        EXPECT_EQ(lines[2].find("!line 3 is over the limit"), 0u) << lines[2];
+        EXPECT_EQ(lines[2].find("!line 3 is too large"), 0u) << lines[2];
         auto lengths =
             split_in_chunks(Framing::length, std::string("\0\0\0\1a\0\0\0\6bcdefg", 15), chunk_size, 5);
         ASSERT_EQ(lengths.size(), 2u);
-        EXPECT_EQ(lengths[1].find("!record 2 is over the limit"), 0u) << lengths[1];
+        EXPECT_EQ(lengths[1].find("!record 2 is too large"), 0u) << lengths[1];
     }
-    // A length that lies must not make it wait for, or keep, gigabytes.
+    // A bogus length must not make the splitter wait for or buffer gigabytes.
     EXPECT_EQ(
         split_in_chunks(Framing::length, std::string("\xff\xff\xff\xff", 4) + std::string(100, 'x'), 1, 5)
             .size(),
         1u);
-    // Also when nothing follows it: text given as lengths, most likely.
-    EXPECT_EQ(split_in_chunks(Framing::length, "text", 4, 5)[0].find("!record 1 is over the limit"), 0u);
+    // The length is rejected even if no data follows. Such input is most likely plain text.
+    EXPECT_EQ(split_in_chunks(Framing::length, "text", 4, 5)[0].find("!record 1 is too large"), 0u);
 }
 
-TEST(Splitter, ACutOffLengthIsAnError) {
+TEST(Splitter, RejectsTruncatedRecord) {
     auto records = split_in_chunks(Framing::length, std::string("\0\0\0\1a\0\0\0\2b", 10), 3);
     ASSERT_EQ(records.size(), 2u);
-    EXPECT_NE(records[1].find("record 2 is cut off"), std::string::npos);
+    EXPECT_NE(records[1].find("record 2 is truncated"), std::string::npos);
     EXPECT_EQ(split_in_chunks(Framing::length, std::string("\0\0", 2), 3).size(), 1u);
 }
 
-// `append --format F < <(tail -n all --format F)` must give the same records.
-TEST(Format, WhatTailWritesAppendReads) {
+// `append --format F < <(tail -n all --format F)` must reproduce the records.
+TEST(Format, RecordsRoundTripInEachFraming) {
     std::vector<std::string> records{"", "a", std::string("b\0\xff c", 5), "\n", std::string(700, 'z')};
     for (Framing framing : {Framing::length, Framing::lines, Framing::nul}) {
         std::string text;
@@ -88,14 +87,14 @@ TEST(Format, WhatTailWritesAppendReads) {
     }
 }
 
-TEST(Format, Base64AsInTheRfc) {
+TEST(Format, Base64MatchesRfcVectors) {
     EXPECT_EQ(encode_base64(as_bytes("")), "");
     EXPECT_EQ(encode_base64(as_bytes("f")), "Zg==");
     EXPECT_EQ(encode_base64(as_bytes("fo")), "Zm8=");
     EXPECT_EQ(encode_base64(as_bytes("foobar")), "Zm9vYmFy");
 }
 
-TEST(Format, DataIsTextWhenItCanBe) {
+TEST(Format, UsesBase64OnlyForInvalidUtf8ByDefault) {
     EXPECT_EQ(format_data_field(as_bytes("h\"i\n"), DataEncoding::automatic), "\"data\":\"h\\\"i\\n\"");
     EXPECT_EQ(format_data_field(as_bytes("\xff"), DataEncoding::automatic), "\"data_base64\":\"/w==\"");
     EXPECT_EQ(format_data_field(as_bytes("a"), DataEncoding::encode_base64), "\"data_base64\":\"YQ==\"");

@@ -1,5 +1,4 @@
-// What `raftctl top` draws from what members say: without this test a rate across a change of leader could be
-// anything.
+// Tests the output of `raftctl top`, in particular the rates across a leader change.
 #include "view/top.h"
 
 #include <gtest/gtest.h>
@@ -25,34 +24,34 @@ ClusterView view_led_by(uint64_t id, uint64_t commit_lsn, uint32_t append_bytes)
     return build_cluster_view({response}, {});
 }
 
-TEST(Top, ASparklineReachesFromNothingToTheMost) {
+TEST(Top, SparklineScalesFromZeroToPeak) {
     EXPECT_EQ(format_sparkline({}), "");
     EXPECT_EQ(format_sparkline({0, 0}), "  ");
     EXPECT_EQ(format_sparkline({0, 1, 500, 1000}), " ▁▄█");
 }
 
-TEST(Top, RatesGoOnOverAChangeOfLeader) {
+TEST(Top, RatesContinueAcrossLeaderChange) {
     RateHistory rates;
     rates.sample(view_led_by(1, 1000, 5000), seconds(1));
-    EXPECT_TRUE(rates.records().empty());  // what came before isn't of this second
+    EXPECT_TRUE(rates.records().empty());  // the first sample is only a baseline
     rates.sample(view_led_by(1, 1100, 6000), seconds(2));
     rates.sample(ClusterView(), seconds(1));
     rates.sample(view_led_by(2, 1130, 90'000), seconds(1));
-    rates.sample(view_led_by(2, 1130, 10), seconds(1));  // it was restarted
+    rates.sample(view_led_by(2, 1130, 10), seconds(1));  // the leader restarted
     EXPECT_EQ(rates.records(), (std::deque<double>{50, 0, 30, 0}));
     EXPECT_EQ(rates.bytes(), (std::deque<double>{500, 0, 0, 0}));
 }
 
-TEST(Top, LinesEndAtTheTerminalsWidth) {
+TEST(Top, ClipsLinesToTerminalWidth) {
     RateHistory rates;
     for (uint64_t lsn : {1, 2, 3}) rates.sample(view_led_by(1, lsn, 0), seconds(1));
     std::string text = format_top(view_led_by(1, 3, 0), rates, 26, false);
-    EXPECT_EQ(text.substr(0, text.find('\n')), "demo is healthy: n1 leads ");
+    EXPECT_EQ(text.substr(0, text.find('\n')), "demo is healthy: leader n1");
     EXPECT_NE(text.find("records  1/s            ██\n"), std::string::npos) << text;
 }
 
-// Its end would look like a flood of records.
-TEST(Top, ALeaderThatDoesNotKnowTheEndYetHasNoRate) {
+// Otherwise, the jump to the real commit LSN would look like a burst of records.
+TEST(Top, IgnoresLeaderWithUnknownCommitLsn) {
     RateHistory rates;
     rates.sample(view_led_by(1, 1000, 0), seconds(1));
     ClusterView new_leader = view_led_by(2, 0, 0);
@@ -62,7 +61,7 @@ TEST(Top, ALeaderThatDoesNotKnowTheEndYetHasNoRate) {
     EXPECT_EQ(rates.records(), (std::deque<double>{0, 10}));
 }
 
-TEST(Top, ColourCostsNoWidth) {
+TEST(Top, ColorCodesDoNotAffectLayout) {
     ClusterView view = view_led_by(1, 3, 0);
     view.members.front().status->add_alarms("disk_full");
     const std::string plain = format_top(view, RateHistory(), 80, false);
@@ -74,7 +73,7 @@ TEST(Top, ColourCostsNoWidth) {
     EXPECT_EQ(colored, plain);
 }
 
-TEST(Table, ALastColumnOfNumbersIsAlignedToo) {
+TEST(Table, AlignsNumericLastColumn) {
     const std::vector<std::vector<std::string>> rows{{"a", "1"}, {"bb", "100"}};
     EXPECT_EQ(format_table(rows, "lr"), "a     1\nbb  100\n");
     EXPECT_EQ(format_table(rows, "ll"), "a   1\nbb  100\n");
