@@ -136,8 +136,8 @@ TEST(CertificateAuthority, CertificateExpiresNoLaterThanCa) {
     const KeyPair member = *issue_certificate(short_lived_ca, kFirstMember, "demo member n1", 365);
     EXPECT_EQ(parse_certificate_info(member.certificate)->expires_at_s,
               parse_certificate_info(short_lived_ca.certificate)->expires_at_s);
-    EXPECT_TRUE(parse_certificate_info(member.certificate)->ends_soon());
-    EXPECT_FALSE(parse_certificate_info(test_members_ca().certificate)->ends_soon());
+    EXPECT_TRUE(parse_certificate_info(member.certificate)->expires_soon());
+    EXPECT_FALSE(parse_certificate_info(test_members_ca().certificate)->expires_soon());
 }
 
 TEST(CertificateAuthority, TruncatesLongSubjectAndKeepsRole) {

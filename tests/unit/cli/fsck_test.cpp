@@ -122,9 +122,9 @@ std::string first_segment() { return "wal/" + wal::segment_name(1); }
 
 /// Describes the only finding of `report`. Returns the number of findings if there is not exactly one.
 std::string describe_only_finding(const FsckReport& report) {
-    if (report.finds.size() != 1) return std::to_string(report.finds.size()) + " findings";
-    const FsckFinding& finding = report.finds.front();
-    return std::string(severity_name(finding.weight)) + " " + finding.part + " " + finding.file +
+    if (report.findings.size() != 1) return std::to_string(report.findings.size()) + " findings";
+    const FsckFinding& finding = report.findings.front();
+    return std::string(severity_name(finding.severity)) + " " + finding.part + " " + finding.file +
            (finding.offset ? " " + std::to_string(*finding.offset) : "");
 }
 
@@ -134,7 +134,7 @@ TEST(Fsck, IntactDirectoryPassesAndIsNotModified) {
     for (const std::string& path : member.storage.paths()) before[path] = member.storage.visible_bytes(path);
     for (bool repair : {false, true}) {
         FsckReport report = member.fsck(repair);
-        EXPECT_EQ(report.finds.size(), 0u) << describe_only_finding(report);
+        EXPECT_EQ(report.findings.size(), 0u) << describe_only_finding(report);
         EXPECT_EQ(report.name, "n1");
         ASSERT_EQ(report.facts.size(), 5u);
         EXPECT_EQ(report.facts[2].first, "log");
@@ -208,9 +208,9 @@ TEST(Fsck, ReportsEachCorruptionWithFileAndOffset) {
         FsckReport report = member.fsck();
         EXPECT_TRUE(describe_only_finding(report).starts_with(test_case.expected))
             << test_case.description << ": " << describe_only_finding(report);
-        EXPECT_EQ(report.damages(), test_case.expected.starts_with("leftover") ? 0u : 1u)
+        EXPECT_EQ(report.count_corruptions(), test_case.expected.starts_with("leftover") ? 0u : 1u)
             << test_case.description;
-        EXPECT_FALSE(report.finds.empty() || report.finds.front().what.empty());
+        EXPECT_FALSE(report.findings.empty() || report.findings.front().what.empty());
     }
 }
 
@@ -218,9 +218,9 @@ TEST(Fsck, ACorruptSegmentThatTheSnapshotReplacesIsReportedAndRemoved) {
     FsckMember member(12);
     ASSERT_TRUE(member.storage.flip_bit(member.path(first_segment()), 20, 2));
     EXPECT_EQ(describe_only_finding(member.fsck()), "repairable log " + first_segment() + " 0");
-    EXPECT_EQ(member.fsck(true).damages(), 0u);
+    EXPECT_EQ(member.fsck(true).count_corruptions(), 0u);
     EXPECT_EQ(member.storage.size_of(member.path(first_segment())), 0u);
-    EXPECT_EQ(member.fsck().finds.size(), 0u);
+    EXPECT_EQ(member.fsck().findings.size(), 0u);
 }
 
 /// Corrupts a footer, a seal, one copy of the boot state and the store. Adds a torn segment, temporary files
@@ -247,10 +247,10 @@ TEST(Fsck, RepairsOnlyRebuildableData) {
     FsckMember member;
     corrupt_repairably(member);
     FsckReport initial = member.fsck();
-    EXPECT_EQ(initial.damages(), 4u);  // boots, footer, seal, store
+    EXPECT_EQ(initial.count_corruptions(), 4u);  // boots, footer, seal, store
     EXPECT_EQ(initial.repaired(), 0u);
     FsckReport report = member.fsck(true);
-    EXPECT_EQ(report.damages(), 0u);
+    EXPECT_EQ(report.count_corruptions(), 0u);
     EXPECT_EQ(report.repaired(), 8u);
     EXPECT_TRUE(member.store.removed);
     FsckReport again = member.fsck();
@@ -268,9 +268,9 @@ TEST(Fsck, DeletesOnlyFilesThatAreMarkedRemovable) {
     for (const char* file : {"notes.txt", "boots.tmp", "wal/notes.txt", "wal/x.tmp"})
         member.write_file(file, "x");
     const FsckReport report = member.fsck(true);
-    ASSERT_EQ(report.finds.size(), 4u);
+    ASSERT_EQ(report.findings.size(), 4u);
     const auto paths = member.storage.paths();
-    for (const FsckFinding& finding : report.finds) {
+    for (const FsckFinding& finding : report.findings) {
         EXPECT_EQ(finding.is_removable, finding.file.ends_with(".tmp")) << finding.file;
         EXPECT_EQ(std::ranges::count(paths, member.path(finding.file)) == 0, finding.is_removable)
             << finding.file;
@@ -309,7 +309,7 @@ TEST(Fsck, RepairResumesAfterPowerLoss) {
         Random random(crash_at);
         member.storage.crash(random, sim::CrashPolicy::sample(random));
         FsckReport report = member.fsck(true);
-        EXPECT_EQ(report.damages(), 0u) << "power loss at call " << crash_at;
+        EXPECT_EQ(report.count_corruptions(), 0u) << "power loss at call " << crash_at;
         EXPECT_TRUE(member.is_log_readable()) << "power loss at call " << crash_at;
         if (completed && crash_at > calls) break;
         ASSERT_LT(crash_at, 5000u);
@@ -335,10 +335,11 @@ TEST(Fsck, DetectsEveryHarmfulBitFlip) {
             is_log ? !member.is_log_readable() : !path.ends_with("/LOCK") && !path.ends_with("/boots");
         FsckReport report = member.fsck();
         harmful += is_harmful;
-        detected += report.damages() != 0;
-        EXPECT_TRUE(!is_harmful || report.damages() != 0) << path << " at byte " << at;
-        for (const FsckFinding& finding : report.finds)
-            EXPECT_TRUE(!is_log || finding.weight == Severity::leftover || member.path(finding.file) == path);
+        detected += report.count_corruptions() != 0;
+        EXPECT_TRUE(!is_harmful || report.count_corruptions() != 0) << path << " at byte " << at;
+        for (const FsckFinding& finding : report.findings)
+            EXPECT_TRUE(!is_log || finding.severity == Severity::leftover ||
+                        member.path(finding.file) == path);
     }
     EXPECT_GT(harmful, 300u);
     EXPECT_GE(detected, harmful);
