@@ -1,15 +1,16 @@
-// What an operator asks of one member: its status and events, faults, and plans for changes of the members.
-// A wrong answer here sends somebody to repair the wrong thing, or makes a change that was only to be shown.
+// Tests the administrative requests that a single member handles: status, events, fault injection and
+// membership changes, including dry runs.
 #include "tests/unit/daemon/fake_leader.h"
 #include "tests/unit/daemon/request_fixture.h"
 
 namespace raftd::sim {
 namespace {
 
-struct OperatorRequestsTest : RequestFixture, testing::Test {
-    OperatorRequestsTest() { harness.options.settings.debug.faults = true; }
+struct AdminRequestsTest : RequestFixture, testing::Test {
+    AdminRequestsTest() { harness.options.settings.debug.faults = true; }
 
-    /// Members above 3 are new, and have to be asked who they are.
+    /// Builds a membership change to `voters`. Members above 3 are new and have no incarnation, so the leader
+    /// must probe them.
     pb::Request change_request(const std::vector<uint64_t>& voters, bool dry_run) {
         pb::Request request = harness.change_members_request(voters, {});
         request.mutable_change_members()->set_dry_run(dry_run);
@@ -17,7 +18,7 @@ struct OperatorRequestsTest : RequestFixture, testing::Test {
             if (info.id() > 3) info.clear_incarnation();
         return request;
     }
-    /// Answers the newest probe at that member's address.
+    /// Accepts or refuses the most recent probe of member `id`.
     void respond_to_probe(uint64_t id, bool is_present) {
         const auto dial = std::find_if(
             harness.dials.rbegin(), harness.dials.rend(),
@@ -27,7 +28,7 @@ struct OperatorRequestsTest : RequestFixture, testing::Test {
         peer.id = NodeId{id};
         is_present ? harness.accept_dial(peer, dial->conn) : harness.refuse_dial(peer, dial->conn, {});
     }
-    /// As `DROP to n2, `.
+    /// Sends a fault request and returns the active faults in the form `DROP to n2, `.
     std::string apply_fault(const std::string& fields) {
         const pb::Response response = rpc("fault { for_ms: 60000 " + fields + " }");
         EXPECT_TRUE(response.has_faults()) << response.error().message();
@@ -39,22 +40,23 @@ struct OperatorRequestsTest : RequestFixture, testing::Test {
     }
 };
 
-TEST_F(OperatorRequestsTest, StatusTellsAStalledDiskFromAHandOver) {
+TEST_F(AdminRequestsTest, StatusDistinguishesStalledDiskFromTransfer) {
     start_as_leader();
     ASSERT_TRUE(rpc("transfer_leader { to: 2 }").has_transfer_started());  // n2 never campaigns
     EXPECT_EQ(status().appends_refused(), "transfer");
     ASSERT_TRUE(harness.run_until([&] { return harness.node().core().accepts_proposals(); }));
     hang_disk(true);
     append(1);
-    // It hands over at the end of the turn in which the core learns the time, here from a read.
+    // The leader starts the transfer at the end of the turn in which the core sees the new time. The read
+    // request causes that turn.
     post("cursors {}");
     const uint32_t stream = post("status {}");
     advance_clock(seconds(2));
     EXPECT_EQ(wait_for_response(stream).status().appends_refused(), "disk_stalled");
 }
 
-// Each start numbers its events from 1 again.
-TEST_F(OperatorRequestsTest, EventsGoOnAfterANumberOfTheSameStartOnly) {
+// Event numbers restart at 1 on every boot.
+TEST_F(AdminRequestsTest, EventsResumeOnlyWithinSameBoot) {
     start_as_leader();
     const pb::Events all = rpc("events {}").events();
     ASSERT_GE(all.events_size(), 2);
@@ -65,43 +67,45 @@ TEST_F(OperatorRequestsTest, EventsGoOnAfterANumberOfTheSameStartOnly) {
     EXPECT_EQ(after_first(all.boot() + 1), all.events_size());
 }
 
-TEST_F(OperatorRequestsTest, NoFaultIsMadeUnlessTheSettingsAllowIt) {
+TEST_F(AdminRequestsTest, RejectsFaultsUnlessEnabled) {
     harness.options.settings.debug.faults = false;
     start_as_leader();
-    EXPECT_TRUE(is_error(rpc("fault { kind: DISCONNECT for_ms: 1000 }"), Errc::denied, "takes no faults"));
+    EXPECT_TRUE(is_error(rpc("fault { kind: DISCONNECT for_ms: 1000 }"), Errc::denied,
+                         "fault injection is disabled"));
     append(1);
 }
 
-TEST_F(OperatorRequestsTest, FaultsAreShownAsTheyWereAskedForUntilTheyAreEnded) {
+TEST_F(AdminRequestsTest, ListsActiveFaultsUntilCleared) {
     start_as_leader();
     EXPECT_EQ(apply_fault("kind: DROP per_million: 1000000 to: 'n3'"), "DROP to n3, ");
     EXPECT_EQ(apply_fault("kind: CLEAR"), "");
     EXPECT_EQ(apply_fault("kind: DUPLICATE per_million: 1"), "DUPLICATE to , DUPLICATE from , ");
-    EXPECT_TRUE(is_error(rpc("fault { kind: DUPLICATE for_ms: 1000 }"), Errc::bad_input, "share"));
+    EXPECT_TRUE(
+        is_error(rpc("fault { kind: DUPLICATE for_ms: 1000 }"), Errc::bad_input, "percentage of messages"));
     EXPECT_EQ(apply_fault("kind: CLEAR"), "");
     EXPECT_EQ(apply_fault("kind: DELAY delay_us: 5 from: 'n2'"), "DELAY from n2, ");
     EXPECT_EQ(apply_fault("kind: DISCONNECT to: 'n3'"), "DISCONNECT to n3, DELAY from n2, ");
     EXPECT_EQ(apply_fault("kind: RECONNECT to: 'n3'"), "DELAY from n2, ");
 }
 
-TEST_F(OperatorRequestsTest, OnlyAFollowerThatMayLeadIsMadeToCampaign) {
+TEST_F(AdminRequestsTest, TimeoutFaultRequiresEligibleFollower) {
     const std::string timeout = "fault { kind: TIMEOUT }";
     FakeLeader leader(harness);
     harness.start();
-    EXPECT_TRUE(is_error(rpc(timeout), Errc::unavailable, "follows nobody"));
+    EXPECT_TRUE(is_error(rpc(timeout), Errc::unavailable, "has no leader"));
     hang_disk(true);
     leader.log.append("a", leader.term);
     for (int i = 0; i < 60; ++i) leader.send(Index{1}, Index{1});
-    EXPECT_TRUE(is_error(rpc(timeout), Errc::unavailable, "can't campaign"));
+    EXPECT_TRUE(is_error(rpc(timeout), Errc::unavailable, "cannot start an election"));
     hang_disk(false);
     for (int i = 0; i < 10; ++i) leader.send(Index{1}, Index{1});
     harness.peer(3).grants_votes = true;
     EXPECT_EQ(rpc(timeout).faults().term(), raw(leader.term) + 1);
     ASSERT_TRUE(harness.wait_for_leadership());
-    EXPECT_TRUE(is_error(rpc(timeout), Errc::conflict, "leads already"));
+    EXPECT_TRUE(is_error(rpc(timeout), Errc::conflict, "is already the leader"));
 }
 
-TEST_F(OperatorRequestsTest, ADryRunTellsThePlanAndChangesNothing) {
+TEST_F(AdminRequestsTest, DryRunReturnsPlanWithoutChanges) {
     start_as_leader();
     const Index before = last();
     pb::MemberPlan plan = harness.rpc(change_request({1, 2}, true)).member_plan();
@@ -128,7 +132,7 @@ TEST_F(OperatorRequestsTest, ADryRunTellsThePlanAndChangesNothing) {
     EXPECT_EQ(last(), before);
 }
 
-TEST_F(OperatorRequestsTest, AProbeThatEndsAfterItsChangeWasRefusedBeginsNothing) {
+TEST_F(AdminRequestsTest, IgnoresProbeResultAfterChangeWasRejected) {
     start_as_leader();
     const Index before = last();
     pb::Request request = change_request({1, 2, 3, 4, 5}, false);
@@ -142,7 +146,7 @@ TEST_F(OperatorRequestsTest, AProbeThatEndsAfterItsChangeWasRefusedBeginsNothing
     EXPECT_EQ(last(), before);
 }
 
-TEST_F(OperatorRequestsTest, AChangeThatDependsOnAnImpairedMemberNamesTheCause) {
+TEST_F(AdminRequestsTest, ChangeThatNeedsImpairedMemberReportsCause) {
     start_as_leader();
     const Index before = last();
     for (const auto& [flag, cause] :
@@ -160,7 +164,7 @@ TEST_F(OperatorRequestsTest, AChangeThatDependsOnAnImpairedMemberNamesTheCause) 
     EXPECT_EQ(last(), before);
 }
 
-TEST_F(OperatorRequestsTest, AFailedWriteCheckNamesTheMemberAndChangesNothing) {
+TEST_F(AdminRequestsTest, FailedWriteCheckNamesMemberAndKeepsMembership) {
     start_as_leader();
     harness.peer(2).acks_upto = last();
     const uint32_t stream = harness.send_request(change_request({1, 2}, false));
@@ -172,7 +176,7 @@ TEST_F(OperatorRequestsTest, AFailedWriteCheckNamesTheMemberAndChangesNothing) {
     EXPECT_EQ(list.members_size(), 3);
 }
 
-TEST_F(OperatorRequestsTest, AChangeKeepsItsNewAddressesDuringTheWriteCheck) {
+TEST_F(AdminRequestsTest, ChangeKeepsNewAddressesDuringWriteCheck) {
     start_as_leader();
     hold_acks(true);
     pb::Request request = change_request({1, 2}, false);
@@ -185,31 +189,33 @@ TEST_F(OperatorRequestsTest, AChangeKeepsItsNewAddressesDuringTheWriteCheck) {
     EXPECT_EQ(list.members(1).client(), "moved:7002");
 }
 
-TEST_F(OperatorRequestsTest, ALeaderThatStepsDownDuringTheWriteCheckSaysSo) {
+TEST_F(AdminRequestsTest, ReportsLostLeadershipDuringWriteCheck) {
     start_as_leader();
     hold_acks(true);
-    EXPECT_TRUE(is_error(harness.rpc(change_request({1, 2}, false)), Errc::unavailable, "doesn't lead"));
+    EXPECT_TRUE(is_error(harness.rpc(change_request({1, 2}, false)), Errc::unavailable, "is not the leader"));
 }
 
-TEST_F(OperatorRequestsTest, AMemberWithoutANameIsCalledByItsId) {
+TEST_F(AdminRequestsTest, ErrorIdentifiesUnnamedMemberById) {
     start_as_leader();
-    EXPECT_TRUE(is_error(rpc("change_members { target {} }"), Errc::bad_input, "member 0: an id is missing"));
+    EXPECT_TRUE(
+        is_error(rpc("change_members { target {} }"), Errc::bad_input, "member 0: the id is missing"));
 }
 
-// While one name takes the place of another there is one too many. Removing a member would be the wrong hint.
-TEST_F(OperatorRequestsTest, AClusterAtItsLimitMayExchangeAMember) {
+// While one member replaces another, the cluster has one member too many. A second change must report the
+// change in progress rather than the member limit.
+TEST_F(AdminRequestsTest, AllowsReplacingMemberAtMemberLimit) {
     harness.genesis.max_members = 3;
     start_as_leader();
     harness.add_peer(4);
     for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = last() + 1;  // only the write check
     pb::Request request = harness.change_members_request({1, 2}, {4});
-    request.mutable_change_members()->mutable_target(0)->set_promote(true);  // means nothing for a voter
+    request.mutable_change_members()->mutable_target(0)->set_promote(true);  // ignored for a voter
     ASSERT_TRUE(harness.rpc(request).has_member_list());
     const pb::MemberList list = rpc("list_members {}").member_list();
     ASSERT_TRUE(list.joint());
     EXPECT_FALSE(list.members(0).promote());
-    EXPECT_TRUE(
-        is_error(harness.rpc(harness.change_members_request({1, 2, 3}, {4})), Errc::conflict, "under way"));
+    EXPECT_TRUE(is_error(harness.rpc(harness.change_members_request({1, 2, 3}, {4})), Errc::conflict,
+                         "change is in progress"));
 }
 
 }  // namespace

@@ -1,5 +1,5 @@
-// Admission of appends: what a member answers without doing anything, and in which order it checks (H8, H10,
-// H12, H16, H19).
+// Tests append admission: which appends a member rejects, and the order of the checks (H8, H10, H12, H16,
+// H19).
 #include <gtest/gtest.h>
 
 #include "tests/unit/daemon/node_harness.h"
@@ -33,22 +33,23 @@ struct AdmissionTest : testing::Test {
     void mute_followers(bool is_on) {
         for (uint64_t id : {2, 3}) harness.peer(id).mute = is_on;
     }
-    /// The others acknowledge nothing more of the log, but go on answering.
+    /// While `is_on`, the followers keep responding but acknowledge no new entries.
     void hold_acks(bool is_on) {
         for (uint64_t id : {2, 3})
             harness.peer(id).acks_upto = is_on ? harness.node().core().last() : Index{~0ull};
     }
-    /// Below disk_free_min everywhere, or nowhere. (Were it n1 alone, it would hand over.)
+    /// Puts all members below disk_free_min, or restores their free space. If only n1 were full, it would
+    /// transfer leadership.
     void fill_disks(bool is_on) {
         if (!is_on) harness.storage.set_capacity(UINT64_MAX);
         for (uint64_t id : {2, 3}) harness.peer(id).trailer_flags = is_on ? proto::kTrailerDiskFull : 0;
-        harness.run_for(milliseconds(300));  // their next answers say so
+        harness.run_for(milliseconds(300));  // their next responses carry the flag
         if (is_on) harness.storage.set_free_bytes(400u << 10);
     }
     bool has_response(uint32_t stream) { return harness.responses.appends.contains(stream); }
 };
 
-TEST_F(AdmissionTest, AWellFormedOneIsCommitted) {
+TEST_F(AdmissionTest, CommitsValidBatch) {
     lead();
     auto first = harness.append_and_wait(AppendDraft::of({"a", "b"}));
     EXPECT_EQ(first.code, AppendCode::committed);
@@ -56,7 +57,7 @@ TEST_F(AdmissionTest, AWellFormedOneIsCommitted) {
     EXPECT_EQ(harness.append_and_wait(AppendDraft::of({"c"})).lsn_first, 3u);
 }
 
-TEST_F(AdmissionTest, WhoDoesNotLeadNamesTheLeader) {
+TEST_F(AdmissionTest, FollowerReturnsLeaderHint) {
     for (uint64_t id : {2, 3}) harness.peer(id).grants_votes = false;
     harness.start();
     auto draft = AppendDraft::of({"a"});
@@ -69,7 +70,7 @@ TEST_F(AdmissionTest, WhoDoesNotLeadNamesTheLeader) {
     EXPECT_EQ(harness.node().core().last(), last);
 }
 
-TEST_F(AdmissionTest, WhatAClientMadeWrongIsBad) {
+TEST_F(AdmissionTest, RejectsMalformedBatches) {
     lead();
     Index last = harness.node().core().last();
     AppendDraft checksum = AppendDraft::of({"abc", "d"});
@@ -78,7 +79,7 @@ TEST_F(AdmissionTest, WhatAClientMadeWrongIsBad) {
     count.header.record_count = 3;
     AppendDraft no_records = AppendDraft::of({"abc"});
     no_records.header.record_count = 0;
-    AppendDraft lengths = AppendDraft::of({"abc", "d"});  // the checksum is right, the lengths don't add up
+    AppendDraft lengths = AppendDraft::of({"abc", "d"});  // valid checksum, but inconsistent record lengths
     lengths.body[0] = std::byte{4};
     EntryHeader recomputed = make_batch_header(2, lengths.body);
     lengths.header.body_checksum = recomputed.body_checksum;
@@ -89,17 +90,17 @@ TEST_F(AdmissionTest, WhatAClientMadeWrongIsBad) {
     AppendDraft flags = AppendDraft::of({"abc"});
     flags.flags |= 2;
     AppendDraft no_producer = AppendDraft::of({"abc"});
-    no_producer.header.sequence = 1;  // of no producer
+    no_producer.header.sequence = 1;  // a sequence number without a producer
     for (const AppendDraft& draft : {checksum, count, no_records, lengths, kind, codec, flags, no_producer})
         EXPECT_EQ(append_code(draft), AppendCode::bad_batch);
-    // The same for a body that is checked beside the loop.
+    // A large body is verified off the event loop.
     AppendDraft large = AppendDraft::of({std::string(100'000, 'x')});
     large.body.back() ^= std::byte{1};
     EXPECT_EQ(append_code(large), AppendCode::bad_batch);
-    EXPECT_EQ(harness.node().core().last(), last) << "nothing of it may reach the log";
+    EXPECT_EQ(harness.node().core().last(), last) << "invalid batches must not be appended";
 }
 
-TEST_F(AdmissionTest, TooLargeIsSaidBeforeTheBodyIsLookedAt) {
+TEST_F(AdmissionTest, ChecksSizeBeforeBody) {
     auto& settings = harness.options.settings;
     settings.raft.batch_bytes_max = 1000;
     settings.log.record_bytes_max = 3000;
@@ -113,15 +114,15 @@ TEST_F(AdmissionTest, TooLargeIsSaidBeforeTheBodyIsLookedAt) {
     EXPECT_EQ(append_code(two), AppendCode::too_large);
 }
 
-// An append without a number that was bad is out for good; behind anything else nothing may land before the
-// client has begun another run.
-TEST_F(AdmissionTest, BehindARefusalNothingLandsUntilAnotherRun) {
+// An invalid batch without a sequence number is rejected permanently and does not block later appends. After
+// any other rejection, no append is accepted until the client starts a new run.
+TEST_F(AdmissionTest, RejectionBlocksAppendsUntilNewRun) {
     lead();
     AppendDraft next = AppendDraft::of({"next"});
     next.flags = 0;
     AppendDraft bad = AppendDraft::of({"bad"});
     bad.body.back() ^= std::byte{1};
-    EXPECT_EQ(append_code(next), AppendCode::retry) << "a connection begins with a run";
+    EXPECT_EQ(append_code(next), AppendCode::retry) << "the first append must start a run";
     EXPECT_EQ(append_code(AppendDraft::of({"first"})), AppendCode::committed);
     EXPECT_EQ(append_code(bad), AppendCode::bad_batch);
     EXPECT_EQ(append_code(next), AppendCode::committed);
@@ -133,8 +134,8 @@ TEST_F(AdmissionTest, BehindARefusalNothingLandsUntilAnotherRun) {
     EXPECT_EQ(append_code(next), AppendCode::committed);
 }
 
-// The client hears `unknown` of the first one; the second was on its way, and comes when n1 leads once more.
-TEST_F(AdmissionTest, AfterLostLeadershipNothingLandsUntilAnotherRun) {
+// The first append fails with `unknown`. The second was already in flight and arrives after n1 is reelected.
+TEST_F(AdmissionTest, LostLeadershipBlocksAppendsUntilNewRun) {
     lead();
     ASSERT_EQ(append_code(AppendDraft::of({"a"})), AppendCode::committed);
     hold_acks(true);
@@ -152,7 +153,7 @@ TEST_F(AdmissionTest, AfterLostLeadershipNothingLandsUntilAnotherRun) {
     EXPECT_EQ(append_code(AppendDraft::of({"c"})), AppendCode::committed);
 }
 
-TEST_F(AdmissionTest, BusyWhileTheQueueIsFull) {
+TEST_F(AdmissionTest, ReturnsBusyWhileQueueIsFull) {
     harness.options.settings.limits.append_queue_bytes_max = 1000;
     lead();
     hold_acks(true);
@@ -164,22 +165,23 @@ TEST_F(AdmissionTest, BusyWhileTheQueueIsFull) {
     ASSERT_TRUE(harness.run_until([&] { return has_response(waiting); }));
     EXPECT_EQ(append_code(AppendDraft::of({std::string(500, 'x')})), AppendCode::committed);
     EXPECT_EQ(append_code(AppendDraft::of({std::string(1500, 'x')})), AppendCode::too_large)
-        << "it would never get in";
+        << "the batch is larger than the entire queue";
 }
 
-// A majority of the members, or this one, has too little room: no client's append, but what heals goes on.
-TEST_F(AdmissionTest, AFullDiskRefusesClientsAlone) {
+// If the leader or a majority is low on disk space, client appends are rejected but membership changes
+// succeed.
+TEST_F(AdmissionTest, FullDiskRejectsAppendsButNotMembershipChanges) {
     lead();
     for (uint64_t id : {2, 3}) harness.peer(id).trailer_flags = proto::kTrailerDiskFull;
-    harness.run_for(milliseconds(300));  // their next answers say so
+    harness.run_for(milliseconds(300));  // their next responses carry the flag
     EXPECT_EQ(append_code(AppendDraft::of({"a"})), AppendCode::disk_full);
     harness.peer(2).trailer_flags = 0;
     harness.run_for(milliseconds(300));
-    EXPECT_EQ(append_code(AppendDraft::of({"a"})), AppendCode::committed) << "two of three have room";
-    fill_disks(true);  // where nobody is better off the leader stays, and its own entries still fit
+    EXPECT_EQ(append_code(AppendDraft::of({"a"})), AppendCode::committed) << "two of three have free space";
+    fill_disks(true);  // no member has more space, so n1 stays leader; its own entries still fit
     EXPECT_EQ(append_code(AppendDraft::of({"a"})), AppendCode::disk_full);
-    // A client's first request is for a producer. It asks no other member: that one would say that it doesn't
-    // lead, and the client would give that as the reason.
+    // A client starts by opening a producer. The error names n1 as the leader so that the client does not try
+    // another member and report "not the leader" as the cause.
     pb::Request open_request;
     open_request.mutable_open_producer();
     const pb::Error refused = harness.rpc(open_request).error();
@@ -194,9 +196,8 @@ TEST_F(AdmissionTest, AFullDiskRefusesClientsAlone) {
     EXPECT_EQ(harness.node().core().role(), raft::Role::leader);
 }
 
-// Of both halves: else a joint configuration could be entered, and what clients append meanwhile never be
-// committed.
-TEST_F(AdmissionTest, AMajorityOfEachHalfMustHaveRoom) {
+// Otherwise appends that were accepted during a joint configuration might never be committed.
+TEST_F(AdmissionTest, JointConfigurationNeedsDiskSpaceInBothMajorities) {
     lead();
     pb::Response added = harness.rpc(harness.change_members_request({1, 2, 3}, {4, 5}));
     ASSERT_TRUE(added.has_member_list()) << added.error().message();
@@ -210,7 +211,7 @@ TEST_F(AdmissionTest, AMajorityOfEachHalfMustHaveRoom) {
     harness.run_for(milliseconds(300));
     ASSERT_TRUE(harness.node().core().status().membership.members.is_joint());
     EXPECT_EQ(append_code(AppendDraft::of({"a"})), AppendCode::disk_full)
-        << "three of five voters aren't enough";
+        << "three of five voters are not enough";
     harness.peer(5).trailer_flags = 0;
     harness.run_for(milliseconds(300));
     uint32_t accepted = harness.send_append(AppendDraft::of({"a"}));
@@ -219,18 +220,18 @@ TEST_F(AdmissionTest, AMajorityOfEachHalfMustHaveRoom) {
     EXPECT_EQ(harness.responses.appends[accepted].code, AppendCode::committed);
 }
 
-TEST_F(AdmissionTest, NothingIsTakenWhileLeadershipIsHandedOver) {
+TEST_F(AdmissionTest, RejectsAppendsDuringLeadershipTransfer) {
     lead();
     pb::Request request;
     request.mutable_transfer_leader()->set_to(2);
     ASSERT_TRUE(harness.rpc(request).has_transfer_started());  // n2 never campaigns
     EXPECT_EQ(append_code(AppendDraft::of({"a"})), AppendCode::retry);
     ASSERT_TRUE(harness.run_until([&] { return harness.node().core().accepts_proposals(); }))
-        << "it is given up in time";
+        << "the transfer must time out";
     EXPECT_EQ(append_code(AppendDraft::of({"a"})), AppendCode::committed);
 }
 
-TEST_F(AdmissionTest, ARepetitionGetsTheFirstAnswer) {
+TEST_F(AdmissionTest, DuplicateGetsOriginalResult) {
     lead();
     open_producer();
     auto first = harness.append_and_wait(sequenced_batch("a", 1));
@@ -248,7 +249,7 @@ TEST_F(AdmissionTest, ARepetitionGetsTheFirstAnswer) {
     EXPECT_EQ(append_code(AppendDraft::of({"d"}).with_producer(producer + 1, 1, 1)), AppendCode::expired);
 }
 
-TEST_F(AdmissionTest, ARepetitionOfOneUnderWayWaitsForIt) {
+TEST_F(AdmissionTest, DuplicateWaitsForInFlightOriginal) {
     lead();
     open_producer();
     hold_acks(true);
@@ -263,8 +264,9 @@ TEST_F(AdmissionTest, ARepetitionOfOneUnderWayWaitsForIt) {
     EXPECT_EQ(harness.responses.appends[duplicate].lsn_first, harness.responses.appends[first].lsn_first);
 }
 
-// H10: `busy` and `retry` say that nothing happened, and of a batch that is in the log that isn't so.
-TEST_F(AdmissionTest, ARepetitionOfOneUnderWayIsNeverSaidToHaveHadNoEffect) {
+// H10: `busy` and `retry` promise that the append had no effect, which is false for a batch that is in the
+// log.
+TEST_F(AdmissionTest, DuplicateOfInFlightBatchNeverGetsBusyOrRetry) {
     harness.options.settings.limits.append_queue_bytes_max = 1000;
     lead();
     open_producer();
@@ -273,18 +275,18 @@ TEST_F(AdmissionTest, ARepetitionOfOneUnderWayIsNeverSaidToHaveHadNoEffect) {
     uint32_t first = harness.send_append(draft);
     harness.run_for(milliseconds(5));
     ASSERT_FALSE(has_response(first));
-    EXPECT_EQ(append_code(draft), AppendCode::unknown) << "there is no room to wait for it";
+    EXPECT_EQ(append_code(draft), AppendCode::unknown) << "while the queue is full";
     draft.flags = 0;
-    EXPECT_EQ(append_code(draft), AppendCode::unknown) << "behind a refusal on its connection";
+    EXPECT_EQ(append_code(draft), AppendCode::unknown) << "after a rejection on the same connection";
     pb::Request request;
     request.mutable_transfer_leader()->set_to(2);
-    ASSERT_TRUE(harness.rpc(request).has_transfer_started());  // it waits for what isn't committed
-    EXPECT_EQ(append_code(draft), AppendCode::unknown) << "while leadership is handed over";
-    EXPECT_EQ(append_code(sequenced_batch("y", 2)), AppendCode::retry) << "which isn't in the log";
+    ASSERT_TRUE(harness.rpc(request).has_transfer_started());  // waits for the uncommitted entry
+    EXPECT_EQ(append_code(draft), AppendCode::unknown) << "during a leadership transfer";
+    EXPECT_EQ(append_code(sequenced_batch("y", 2)), AppendCode::retry) << "this batch is not in the log";
     EXPECT_FALSE(has_response(first));
 }
 
-TEST_F(AdmissionTest, AForgottenAnswerStaysARepetition) {
+TEST_F(AdmissionTest, DetectsDuplicateAfterResultIsEvicted) {
     harness.options.state_limits = {
         .producers_max = 4, .results_each_max = 2, .results_total_max = 64, .producer_idle_ms = 5000};
     lead();
@@ -296,7 +298,7 @@ TEST_F(AdmissionTest, AForgottenAnswerStaysARepetition) {
     EXPECT_EQ(append_code(sequenced_batch("a", 4)), AppendCode::repeated);
 }
 
-TEST_F(AdmissionTest, OfTwoWithOneNameTheFirstIsFenced) {
+TEST_F(AdmissionTest, ReopeningProducerFencesOldEpoch) {
     lead();
     open_producer();
     ASSERT_EQ(append_code(sequenced_batch("a", 1)), AppendCode::committed);
@@ -309,18 +311,18 @@ TEST_F(AdmissionTest, OfTwoWithOneNameTheFirstIsFenced) {
     EXPECT_EQ(append_code(sequenced_batch("b", 2)), AppendCode::committed);
 }
 
-// H12: a retry of what landed is a repetition, whatever its condition says by now.
-TEST_F(AdmissionTest, ARepetitionComesBeforeRoomAndCondition) {
+// H12: a retry of a committed batch is a duplicate, even if its condition no longer holds.
+TEST_F(AdmissionTest, ChecksDuplicateBeforeDiskSpaceAndCondition) {
     lead();
     open_producer();
     AppendDraft first = sequenced_batch("a", 1).with_expected_lsn(1);
     ASSERT_EQ(append_code(first), AppendCode::committed);
     ASSERT_EQ(append_code(sequenced_batch("b", 2)), AppendCode::committed);
-    EXPECT_EQ(append_code(first), AppendCode::repeated) << "the log's end has moved on since";
+    EXPECT_EQ(append_code(first), AppendCode::repeated) << "the log has grown since the first attempt";
     fill_disks(true);
-    EXPECT_EQ(append_code(first), AppendCode::repeated) << "it takes no room";
+    EXPECT_EQ(append_code(first), AppendCode::repeated) << "a duplicate needs no disk space";
     EXPECT_EQ(append_code(sequenced_batch("c", 3).with_expected_lsn(1)), AppendCode::disk_full)
-        << "room, then the condition";
+        << "disk space is checked before the condition";
     fill_disks(false);
     auto failed = harness.append_and_wait(sequenced_batch("c", 3).with_expected_lsn(1));
     EXPECT_EQ(failed.code, AppendCode::condition_failed);
@@ -328,15 +330,15 @@ TEST_F(AdmissionTest, ARepetitionComesBeforeRoomAndCondition) {
     EXPECT_EQ(append_code(sequenced_batch("c", 3).with_expected_lsn(3)), AppendCode::committed);
 }
 
-// The condition is held against the log's end with all that isn't committed; what it refuses is said only
-// once that is.
-TEST_F(AdmissionTest, ARefusalWaitsForWhatItRestsOn) {
+// The condition is checked against the end of the log, including uncommitted entries. The rejection is sent
+// only after those entries are committed.
+TEST_F(AdmissionTest, DefersRejectionUntilPrecedingEntriesCommit) {
     lead();
     hold_acks(true);
     uint32_t first = harness.send_append(AppendDraft::of({"a", "b"}));
     uint32_t matching = harness.send_append(AppendDraft::of({"c"}).with_expected_lsn(3));
     uint32_t stale = harness.send_append(AppendDraft::of({"d"}).with_expected_lsn(3));
-    harness.run_for(milliseconds(300));  // rounds are confirmed meanwhile: the others answer
+    harness.run_for(milliseconds(300));  // the followers still confirm the leadership
     EXPECT_FALSE(has_response(first) || has_response(matching) || has_response(stale));
     hold_acks(false);
     ASSERT_TRUE(harness.run_until(
@@ -346,8 +348,8 @@ TEST_F(AdmissionTest, ARefusalWaitsForWhatItRestsOn) {
     EXPECT_EQ(harness.responses.appends[stale].lsn_first, 4u);
 }
 
-// H12: a leader that is cut off can't know whether its refusal is true.
-TEST_F(AdmissionTest, ARefusalOfALeaderThatIsNotHeardBecomesRetry) {
+// H12: a partitioned leader cannot know whether its rejection is correct.
+TEST_F(AdmissionTest, UnconfirmedLeaderTurnsRejectionsIntoRetry) {
     lead();
     open_producer();
     ASSERT_EQ(append_code(sequenced_batch("a", 1)), AppendCode::committed);

@@ -1,6 +1,5 @@
-// Applying the log while the store or the disk fails, or a snapshot arrives; and what a start makes of the
-// store that it finds. A mistake here gives a member another state than the others have, or leaves it without
-// snapshots.
+// Tests applying the log while the store or the disk fails or a snapshot is installed, and loading the stored
+// state at startup. A bug here makes a member's state diverge or stops its snapshots.
 #include <cerrno>
 
 #include "base/features.h"
@@ -10,8 +9,8 @@
 namespace raftd::daemon {
 namespace {
 
-struct Applying : testing::Test, LogComponents {
-    /// The next write to the store, or of a state file, fails.
+struct ApplierTest : testing::Test, LogComponents {
+    /// Makes the next write to the store (if `in_store`) or to a state file fail.
     void fail_once(bool in_store) {
         if (in_store) return store.fail_at(1, false);
         rig.storage.fault_hook = [failed = false](uint64_t, const sim::DiskCall& call) mutable {
@@ -19,12 +18,12 @@ struct Applying : testing::Test, LogComponents {
             return sim::DiskFault{matches && !std::exchange(failed, true) ? ENOSPC : 0};
         };
     }
-    /// Where the newest state file stands; 0: none was written.
+    /// Takes the most recently saved state and returns its index, or 0 if no state file was written.
     Index take_saved_index() {
         const std::optional<SavedState> newest = applier->take_saved_state();
         return newest && newest->file ? newest->point.at.index : Index{};
     }
-    /// Puts the entry into memory alone.
+    /// Appends the entry to the in-memory log only.
     Index propose(const LoggedEntry& entry) {
         return Index{replica.propose({}, entry.header, entry.body, LogTime{log.now_ms}).index};
     }
@@ -40,11 +39,11 @@ struct Applying : testing::Test, LogComponents {
         logged.clear();
     }
 };
-struct ApplyingFails : Applying, testing::WithParamInterface<bool> {};
-INSTANTIATE_TEST_SUITE_P(StoreOrFile, ApplyingFails, testing::Bool());
+struct ApplierWriteFailureTest : ApplierTest, testing::WithParamInterface<bool> {};
+INSTANTIATE_TEST_SUITE_P(StoreOrFile, ApplierWriteFailureTest, testing::Bool());
 
-// Heartbeats wait for the end of a turn.
-TEST_F(Applying, ALongBacklogTakesSeveralTurnsThatFollowAtOnce) {
+// Heartbeats are sent only at the end of a turn, so turns must stay short.
+TEST_F(ApplierTest, SplitsLongBacklogAcrossTurns) {
     start();
     Index last{};
     for (int i = 0; i < 10'000; ++i) last = propose(log.records(1, 4));
@@ -54,7 +53,7 @@ TEST_F(Applying, ALongBacklogTakesSeveralTurnsThatFollowAtOnce) {
     EXPECT_EQ(applier->state().applied(), last);
 }
 
-TEST_F(Applying, ABatchOutOfOrderIsReportedAndTheLogGoesOn) {
+TEST_F(ApplierTest, LogsOutOfOrderBatchAndContinues) {
     start();
     propose(log.open_producer("jobs"));
     applier->turn(propose(log.batch(1, 1, 1)));
@@ -65,8 +64,8 @@ TEST_F(Applying, ABatchOutOfOrderIsReportedAndTheLogGoesOn) {
     EXPECT_EQ(applier->state().find(1)->last_sequence, 2u);
 }
 
-// The leader chose it by a state that hadn't applied the close yet.
-TEST_F(Applying, AProducerMayBeClosedBeforeItIsForgotten) {
+// The leader chose the producer to evict before it had applied the close.
+TEST_F(ApplierTest, ToleratesEvictionOfClosedProducer) {
     options.simulated = true;
     options.state_limits.producers_max = 2;
     start();
@@ -77,7 +76,7 @@ TEST_F(Applying, AProducerMayBeClosedBeforeItIsForgotten) {
     EXPECT_NE(applier->state().find("new"), nullptr);
 }
 
-TEST_F(Applying, WhatWasReadBeforeASnapshotCameIsNotAppliedToIt) {
+TEST_F(ApplierTest, DiscardsEntriesReadBeforeSnapshotInstall) {
     start();
     write(log.open_producer("a"));
     State installed(options.state_limits, write(log.open_producer("b")), 1);
@@ -89,8 +88,8 @@ TEST_F(Applying, WhatWasReadBeforeASnapshotCameIsNotAppliedToIt) {
     EXPECT_EQ(applier->state().producer_count(), 1u);
 }
 
-// Its file would take the place of the one that the installer has named.
-TEST_F(Applying, NoStateIsSavedWhereASnapshotIsBeingInstalled) {
+// The saved state file would overwrite the file that the installer has put in place.
+TEST_F(ApplierTest, SkipsSaveAtIndexBeingInstalled) {
     start();
     applier->skip_save_at(write_archive().index);
     run();
@@ -100,7 +99,7 @@ TEST_F(Applying, NoStateIsSavedWhereASnapshotIsBeingInstalled) {
     EXPECT_EQ(take_saved_index(), end.index);
 }
 
-TEST_F(Applying, TheSameHoldsForASecondTry) {
+TEST_F(ApplierTest, SkipsRetriedSaveAtIndexBeingInstalled) {
     start();
     fail_once(false);
     const Index at = propose_archive();
@@ -110,8 +109,8 @@ TEST_F(Applying, TheSameHoldsForASecondTry) {
     EXPECT_EQ(take_saved_index(), Index{});
 }
 
-// Else the newer archive would have no snapshot until yet another one ends.
-TEST_P(ApplyingFails, ASecondTryDoesNotDisplaceANewerArchive) {
+// Otherwise the newer archive would have no snapshot until the next archive ends.
+TEST_P(ApplierWriteFailureTest, RetryDoesNotDisplaceNewerArchive) {
     start();
     fail_once(GetParam());
     applier->turn(propose_archive());
@@ -121,8 +120,8 @@ TEST_P(ApplyingFails, ASecondTryDoesNotDisplaceANewerArchive) {
     EXPECT_EQ(take_saved_index(), newer);
 }
 
-// A full disk would hold up every stop for as long as a stop may take.
-TEST_P(ApplyingFails, AStopDoesNotWaitForASecondTry) {
+// Otherwise a full disk would delay every shutdown until the shutdown timeout.
+TEST_P(ApplierWriteFailureTest, ShutdownDoesNotWaitForRetry) {
     start();
     fail_once(GetParam());
     applier->turn(propose_archive());
@@ -134,7 +133,7 @@ TEST_P(ApplyingFails, AStopDoesNotWaitForASecondTry) {
 }
 
 // Otherwise there would be no snapshots or backups, and the log would grow without bound.
-TEST_F(Applying, StateFilesAreWrittenWhileTheStoreKeepsFailing) {
+TEST_F(ApplierTest, StateFilesAreWrittenWhileTheStoreKeepsFailing) {
     start();
     store.fail_at(1, true);
     for (int i = 0; i < 3; ++i) {
@@ -146,7 +145,7 @@ TEST_F(Applying, StateFilesAreWrittenWhileTheStoreKeepsFailing) {
     EXPECT_TRUE(has_logged("state_store_failed"));
 }
 
-TEST_F(Applying, WithoutAStoreTheStateStaysInMemory) {
+TEST_F(ApplierTest, KeepsStateInMemoryWithoutStore) {
     options.store_factory = nullptr;
     start();
     write(log.open_producer("jobs"));
@@ -158,7 +157,7 @@ TEST_F(Applying, WithoutAStoreTheStateStaysInMemory) {
     EXPECT_TRUE(applier->is_flushed());
 }
 
-TEST_F(Applying, AStoreOfAnotherClusterOrAnotherLogIsNotTaken) {
+TEST_F(ApplierTest, RejectsStoreOfDifferentClusterOrLog) {
     start();
     write(log.open_producer("jobs"));
     stop_cleanly();
@@ -166,19 +165,19 @@ TEST_F(Applying, AStoreOfAnotherClusterOrAnotherLogIsNotTaken) {
 
     ++dir.identity.cluster_id.low;
     EXPECT_EQ(load().state.applied(), Index{});
-    EXPECT_TRUE(has_logged("it is of cluster")) << logged;
+    EXPECT_TRUE(has_logged("the store belongs to cluster")) << logged;
 
     LogComponents other;
     other.store.copy_from(store);
     other.write(other.log.open_producer("mail"));
     const Result<LoadedState> result = other.try_load();
     ASSERT_FALSE(result);
-    EXPECT_NE(result.error().message.find("the log has another entry there"), std::string::npos);
+    EXPECT_NE(result.error().message.find("the log has a different entry at that index"), std::string::npos);
 }
 
-// No snapshot has these archives. To apply many of them again makes a start slow, and the next one that ends
-// brings a snapshot too, if one ever ends.
-TEST_F(Applying, AStartAppliesManyArchivesAgainOnlyIfNobodyWrites) {
+// No snapshot covers these archives. Replaying many of them slows down startup, and on an active log the next
+// completed archive produces a snapshot anyway.
+TEST_F(ApplierTest, StartupReplaysManyArchivesOnlyIfLogIsIdle) {
     start();
     for (int i = 0; i < 3; ++i) write_archive();
     write(log.add(EntryKind::noop, {}));
@@ -190,7 +189,7 @@ TEST_F(Applying, AStartAppliesManyArchivesAgainOnlyIfNobodyWrites) {
     EXPECT_EQ(load().state.point(), end);
 }
 
-TEST_F(Applying, ManyEntriesBehindTheStoredStateMeanThatSomebodyWrites) {
+TEST_F(ApplierTest, ManyEntriesAfterStoredStateCountAsActiveLog) {
     start();
     for (int i = 0; i < 3; ++i) write_archive();
     const LogPoint stored = write(log.add(EntryKind::noop, {}));
@@ -199,7 +198,7 @@ TEST_F(Applying, ManyEntriesBehindTheStoredStateMeanThatSomebodyWrites) {
     EXPECT_EQ(load().state.point(), stored);
 }
 
-TEST_F(Applying, AStartAppliesFewArchivesAgainUnlessTheSnapshotsStateIsLost) {
+TEST_F(ApplierTest, StartupReplaysFewArchivesUnlessSnapshotStateIsLost) {
     start();
     write_archive();
     write(log.records(1, 4));
@@ -209,8 +208,8 @@ TEST_F(Applying, AStartAppliesFewArchivesAgainUnlessTheSnapshotsStateIsLost) {
     EXPECT_EQ(load().state.point(), end);
 }
 
-// Or a member that is killed again and again would hardly ever begin a snapshot.
-TEST_F(Applying, AStateThatStandsAtAnArchivesEndIsSavedAtTheStart) {
+// Otherwise a member that is killed repeatedly would rarely start a snapshot.
+TEST_F(ApplierTest, StartupSavesStateAtArchiveBoundary) {
     start();
     for (int i = 0; i < 3; ++i) write_archive();
     stop_cleanly();
@@ -220,15 +219,16 @@ TEST_F(Applying, AStateThatStandsAtAnArchivesEndIsSavedAtTheStart) {
     EXPECT_EQ(take_saved_index(), end.index);
 }
 
-// The entry that raised the level lies before the stored state, so nothing else would stop an older program.
-TEST_F(Applying, AStoreOfANewerLevelEndsTheStart) {
+// The entry that raised the feature level precedes the stored state, so no other check would stop an older
+// version.
+TEST_F(ApplierTest, StartupExitsOnStoreWithNewerFeatureLevel) {
     const State newer(options.state_limits, write(log.records(1, 4)), feature_level_max() + 1);
     ASSERT_TRUE(store_factory.open().value()->write(newer.encode()));
     ASSERT_FALSE(rig.world->machine().run([&] { load(); }));
     EXPECT_EQ(rig.world->exit_status()->code, ExitCode::too_new) << rig.failure_message();
 }
 
-TEST_F(Applying, ASnapshotWhoseStateIsOfAnotherEntryEndsTheStart) {
+TEST_F(ApplierTest, StartupExitsIfSnapshotStateIsForDifferentEntry) {
     const State earlier(options.state_limits, write(log.records(1, 4)), 1);
     snapshot::MemoryStore content;
     ASSERT_TRUE(content.write(earlier.encode()));
@@ -239,7 +239,7 @@ TEST_F(Applying, ASnapshotWhoseStateIsOfAnotherEntryEndsTheStart) {
     dir.base = write(log.records(1, 4));
     ASSERT_FALSE(rig.world->machine().run([&] { load(); }));
     EXPECT_EQ(rig.world->exit_status()->code, ExitCode::damaged);
-    EXPECT_NE(rig.failure_message().find("it stands at another entry"), std::string::npos)
+    EXPECT_NE(rig.failure_message().find("the state file is for a different entry"), std::string::npos)
         << rig.failure_message();
 }
 

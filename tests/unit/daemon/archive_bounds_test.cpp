@@ -1,5 +1,4 @@
-// Where archives end is a function of the log alone (H13): the same whatever the batches look like, wherever
-// a member was restarted, and compared with a model that counts over the whole log in the plainest way.
+// Tests that archive boundaries depend only on the log (H13), regardless of batch sizes and restarts.
 #include "daemon/state/archive_bounds.h"
 
 #include <gtest/gtest.h>
@@ -17,7 +16,7 @@ constexpr StateLimits kBoundsLimits{.producers_max = 8,
                                     .producer_idle_ms = 100,
                                     .archive = {.bytes = 1000, .entries = 8, .marks_max = 100}};
 
-TEST(ArchiveBounds, AnArchiveEndsWithTheEntryThatReachesTheBytes) {
+TEST(ArchiveBounds, ArchiveEndsAtByteLimit) {
     StateLog log;
     State state(kBoundsLimits, LogPoint{}, 3);
     EXPECT_FALSE(apply(state, log.records(2, 400)).ends_archive);
@@ -26,19 +25,19 @@ TEST(ArchiveBounds, AnArchiveEndsWithTheEntryThatReachesTheBytes) {
     EXPECT_TRUE(apply(state, log.add(EntryKind::noop, {})).ends_archive);
     EXPECT_EQ(state.archives().open(), OpenArchive{});
     EXPECT_EQ(state.archives().marks().back(), (ArchiveMark{Index{4}, Lsn{4}, 1000, 1095, 999}));
-    EXPECT_TRUE(apply(state, log.records(9, 904)).ends_archive);  // one entry of exactly the bytes
+    EXPECT_TRUE(apply(state, log.records(9, 904)).ends_archive);  // one entry that exactly reaches the limit
     EXPECT_FALSE(apply(state, log.records(1, 903)).ends_archive);
     EXPECT_EQ(state.archives().bytes_total(), 1095u + 1000 + 999);
 }
 
-TEST(ArchiveBounds, AnArchiveEndsWithItsLastEntry) {
+TEST(ArchiveBounds, ArchiveEndsAtEntryLimit) {
     StateLog log;
     State state(kBoundsLimits, LogPoint{}, 1);
     for (int i = 1; i <= 16; ++i)
         EXPECT_EQ(apply(state, log.add(EntryKind::noop, {})).ends_archive, i % 8 == 0) << i;
 }
 
-TEST(ArchiveBounds, ACutEndsAnArchiveThatSaysSomething) {
+TEST(ArchiveBounds, SnapshotCommandEndsOnlyArchiveWithChanges) {
     StateLog log;
     State state(kBoundsLimits, LogPoint{}, 3);
     EXPECT_FALSE(apply(state, log.take_snapshot()).ends_archive);
@@ -47,16 +46,17 @@ TEST(ArchiveBounds, ACutEndsAnArchiveThatSaysSomething) {
     EXPECT_TRUE(apply(state, log.take_snapshot()).ends_archive);
     EXPECT_FALSE(apply(state, log.take_snapshot()).ends_archive);
     EXPECT_EQ(state.archives().open_first(), Index{5});
-    // No record, and all the same something that a snapshot must have.
+    // A cursor change adds no record, but a snapshot must still include it.
     EXPECT_FALSE(apply(state, log.set_cursor("reader", 3)).ends_archive);
     EXPECT_TRUE(apply(state, log.take_snapshot()).ends_archive);
 }
 
-TEST(ArchiveBounds, TheFirstArchiveBeginsBehindTheBase) {
+TEST(ArchiveBounds, FirstArchiveStartsAfterBase) {
     State state(kBoundsLimits, LogPoint{Index{70}, Term{3}, 99, Lsn{41}, 5000}, 3);
     EXPECT_EQ(state.archives().marks().front(), (ArchiveMark{Index{71}, Lsn{41}, 5000, 0, 0}));
 }
 
+/// Reference model that computes the archive boundaries by counting over the entire log.
 struct BoundsModel {
     uint64_t bytes = 0, entries = 0, changes = 0;
     std::vector<uint64_t> ends;
@@ -72,7 +72,7 @@ struct BoundsModel {
     }
 };
 
-TEST(ArchiveBounds, TheSameAsTheWholeLogSaysWhereverAMemberWasRestarted) {
+TEST(ArchiveBounds, MatchesReferenceModelAcrossRestarts) {
     uint64_t archives = 0, boundaries = 0;
     for (uint64_t seed = 1; seed <= 60; ++seed) {
         Random random(seed);
@@ -108,7 +108,7 @@ TEST(ArchiveBounds, TheSameAsTheWholeLogSaysWhereverAMemberWasRestarted) {
     EXPECT_GT(boundaries, 100u);
 }
 
-TEST(ArchiveBounds, MarksStayBoundedAndAreWhatTheStoreHas) {
+TEST(ArchiveBounds, MarksStayBoundedAndSurviveReload) {
     StateLimits limits = kBoundsLimits;
     limits.archive = {.bytes = 1, .entries = 10, .marks_max = 20};
     StateLog log;
@@ -128,8 +128,8 @@ TEST(ArchiveBounds, MarksStayBoundedAndAreWhatTheStoreHas) {
     EXPECT_EQ(loaded->digest(), state.digest());
 }
 
-// The log tells what it would have said.
-TEST(ArchiveBounds, AStoreOfAnotherFormatIsNotTaken) {
+// The state can be rebuilt from the log instead.
+TEST(ArchiveBounds, RejectsStoreWithUnknownFormat) {
     State state(kBoundsLimits, LogPoint{}, 1);
     snapshot::MemoryStore store;
     snapshot::StoreBatch batch = state.encode();

@@ -1,4 +1,4 @@
-// When a leader proposes the trims of the standing policy, and when it holds back.
+// Tests when the leader proposes the trims that the retention policy requires.
 #include <gtest/gtest.h>
 
 #include "tests/unit/daemon/fake_leader.h"
@@ -28,7 +28,8 @@ struct AutoTrimTest : testing::Test {
         change.set_hold_bytes_max(bytes_max);
         ASSERT_FALSE(harness.rpc(request).has_error());
     }
-    /// A trim is due at the next look. The others acknowledge nothing more, and n1 leads on for some seconds.
+    /// Makes a trim due at the next check and stops the followers' acknowledgments. n1 remains the leader for
+    /// several seconds.
     void stall_with_trim_due() {
         harness.options.settings.raft.election_timeout = seconds(4);
         lead();
@@ -41,7 +42,7 @@ struct AutoTrimTest : testing::Test {
     size_t archive_count() const { return harness.node().state().archives().marks().size() - 1; }
 };
 
-TEST_F(AutoTrimTest, ATrimIsNotProposedAgainWhileItIsUnderWay) {
+TEST_F(AutoTrimTest, DoesNotRepeatInFlightTrim) {
     stall_with_trim_due();
     const Index last = harness.node().core().last();
     harness.run_for(milliseconds(3500));
@@ -49,8 +50,8 @@ TEST_F(AutoTrimTest, ATrimIsNotProposedAgainWhileItIsUnderWay) {
     EXPECT_EQ(harness.node().core().last(), last + 1);
 }
 
-// The log may never be so long again as it was with that entry.
-TEST_F(AutoTrimTest, ATrimThatAnotherLeaderReplacedIsProposedAgain) {
+// After the truncation, the log may never reach the index of the overwritten trim again.
+TEST_F(AutoTrimTest, RetriesTrimOverwrittenByAnotherLeader) {
     stall_with_trim_due();
     const LogPoint common_end = harness.node().log_end();
     const Lsn first = harness.node().state().first_lsn();
@@ -67,8 +68,8 @@ TEST_F(AutoTrimTest, ATrimThatAnotherLeaderReplacedIsProposedAgain) {
     EXPECT_TRUE(harness.run_until([&] { return harness.node().state().first_lsn() > first; }));
 }
 
-// It only waits for the outcome of an append.
-TEST_F(AutoTrimTest, ALeaderThatStopsProposesNothing) {
+// The leader stays up only to wait for the outcome of an append.
+TEST_F(AutoTrimTest, DoesNotTrimDuringShutdown) {
     stall_with_trim_due();
     for (uint64_t id : {2, 3}) harness.peer(id).trailer_flags = proto::kTrailerStopping;
     harness.send_append(AppendDraft::of({"a"}));
@@ -80,8 +81,8 @@ TEST_F(AutoTrimTest, ALeaderThatStopsProposesNothing) {
     EXPECT_EQ(harness.node().core().last(), last);
 }
 
-// Two of the three clocks agree, but which is right isn't known (H9).
-TEST_F(AutoTrimTest, NothingGoesByAgeWhileOneClockDiffers) {
+// Two of the three clocks agree, but the leader cannot know which clock is right (H9).
+TEST_F(AutoTrimTest, DoesNotTrimByAgeDuringClockSkew) {
     bool is_skewed = false;
     harness.peer(3).intercept = [&](NodeHarness::FakePeer& peer, const NodeHarness::SentFrame&,
                                     const daemon::PeerMessage& message) {
@@ -98,7 +99,7 @@ TEST_F(AutoTrimTest, NothingGoesByAgeWhileOneClockDiffers) {
     harness.append_records(3);
     harness.take_snapshot();
     harness.run_for(seconds(2));
-    harness.append_records(1);  // by its time the archive is old
+    harness.append_records(1);  // this record's timestamp makes the archive old enough to trim
     is_skewed = true;
     harness.run_for(seconds(3));
     ASSERT_TRUE(harness.has_alarm("clock_skew"));
@@ -109,8 +110,8 @@ TEST_F(AutoTrimTest, NothingGoesByAgeWhileOneClockDiffers) {
     EXPECT_TRUE(harness.run_until([&] { return harness.node().state().first_lsn() > Lsn{1}; }));
 }
 
-// The policy wants nothing to go, but the operator must know what is in the way.
-TEST_F(AutoTrimTest, AHoldIsAnAlarmWhenTheDiskIsFull) {
+// No retention policy is blocked, but the operator must learn which hold prevents freeing space.
+TEST_F(AutoTrimTest, HoldRaisesAlarmWhenDiskIsFull) {
     lead();
     harness.append_records(3);
     set_hold(2);
@@ -122,8 +123,8 @@ TEST_F(AutoTrimTest, AHoldIsAnAlarmWhenTheDiskIsFull) {
     EXPECT_TRUE(harness.has_alarm("retention_held cursor=reader"));
 }
 
-// Its reader loses records, and this line is all that tells why.
-TEST_F(AutoTrimTest, AHoldThatCountsNoMoreIsAnEvent) {
+// The consumer loses records, and this event is the only explanation.
+TEST_F(AutoTrimTest, ExceededHoldLogsEvent) {
     harness.options.state_limits.archive.entries = 8;
     lead();
     harness.append_records(1);
@@ -134,8 +135,8 @@ TEST_F(AutoTrimTest, AHoldThatCountsNoMoreIsAnEvent) {
     EXPECT_EQ(harness.count_events("hold_over cursor=reader"), 1);
 }
 
-// Each second would have an archive of its own.
-TEST_F(AutoTrimTest, AnArchiveIsEndedEightTimesWithinTheAge) {
+// Otherwise the leader would create a new archive every second.
+TEST_F(AutoTrimTest, EndsEightArchivesPerRetentionAge) {
     lead();
     set_retention(0, 24'000);
     harness.take_snapshot();
@@ -147,8 +148,8 @@ TEST_F(AutoTrimTest, AnArchiveIsEndedEightTimesWithinTheAge) {
     EXPECT_EQ(archive_count(), before + 1);
 }
 
-// A hold keeps all of them, so their number would grow by one each second.
-TEST_F(AutoTrimTest, ManySmallArchivesMakeTheNextOneWait) {
+// A hold keeps all archives, so their number would otherwise grow by one per second.
+TEST_F(AutoTrimTest, ManySmallArchivesDelayNextBoundary) {
     lead();
     harness.append_records(1);
     set_hold(1);

@@ -1,5 +1,5 @@
-// Requests for snapshots and backups that meet bad moments: each must be answered, and a backup that ends
-// must give up its place and its files.
+// Tests snapshot and backup requests under failures. Every request must get a response, and a backup that
+// ends must release its slot and its files.
 #include "daemon/clients/backup_requests.h"
 
 #include "snapshot/archive.h"
@@ -9,8 +9,8 @@
 namespace raftd::sim {
 namespace {
 
-struct SaveRequestsTest : RequestFixture, testing::Test {
-    static constexpr uint32_t kStateFile = 2, kArchiveFile = 3;  // numbers of files
+struct BackupRequestsTest : RequestFixture, testing::Test {
+    static constexpr uint32_t kStateFile = 2, kArchiveFile = 3;  // file numbers within a backup
     std::string id_field;
 
     void SetUp() override {
@@ -26,12 +26,12 @@ struct SaveRequestsTest : RequestFixture, testing::Test {
         return "read_backup { " + id_field + " file: " + std::to_string(file) + " bytes_max: 100000 }";
     }
     testing::AssertionResult has_ended() {
-        return is_error(rpc(read_request(0)), Errc::not_found, "has ended");
+        return is_error(rpc(read_request(0)), Errc::not_found, "is no longer active");
     }
     std::string archive_path() const {
         return "/data/snapshot/" + harness.node().snapshot()->archives.front().name();
     }
-    /// Returns the stream of a request whose entry is in the log, and isn't committed.
+    /// Requests a snapshot whose entry is appended but not committed. Returns the request's stream.
     uint32_t request_stalled_snapshot() {
         hold_acks(true);
         const Index before = last();
@@ -42,16 +42,16 @@ struct SaveRequestsTest : RequestFixture, testing::Test {
     }
 };
 
-TEST_F(SaveRequestsTest, WhoWaitsForASnapshotHearsOfAHandOver) {
+TEST_F(BackupRequestsTest, LeadershipTransferFailsPendingSnapshotRequest) {
     const uint32_t stream = request_stalled_snapshot();
     ASSERT_TRUE(rpc("transfer_leader { to: 2 }").has_transfer_started());
     harness.run_for(milliseconds(1));
     ASSERT_TRUE(has_response(stream));
-    EXPECT_TRUE(is_error(wait_for_response(stream), Errc::unavailable, "another member leads"));
+    EXPECT_TRUE(is_error(wait_for_response(stream), Errc::unavailable, "the leader changed"));
 }
 
-// The entry that was to end the archive is replaced, and the log is shorter than it was.
-TEST_F(SaveRequestsTest, ALeaderDoesNotWaitForWhatItProposedInAnEarlierTerm) {
+// The entry that would have ended the archive is overwritten, and the log becomes shorter.
+TEST_F(BackupRequestsTest, LeaderDoesNotWaitForProposalFromEarlierTerm) {
     const LogPoint committed = harness.node().log_end();
     hold_acks(true);
     for (int i = 0; i < 5; ++i) harness.send_append(AppendDraft::of({"lost"}));
@@ -70,7 +70,7 @@ TEST_F(SaveRequestsTest, ALeaderDoesNotWaitForWhatItProposedInAnEarlierTerm) {
     EXPECT_EQ(rpc("take_snapshot {}").snapshot_started().index(), raw(committed.index) + 3);
 }
 
-TEST_F(SaveRequestsTest, AThousandMayWaitForASnapshot) {
+TEST_F(BackupRequestsTest, LimitsPendingSnapshotRequests) {
     uint32_t thousandth = request_stalled_snapshot();
     for (int i = 1; i < 1000; ++i) thousandth = post("take_snapshot {}");
     EXPECT_TRUE(is_error(wait_for_response(post("take_snapshot {}")), Errc::unavailable, "too many"));
@@ -78,7 +78,7 @@ TEST_F(SaveRequestsTest, AThousandMayWaitForASnapshot) {
     EXPECT_EQ(wait_for_response(thousandth).snapshot_started().index(), raw(last()));
 }
 
-TEST_F(SaveRequestsTest, WhoWaitsForASnapshotThatFailsIsToldWhy) {
+TEST_F(BackupRequestsTest, ReportsCauseOfFailedSnapshot) {
     harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
         return DiskFault{call.op == DiskOp::write && call.path.find("manifest-") != call.path.npos ? ENOSPC
                                                                                                    : 0};
@@ -91,8 +91,8 @@ TEST_F(SaveRequestsTest, WhoWaitsForASnapshotThatFailsIsToldWhy) {
         << response.error().hint();
 }
 
-// The job that is under way removes the files of the older one, and no pin can stop it any more.
-TEST_F(SaveRequestsTest, NoneBeginsWhileANewerSnapshotIsPutInForce) {
+// The running job removes the older snapshot's files, and it is too late to pin them.
+TEST_F(BackupRequestsTest, RejectsBackupWhileNewerSnapshotIsCommitted) {
     take_snapshot();
     append(1);
     harness.storage.fault_hook = [this](uint64_t, const DiskCall& call) {
@@ -102,13 +102,13 @@ TEST_F(SaveRequestsTest, NoneBeginsWhileANewerSnapshotIsPutInForce) {
     };
     const uint64_t newer = rpc("take_snapshot {}").snapshot_started().index();
     harness.run_for(milliseconds(200));
-    EXPECT_TRUE(is_error(rpc("begin_backup {}"), Errc::unavailable, "being put in force"));
+    EXPECT_TRUE(is_error(rpc("begin_backup {}"), Errc::unavailable, "a newer snapshot is being committed"));
     hang_disk(false);
     harness.run_for(milliseconds(200));
     EXPECT_EQ(rpc("begin_backup {}").backup_started().index(), newer);
 }
 
-TEST_F(SaveRequestsTest, NothingIsReadForAClientThatDoesNotTakeIt) {
+TEST_F(BackupRequestsTest, PausesReadsUnderBackpressure) {
     take_snapshot();
     begin_backup();
     harness.backpressured.insert(harness.client());
@@ -122,20 +122,20 @@ TEST_F(SaveRequestsTest, NothingIsReadForAClientThatDoesNotTakeIt) {
               harness.storage.size_of(archive_path()));
 }
 
-TEST_F(SaveRequestsTest, TooManyPartsAtOnceEndItAndEachIsAnswered) {
+TEST_F(BackupRequestsTest, TooManyQueuedReadsEndBackupAndFailEachRead) {
     take_snapshot();
     begin_backup();
-    std::vector<uint32_t> streams;  // the first one is being read, and the others wait
+    std::vector<uint32_t> streams;  // the first read is running and the others are queued
     for (size_t i = 0; i <= daemon::BackupRequests::kQueuedReadsMax; ++i)
         streams.push_back(post(read_request(kArchiveFile)));
     ASSERT_TRUE(is_error(wait_for_response(post(read_request(kArchiveFile))), Errc::bad_input,
-                         "no part of a backup"));
+                         "invalid backup read request"));
     for (uint32_t stream : streams)
-        EXPECT_TRUE(is_error(wait_for_response(stream), Errc::not_found, "has ended"));
+        EXPECT_TRUE(is_error(wait_for_response(stream), Errc::not_found, "is no longer active"));
 }
 
-// It keeps files that a trim has freed.
-TEST_F(SaveRequestsTest, OneThatIsKeptAliveEndsAllTheSame) {
+// A backup pins files that a trim would otherwise delete.
+TEST_F(BackupRequestsTest, ActiveBackupExpiresAtMaximumDuration) {
     take_snapshot();
     begin_backup();
     for (int i = 0; i < 11; ++i) {
@@ -146,8 +146,8 @@ TEST_F(SaveRequestsTest, OneThatIsKeptAliveEndsAllTheSame) {
     EXPECT_TRUE(has_ended());
 }
 
-// The hash of a state is known at its last part only, so the check has to go on from part to part.
-TEST_F(SaveRequestsTest, DamageInAnEarlierPartOfTheStateIsFoundAtTheLast) {
+// The state file's hash can be checked only at the last chunk, so it must be carried from chunk to chunk.
+TEST_F(BackupRequestsTest, DetectsStateFileCorruptionAtLastChunk) {
     take_snapshot();
     const snapshot::StateFileInfo state = harness.node().snapshot()->state;
     const auto read_in_two = [&] {
@@ -163,7 +163,7 @@ TEST_F(SaveRequestsTest, DamageInAnEarlierPartOfTheStateIsFoundAtTheLast) {
     EXPECT_TRUE(is_error(read_in_two(), Errc::damaged, state.name));
 }
 
-TEST_F(SaveRequestsTest, AFileThatCannotBeReadEndsIt) {
+TEST_F(BackupRequestsTest, UnreadableFileEndsBackup) {
     take_snapshot();
     const std::string path = archive_path();
     begin_backup();
@@ -173,13 +173,13 @@ TEST_F(SaveRequestsTest, AFileThatCannotBeReadEndsIt) {
     EXPECT_TRUE(is_error(rpc(read_request(kArchiveFile)), Errc::io, path));
     EXPECT_TRUE(has_ended());
     harness.storage.fault_hook = nullptr;
-    EXPECT_EQ(status().alarms_size(), 0) << "nothing is damaged";
+    EXPECT_EQ(status().alarms_size(), 0) << "no file is corrupt";
 
     begin_backup();
     int failed = 0;
     ASSERT_EQ(harness.storage.resize(*harness.storage.open(path, false, false, false, failed), 10), 0);
-    EXPECT_TRUE(
-        is_error(rpc(read_request(kArchiveFile)), Errc::damaged, "is shorter than the snapshot says"));
+    EXPECT_TRUE(is_error(rpc(read_request(kArchiveFile)), Errc::damaged,
+                         "is shorter than its size in the snapshot manifest"));
     EXPECT_TRUE(has_ended());
 }
 

@@ -10,7 +10,7 @@
 namespace raftd::daemon {
 namespace {
 
-// A member that is alone: it elects itself, and every write is durable at once.
+// The only member of a cluster. It elects itself, and every write is durable immediately.
 class LoneReplica {
 public:
     LoneReplica() : replica_(make_core(), LogPoint{}, ConfigHistory({ClusterConfig{}}), 4096, true) {}
@@ -58,8 +58,8 @@ TEST(BlackBox, ReplaysToTheSameState) {
     EXPECT_GE(*replayed, lines.size());
 }
 
-// Without a bound the box would eat the memory of a member that runs for months.
-TEST(BlackBox, KeepsABoundedPartAndStillReplays) {
+// Without a bound, the black box would exhaust the memory of a long-running member.
+TEST(BlackBox, BoundsEventCountAndStillReplays) {
     LoneReplica node;
     node.run(60'000);
     std::vector<std::byte> box = node.replica().black_box().bytes();
@@ -69,8 +69,8 @@ TEST(BlackBox, KeepsABoundedPartAndStillReplays) {
     EXPECT_LE(*replayed, 3 * 8192u);
 }
 
-// Few events can be large ones: a leader proposes thousands of entries at once.
-TEST(BlackBox, IsBoundedInBytesToo) {
+// A single event can be large, because a leader may propose thousands of entries at once.
+TEST(BlackBox, BoundsSizeInBytes) {
     LoneReplica node;
     BlackBox box(true);
     const std::vector<raft::EntryMeta> entries(10'000, {{Term{1}, Index{1}}, 96, nullptr});
@@ -81,24 +81,24 @@ TEST(BlackBox, IsBoundedInBytesToo) {
     EXPECT_LT(box.bytes().size(), 17u << 20);
 }
 
-// A check may fail before the first event, and then there is nothing to replay.
-TEST(BlackBox, IsEmptyWhenItIsOffOrHasSeenNothing) {
+// A check may fail before the first event is recorded.
+TEST(BlackBox, IsEmptyWhenDisabledOrWithoutEvents) {
     for (const bool on : {false, true}) EXPECT_TRUE(BlackBox(on).bytes().empty());
 }
 
-TEST(BlackBox, ADamagedEventIsRefused) {
+TEST(BlackBox, RejectsCorruptEvent) {
     LoneReplica node;
     node.replica().step(node.now(), raft::ev::Tick{});
     std::vector<std::byte> box = node.replica().black_box().bytes();
     box.back() ^= std::byte{1};
     const auto replayed = replay(box, [](const std::string&) {});
     ASSERT_FALSE(replayed);
-    EXPECT_EQ(replayed.error().message, "the black box holds an event that can't be read");
+    EXPECT_EQ(replayed.error().message, "cannot decode an event in the black box");
 }
 
 Replica* failing_replica = nullptr;
 void replay_on_check_failure(std::string_view) {
-    set_check_hook(nullptr);  // the check fails once more in the replay, and ends the process there
+    set_check_hook(nullptr);  // the check fails again during the replay and aborts the process
     auto replayed = replay(failing_replica->black_box().bytes(), [](const std::string&) {});
     std::fprintf(stderr, "the replay ended without a failure: %d\n", replayed.has_value());
 }
@@ -111,18 +111,17 @@ void trigger_check_failure() {
     node.replica().step(node.now(), raft::ev::Propose{{&invalid, 1}});
 }
 
-// The point of it: what failed once fails again, in the same check.
-TEST(BlackBoxDeathTest, AFailedCheckFailsAgainInTheReplay) {
+TEST(BlackBoxDeathTest, ReplayReproducesCheckFailure) {
     EXPECT_DEATH(trigger_check_failure(), "^[^\n]*check failed: raw.entry.id.index.[^\n]*\n$");
 }
 
-TEST(BlackBox, DamagedOnesAreRefused) {
+TEST(BlackBox, RejectsTruncatedOrCorruptFile) {
     LoneReplica node;
     node.run(200);
     std::vector<std::byte> box = node.replica().black_box().bytes();
     for (size_t length = 0; length < box.size(); length += 1 + length / 50) {
         auto truncated = replay(ByteView(box).first(length), [](const std::string&) {});
-        EXPECT_TRUE(!truncated || length > 16);  // cut between two events: a shorter box
+        EXPECT_TRUE(!truncated || length > 16);  // truncation between two events leaves a valid black box
     }
     box[20] ^= std::byte{1};
     EXPECT_FALSE(replay(box, [](const std::string&) {}));

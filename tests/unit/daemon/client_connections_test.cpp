@@ -1,5 +1,5 @@
-// Connections of clients: which frames end one, who makes way for whom, what is kept free for operators, and
-// what a member remembers of the certificates that it was shown.
+// Tests client connections: invalid frames, eviction order, capacity reserved for administrators, and the
+// tracking of expiring certificates.
 #include "daemon/clients/deferred_refusals.h"
 #include "tests/unit/daemon/request_fixture.h"
 
@@ -10,7 +10,7 @@ struct ClientConnectionsTest : RequestFixture, testing::Test {
     using Type = proto::FrameType;
     using Code = proto::AppendCode;
     static constexpr int64_t kDaySeconds = 86'400;
-    uint64_t last_conn_id = 5000;  // above those of the stage
+    uint64_t last_conn_id = 5000;  // above the ids that the harness uses
 
     bool closes_on_frame(io::ConnId conn, const Slice& frame) {
         harness.deliver(conn, frame, false);
@@ -25,7 +25,7 @@ struct ClientConnectionsTest : RequestFixture, testing::Test {
         EXPECT_FALSE(closes_on_frame(conn, message_frame(Type::hello, 0, client_hello())));
         return conn;
     }
-    /// The clients that an alarm names, each with a space behind it.
+    /// Returns the clients that have a certificate expiry alarm, each followed by a space.
     std::string expiring_clients() {
         const std::string prefix = "client_certificate_ends client=";
         const pb::Status response = status();
@@ -36,8 +36,9 @@ struct ClientConnectionsTest : RequestFixture, testing::Test {
     }
 };
 
-// A client must not be able to speak as a member, and one without rights mustn't stay to try on.
-TEST_F(ClientConnectionsTest, AFrameThatNoClientSendsEndsIt) {
+// A client must not be able to act as a member, and a client without permissions must not be able to keep
+// trying.
+TEST_F(ClientConnectionsTest, NonClientFrameClosesConnection) {
     start_as_leader();
     const Principal unprivileged{.cluster = harness.genesis.cluster_id, .permissions = {}, .name = "nobody"};
     for (uint16_t number = 1; number <= static_cast<uint16_t>(Type::response) + 1; ++number) {
@@ -51,7 +52,7 @@ TEST_F(ClientConnectionsTest, AFrameThatNoClientSendsEndsIt) {
     }
 }
 
-TEST_F(ClientConnectionsTest, AMemberIsNotTakenForAClient) {
+TEST_F(ClientConnectionsTest, ClosesClientConnectionThatClaimsMemberId) {
     start_as_leader();
     pb::Hello hello = client_hello();
     hello.set_node_id(2);
@@ -61,7 +62,7 @@ TEST_F(ClientConnectionsTest, AMemberIsNotTakenForAClient) {
     EXPECT_TRUE(harness.unhandled.empty());
 }
 
-TEST_F(ClientConnectionsTest, AnAppendThatContradictsItselfStaysOutOfTheLog) {
+TEST_F(ClientConnectionsTest, RejectsInconsistentAppend) {
     start_as_leader();
     const Index before = last();
     AppendDraft longer = AppendDraft::of({"abc"});
@@ -71,8 +72,8 @@ TEST_F(ClientConnectionsTest, AnAppendThatContradictsItselfStaysOutOfTheLog) {
     EXPECT_EQ(last(), before);
 }
 
-// Else a client that only opens connections would push out those that are at rest.
-TEST_F(ClientConnectionsTest, WhoHasNotGreetedMakesWayFirst) {
+// Otherwise a client that only opens connections could evict idle clients.
+TEST_F(ClientConnectionsTest, EvictsConnectionWithoutHandshakeFirst) {
     harness.options.settings.limits.connections_max = 3;
     start_as_leader();
     const io::ConnId idle = harness.connect_client();
@@ -85,7 +86,7 @@ TEST_F(ClientConnectionsTest, WhoHasNotGreetedMakesWayFirst) {
     for (io::ConnId conn : {idle, next}) EXPECT_FALSE(harness.closed.contains(conn));
 }
 
-TEST_F(ClientConnectionsTest, AnOperatorAppendsThoughTheQueueIsFull) {
+TEST_F(ClientConnectionsTest, AdminCanAppendWhileQueueIsFull) {
     harness.options.settings.limits.append_queue_bytes_max = 100'000;
     start_as_leader();
     const io::ConnId admin = harness.connect_client({}, io::ConnClass::admin);
@@ -100,8 +101,8 @@ TEST_F(ClientConnectionsTest, AnOperatorAppendsThoughTheQueueIsFull) {
     EXPECT_EQ(harness.responses.appends[stream].code, Code::committed);
 }
 
-// Each takes memory until the leadership is confirmed.
-TEST_F(ClientConnectionsTest, OneClientHasHalfOfTheRefusalsThatWait) {
+// Each deferred rejection uses memory until the leadership is confirmed.
+TEST_F(ClientConnectionsTest, LimitsClientToHalfOfDeferredRejections) {
     start_as_leader();
     const AppendDraft stale = AppendDraft::of({"a"}).with_expected_lsn(7);
     uint32_t stream = 0;
@@ -115,12 +116,12 @@ TEST_F(ClientConnectionsTest, OneClientHasHalfOfTheRefusalsThatWait) {
     EXPECT_EQ(harness.append_and_wait(stale).code, Code::condition_failed);
 }
 
-// A client can't tell by itself, and many a one comes once a day.
-TEST_F(ClientConnectionsTest, ACertificateThatEndsSoonIsAnAlarmUntilItsClientHasBeenAwayForTwoDays) {
+// Clients do not notice the expiry themselves, and many connect only once a day.
+TEST_F(ClientConnectionsTest, CertificateExpiryAlarmLastsTwoDaysAfterDisconnect) {
     start_as_leader();
     connect_with_cert("stays", 10);
     connect_with_cert("fresh", 100);
-    connect_with_cert("n2", 10);  // the gate of a member
+    connect_with_cert("n2", 10);  // a member's gateway
     const io::ConnId departing = connect_with_cert("leaves", 10);
     advance_clock(seconds(3 * kDaySeconds));
     disconnect(departing);

@@ -1,5 +1,5 @@
-// What all clients share is limited, and no client can use it up for the others: each limit of [limits], what
-// a client that reaches it is told, and that all others go on.
+// Tests the limits in [limits]: the error that a client gets at each limit, and that no client can exhaust a
+// shared resource for the others.
 #include <gtest/gtest.h>
 
 #include "daemon/clients/quota.h"
@@ -12,19 +12,19 @@ namespace {
 using proto::AppendCode;
 using proto::FrameType;
 
-TEST(Shares, NoClientTakesMoreThanItLeaves) {
+TEST(ClientQuota, LimitsClientToHalfOfCapacity) {
     for (const uint64_t max : {1, 2, 4, 7, 1024}) {
         uint64_t used = 0;
         while (daemon::has_capacity({used, used, max}, false)) ++used;
         EXPECT_EQ(used, (max + 1) / 2) << max;
-        EXPECT_EQ(daemon::has_capacity({0, used, max}, false), used < max) << "a newcomer";
+        EXPECT_EQ(daemon::has_capacity({0, used, max}, false), used < max) << "a new client";
         EXPECT_TRUE(daemon::has_capacity({3, max, max}, true)) << "an admin";
         EXPECT_FALSE(daemon::has_capacity({0, max, max}, false));
         EXPECT_FALSE(daemon::has_capacity({0, max + daemon::kAdminReserve, max}, true));
     }
 }
 
-struct LimitsTest : testing::Test {
+struct ClientLimitsTest : testing::Test {
     NodeHarness harness;
 
     void start() {
@@ -37,7 +37,7 @@ struct LimitsTest : testing::Test {
         request.mutable_status();
         return harness.rpc(request).status();
     }
-    /// How the tail ended; nothing: it didn't.
+    /// Opens a tail. Returns the code with which it ended, or std::nullopt if it is still open.
     std::optional<proto::TailCode> open_tail(io::ConnId conn, uint32_t stream) {
         const proto::TailOpen open{sizeof open, proto::kTailFollow, proto::TailFrom::first, 0, 0, 0,
                                    1u << 20};
@@ -52,7 +52,7 @@ struct LimitsTest : testing::Test {
                 return end.code;
         return std::nullopt;
     }
-    /// What a new connection is told; empty: welcome.
+    /// Returns the message with which the connection was rejected, or an empty string if it was accepted.
     std::string reject_message(io::ConnId conn) {
         harness.run_for(milliseconds(2));
         for (const NodeHarness::SentFrame& sent : harness.unhandled)
@@ -65,7 +65,7 @@ struct LimitsTest : testing::Test {
     }
 };
 
-TEST_F(LimitsTest, TailsMax) {
+TEST_F(ClientLimitsTest, EnforcesTailsMax) {
     harness.options.settings.limits.tails_max = 4;
     start();
     const io::ConnId greedy = harness.client(), other = harness.connect_client();
@@ -75,7 +75,7 @@ TEST_F(LimitsTest, TailsMax) {
     }
     EXPECT_EQ(open_tail(other, 1), std::nullopt);
     EXPECT_EQ(status().tails(), 3u);
-    // What is closed is there again, and an operator needn't wait for that.
+    // Closing a tail frees its slot. An administrator gets a slot even at the limit.
     const io::ConnId third = harness.connect_client(), fourth = harness.connect_client();
     EXPECT_EQ(open_tail(third, 1), std::nullopt);
     EXPECT_EQ(open_tail(fourth, 1), proto::TailCode::busy);
@@ -87,7 +87,7 @@ TEST_F(LimitsTest, TailsMax) {
     EXPECT_EQ(open_tail(fourth, 2), std::nullopt);
 }
 
-TEST_F(LimitsTest, ConnectionsMax) {
+TEST_F(ClientLimitsTest, EnforcesConnectionsMax) {
     harness.options.settings.limits.connections_max = 8;
     start();
     std::vector<io::ConnId> silent;
@@ -103,17 +103,17 @@ TEST_F(LimitsTest, ConnectionsMax) {
     EXPECT_TRUE(harness.closed.contains(late));
     EXPECT_EQ(reject_message(harness.connect_client({}, io::ConnClass::admin)), "");
     EXPECT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, AppendCode::committed);
-    // Who has been silent for long, and has nothing under way, makes way for who comes.
+    // A new connection evicts connections that have long been idle and have no request in progress.
     harness.run_for(seconds(11));
     harness.closed.clear();
     EXPECT_EQ(harness.append_and_wait(AppendDraft::of({"b"})).code, AppendCode::committed);
     EXPECT_EQ(reject_message(harness.connect_client()), "");
-    EXPECT_EQ(harness.closed.size(), 2u) << "the admin has a place of theirs, too";
-    EXPECT_FALSE(harness.closed.contains(silent[0])) << "it follows the log";
+    EXPECT_EQ(harness.closed.size(), 2u) << "the admin connection also counts toward the limit";
+    EXPECT_FALSE(harness.closed.contains(silent[0])) << "this connection has an open tail";
     EXPECT_FALSE(harness.closed.contains(harness.client()));
 }
 
-TEST_F(LimitsTest, OneCertificateDoesNotTakeAllConnections) {
+TEST_F(ClientLimitsTest, OneCertificateCannotUseAllConnections) {
     harness.options.settings.limits.connections_max = 8;
     start();
     std::vector<std::string> rejections;
@@ -122,7 +122,7 @@ TEST_F(LimitsTest, OneCertificateDoesNotTakeAllConnections) {
     EXPECT_EQ(std::count(rejections.begin(), rejections.end(), ""), 4);
     EXPECT_EQ(rejections.back(), "has too many connections");
     EXPECT_EQ(reject_message(harness.connect_client(make_principal("other"))), "");
-    // When all are taken, one that has a connection gets no other, and so ends no silent one for nothing.
+    // At the limit, a client that is already connected is rejected without evicting an idle connection.
     while (reject_message(harness.connect_client()).empty()) {
     }
     harness.run_for(seconds(11));
@@ -133,7 +133,7 @@ TEST_F(LimitsTest, OneCertificateDoesNotTakeAllConnections) {
     EXPECT_TRUE(harness.closed.contains(extra));
 }
 
-TEST_F(LimitsTest, WhoNeverGreetsIsHungUpOn) {
+TEST_F(ClientLimitsTest, ClosesConnectionAfterHandshakeTimeout) {
     start();
     const io::ConnId silent = harness.open_client_connection();
     harness.run_for(seconds(4));
@@ -143,7 +143,7 @@ TEST_F(LimitsTest, WhoNeverGreetsIsHungUpOn) {
     EXPECT_FALSE(harness.closed.contains(harness.client()));
 }
 
-TEST_F(LimitsTest, AppendQueueBytesMax) {
+TEST_F(ClientLimitsTest, EnforcesAppendQueueBytesMax) {
     harness.options.settings.limits.append_queue_bytes_max = 100'000;
     start();
     const io::ConnId greedy = harness.client();
@@ -154,11 +154,11 @@ TEST_F(LimitsTest, AppendQueueBytesMax) {
     EXPECT_FALSE(harness.paused.contains(greedy));
     const uint32_t second = harness.send_append(large);
     harness.run_for(milliseconds(1));
-    EXPECT_TRUE(harness.paused.contains(greedy)) << "it has more than is left to all others";
-    const uint32_t third = harness.send_append(large);  // this one was on its way
+    EXPECT_TRUE(harness.paused.contains(greedy)) << "the client uses more than the remaining capacity";
+    const uint32_t third = harness.send_append(large);  // already in flight when reading was paused
     harness.run_for(milliseconds(1));
     EXPECT_EQ(harness.responses.appends.at(third).code, AppendCode::busy);
-    // Somebody else still finds room.
+    // Another client can still append.
     const io::ConnId other = harness.connect_client();
     harness.deliver(other, small.frame(700), false);
     harness.run_for(milliseconds(1));
@@ -170,8 +170,8 @@ TEST_F(LimitsTest, AppendQueueBytesMax) {
     EXPECT_TRUE(harness.paused.empty());
 }
 
-// Questions that wait for the others to answer: each takes memory, and some have long answers.
-TEST_F(LimitsTest, QuestionsUnderWay) {
+// Each request that waits for the followers uses memory, and some have large responses.
+TEST_F(ClientLimitsTest, PausesClientWithTooManyPendingRequests) {
     start();
     for (uint64_t id : {2, 3}) harness.peer(id).mute = true;
     pb::Request cursors;
@@ -188,8 +188,8 @@ TEST_F(LimitsTest, QuestionsUnderWay) {
     EXPECT_TRUE(harness.paused.empty());
 }
 
-// Each reads from disk.
-TEST_F(LimitsTest, QuestionsAboutOldEntries) {
+// Each query reads from disk.
+TEST_F(ClientLimitsTest, LimitsOldEntryQueriesPerClient) {
     start();
     ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, AppendCode::committed);
     const io::ConnId other = harness.connect_client();
@@ -207,8 +207,8 @@ TEST_F(LimitsTest, QuestionsAboutOldEntries) {
     EXPECT_FALSE(is_refused(900));
 }
 
-// A backup keeps files that would go, and a thread busy.
-TEST_F(LimitsTest, SavesUnderWay) {
+// A backup pins files and keeps a thread busy.
+TEST_F(ClientLimitsTest, LimitsConcurrentBackupsPerClient) {
     start();
     ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, AppendCode::committed);
     pb::Request snapshot_request, begin;
@@ -228,7 +228,7 @@ TEST_F(LimitsTest, SavesUnderWay) {
     EXPECT_EQ(start_backups_as("other"), 1);
 }
 
-TEST_F(LimitsTest, ReadersLeaveCursorsToAdmins) {
+TEST_F(ClientLimitsTest, ReservesCursorsForAdmins) {
     harness.options.state_limits.retention.cursors_max = 100;
     start();
     ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, AppendCode::committed);
@@ -244,32 +244,32 @@ TEST_F(LimitsTest, ReadersLeaveCursorsToAdmins) {
     int created = 0;
     while (created < 200 && set_cursor("c" + std::to_string(created))) ++created;
     EXPECT_EQ(created, 99);
-    EXPECT_TRUE(set_cursor("c1")) << "it moves one that it has";
+    EXPECT_TRUE(set_cursor("c1")) << "moving an existing cursor is still allowed";
     harness.reconnect_client(make_principal("operator"));
     EXPECT_TRUE(set_cursor("mine"));
     EXPECT_FALSE(set_cursor("another"));
 }
 
-TEST(StartUp, ACertificateOfSomebodyElseIsRefused) {
+TEST(StartupCertificate, RejectsCertificateOfDifferentIdentity) {
     const ClusterId cluster{1, 2};
     const snapshot::Identity me{
         .cluster_id = cluster, .cluster_name = "demo", .id = NodeId{1}, .name = "n1", .incarnation = {}};
     EXPECT_TRUE(daemon::check_certificate(me, {.cluster = cluster, .member = NodeId{1}}, "/n1/tls"));
     const auto check_error = [&](const Principal& principal) {
         const auto checked = daemon::check_certificate(me, principal, "/n1/tls");
-        return checked ? std::string("taken") : checked.error().message;
+        return checked ? std::string("accepted") : checked.error().message;
     };
     EXPECT_EQ(check_error({.cluster = cluster, .member = NodeId{2}}),
-              "/n1/tls: the certificate is that of the member with id 2, and this is n1 with id 1");
-    EXPECT_EQ(check_error({.cluster = {1, 3}, .member = NodeId{1}}).find("taken"), std::string::npos);
+              "/n1/tls: the certificate belongs to the member with id 2, but this member is n1 with id 1");
+    EXPECT_EQ(check_error({.cluster = {1, 3}, .member = NodeId{1}}).find("accepted"), std::string::npos);
     EXPECT_NE(check_error({.cluster = {1, 3}, .member = NodeId{1}}).find("of another cluster"),
               std::string::npos);
     EXPECT_NE(check_error({.cluster = cluster, .name = "ingest"}).find("client ingest"), std::string::npos);
 }
 
-// What gets into the log must be what was checked: a newer member would apply the rest, and one that can't
-// read the entry at all ends.
-TEST_F(LimitsTest, FieldsThatThisVersionDoesntKnowStayOutOfTheLog) {
+// Only validated fields may reach the log. A newer member would apply the unknown fields, and a member that
+// cannot parse the entry would exit.
+TEST_F(ClientLimitsTest, StripsUnknownFieldsFromCommands) {
     start();
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
@@ -281,8 +281,9 @@ TEST_F(LimitsTest, FieldsThatThisVersionDoesntKnowStayOutOfTheLog) {
     EXPECT_FALSE(harness.exit_status()) << harness.exit_status()->message;
 }
 
-// The fixed part of a frame may be longer, for newer clients. What is in it must not stay with the record.
-TEST_F(LimitsTest, AnAppendKeepsNoMoreMemoryThanItsRecord) {
+// Newer clients may send a longer fixed part in a frame. The extra bytes must not stay in memory with the
+// record.
+TEST_F(ClientLimitsTest, AppendDoesNotRetainOversizedFrame) {
     start();
     const AppendDraft draft = AppendDraft::of({std::string(70'000, 'x')});
     const Slice frame = draft.frame(1);

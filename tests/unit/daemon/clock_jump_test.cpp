@@ -1,4 +1,4 @@
-// A clock that jumps, and what it does to the log's time, to alarms and to records that go by their age.
+// Tests how a wall clock jump affects log time, alarms and age-based retention.
 #include <gtest/gtest.h>
 
 #include "tests/unit/daemon/node_harness.h"
@@ -8,8 +8,8 @@ namespace {
 
 constexpr int64_t kDayMs = 24ll * 3600 * 1000;
 
-/// A member without others: nobody says that its clock is wrong.
-struct AloneTest : testing::Test {
+/// A single-member cluster, in which no peer can detect a wrong clock.
+struct ClockJumpTest : testing::Test {
     NodeHarness harness{1};
 
     void SetUp() override {
@@ -28,11 +28,11 @@ struct AloneTest : testing::Test {
     }
 };
 
-TEST_F(AloneTest, SaysThatTheLogsTimeIsAhead) {
+TEST_F(ClockJumpTest, RaisesAlarmWhileLogTimeIsAhead) {
     append();
     set_clock(30 * kDayMs);
     append();
-    EXPECT_EQ(current_alarm(), "") << "the clock says the same";
+    EXPECT_EQ(current_alarm(), "") << "the clock matches the log time";
     set_clock(0);
     EXPECT_EQ(current_alarm(), "log_time_ahead by=30d");
     set_clock(28 * kDayMs);
@@ -40,11 +40,11 @@ TEST_F(AloneTest, SaysThatTheLogsTimeIsAhead) {
     set_clock(30 * kDayMs - 65 * 60'000);
     EXPECT_EQ(current_alarm(), "log_time_ahead by=70m");
     set_clock(30 * kDayMs);
-    EXPECT_EQ(current_alarm(), "") << "it has caught up";
+    EXPECT_EQ(current_alarm(), "") << "the clock has caught up";
 }
 
-// A machine that was off for long, and whose clock is set right a moment after its start.
-TEST_F(AloneTest, ARecordGetsNoOlderByAJumpOfTheClock) {
+// Simulates a machine that was off for a long time and whose clock is corrected shortly after it starts.
+TEST_F(ClockJumpTest, ForwardJumpDoesNotAgeRecords) {
     pb::Request policy;
     policy.mutable_change_retention()->set_age_ms(60'000);
     ASSERT_TRUE(harness.rpc(policy).has_retained());
@@ -55,7 +55,7 @@ TEST_F(AloneTest, ARecordGetsNoOlderByAJumpOfTheClock) {
     EXPECT_EQ(harness.node().state().first_lsn(), Lsn{1});
     append();
     harness.run_for(seconds(20));
-    EXPECT_EQ(harness.node().state().first_lsn(), Lsn{2}) << "the first one is 73 s old";
+    EXPECT_EQ(harness.node().state().first_lsn(), Lsn{2}) << "the first record is 73 s old";
     harness.run_for(seconds(60));
     EXPECT_EQ(harness.node().state().first_lsn(), Lsn{3});
 }

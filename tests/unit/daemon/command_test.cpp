@@ -1,5 +1,5 @@
-// H17: an entry that this version doesn't know may change the state of the others. A member that went on
-// would have another state than they, so it ends before it applies the entry.
+// H17: an entry that this version does not support may change the state of other members. To avoid diverging,
+// a member exits before it applies such an entry.
 #include <gtest/gtest.h>
 
 #include "tests/support/hex.h"
@@ -8,7 +8,7 @@
 namespace raftd::sim {
 namespace {
 
-/// How a member ends that is given this as a committed entry; nothing: it goes on.
+/// Commits the entry on a follower. Returns the follower's exit code, or std::nullopt if it keeps running.
 std::optional<ExitCode> exit_code_for_entry(EntryKind kind, const std::string& body) {
     NodeHarness harness;
     FakeLeader leader(harness);
@@ -31,22 +31,22 @@ std::string serialize_command(const pb::Request& request) {
     return daemon::command_of(request).SerializeAsString();
 }
 
-TEST(Commands, OnlyWhatIsKnownIsApplied) {
+TEST(Commands, UnsupportedEntryStopsMember) {
     pb::Request known, higher, query;
-    known.mutable_open_producer()->set_name("\xff");  // a name is bytes
+    known.mutable_open_producer()->set_name("\xff");  // a name need not be valid UTF-8
     EXPECT_EQ(exit_code_for_entry(EntryKind::command, serialize_command(known)), std::nullopt);
     higher.mutable_raise_feature()->set_to(1000);
     EXPECT_EQ(exit_code_for_entry(EntryKind::command, serialize_command(higher)), ExitCode::too_new);
     query.mutable_status();
     EXPECT_EQ(exit_code_for_entry(EntryKind::command, serialize_command(query)), ExitCode::too_new);
-    // Request number 999, without content.
+    // An empty request with field number 999.
     EXPECT_EQ(exit_code_for_entry(EntryKind::command, std::string("\x0a\x03\xba\x3e\x00", 5)),
               ExitCode::too_new);
     EXPECT_EQ(exit_code_for_entry(EntryKind::command, "nonsense"), ExitCode::too_new);
     EXPECT_EQ(exit_code_for_entry(EntryKind{5}, ""), ExitCode::too_new);
 }
 
-/// One of each kind, with all that it can have.
+/// Returns one command of each kind, with all fields set.
 std::vector<pb::Command> sample_commands() {
     std::vector<pb::Command> commands;
     const auto add = [&commands]() -> pb::Request& { return *commands.emplace_back().mutable_request(); };
@@ -70,8 +70,8 @@ std::vector<pb::Command> sample_commands() {
     return commands;
 }
 
-// Commands are in logs that exist: with another field number, an old entry would mean something else.
-TEST(Commands, BytesAreFixed) {
+// Existing logs contain commands, so changing a field number would change the meaning of old entries.
+TEST(Commands, EncodingMatchesGoldenFile) {
     const std::vector<std::byte> golden = read_hex("commands.hex");
     ByteView remaining(golden);
     std::set<uint32_t> kinds;
@@ -83,17 +83,17 @@ TEST(Commands, BytesAreFixed) {
         remaining = remaining.subspan(bytes.size());
     }
     EXPECT_TRUE(remaining.empty());
-    for (uint32_t kind = 16; kind < 256; ++kind) {  // each request without content; its key has two bytes
+    for (uint32_t kind = 16; kind < 256; ++kind) {  // an empty request of each kind, with a two-byte tag
         const char empty[] = {static_cast<char>((kind << 3 & 0x7f) | 0x82), static_cast<char>(kind >> 4), 0};
         pb::Command command;
         ASSERT_TRUE(command.mutable_request()->ParseFromString(std::string(empty, sizeof empty)));
         EXPECT_TRUE(!daemon::is_supported(command) || kinds.contains(kind))
-            << "kind " << kind << " isn't above";
+            << "kind " << kind << " is missing from sample_commands()";
     }
 }
 
-// A follower may not have applied the newest level, and knows only its own connections.
-TEST(Features, AreShownByTheLeaderOnly) {
+// A follower may not have applied the latest feature level, and it knows only its own connections.
+TEST(Features, FollowerRedirectsRequestToLeader) {
     NodeHarness harness;
     FakeLeader leader(harness);
     harness.start();

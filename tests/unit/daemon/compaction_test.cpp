@@ -1,5 +1,5 @@
-// How fast the log is archived: with pauses for the log's syncs, until the log has grown to twice what is to
-// stay; otherwise as fast as possible.
+// Tests compaction throttling. Archiving pauses in favor of log syncs until the log has grown to twice
+// wal_keep_bytes, and runs at full speed beyond that.
 #include <gtest/gtest.h>
 
 #include "daemon/storage/compaction_throttle.h"
@@ -13,12 +13,13 @@ using daemon::CompactionThrottle;
 constexpr uint64_t kPieceBytes = 1u << 20;
 constexpr Duration kPieceTime = milliseconds(3);
 
-struct Pace : testing::Test {
+struct CompactionThrottleTest : testing::Test {
     CompactionThrottle pace;
     CompactionThrottle::LogStats log{.written = 0, .bytes = 0, .keep_bytes = 100 * kPieceBytes};
     Instant now{seconds(5).ns};
 
-    /// Archives one piece while the log grows by `grown` and syncs for so long. Returns the pause after it.
+    /// Runs one archiving step, during which the log grows by `grown` bytes and syncs for `syncing`. Returns
+    /// the pause after the step.
     Duration archive_piece(uint64_t grown, Duration syncing = {}) {
         now = std::max(now, pace.next_step_at());
         pace.begin_step(now, log);
@@ -30,23 +31,23 @@ struct Pace : testing::Test {
     }
 };
 
-TEST_F(Pace, PausesNineTimesAsLongAsTheLogSyncedBesideAPiece) {
+TEST_F(CompactionThrottleTest, PausesNineTimesTheConcurrentSyncTime) {
     EXPECT_EQ(archive_piece(kPieceBytes, milliseconds(1)), milliseconds(9));
-    log.sync_time = log.sync_time + milliseconds(9);  // in the pause, which disturbs nobody
+    log.sync_time = log.sync_time + milliseconds(9);  // syncs during the pause do not count
     EXPECT_EQ(archive_piece(kPieceBytes, milliseconds(20)), milliseconds(180));
     EXPECT_EQ(archive_piece(kPieceBytes, seconds(20)), CompactionThrottle::kPauseMax);
     EXPECT_EQ(archive_piece(0), Duration{});
     EXPECT_EQ(pace.yields(), 3u);
 }
 
-TEST_F(Pace, PiecesAreSmallWhileThereArePauses) {
+TEST_F(CompactionThrottleTest, UsesSmallStepsWhileThrottled) {
     archive_piece(kPieceBytes, milliseconds(1));
     EXPECT_EQ(pace.step_bytes(), kPieceBytes / 4);
     archive_piece(0);
     EXPECT_EQ(pace.step_bytes(), kPieceBytes);
 }
 
-TEST_F(Pace, PausesShrinkUntilTheLogHasTwiceWhatIsToStay) {
+TEST_F(CompactionThrottleTest, PausesShrinkToZeroAtTwiceKeepBytes) {
     const auto pause_at = [this](uint64_t percent) {
         log.bytes = log.keep_bytes * percent / 100;
         return archive_piece(kPieceBytes, milliseconds(4));
@@ -56,10 +57,10 @@ TEST_F(Pace, PausesShrinkUntilTheLogHasTwiceWhatIsToStay) {
     EXPECT_EQ(pause_at(200), Duration{});
     EXPECT_EQ(pause_at(300), Duration{});
     log.keep_bytes = 0;
-    EXPECT_EQ(pause_at(0), Duration{}) << "nothing is to stay";
+    EXPECT_EQ(pause_at(0), Duration{}) << "keep_bytes is 0";
 }
 
-TEST_F(Pace, FarBehindTheLogTakesHalfOfWhatIsArchived) {
+TEST_F(CompactionThrottleTest, BacklogLimitsWritesToHalfOfArchivedBytes) {
     constexpr uint64_t kBacklogMax = 400 * kPieceBytes;
     const auto budget_with = [&](uint64_t backlog) {
         pace.update_backpressure(now, log.written, backlog, kBacklogMax);
@@ -68,7 +69,8 @@ TEST_F(Pace, FarBehindTheLogTakesHalfOfWhatIsArchived) {
     archive_piece(kPieceBytes);
     EXPECT_EQ(budget_with(kBacklogMax - 1), UINT64_MAX);
     EXPECT_EQ(budget_with(kBacklogMax), 0u);
-    EXPECT_EQ(archive_piece(kPieceBytes / 4, milliseconds(1)), Duration{}) << "clients wait for it";
+    EXPECT_EQ(archive_piece(kPieceBytes / 4, milliseconds(1)), Duration{})
+        << "clients are waiting for compaction";
     EXPECT_EQ(budget_with(kBacklogMax), kPieceBytes / 4);
     for (uint64_t excess : {CompactionThrottle::kDebtBytesMax, 100 * kPieceBytes}) {
         log.written += budget_with(kBacklogMax) + excess;
@@ -81,13 +83,13 @@ TEST_F(Pace, FarBehindTheLogTakesHalfOfWhatIsArchived) {
     EXPECT_EQ(budget_with(kBacklogMax / 2), UINT64_MAX);
 }
 
-/// A member that leads and is given 128 MB/s, and archives that.
+/// A leader that receives and archives 128 MB/s.
 struct LoadedLeader {
     NodeHarness harness;
     explicit LoadedLeader(uint64_t wal_keep_bytes) {
         harness.options.settings.snapshot.wal_keep_bytes = wal_keep_bytes;
-        harness.options.settings.log.segment_bytes = 4u
-                                                     << 20;  // a file for one large record isn't used again
+        // A segment that was created for one large record is not recycled.
+        harness.options.settings.log.segment_bytes = 4u << 20;
         harness.options.settings.log.disk_free_min = 1u << 30;
         harness.options.state_limits.archive.bytes = 4u << 20;
         harness.disk.archive_delay = kPieceTime;
@@ -108,7 +110,7 @@ struct LoadedLeader {
     }
 };
 
-TEST(Compaction, HoldsBackUnderLoadAndTheSnapshotsComeAllTheSame) {
+TEST(Compaction, ThrottlesUnderLoadAndStillTakesSnapshots) {
     LoadedLeader leader(1u << 30);
     leader.append(192);
     EXPECT_GT(leader.counter("archive_yields"), 4u);
@@ -118,7 +120,7 @@ TEST(Compaction, HoldsBackUnderLoadAndTheSnapshotsComeAllTheSame) {
     EXPECT_EQ(leader.harness.node().snapshot()->archives.size(), 12u);
 }
 
-TEST(Compaction, DoesNotPauseWhileSomebodyWaitsForASnapshot) {
+TEST(Compaction, DoesNotPauseWhileSnapshotIsRequested) {
     LoadedLeader leader(1u << 30);
     leader.append(100);
     pb::Request request;
@@ -138,14 +140,14 @@ TEST(Compaction, DoesNotPauseWhileSomebodyWaitsForASnapshot) {
     EXPECT_GT(leader.counter("archive_yields"), yields);
 }
 
-TEST(Compaction, NeverHoldsBackWhileTheLogIsTooLarge) {
+TEST(Compaction, DoesNotPauseWhileLogIsTooLarge) {
     LoadedLeader leader(1u << 20);
     leader.append(192);
     EXPECT_EQ(leader.counter("archive_yields"), 0u);
     EXPECT_GT(leader.counter("archived_bytes"), 8u << 20);
 }
 
-TEST(Compaction, ANewLevelOfCompressionCountsFromTheNextArchiveOn) {
+TEST(Compaction, NewCompressionLevelAppliesToNextArchive) {
     NodeHarness harness;
     harness.options.settings.snapshot.compression = 1;
     harness.options.state_limits.archive.bytes = 32u << 10;
@@ -165,8 +167,8 @@ TEST(Compaction, ANewLevelOfCompressionCountsFromTheNextArchiveOn) {
     EXPECT_LT(archive_bytes(), low_level_bytes * 9 / 10);
 }
 
-// The files that wait to be used again go while clients still have room.
-TEST(Compaction, OldFilesGoBeforeClientsAreRefused) {
+// Segments that are kept for recycling are deleted before the disk is too full for client appends.
+TEST(Compaction, DeletesSpareSegmentsBeforeRejectingAppends) {
     LoadedLeader leader(1u << 20);
     leader.append(192);
     leader.harness.run_for(seconds(2));

@@ -1,5 +1,5 @@
-// H12 in a whole cluster: a leader that is cut off refuses by a log that is no longer the cluster's. It must
-// not say so.
+// Tests H12 in a simulated cluster: a partitioned leader must not send rejections that are based on its stale
+// log.
 #include "tests/support/raw_client.h"
 #include "tests/support/sim_fixture.h"
 
@@ -8,8 +8,8 @@ namespace {
 
 using proto::AppendCode;
 
-struct RefusalsTest : SimFixture, testing::Test {
-    RefusalsTest() : SimFixture(51) {}
+struct DeferredRefusalsTest : SimFixture, testing::Test {
+    DeferredRefusalsTest() : SimFixture(51) {}
     RawClient requester{kernel, network, 150};
     uint32_t old_leader = 0;
     uint64_t producer = 0;
@@ -37,8 +37,8 @@ struct RefusalsTest : SimFixture, testing::Test {
         run_until([&] { return requester.responses.control.contains(stream); });
         return requester.responses.control[stream];
     }
-    /// The leader keeps its clients and loses everybody else; the others go on. Its clock nearly stands
-    /// still, so it doesn't step down by itself before they have.
+    /// Partitions the leader from the other members and the writer, but not from `requester`. Its clock is
+    /// nearly stopped so that it does not step down before the others elect a new leader.
     void depose() {
         isolate(old_leader, true);
         network.block_link(101, old_leader, true);
@@ -56,23 +56,23 @@ struct RefusalsTest : SimFixture, testing::Test {
     }
 };
 
-TEST_F(RefusalsTest, OfADeposedLeaderBecomeRetry) {
+TEST_F(DeferredRefusalsTest, BecomeRetryWhenLeaderIsDeposed) {
     depose();
     uint64_t end_lsn = raw(cluster.node(old_leader)->log_end().lsn_next);
     uint32_t lost = requester.send_append(AppendDraft::of({"lost"}));
     uint32_t reopen = requester.send_request(open_request());
-    // Each rests on one of the two above, which never happen.
+    // Each of these rejections depends on one of the two requests above, which are never committed.
     uint32_t condition = requester.send_append(AppendDraft::of({"a"}).with_expected_lsn(end_lsn));
     AppendDraft fence = AppendDraft::of({"b"}).with_producer(producer, 1, 1);
     uint32_t fenced = requester.send_append(fence);
     wait_for_new_leader();
-    // And this one on an end that was, and isn't any more: what it expects is the true end.
+    // This append expects the true end of the log, which the old leader does not know.
     uint32_t stale =
         requester.send_append(AppendDraft::of({"c"})
                                   .with_producer(producer, 2, 1)
                                   .with_expected_lsn(raw(cluster.checker().committed_lsn_end())));
     run_for(milliseconds(300));
-    ASSERT_TRUE(is_leader(old_leader)) << "else nothing is shown";
+    ASSERT_TRUE(is_leader(old_leader)) << "the test requires that the old leader has not stepped down";
     for (uint32_t stream : {condition, fenced, stale})
         EXPECT_FALSE(requester.responses.appends.contains(stream));
 
@@ -84,14 +84,13 @@ TEST_F(RefusalsTest, OfADeposedLeaderBecomeRetry) {
     EXPECT_EQ(requester.responses.control[reopen].error().code(), static_cast<uint32_t>(Errc::unknown));
 }
 
-// The same where it notices by itself that nobody hears it.
-TEST_F(RefusalsTest, OfALeaderThatStepsDownBecomeRetry) {
+TEST_F(DeferredRefusalsTest, BecomeRetryWhenLeaderStepsDown) {
     isolate(old_leader, true);
     uint32_t condition = requester.send_append(AppendDraft::of({"a"}).with_expected_lsn(1));
     run_until([&] { return !is_leader(old_leader); });
     EXPECT_EQ(await_code(condition), AppendCode::retry);
     network.heal_all();
-    // Healthy again, the refusal itself is said.
+    // After the partition heals, the client gets the actual rejection.
     run_until([&] { return leader() != 0 && cluster.node(leader())->core().accepts_proposals(); });
     RawClient new_client(kernel, network, 151);
     new_client.connect_to(Cluster::name_of(leader()));

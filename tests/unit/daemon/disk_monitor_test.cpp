@@ -1,4 +1,5 @@
-// A member whose disk is full or hangs (H19, H20): what it still does, what it says, and which member leads.
+// Tests a member whose disk is full or hung (H19, H20): what still works, what is reported, and which member
+// leads.
 #include <gtest/gtest.h>
 
 #include "base/histogram.h"
@@ -9,11 +10,12 @@ namespace {
 
 namespace msg = raft::msg;
 
-struct FullFollowerTest : testing::Test {
+struct FollowerDiskTest : testing::Test {
     NodeHarness harness;
     FakeLeader leader{harness};
 
-    /// Sends entries of 16 KiB until one isn't acknowledged; how many were.
+    /// Sends 16 KiB entries until one is not acknowledged. Returns the number acknowledged, or -1 if all
+    /// were.
     int send_until_full() {
         for (int sent = 0; sent < 100; ++sent) {
             leader.log.append(std::string(16u << 10, 'x'), leader.term);
@@ -39,9 +41,9 @@ struct FullFollowerTest : testing::Test {
     }
 };
 
-// Its answer waits until the present term is on the disk, and is of the next one. It was dropped for that,
-// and with one member down, nobody led for another election timeout.
-TEST_F(FullFollowerTest, APreVoteThatWaitsForTheDiskIsGiven) {
+// Regression test: the response waits until the current term is durable but carries the next term, so it used
+// to be dropped. With one member down, that delayed the election by another timeout.
+TEST_F(FollowerDiskTest, GrantsPreVoteDelayedBySync) {
     harness.start();
     leader.log.append("a", leader.term);
     harness.disk.hung_until = harness.kernel.now() + milliseconds(100);
@@ -60,14 +62,14 @@ TEST_F(FullFollowerTest, APreVoteThatWaitsForTheDiskIsGiven) {
     EXPECT_TRUE(response->granted && response->pre_vote);
 }
 
-// The segment made ahead still takes what comes, as far as votes can do without. Then it says so, instead of
-// taking entries into memory that it can't write; and it heals by itself.
-TEST_F(FullFollowerTest, SaysThatItHasNoRoomAndHealsByItself) {
+// The preallocated segment accepts entries except for the space reserved for votes. After that, the follower
+// rejects entries instead of buffering them in memory, and it recovers when space is freed.
+TEST_F(FollowerDiskTest, ReportsFullDiskAndRecovers) {
     harness.start();
     harness.run_for(milliseconds(100));
     harness.storage.set_free_bytes(0);
     int accepted = send_until_full();
-    EXPECT_GE(accepted, 15) << "half a MiB was there";
+    EXPECT_GE(accepted, 15) << "half a MiB was preallocated";
     EXPECT_LT(accepted, 30);
     auto* reject = leader.last_response<msg::AppendReject>();
     ASSERT_NE(reject, nullptr);
@@ -83,8 +85,8 @@ TEST_F(FullFollowerTest, SaysThatItHasNoRoomAndHealsByItself) {
     EXPECT_EQ(harness.node().dump().find("alarm=disk_full"), std::string::npos);
 }
 
-// There is space, and `df` shows it: only the alarm can say what is wrong.
-TEST_F(FullFollowerTest, SaysThatNoInodeIsLeft) {
+// `df` shows free space, so only the alarm reveals the cause.
+TEST_F(FollowerDiskTest, ReportsInodeExhaustion) {
     harness.start();
     harness.run_for(milliseconds(100));
     harness.storage.set_has_free_inodes(false);
@@ -95,7 +97,7 @@ TEST_F(FullFollowerTest, SaysThatNoInodeIsLeft) {
     EXPECT_EQ(harness.node().dump().find("alarm=disk_full"), std::string::npos);
 }
 
-TEST_F(FullFollowerTest, StillVotes) {
+TEST_F(FollowerDiskTest, VotesWithFullDisk) {
     harness.start();
     harness.run_for(milliseconds(100));
     harness.storage.set_free_bytes(0);
@@ -107,9 +109,9 @@ TEST_F(FullFollowerTest, StillVotes) {
     }
 }
 
-// A start without a byte to spare comes up, keeps its promises, and links to peers that were started again
-// meanwhile: their boots are noted in place.
-TEST_F(FullFollowerTest, StartsOnAFullDisk) {
+// With no free space, the member starts, keeps its log and term, and connects to peers that have restarted,
+// because their boot records are updated in place.
+TEST_F(FollowerDiskTest, StartsOnAFullDisk) {
     harness.start();
     harness.run_for(milliseconds(100));
     leader.log.append("kept", leader.term);
@@ -146,8 +148,9 @@ struct HungLeaderTest : testing::Test {
     bool is_leader() { return harness.node().core().role() == raft::Role::leader; }
 };
 
-// Its disk isn't needed for a majority, so it could lead for ever, and its memory fill.
-TEST_F(HungLeaderTest, HandsOver) {
+// The followers form a majority without the leader's disk, so the leader could otherwise continue until it
+// runs out of memory.
+TEST_F(HungLeaderTest, TransfersLeadership) {
     hang();
     Instant start_time = harness.kernel.now();
     ASSERT_TRUE(harness.run_until([&] { return received_timeout_now(2) || received_timeout_now(3); }));
@@ -157,19 +160,19 @@ TEST_F(HungLeaderTest, HandsOver) {
     EXPECT_FALSE(harness.node().core().accepts_proposals());
 }
 
-TEST_F(HungLeaderTest, StepsDownWhereNobodyCanTakeOver) {
+TEST_F(HungLeaderTest, StepsDownIfNoFollowerCanLead) {
     for (uint64_t id : {2, 3}) harness.peer(id).trailer_flags = proto::kTrailerDiskStalled;
     hang();
     ASSERT_TRUE(harness.run_until([&] { return !is_leader(); }));
     EXPECT_FALSE(received_timeout_now(2) || received_timeout_now(3));
     harness.run_for(seconds(10));
-    EXPECT_FALSE(is_leader()) << "it doesn't campaign either";
+    EXPECT_FALSE(is_leader()) << "a member with a hung disk must not campaign";
     harness.disk.hung_until = harness.kernel.now();
-    EXPECT_TRUE(harness.run_until([&] { return is_leader(); })) << "it heals by itself";
+    EXPECT_TRUE(harness.run_until([&] { return is_leader(); })) << "the member must recover automatically";
 }
 
-/// What a member says of its disk while a write hangs for so long, and afterwards.
-struct DiskWatchTest : testing::Test {
+/// A leader whose status and events are checked during and after a hung write.
+struct DiskMonitorTest : testing::Test {
     NodeHarness harness;
     Machine* machine = nullptr;
     void SetUp() override {
@@ -188,7 +191,7 @@ struct DiskWatchTest : testing::Test {
         request.mutable_status();
         return harness.rpc(request).status();
     }
-    /// `ms` of the newest event of this kind; nothing: there was none.
+    /// Returns the `ms` field of the latest event of this kind, or std::nullopt if there is none.
     std::optional<uint64_t> event_ms(const std::string& kind) {
         pb::Request request;
         request.mutable_events();
@@ -203,17 +206,18 @@ struct DiskWatchTest : testing::Test {
     }
 };
 
-TEST_F(DiskWatchTest, ShortStallsAreNothingToSpeakOf) {
+TEST_F(DiskMonitorTest, ShortStallsLogNoEvents) {
     for (int64_t ms : {1, 10, 100, 200}) hang_for(milliseconds(ms));
     for (const char* kind : {"disk_slow", "disk_stalled", "disk_moves_again"})
         EXPECT_FALSE(event_ms(kind)) << kind;
     EXPECT_GE(status().sync_max_ms(), 200);
     EXPECT_LT(status().sync_max_ms(), 260);
-    EXPECT_GE(status().sync_p99_ms(), 100) << "of few, and not cut off at 57 ms";
+    EXPECT_GE(status().sync_p99_ms(), 100)
+        << "there are few samples, and the histogram must not saturate at 57 ms";
     EXPECT_EQ(status().unsynced_ms(), 0u);
 }
 
-TEST_F(DiskWatchTest, ASlowSyncIsAnEventWithItsTime) {
+TEST_F(DiskMonitorTest, SlowSyncLogsEventWithDuration) {
     hang_for(milliseconds(400));
     ASSERT_TRUE(event_ms("disk_slow"));
     EXPECT_GE(*event_ms("disk_slow"), 400u);
@@ -226,8 +230,8 @@ TEST_F(DiskWatchTest, ASlowSyncIsAnEventWithItsTime) {
     EXPECT_GE(*event_ms("disk_slow"), 700u);
 }
 
-// A disk that took so long would have been seen to stall.
-TEST_F(DiskWatchTest, APauseOfTheProcessIsNotCalledASlowDisk) {
+// A disk that was really this slow would have been detected as stalled.
+TEST_F(DiskMonitorTest, ProcessPauseIsNotReportedAsSlowDisk) {
     harness.send_append(AppendDraft::of({"a"}));
     machine->set_paused(true);
     harness.run_for(seconds(3));
@@ -237,8 +241,8 @@ TEST_F(DiskWatchTest, APauseOfTheProcessIsNotCalledASlowDisk) {
     EXPECT_FALSE(event_ms("disk_slow"));
 }
 
-// To free space wouldn't help.
-TEST_F(DiskWatchTest, ALogThatWasRemovedIsNotCalledAFullDisk) {
+// Freeing disk space would not help.
+TEST_F(DiskMonitorTest, RemovedLogIsNotReportedAsFullDisk) {
     harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
         return DiskFault{call.op == DiskOp::write ? ENOENT : 0};
     };
@@ -249,7 +253,7 @@ TEST_F(DiskWatchTest, ALogThatWasRemovedIsNotCalledAFullDisk) {
     EXPECT_EQ(std::ranges::count(current.alarms(), "disk_full"), 0);
 }
 
-TEST_F(DiskWatchTest, AStallSaysWhenItBeginsAndHowLongItWas) {
+TEST_F(DiskMonitorTest, ReportsStartAndDurationOfStall) {
     harness.disk.hung_until = harness.kernel.now() + seconds(30);
     harness.send_append(AppendDraft::of({"a"}));
     harness.run_for(seconds(10));
@@ -268,15 +272,15 @@ TEST_F(DiskWatchTest, AStallSaysWhenItBeginsAndHowLongItWas) {
     EXPECT_GE(status().sync_max_ms(), 30'000);
 }
 
-/// In milliseconds, too large by an eighth at most.
+/// Returns the histogram's maximum in milliseconds, overestimated by at most one eighth.
 int histogram_max_ms(const google::protobuf::RepeatedField<uint64_t>& counts) {
     Histogram<3> times;
     for (int i = 0; i < counts.size(); ++i) times.add_bucket(static_cast<size_t>(i), counts[i]);
     return static_cast<int>(times.max().ns / 1'000'000);
 }
 
-// Whose disk is slow shows only if the wait for an earlier write is told from a write's own sync.
-TEST_F(DiskWatchTest, AWriteWaitsForTheOneBeforeIt) {
+// Finding a slow disk requires separating the wait for an earlier write from the write's own sync time.
+TEST_F(DiskMonitorTest, SeparatesQueueWaitFromSyncTime) {
     harness.disk.hung_until = harness.kernel.now() + milliseconds(400);
     harness.send_append(AppendDraft::of({"a"}));
     harness.run_for(milliseconds(300));
@@ -292,12 +296,12 @@ TEST_F(DiskWatchTest, AWriteWaitsForTheOneBeforeIt) {
         EXPECT_LT(ms, min_ms * 5 / 4 + 20) << label;
     }
     EXPECT_LT(histogram_max_ms(response.times().commits()), 100)
-        << "two others have it before this member does";
+        << "the followers commit the entries before the leader syncs";
     EXPECT_GT(response.times().commits_size(), 0);
 }
 
-// Both answer equally late. Only what they say of their disks tells the two troubles apart.
-TEST_F(DiskWatchTest, AFollowersSlowDiskIsToldFromASlowNetwork) {
+// Both followers respond equally late. Only their reported sync waits distinguish the two causes.
+TEST_F(DiskMonitorTest, DistinguishesSlowFollowerDiskFromSlowNetwork) {
     for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = harness.node().core().last();
     const uint32_t stream = harness.send_append(AppendDraft::of({"a"}));
     harness.run_for(milliseconds(200));
@@ -316,11 +320,11 @@ TEST_F(DiskWatchTest, AFollowersSlowDiskIsToldFromASlowNetwork) {
             << follower.id();
     }
     ASSERT_TRUE(harness.run_until([&] { return harness.responses.appends.contains(stream); }));
-    EXPECT_EQ(harness.responses.held.ns / 10'000'000, 20) << "the client is told, too";
+    EXPECT_EQ(harness.responses.held.ns / 10'000'000, 20) << "the response must also report the wait";
 }
 
-// A heartbeat's answer waits for the same sync, and both leave as one. The entry has waited longer.
-TEST_F(FullFollowerTest, AnAcknowledgementSaysHowLongItWaitedForTheDisk) {
+// The heartbeat's response waits for the same sync, and the two are merged. The longer wait is reported.
+TEST_F(FollowerDiskTest, AckReportsSyncWait) {
     harness.start();
     harness.run_for(milliseconds(100));
     leader.log.append("a", leader.term);
@@ -331,24 +335,24 @@ TEST_F(FullFollowerTest, AnAcknowledgementSaysHowLongItWaitedForTheDisk) {
     EXPECT_NEAR(leader.trailer->sync_wait_us / 1000, 105, 6);
 }
 
-// Status says the same as the answer to an append.
-TEST_F(DiskWatchTest, StatusSaysWhenAppendsAreRefused) {
+// The status must agree with the response to an append.
+TEST_F(DiskMonitorTest, StatusReportsRejectedAppends) {
     EXPECT_EQ(status().appends_refused(), "");
     EXPECT_TRUE(status().has_committed_in_term());
     for (uint64_t id : {2, 3}) harness.peer(id).trailer_flags = proto::kTrailerDiskFull;
     harness.run_for(seconds(1));
     EXPECT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, proto::AppendCode::disk_full);
     EXPECT_EQ(status().appends_refused(), "disk_full");
-    EXPECT_EQ(status().alarms_size(), 0) << "it has room itself";
+    EXPECT_EQ(status().alarms_size(), 0) << "the leader's own disk is not full";
     harness.peer(2).trailer_flags = 0;
     harness.run_for(seconds(1));
     EXPECT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, proto::AppendCode::committed);
     EXPECT_EQ(status().appends_refused(), "");
 }
 
-// Nothing is written, so no sync is late. But a follower that lacks what isn't in memory any more would never
-// get it, and where it is needed for a majority nothing would be committed again.
-TEST(HungDisk, ALeaderThatCannotReadItsLogHandsOver) {
+// There are no writes, so no sync is late. But a follower could never get entries that are only on the
+// leader's disk, and if that follower is needed for a majority, commits would stop.
+TEST(HungDisk, LeaderStepsDownWhenLogReadHangs) {
     NodeHarness harness;
     harness.options.settings.log.buffer_bytes = 64u << 10;
     harness.options.settings.log.scrub_rate = 0;  // only the tail below may read the disk
@@ -361,7 +365,8 @@ TEST(HungDisk, ALeaderThatCannotReadItsLogHandsOver) {
     ASSERT_EQ(harness.node().core().role(), raft::Role::leader);
     harness.disk.hung_until = harness.kernel.now() + seconds(1000);
     harness.run_for(seconds(5));
-    ASSERT_EQ(harness.node().core().role(), raft::Role::leader) << "it is at rest";
+    ASSERT_EQ(harness.node().core().role(), raft::Role::leader)
+        << "an idle leader does not notice the hung disk";
     const proto::TailOpen open{sizeof open, 0, proto::TailFrom::first, 0, 0, 0, 1u << 20};
     harness.deliver(harness.client(),
                     proto::make_frame(proto::FrameType::tail_open, 7, proto::fixed_bytes(open)), false);

@@ -1,4 +1,5 @@
-// Two histories under one name (H15): which member notices, which is told, and which stops.
+// Tests the detection of diverged logs (H15): which member detects the divergence, which is notified, and
+// which exits.
 #include <gtest/gtest.h>
 
 #include "tests/unit/daemon/fake_leader.h"
@@ -8,7 +9,7 @@ namespace {
 
 namespace msg = raft::msg;
 
-struct ChainWatchTest : testing::Test {
+struct DivergenceDetectorTest : testing::Test {
     NodeHarness harness;
     bool has_alarm() { return harness.node().dump().find("alarm=chain_mismatch") != std::string::npos; }
     bool is_leader() { return harness.node().core().role() == raft::Role::leader; }
@@ -18,7 +19,7 @@ struct ChainWatchTest : testing::Test {
         ASSERT_TRUE(harness.wait_for_leadership());
         ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, proto::AppendCode::committed);
     }
-    /// Another chain than n1's at an entry that is committed.
+    /// Returns n1's log point at the commit index, but with a different chain checksum.
     LogPoint divergent_point() {
         LogPoint point = *harness.node().log_at(harness.node().core().status().commit);
         point.chain ^= 1;
@@ -26,7 +27,7 @@ struct ChainWatchTest : testing::Test {
     }
 };
 
-TEST_F(ChainWatchTest, OneThatDiffersIsReportedAndStopsNobody) {
+TEST_F(DivergenceDetectorTest, OneDivergentFollowerOnlyRaisesAlarm) {
     lead();
     harness.peer(2).claimed_point = divergent_point();
     harness.run_for(seconds(5));
@@ -35,15 +36,15 @@ TEST_F(ChainWatchTest, OneThatDiffersIsReportedAndStopsNobody) {
     EXPECT_EQ(harness.append_and_wait(AppendDraft::of({"b"})).code, proto::AppendCode::committed);
 }
 
-TEST_F(ChainWatchTest, ALeaderThatAMajorityContradictsStops) {
+TEST_F(DivergenceDetectorTest, LeaderExitsIfMajorityDiffers) {
     lead();
     harness.peer(2).claimed_point = harness.peer(3).claimed_point = divergent_point();
     ASSERT_TRUE(harness.run_until([&] { return harness.exit_status().has_value(); }));
     EXPECT_EQ(harness.exit_status()->code, ExitCode::diverged);
 }
 
-// Behind what is known to be committed two logs may well have other entries.
-TEST_F(ChainWatchTest, WhereLogsMayDifferNothingIsCompared) {
+// Logs may legitimately differ after the commit index.
+TEST_F(DivergenceDetectorTest, IgnoresUncommittedEntries) {
     lead();
     for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = harness.node().core().last();
     harness.send_append(AppendDraft::of({"b"}));
@@ -53,7 +54,7 @@ TEST_F(ChainWatchTest, WhereLogsMayDifferNothingIsCompared) {
     ahead.chain ^= 1;
     for (uint64_t id : {2, 3}) {
         NodeHarness::FakePeer& peer = harness.peer(id);
-        peer.claimed_point = ahead;  // by the leader of an earlier term
+        peer.claimed_point = ahead;  // written by the leader of an earlier term
         harness.send_as(
             peer,
             msg::AppendReject{harness.node().core().term() - 1, {}, Index{}, 1, msg::RejectReason::conflict});
@@ -64,9 +65,9 @@ TEST_F(ChainWatchTest, WhereLogsMayDifferNothingIsCompared) {
     EXPECT_TRUE(is_leader());
 }
 
-// A follower that began with other data takes what lies below its base for committed, and acknowledges it. If
-// that counted, the record would stand on one disk.
-TEST_F(ChainWatchTest, WhatIsAcknowledgedOfAnotherHistoryDoesNotCount) {
+// A follower that started from different data treats entries below its base as committed and acknowledges
+// them. If that acknowledgment counted, a committed record would exist on only one disk.
+TEST_F(DivergenceDetectorTest, IgnoresAckFromDivergentFollower) {
     lead();
     LogPoint divergent = harness.node().log_end();
     divergent.index = divergent.index + 1000;
@@ -81,7 +82,7 @@ TEST_F(ChainWatchTest, WhatIsAcknowledgedOfAnotherHistoryDoesNotCount) {
     ASSERT_TRUE(harness.run_until([&] { return harness.node().core().commit() > before; }));
 }
 
-struct FollowerTest : ChainWatchTest {
+struct FollowerDivergenceTest : DivergenceDetectorTest {
     FakeLeader leader{harness};
     void SetUp() override {
         harness.start();
@@ -90,7 +91,7 @@ struct FollowerTest : ChainWatchTest {
         ASSERT_TRUE(leader.has_acked(Index{1}));
         ASSERT_EQ(leader.trailer->flags & proto::kTrailerChainMismatch, 0u);
     }
-    /// By its answer to a heartbeat.
+    /// Returns true if the last response reported a chain mismatch at `at`.
     bool is_disputing(Index at) {
         const auto& trailer = leader.trailer;
         return trailer && (trailer->flags & proto::kTrailerChainMismatch) != 0 &&
@@ -98,26 +99,26 @@ struct FollowerTest : ChainWatchTest {
     }
 };
 
-TEST_F(FollowerTest, WhatDoesNotContinueItsLogIsDisputed) {
+TEST_F(FollowerDivergenceTest, ReportsMismatchForEntryOfDifferentChain) {
     ScriptedLog other_log(snapshot::genesis_point(harness.genesis));
     other_log.append("eins", leader.term);
     other_log.append("zwei", leader.term);
-    leader.send(other_log, Index{2}, Index{2});  // its entry 1 has the same index and term, and other bytes
+    leader.send(other_log, Index{2}, Index{2});  // entry 1 has the same index and term but other data
     EXPECT_FALSE(leader.has_acked(Index{2}));
     EXPECT_EQ(harness.node().core().last(), Index{1});
     EXPECT_TRUE(has_alarm());
-    leader.send(other_log, Index{3}, Index{2});  // a heartbeat behind it
+    leader.send(other_log, Index{3}, Index{2});  // a heartbeat after those entries
     EXPECT_TRUE(is_disputing(Index{1}));
 
     leader.log.append("two", leader.term);
     leader.send(Index{2}, Index{2});
     EXPECT_TRUE(leader.has_acked(Index{2}));
     EXPECT_EQ(leader.trailer->flags & proto::kTrailerChainMismatch, 0u)
-        << "what continues it ends the dispute";
+        << "a matching entry must clear the mismatch";
     EXPECT_FALSE(harness.exit_status().has_value());
 }
 
-TEST_F(FollowerTest, ADamagedBodyIsDisputedToo) {
+TEST_F(FollowerDivergenceTest, ReportsMismatchForCorruptBody) {
     leader.log.append("two", leader.term);
     std::vector<std::byte> bytes = leader.log.bytes(Index{2}, Index{2});
     bytes.back() ^= std::byte{1};
@@ -127,8 +128,8 @@ TEST_F(FollowerTest, ADamagedBodyIsDisputedToo) {
     EXPECT_TRUE(is_disputing(Index{1}));
 }
 
-// The next leader would take it for a dispute with itself.
-TEST_F(FollowerTest, ADisputeEndsWithItsTerm) {
+// The next leader would assume that the mismatch concerns its own log.
+TEST_F(FollowerDivergenceTest, ClearsMismatchInNewTerm) {
     leader.log.append("two", leader.term);
     std::vector<std::byte> bytes = leader.log.bytes(Index{2}, Index{2});
     bytes.back() ^= std::byte{1};
@@ -139,8 +140,8 @@ TEST_F(FollowerTest, ADisputeEndsWithItsTerm) {
     EXPECT_FALSE(is_disputing(Index{1}));
 }
 
-// Answers to its own questions tell a follower about the others' logs.
-TEST_F(FollowerTest, AnotherHistoryIsAnAlarmWithoutLeadingToo) {
+// A follower learns about other members' logs from the responses to its own requests.
+TEST_F(FollowerDivergenceTest, RaisesAlarmForDivergentPeer) {
     leader.commit = Index{1};
     leader.send(Index{2}, Index{1});
     harness.peer(3).claimed_point = divergent_point();
@@ -150,8 +151,8 @@ TEST_F(FollowerTest, AnotherHistoryIsAnAlarmWithoutLeadingToo) {
     EXPECT_FALSE(harness.exit_status().has_value());
 }
 
-// Only some thousand entries are looked at, and those must be the newest ones.
-TEST_F(ChainWatchTest, AFollowerFindsTheEndOfALongLogSpoiledInItsMemory) {
+// Only a few thousand entries are checked, and they must be the most recent ones.
+TEST_F(DivergenceDetectorTest, FollowerDetectsMemoryCorruptionAtEndOfLongLog) {
     harness.start();
     FakeLeader leader(harness);
     for (int i = 0; i < 4200; ++i) leader.log.append("a", leader.term);
@@ -177,9 +178,9 @@ TEST_F(ChainWatchTest, AFollowerFindsTheEndOfALongLogSpoiledInItsMemory) {
     EXPECT_EQ(harness.exit_status()->code, ExitCode::diverged);
 }
 
-// A newer program wrote it. To go on without it would give another state than the others have, and to refuse
-// the frame would only end the connection, again and again.
-TEST_F(FollowerTest, AnEntryOfAnUnknownKindStopsItOnceCommitted) {
+// A newer version wrote the entry. Skipping it would make the state diverge, and rejecting the frame would
+// only close the connection repeatedly.
+TEST_F(FollowerDivergenceTest, ExitsWhenUnknownEntryKindIsCommitted) {
     EntryHeader newer = make_batch_header(0, {});
     newer.kind = EntryKind{99};
     leader.log.buffer.append(newer, {}, leader.term, 1'700'000'000'000);
@@ -192,11 +193,12 @@ TEST_F(FollowerTest, AnEntryOfAnUnknownKindStopsItOnceCommitted) {
     EXPECT_EQ(harness.exit_status()->code, ExitCode::too_new);
 }
 
-/// A leader whose entries the others can't take.
-struct DisputedLeaderTest : ChainWatchTest {
-    std::optional<LogPoint> agreed_end;  // the log up to where they could
+/// A leader whose followers report a chain mismatch.
+struct LeaderChainMismatchTest : DivergenceDetectorTest {
+    std::optional<LogPoint> agreed_end;  // the last entry that the followers accepted
 
-    /// They take nothing more, and say so as a member would. `spoil`: n1's own memory changes meanwhile.
+    /// Appends an entry for which both followers report a chain mismatch. If `corrupt_memory`, the entry is
+    /// corrupted in n1's memory. `chain_xor` alters the chain checksum that the followers report.
     void dispute_next_entry(bool corrupt_memory, uint64_t chain_xor = 0) {
         agreed_end = harness.node().log_end();
         agreed_end->chain ^= chain_xor;
@@ -222,7 +224,7 @@ struct DisputedLeaderTest : ChainWatchTest {
     bool is_corrupted = false;
 };
 
-TEST_F(DisputedLeaderTest, WhoseMemoryIsSpoiledStops) {
+TEST_F(LeaderChainMismatchTest, ExitsIfOwnMemoryIsCorrupt) {
     lead();
     dispute_next_entry(true);
     ASSERT_TRUE(harness.run_until([&] { return harness.exit_status().has_value(); }));
@@ -232,8 +234,8 @@ TEST_F(DisputedLeaderTest, WhoseMemoryIsSpoiledStops) {
         << harness.exit_status()->message;
 }
 
-// What arrives damaged is the way's fault, or the follower's.
-TEST_F(DisputedLeaderTest, WhoseMemoryIsWholeGoesOn) {
+// The corruption happened in the network or on the follower.
+TEST_F(LeaderChainMismatchTest, ContinuesIfOwnMemoryIsIntact) {
     lead();
     dispute_next_entry(false);
     harness.run_for(milliseconds(300));
@@ -242,15 +244,15 @@ TEST_F(DisputedLeaderTest, WhoseMemoryIsWholeGoesOn) {
     EXPECT_TRUE(is_leader());
 }
 
-TEST_F(DisputedLeaderTest, WhoHasAnotherChainThanAMajorityStops) {
+TEST_F(LeaderChainMismatchTest, ExitsIfChainDiffersFromMajority) {
     lead();
     dispute_next_entry(false, 1);
     ASSERT_TRUE(harness.run_until([&] { return harness.exit_status().has_value(); }));
     EXPECT_EQ(harness.exit_status()->code, ExitCode::diverged);
 }
 
-// What the follower couldn't take was an earlier leader's: there is nothing behind that place to look at.
-TEST_F(DisputedLeaderTest, ADisputeAtTheEndOfItsLogChangesNothing) {
+// The rejected entry came from an earlier leader, so this leader has no later entries to check.
+TEST_F(LeaderChainMismatchTest, IgnoresMismatchAtEndOfLog) {
     lead();
     harness.peer(2).claimed_point = harness.node().log_end();
     harness.peer(2).trailer_flags = proto::kTrailerChainMismatch;
@@ -259,8 +261,8 @@ TEST_F(DisputedLeaderTest, ADisputeAtTheEndOfItsLogChangesNothing) {
     EXPECT_FALSE(has_alarm());
 }
 
-// An answer that was long on its way is about a log that may have been cut since.
-TEST_F(DisputedLeaderTest, ADisputeOfAnotherTermSaysNothing) {
+// A delayed response may describe a log that has since been truncated.
+TEST_F(LeaderChainMismatchTest, IgnoresMismatchFromEarlierTerm) {
     lead();
     LogPoint divergent = divergent_point();
     divergent.index = harness.node().core().last();
@@ -279,9 +281,9 @@ TEST_F(DisputedLeaderTest, ADisputeOfAnotherTermSaysNothing) {
     EXPECT_FALSE(has_alarm());
 }
 
-// n1 reads an entry from its files for a follower. Meanwhile it loses its leadership, and gets another entry
-// in that place. When it leads again, the follower must not get what was read before.
-TEST(AnotherHistory, IsNotSentAfterARead) {
+// While n1 reads an entry from disk for a follower, it loses leadership and the entry is overwritten. After
+// n1 is reelected, it must not send the result of the earlier read.
+TEST(OverwrittenEntry, IsNotSentFromStaleRead) {
     NodeHarness harness;
     harness.options.settings.log.buffer_bytes = 32u << 10;
     harness.start();
@@ -291,9 +293,9 @@ TEST(AnotherHistory, IsNotSentAfterARead) {
     leader.log.append(std::string(100'000, 'a'), leader.term);
     leader.send(common, contested);
     ASSERT_TRUE(leader.has_acked(contested));
-    harness.start();  // from here on it is in files only
+    harness.start();  // after the restart, the entry is only on disk
 
-    std::string received;  // of that place, by the others, who have only the entry before
+    std::string received;  // last byte of each copy of `contested` that is sent to a follower
     const auto reject = [&](NodeHarness::FakePeer& peer, const NodeHarness::SentFrame&,
                             const daemon::PeerMessage& message) {
         const auto* append = std::get_if<msg::AppendEntries>(&message.message);
@@ -325,7 +327,7 @@ TEST(AnotherHistory, IsNotSentAfterARead) {
 
     ScriptedLog other_log(*leader.log.buffer.point_at(common));
     other_log.append(std::string(100'000, 'b'), leader.term);
-    other_log.append(std::string(300'000, 'c'), leader.term);  // drives the other one out of memory
+    other_log.append(std::string(300'000, 'c'), leader.term);  // evicts the previous entry from memory
     leader.send_bytes(leader.log.id(common), contested + 1, other_log.bytes(contested, contested + 1));
     harness.run_for(milliseconds(50));
     ASSERT_EQ(harness.node().core().last(), contested + 1);

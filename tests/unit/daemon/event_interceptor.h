@@ -1,5 +1,5 @@
-// Stands between the member of a Stage and its machine, so that a test decides the order of events: it holds
-// jobs back, and lets a connection be slow to take what is sent.
+// Sits between a NodeHarness's member and its machine so that a test can control the order of events. It can
+// hold back jobs and simulate slow connections.
 #pragma once
 
 #include <deque>
@@ -12,7 +12,8 @@ namespace raftd::sim {
 
 class EventInterceptor : public io::Worker, public io::Network {
 public:
-    /// For Stage::wrap_world.
+    /// Returns the machine's world with its worker and network intercepted. Use it in
+    /// NodeHarness::wrap_world.
     io::World& wrap(Machine& wrapped) {
         machine = &wrapped;
         held_.clear();
@@ -21,18 +22,19 @@ public:
             io::World{real.clock, real.disk, *this, *this, real.files, real.log, real.seed});
     }
 
-    /// Jobs of this lane wait from now on.
+    /// Holds back all further jobs of `lane`.
     void hold(io::WorkQueue lane) { held_[lane]; }
-    /// The job after the next `jobs` waits, and so does the rest of its lane.
+    /// Lets the next `jobs` jobs run, then holds back the following job and all later jobs of its lane.
     void hold_after(int jobs) { jobs_until_hold_ = jobs; }
     bool has_held_job() const {
         return std::ranges::any_of(held_, [](const auto& lane) { return !lane.second.empty(); });
     }
-    /// Those that wait now may run; the next ones wait again.
+    /// Enqueues the jobs that are currently held. Later jobs are still held back.
     void run_held_jobs() {
         for (auto& [lane, jobs] : held_)
             for (auto& job : std::exchange(jobs, {})) machine->io().worker.enqueue(lane, std::move(job));
     }
+    /// Enqueues the held jobs and stops holding back new ones.
     void release() {
         run_held_jobs();
         held_.clear();
@@ -40,7 +42,7 @@ public:
     }
 
     Machine* machine = nullptr;
-    uint64_t queued = 0;  // on each connection
+    uint64_t queued = 0;  // send queue size in bytes that is reported for every connection
 
 private:
     void enqueue(io::WorkQueue lane, std::unique_ptr<io::Job> job) override {

@@ -19,13 +19,13 @@ struct FrozenClock : io::Clock {
     int64_t wall_time_ms = 1000;
 };
 
-TEST(Events, AreLogLinesOfTheirKindsAndPassOn) {
+TEST(Events, RecordsEventLinesAndForwardsToSink) {
     CapturingSink sink;
     FrozenClock clock;
     EventLog events(sink, clock);
     LogLine(events, LogLevel::warn, "removed")("index", 7);
-    LogLine(events, LogLevel::info, "became_leader")("term", 2);  // the log doesn't want it; it is an event
-    LogLine(events, LogLevel::warn, "client_frame_bad");          // in the log only
+    LogLine(events, LogLevel::info, "became_leader")("term", 2);  // below the log level, but still an event
+    LogLine(events, LogLevel::warn, "client_frame_bad");          // logged, but not an event
     EXPECT_EQ(sink.lines, (std::vector<std::string>{"removed index=7", "client_frame_bad"}));
     auto recorded = events.since(0, 10);
     ASSERT_EQ(recorded.size(), 2u);
@@ -35,7 +35,7 @@ TEST(Events, AreLogLinesOfTheirKindsAndPassOn) {
     EXPECT_EQ(recorded[1].wall_ms, 1000);
 }
 
-TEST(Events, TheNewestAreKept) {
+TEST(Events, KeepsMostRecentEvents) {
     CapturingSink sink;
     FrozenClock clock;
     EventLog events(sink, clock);
@@ -51,14 +51,14 @@ TEST(Events, TheNewestAreKept) {
     EXPECT_TRUE(events.since(1500, 30).empty());
 }
 
-// Some of the text is what peers say of themselves: it must not fill the memory (P7, P9).
-TEST(Events, ALongLineIsKeptCutAtACharacter) {
+// Peers control part of the text, so it must not be able to exhaust memory (P7, P9).
+TEST(Events, TruncatesLongLineAtCharacterBoundary) {
     CapturingSink sink;
     FrozenClock clock;
     EventLog events(sink, clock);
     for (size_t shift = 0; shift < 4; ++shift) {
         std::string reason(shift, 'x');
-        while (reason.size() < 5000) reason += "\xf0\x9f\x8c\xb2";  // 4 bytes a character
+        while (reason.size() < 5000) reason += "\xf0\x9f\x8c\xb2";  // 4 bytes per character
         LogLine(events, LogLevel::warn, "peer_refused")("why", reason);
         EXPECT_EQ(sink.lines.back().size(), std::string("peer_refused why=").size() + reason.size());
         std::string line = events.since(shift, 1).front().line;
@@ -68,13 +68,13 @@ TEST(Events, ALongLineIsKeptCutAtACharacter) {
         line.resize(line.size() - 3);
         EXPECT_TRUE(line.ends_with("\xf0\x9f\x8c\xb2"));
     }
-    // Bytes that are no text at all are cut all the same.
+    // Invalid UTF-8 is also truncated.
     LogLine(events, LogLevel::warn, "peer_refused")("why", std::string(5000, '\x80'));
     EXPECT_LE(events.since(4, 1).front().line.size(), EventLog::kLineBytesMax);
 }
 
-// Who looks at a member from elsewhere sees by this alone that it was started again.
-TEST(Events, BeginWithTheStart) {
+// This event is the only way for a remote observer to see that the member restarted.
+TEST(Events, FirstEventReportsStartup) {
     sim::NodeHarness harness;
     harness.start();
     pb::Request request;

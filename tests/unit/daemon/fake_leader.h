@@ -1,4 +1,4 @@
-// The test plays the leader for the real member of a Stage, with a log that the test writes.
+// A fake leader that replicates a scripted log to the real member of a NodeHarness.
 #pragma once
 
 #include <string>
@@ -9,6 +9,7 @@
 
 namespace raftd::sim {
 
+/// An in-memory log that the test writes.
 struct ScriptedLog {
     daemon::LogBuffer buffer;
     explicit ScriptedLog(const LogPoint& base) : buffer(base) {}
@@ -27,15 +28,15 @@ struct ScriptedLog {
     }
 };
 
-/// Member 2, leader of its term; nobody votes for n1.
+/// Acts as member 2, the leader of `term`. No peer votes for n1.
 struct FakeLeader {
     NodeHarness& harness;
     Term term{5};
     ScriptedLog log{snapshot::genesis_point(harness.genesis)};
     uint64_t round = 0;
-    Index commit{};                         // as it says
-    std::vector<raft::msg::Any> responses;  // to what was sent last
-    std::optional<proto::Trailer> trailer;  // of the newest of them
+    Index commit{};                         // the commit index to send
+    std::vector<raft::msg::Any> responses;  // n1's messages since the last send
+    std::optional<proto::Trailer> trailer;  // the latest trailer in `responses`
 
     explicit FakeLeader(NodeHarness& the_harness) : harness(the_harness) {
         harness.peer(2).grants_votes = harness.peer(3).grants_votes = false;
@@ -46,7 +47,8 @@ struct FakeLeader {
             return std::holds_alternative<raft::msg::AppendEntries>(message.message);
         };
     }
-    /// Entries of `from`; `upto` = first - 1: a heartbeat that names that entry.
+    /// Sends entries [first, upto] of `from`. If `upto` is `first - 1`, sends a heartbeat with that previous
+    /// entry.
     void send(const ScriptedLog& from, Index first, Index upto) {
         std::vector<std::byte> bytes;
         if (upto >= first) bytes = from.bytes(first, upto);

@@ -1,6 +1,6 @@
-// The member of a Stage as a follower. The test plays its leader, member 2, and the members that it asks for
-// files and entries. They have tests/unit/daemon/reference_log.h, and answer correctly until they are told
-// otherwise.
+// Runs the member of a NodeHarness as a follower. The test acts as the leader (member 2) and as the members
+// from which n1 fetches files and entries. These serve the log in reference_log.h and reply correctly unless
+// `edit_reply` is set.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -17,17 +17,17 @@ namespace raftd::sim {
 
 struct FakeSources {
     static constexpr const char* kSnapshotDir = "/data/snapshot";
-    static constexpr uint64_t kTag = 7;  // of every file
+    static constexpr uint64_t kTag = 7;  // the tag of every file
 
-    /// An answer that is about to go to n1.
+    /// A reply to a file request.
     struct Reply {
         uint64_t from;
-        std::string name;  // that was asked for
+        std::string name;  // the requested file or entry range
         proto::FrameType type = proto::FrameType::file_chunk;
         proto::FileChunk chunk{};
-        Term term{};  // 0: the answer has none, as those of version 0.1.0
+        Term term{};  // 0 omits the term, as version 0.1.0 does
         std::string bytes{};
-        int times = 1;  // that it is sent
+        int times = 1;  // how many times the reply is sent
         bool disconnects = false;
 
         void set(std::string content) {
@@ -43,12 +43,12 @@ struct FakeSources {
     NodeHarness harness;
     Term term{5};
     ReferenceLog::Snapshot source_snapshot = reference.snapshots.at(6);
-    bool sends_heartbeats = true,
-         offers_snapshot = false;  // member 2 sends heartbeats; and offers its snapshot with each
+    bool sends_heartbeats = true;  // whether member 2 sends heartbeats
+    bool offers_snapshot = false;  // whether member 2 offers its snapshot with each heartbeat
     ReplyEditor edit_reply;
-    uint64_t unreachable = 0;                 // this member is linked, but can't be dialed
-    int dial_count = 0;                       // by n1, to ask for something
-    std::map<io::ConnId, uint64_t> accepted;  // those of them that are open, and who is there
+    uint64_t unreachable = 0;                 // a member that is connected but cannot be dialed
+    int dial_count = 0;                       // bulk connections that n1 has dialed
+    std::map<io::ConnId, uint64_t> accepted;  // the open bulk connections and their member ids
 
     explicit FakeSources(uint32_t members = 3) : harness(members) {
         harness.wrap_world = [this](Machine& machine) -> io::World& { return interceptor.wrap(machine); };
@@ -57,7 +57,7 @@ struct FakeSources {
         harness.options.settings.log.scrub_rate = 0;
         for (uint64_t id = 2; id <= members; ++id) harness.peer(id).grants_votes = false;
     }
-    /// Also after a kill.
+    /// Starts or restarts n1.
     void start() {
         accepted.clear();
         harness.dials.clear();
@@ -71,13 +71,13 @@ struct FakeSources {
         const Instant end = harness.kernel.now() + time;
         while (harness.kernel.now() < end && !harness.exit_status()) step();
     }
-    /// At most a minute; whether it came true.
+    /// Runs until `done` returns true, n1 exits or a simulated minute passes. Returns `done()`.
     bool run_until(const std::function<bool()>& done) {
         const Instant end = harness.kernel.now() + seconds(60);
         while (!done() && harness.kernel.now() < end && !harness.exit_status()) step();
         return done();
     }
-    /// n1 learns in one turn of what `meanwhile` does, and of the end of the jobs that were held.
+    /// Releases the held jobs and runs `action`, so that n1 sees the results of both in a single turn.
     void in_one_turn(const std::function<void()>& action) {
         interceptor.machine->set_paused(true);
         interceptor.release();
@@ -86,7 +86,7 @@ struct FakeSources {
         interceptor.machine->set_paused(false);
     }
 
-    /// The entries that n1 lacks up to here, each in a write of its own.
+    /// Sends n1 its missing entries through `upto`, each in a separate write.
     void feed(Index upto, bool committed = true) {
         for (Index at = node().core().last() + 1; at <= upto; at = at + 1) {
             const raft::msg::AppendEntries append{term, reference.points.at(at - 1).id(), at,
@@ -96,13 +96,13 @@ struct FakeSources {
             run_until([&] { return node().core().status().durable >= std::min(at, node().core().last()); });
         }
     }
-    /// Until n1 has taken the snapshot that ends with this archive.
+    /// Sends entries until n1 has taken the snapshot that ends with `archive`.
     void feed_snapshot(uint64_t archive) {
         feed(reference.end(archive));
         EXPECT_TRUE(run_until([&] { return snapshot_at() == reference.end(archive); }));
         run_for(milliseconds(30));
     }
-    /// A leader of the next term puts one entry of its own behind `keep`.
+    /// Starts a new term whose leader overwrites the log after `keep` with one entry.
     void replace_after(Index keep) {
         term = term + 1;
         ScriptedLog log(reference.points.at(keep));
@@ -118,14 +118,14 @@ struct FakeSources {
     void disconnect_all() {
         for (const auto& [conn, id] : std::exchange(accepted, {})) disconnect(conn);
     }
-    /// Another member asks n1.
+    /// Requests a file from n1, as another member would.
     void request_file(io::ConnId conn, const std::string& name, uint64_t offset = 0) {
         proto::FileRequest request{sizeof request, 1u << 20, 1, offset, 0, {}};
         std::memcpy(request.name, name.data(), name.size());
         harness.deliver(
             conn, proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request)), true);
     }
-    std::vector<Reply> replies;  // of n1, to that
+    std::vector<Reply> replies;  // n1's replies to request_file()
 
     pb::Status status() {
         pb::Request request;
@@ -148,14 +148,14 @@ struct FakeSources {
         SimFiles files(harness.storage);
         EXPECT_EQ(io::write_file_atomically(files, kSnapshotDir, name, as_bytes(content)).error, 0);
     }
-    /// The disk is full for manifests, until `stage.storage.fault` is changed.
+    /// Makes the creation of manifests fail with ENOSPC until `harness.storage.fault_hook` is changed.
     void fail_manifest_writes() {
         harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
             return DiskFault{call.creates && call.path.find("manifest-") != call.path.npos ? ENOSPC : 0};
         };
     }
 
-    /// The snapshot that ends with this archive comes to be in force, and each of its files is right.
+    /// Expects that the snapshot ending with `archive` becomes current and that all its files are valid.
     void expect_snapshot(uint64_t archive) {
         ASSERT_TRUE(run_until([&] { return snapshot_at() == reference.end(archive); }))
             << (harness.exit_status() ? harness.exit_status()->message : node().dump());
@@ -170,14 +170,14 @@ struct FakeSources {
         for (const snapshot::ArchiveInfo& info : current->snapshot->archives)
             EXPECT_TRUE(snapshot::verify_archive(files, kSnapshotDir, info.name())) << info.name();
     }
-    /// Files that the snapshot in force doesn't need.
+    /// Returns the files that the current snapshot does not need.
     std::vector<std::string> leftovers() {
         SimFiles files(harness.storage);
         return *snapshot::find_leftovers(files, kSnapshotDir, *snapshot::read_current(files, kSnapshotDir));
     }
 
 private:
-    /// Time passes up to the next thing that happens, so a long wait costs little.
+    /// Advances time to the next event, which makes long waits cheap, and serves n1's requests.
     void step() {
         if (harness.kernel.now() >= next_heartbeat_) send_heartbeat();
         harness.kernel.run_until(std::min(harness.kernel.next_at(), harness.kernel.now() + milliseconds(5)));
@@ -243,8 +243,8 @@ private:
     uint64_t verify_runs_ = 0;
 };
 
-/// Runs a case once for each job that n1 needs to get from `begin` to `done`. That job is held back when
-/// `go_on` is called.
+/// Runs a scenario once for each job that n1 needs to get from `begin` to `done`. In each run, `resume` is
+/// called while that job is held back.
 inline void for_each_held_job(const std::function<void(FakeSources&)>& begin,
                               const std::function<bool(FakeSources&)>& done,
                               const std::function<void(FakeSources&)>& resume) {

@@ -1,5 +1,5 @@
-// Another member may ask for files of a snapshot, and so may anyone with its certificate: they get those
-// files, and nothing else of the machine.
+// Tests serving and fetching snapshot files. Anyone with a member's certificate can request files, so only
+// the files of a snapshot may be served.
 #include <gtest/gtest.h>
 
 #include "tests/support/backup_source.h"
@@ -47,7 +47,7 @@ struct FileServerTest : testing::Test {
     }
 };
 
-TEST_F(FileServerTest, GivesWhatTheSnapshotNames) {
+TEST_F(FileServerTest, ServesSnapshotFiles) {
     const snapshot::SnapshotManifest& snapshot = *harness.node().snapshot();
     EXPECT_EQ(request_file("").bytes, snapshot::encode_snapshot_manifest(snapshot));
     EXPECT_EQ(request_file(snapshot.state.name).bytes.size(), snapshot.state.bytes);
@@ -55,8 +55,8 @@ TEST_F(FileServerTest, GivesWhatTheSnapshotNames) {
               snapshot.archives.front().file_bytes);
 }
 
-// The disk here takes a path as it stands, so each of these is a file that could be read.
-TEST_F(FileServerTest, GivesNothingElse) {
+// The simulated disk does not normalize paths, so each of these names is a readable file.
+TEST_F(FileServerTest, RejectsPathsOutsideSnapshot) {
     SimFiles files(harness.storage);
     for (const std::string name : {"../identity.toml", "../tls/member.key", "../../etc/passwd", "./CURRENT",
                                    ".hidden", "etc/passwd", "a/../../identity.toml"}) {
@@ -70,7 +70,7 @@ TEST_F(FileServerTest, GivesNothingElse) {
     }
 }
 
-TEST_F(FileServerTest, HangsUpOnWhatIsNoQuestion) {
+TEST_F(FileServerTest, ClosesConnectionOnMalformedRequest) {
     harness.deliver(
         conn, proto::make_frame(proto::FrameType::file_request, 0, as_bytes(std::string_view("short..."))),
         true);
@@ -88,7 +88,7 @@ TEST_F(FileServerTest, RejectsAMemberThatIsNotConnected) {
     EXPECT_FALSE(harness.closed.contains(conn));
 }
 
-/// n1 wants a snapshot of the leader, member 2, whose log begins after n1's end.
+/// n1 needs a snapshot from the leader, member 2, whose log starts after the end of n1's log.
 struct FileFetchTest : testing::Test {
     using ChunkEditor = std::function<void(proto::FileChunk& chunk)>;
     NodeHarness harness;
@@ -104,7 +104,7 @@ struct FileFetchTest : testing::Test {
     void offer_snapshot() {
         harness.send_as(leader(), raft::msg::InstallSnapshot{Term{9}, {Term{8}, Index{1000}}});
     }
-    /// What n1 gets when it asks for the manifest; empty: as much as it takes at once.
+    /// Answers n1's manifest request with `text`. If `text` is empty, sends a chunk of the maximum size.
     void serve_manifest(std::string text, const ChunkEditor& edit) {
         ASSERT_TRUE(harness.run_until([&] { return offer_snapshot(), !harness.dials.empty(); }));
         NodeHarness::FakePeer source = leader();
@@ -129,9 +129,9 @@ struct FileFetchTest : testing::Test {
     }
 };
 
-// The member that is asked may be a damaged one, or another program with its certificate. What it sends is
-// judged before it is kept, and the fetch begins again.
-TEST_F(FileFetchTest, WhoSendsNonsenseIsNotBelieved) {
+// The source may be corrupt, or another program may have its certificate. Each response is validated before
+// it is stored, and an invalid one restarts the fetch.
+TEST_F(FileFetchTest, RejectsInvalidResponses) {
     const auto install_error = [&](const std::string& text, const ChunkEditor& edit) {
         serve_manifest(text, edit);
         pb::Request status;
@@ -139,16 +139,18 @@ TEST_F(FileFetchTest, WhoSendsNonsenseIsNotBelieved) {
         return harness.rpc(status).status().install().why();
     };
     EXPECT_EQ(install_error("x", [](auto& part) { ++part.request_id; }),
-              "the other end answers what wasn't asked");
-    EXPECT_EQ(install_error("x", [](auto& part) { ++part.checksum; }), "a part's checksum is wrong");
-    EXPECT_EQ(install_error("x", [](auto& part) { ++part.offset; }), "parts of different files");
-    EXPECT_EQ(install_error("x", [](auto& part) { ++part.file_bytes; }), "a part of another length");
-    EXPECT_EQ(install_error("", [](auto& part) { part.file_bytes = 1ull << 40; }), "no manifest is as large");
-    EXPECT_EQ(install_error("no manifest", [](auto&) {}), "the source has none yet");
+              "unexpected response from the source");
+    EXPECT_EQ(install_error("x", [](auto& part) { ++part.checksum; }), "checksum mismatch in a chunk");
+    EXPECT_EQ(install_error("x", [](auto& part) { ++part.offset; }), "received chunks of different files");
+    EXPECT_EQ(install_error("x", [](auto& part) { ++part.file_bytes; }),
+              "received a chunk of unexpected length");
+    EXPECT_EQ(install_error("", [](auto& part) { part.file_bytes = 1ull << 40; }),
+              "the manifest exceeds the maximum size");
+    EXPECT_EQ(install_error("no manifest", [](auto&) {}), "the source has no snapshot yet");
 }
 
-// It would fetch it again for ever, and follow a cluster that it doesn't understand.
-TEST_F(FileFetchTest, ASnapshotOfALaterFormatEndsTheMember) {
+// Otherwise the member would refetch the snapshot forever and stay in a cluster that it does not support.
+TEST_F(FileFetchTest, ExitsOnNewerSnapshotFormat) {
     snapshot::SnapshotManifest manifest;
     std::string text = snapshot::encode_snapshot_manifest(manifest);
     const std::string format = "\"format\":1";
@@ -159,8 +161,8 @@ TEST_F(FileFetchTest, ASnapshotOfALaterFormatEndsTheMember) {
     EXPECT_EQ(harness.exit_status()->code, ExitCode::too_new) << harness.exit_status()->message;
 }
 
-// While there is no leader nobody can say whether it is still wanted.
-TEST_F(FileFetchTest, AnOutageThrowsNothingAway) {
+// Without a leader, the member cannot know whether the partial file is still needed.
+TEST_F(FileFetchTest, KeepsPartialFilesWhileThereIsNoLeader) {
     harness.run_for(milliseconds(5));
     SimFiles files(harness.storage);
     const std::string dir = "/data/snapshot", part = "state-1000.0000000000000007.part";
@@ -174,7 +176,7 @@ TEST_F(FileFetchTest, AnOutageThrowsNothingAway) {
     EXPECT_TRUE(part_exists());
 
     for (uint64_t id : {2, 3}) harness.connect(harness.peer(id));
-    ASSERT_TRUE(harness.wait_for_leadership());  // its own log turned out to be the newest
+    ASSERT_TRUE(harness.wait_for_leadership());  // n1's own log turns out to be the most recent
     harness.run_for(seconds(20));
     EXPECT_FALSE(part_exists());
 }

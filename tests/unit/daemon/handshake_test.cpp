@@ -1,5 +1,5 @@
-// How links begin when the other end is odd, or the configuration changes meanwhile: no member ends, no
-// request waits for ever, and the true members link again.
+// Tests peer handshakes with misbehaving peers and concurrent membership changes. No member may exit, no
+// request may hang, and legitimate members must reconnect.
 #include <gtest/gtest.h>
 
 #include "daemon/peers/handshake.h"
@@ -46,7 +46,7 @@ struct HandshakeTest : testing::Test {
         harness.inject_event(io::Opened{conn, io::ConnClass::peer_control, false, "played"});
         return conn;
     }
-    /// Nothing when n1 didn't refuse this connection.
+    /// Returns the rejection that n1 sent on `conn`, or std::nullopt if there is none.
     std::optional<pb::HelloReject> find_reject(io::ConnId conn) {
         harness.run_for(milliseconds(5));
         for (const NodeHarness::SentFrame& sent : harness.unhandled)
@@ -68,7 +68,7 @@ struct HandshakeTest : testing::Test {
     }
 };
 
-TEST_F(HandshakeTest, WhatIsOutOfPlaceEndsTheConnectionAndNothingElse) {
+TEST_F(HandshakeTest, UnexpectedFrameOnlyClosesConnection) {
     harness.start();
     const auto closes = [&](io::ConnId conn, const Slice& frame) {
         harness.deliver(conn, frame, true);
@@ -83,19 +83,19 @@ TEST_F(HandshakeTest, WhatIsOutOfPlaceEndsTheConnectionAndNothingElse) {
     EXPECT_TRUE(closes(open_inbound(), message_frame(Type::hello, 0, client_hello())))
         << "a client at the wrong port";
     EXPECT_TRUE(closes(open_inbound(), hello_accept));
-    EXPECT_TRUE(closes(harness.peer(2).conn, hello)) << "it has greeted already";
+    EXPECT_TRUE(closes(harness.peer(2).conn, hello)) << "a second Hello";
     for (const Slice& response :
          {hello, garbled_frame(Type::hello_accept), garbled_frame(Type::hello_reject)})
         EXPECT_TRUE(closes(accept_dial("n2:7001"), response));
     harness.accept_dial(harness.peer(2), harness.wait_for_dial("n2:7001"));
-    EXPECT_TRUE(closes(harness.peer(2).conn, hello_accept)) << "it has answered already";
+    EXPECT_TRUE(closes(harness.peer(2).conn, hello_accept)) << "a second HelloAccept";
     harness.connect(harness.peer(2));
     EXPECT_TRUE(harness.run_until([&] { return harness.peer(2).linked; }));
 }
 
-// Something that isn't a member answers at the new member's address, such as a service that echoes. The
-// request was never answered, and every later change of members was refused as a second one.
-TEST_F(HandshakeTest, AProbeEndsWhateverAnswersIt) {
+// Regression test: another service, such as an echo server, listens at the new member's address. The request
+// used to hang, which blocked all later membership changes.
+TEST_F(HandshakeTest, ProbeFailsOnAnyInvalidResponse) {
     harness.start();
     ASSERT_TRUE(harness.wait_for_leadership());
     pb::Request request = harness.change_members_request({1, 2, 3}, {4});
@@ -112,25 +112,26 @@ TEST_F(HandshakeTest, AProbeEndsWhateverAnswersIt) {
     EXPECT_TRUE(harness.rpc(harness.change_members_request({1, 2, 3}, {4})).has_member_list());
 }
 
-TEST_F(HandshakeTest, WhoIsRefusedIsToldWhy) {
+TEST_F(HandshakeTest, RejectionIncludesReason) {
     harness.start();
     pb::Hello older = make_hello(2), no_cluster = make_hello(2), wrong_cluster = make_hello(0);
     older.set_version_min(0), older.set_version_max(0);
     EXPECT_EQ(reject_for(older, open_inbound()).code(), pb::HelloReject::VERSION);
     no_cluster.clear_cluster_id();
-    EXPECT_EQ(reject_for(no_cluster, open_inbound()).message(), "a member must name its cluster");
+    EXPECT_EQ(reject_for(no_cluster, open_inbound()).message(),
+              "the handshake of a member must include a cluster id");
     wrong_cluster.mutable_cluster_id()->set_low(99);
     pb::Hello foreign = wrong_cluster;
     foreign.set_node_id(2);
     EXPECT_TRUE(reject_for(foreign, open_inbound()).message().starts_with("belongs to cluster"));
     const io::ConnId client = harness.open_client_connection();
     harness.inject_event(io::Wakeup{});
-    EXPECT_TRUE(reject_for(wrong_cluster, client).message().starts_with("was asked for cluster"));
+    EXPECT_TRUE(reject_for(wrong_cluster, client).message().starts_with("received a request for cluster"));
 }
 
-// Else anyone who reaches the port could use up its memory. But those that had left counted too, and then a
-// new leader that this member didn't know yet stayed outside.
-TEST_F(HandshakeTest, SixteenStrangersAreLetInAtATime) {
+// The limit keeps anyone who can reach the port from exhausting memory. Disconnected peers must not count, or
+// a new leader that this member does not know yet could be locked out.
+TEST_F(HandshakeTest, LimitsUnknownPeersToSixteen) {
     harness.start();
     for (uint64_t id = 10; id < 26; ++id) harness.add_peer(id);
     NodeHarness::FakePeer extra = make_peer(26);
@@ -142,17 +143,17 @@ TEST_F(HandshakeTest, SixteenStrangersAreLetInAtATime) {
     EXPECT_FALSE(find_reject(extra.conn));
 }
 
-TEST_F(HandshakeTest, SixteenConnectionsForFilesAreTakenAtATime) {
+TEST_F(HandshakeTest, LimitsInboundBulkConnectionsToSixteen) {
     harness.start();
     harness.dials.clear();
     harness.send_as(harness.peer(2), raft::msg::InstallSnapshot{Term{9}, {Term{8}, Index{1000}}});
     NodeHarness::FakePeer source = make_peer(2);
-    harness.accept_dial(source, harness.wait_for_dial("n2:7001"));  // one that n1 has dialed doesn't count
+    harness.accept_dial(source, harness.wait_for_dial("n2:7001"));  // outbound connections do not count
     for (int i = 0; i < 16; ++i) EXPECT_FALSE(find_reject(harness.connect_bulk(harness.peer(2))));
     EXPECT_TRUE(find_reject(harness.connect_bulk(harness.peer(2))));
 }
 
-TEST_F(HandshakeTest, AConnectionForFilesMayEndInTheTurnInWhichItsFileIsRead) {
+TEST_F(HandshakeTest, BulkConnectionMayCloseDuringFileRead) {
     harness.options.settings.log.scrub_rate = 0;
     harness.start();
     ASSERT_TRUE(harness.wait_for_leadership());
@@ -173,8 +174,8 @@ TEST_F(HandshakeTest, AConnectionForFilesMayEndInTheTurnInWhichItsFileIsRead) {
     EXPECT_FALSE(harness.exit_status());
 }
 
-// A later version's reason, cut to a byte, would read as "this isn't your data directory".
-TEST_F(HandshakeTest, ARefusalOfAnUnknownKindEndsNobody) {
+// Truncated to one byte, this code from a newer version would be read as WRONG_INCARNATION.
+TEST_F(HandshakeTest, UnknownRejectionCodeDoesNotStopMember) {
     harness.start();
     const Slice reject =
         message_frame(Type::hello_reject, 0, make_reject(256 | pb::HelloReject::WRONG_INCARNATION));
@@ -182,17 +183,17 @@ TEST_F(HandshakeTest, ARefusalOfAnUnknownKindEndsNobody) {
     EXPECT_FALSE(harness.exit_status());
 }
 
-TEST_F(HandshakeTest, AStrangerIsNoPartOfAMajorityThatRefusesTheDirectory) {
+TEST_F(HandshakeTest, UnknownPeerDoesNotCountTowardRejectingMajority) {
     harness.start();
     harness.add_peer(9);
     pb::HelloReject reject = make_reject(pb::HelloReject::STALE_BOOT);
-    reject.set_boot_nonce(harness.peer(9).nonce());  // its starts aren't noted, so this shows nothing
+    reject.set_boot_nonce(harness.peer(9).nonce());  // proves nothing: its boots are not recorded
     for (uint64_t id : {9, 2})
         harness.deliver(harness.peer(id).conn, message_frame(Type::hello_reject, 0, reject), true);
     EXPECT_FALSE(harness.exit_status());
 }
 
-TEST_F(HandshakeTest, StatusSaysWhatIsKnownOfAMemberWithoutALink) {
+TEST_F(HandshakeTest, StatusDescribesDisconnectedMember) {
     harness.start();
     ASSERT_TRUE(harness.wait_for_leadership());
     harness.disconnect(harness.peer(2));
@@ -201,11 +202,11 @@ TEST_F(HandshakeTest, StatusSaysWhatIsKnownOfAMemberWithoutALink) {
     pb::Request request;
     request.mutable_features();
     EXPECT_EQ(harness.rpc(request).features().members(1).level_max(), 0u)
-        << "it may come back as an older one";
+        << "the member may return with an older version";
 }
 
-// The network reports a connection in the turn in which the member gives it up.
-TEST_F(HandshakeTest, ADialThatWasGivenUpStaysSo) {
+// The network reports the connection as open in the same turn in which the member abandons it.
+TEST_F(HandshakeTest, IgnoresOpenOfAbandonedDial) {
     harness.start();
     harness.disconnect(harness.peer(2));
     const io::ConnId conn = harness.wait_for_dial("n2:7001");
@@ -217,8 +218,8 @@ TEST_F(HandshakeTest, ADialThatWasGivenUpStaysSo) {
     EXPECT_FALSE(harness.exit_status());
 }
 
-// The leader is one that n1 doesn't know of, and n1 has forgotten it when its refusal comes.
-TEST_F(HandshakeTest, AStrangerThatHasLeftMayStillRefuseAConnectionForFiles) {
+// The leader is not in n1's configuration, and n1 has forgotten it by the time its rejection arrives.
+TEST_F(HandshakeTest, HandlesBulkRejectionFromForgottenPeer) {
     harness.start();
     NodeHarness::FakePeer leader = make_peer(9);
     harness.connect(leader, "n9:7001");
@@ -233,8 +234,8 @@ TEST_F(HandshakeTest, AStrangerThatHasLeftMayStillRefuseAConnectionForFiles) {
     EXPECT_FALSE(harness.exit_status());
 }
 
-/// The member is n3, which dials the others first.
-struct HandshakeOfTheLast : HandshakeTest {
+/// Runs the member as n3, which dials the others first.
+struct DialerHandshakeTest : HandshakeTest {
     void SetUp() override {
         SimFiles files(harness.storage);
         ASSERT_TRUE(snapshot::create_data_dir(files, "/data", harness.genesis, NodeId{3}));
@@ -250,16 +251,16 @@ struct HandshakeOfTheLast : HandshakeTest {
     }
 };
 
-// Each of the two logs what it says and what it is told, unless that is the same as before.
-TEST_F(HandshakeOfTheLast, OtherDataIsRefusedInTheSameWordsByBoth) {
+// Both sides log the rejections that they send and receive, and suppress only identical repeats.
+TEST_F(DialerHandshakeTest, GenesisMismatchMessageIsSameOnBothSides) {
     pb::Hello hello = make_hello(2);
     hello.set_genesis(7);
     EXPECT_TRUE(
         reject_for(hello, open_inbound()).message().starts_with("n2 (genesis 0000000000000007) and n3"));
 }
 
-// With a slow disk the two would push each other's connections aside again and again.
-TEST_F(HandshakeOfTheLast, ADialThatWasAnsweredDoesNotGiveWayWhileTheDiskIsSlow) {
+// Otherwise, with a slow disk, the two members would keep replacing each other's connections.
+TEST_F(DialerHandshakeTest, KeepsAcceptedDialWhileDiskIsSlow) {
     harness.disk.hung_until = harness.kernel.now() + milliseconds(800);
     NodeHarness::FakePeer outbound = make_peer(2), inbound = make_peer(2);
     harness.accept_dial(outbound, harness.wait_for_dial("n2:7001"));
@@ -271,8 +272,8 @@ TEST_F(HandshakeOfTheLast, ADialThatWasAnsweredDoesNotGiveWayWhileTheDiskIsSlow)
     EXPECT_TRUE(link_status(2).connected());
 }
 
-/// n1 follows, and its leader changes the members.
-struct HandshakeAmidChanges : HandshakeTest {
+/// n1 is a follower whose leader changes the membership.
+struct ReconfigurationHandshakeTest : HandshakeTest {
     FakeLeader leader{harness};
     daemon::MemberInfos infos;
 
@@ -305,15 +306,15 @@ struct HandshakeAmidChanges : HandshakeTest {
         leader.commit = Index{index};
         leader.send(leader.log.last() + 1, leader.log.last());
     }
-    /// Whether a start of this member is on n1's disk.
+    /// Returns true if n1's disk has a boot record for member `id`.
     bool is_boot_recorded(uint64_t id) const {
         const auto parsed = snapshot::parse_boots(harness.storage.visible_bytes("/data/boots"));
         return parsed && parsed->boots.peers.contains(NodeId{id});
     }
 };
 
-// The addition was rolled back. The link that stayed would speak for the other member.
-TEST_F(HandshakeAmidChanges, ALinkEndsWhenItsIdIsGivenToAnotherMember) {
+// The first addition is rolled back. If its connection stayed open, it would act as the new member.
+TEST_F(ReconfigurationHandshakeTest, ClosesConnectionWhenIdIsReassigned) {
     add_learner(4);
     append_config();
     NodeHarness::FakePeer& first = harness.add_peer(4);
@@ -327,7 +328,7 @@ TEST_F(HandshakeAmidChanges, ALinkEndsWhenItsIdIsGivenToAnotherMember) {
     EXPECT_FALSE(is_boot_recorded(4));
 }
 
-TEST_F(HandshakeAmidChanges, ADialEndsWhenItsMemberMoves) {
+TEST_F(ReconfigurationHandshakeTest, RedialsWhenAddressChanges) {
     harness.disconnect(harness.peer(3));
     const io::ConnId conn = harness.wait_for_dial("n3:7001");
     infos.at(NodeId{3}).peer = "elsewhere:7001";
@@ -336,8 +337,8 @@ TEST_F(HandshakeAmidChanges, ADialEndsWhenItsMemberMoves) {
     harness.wait_for_dial("elsewhere:7001");
 }
 
-// The second is noted while the file is being written for the first.
-TEST_F(HandshakeAmidChanges, EachStartIsNotedWhenItsOwnAdditionIsCommitted) {
+// The second boot is recorded while the file is still being written for the first.
+TEST_F(ReconfigurationHandshakeTest, RecordsBootWhenMemberAdditionCommits) {
     for (uint64_t id : {4, 5, 6}) {
         add_learner(id);
         append_config();
@@ -350,14 +351,14 @@ TEST_F(HandshakeAmidChanges, EachStartIsNotedWhenItsOwnAdditionIsCommitted) {
     EXPECT_FALSE(is_boot_recorded(6));
 }
 
-// "Looked for n1 and reached n1" would tell nobody anything.
-TEST_F(HandshakeAmidChanges, WhoLooksForAFormerMemberOfThisNameIsToldThatItWasReplaced) {
+// The message "expected n1 but reached n1" would be useless.
+TEST_F(ReconfigurationHandshakeTest, RejectionNamesReplacedMember) {
     infos.erase(NodeId{1});
     add_learner(4).name = "n1";
     append_config();
     pb::Hello hello = make_hello(3);
     hello.set_expect_node_id(4);
-    EXPECT_EQ(reject_for(hello, open_inbound()).message(), "looked for the former n1, which was replaced");
+    EXPECT_EQ(reject_for(hello, open_inbound()).message(), "expected the former n1, which was replaced");
 }
 
 }  // namespace

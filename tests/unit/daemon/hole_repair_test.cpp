@@ -1,5 +1,6 @@
-// A member with a hole in its log, while the others lie or are silent, its memory is wrong, or the hole is
-// cut off under its hands. It takes only the right entries, and ends only when they are surely lost.
+// Tests the repair of a hole in the log when peers send bad data or do not respond, memory is corrupt, or the
+// hole is truncated during the repair. The member must accept only correct entries, and exit only if they are
+// certainly lost.
 #include "daemon/storage/range_search.h"
 #include "tests/support/group_locations.h"
 #include "tests/unit/daemon/fake_sources.h"
@@ -9,7 +10,7 @@ namespace {
 
 using HoleReply = FakeSources::Reply;
 
-TEST(EntryRanges, NameTwoIndexesInOrder) {
+TEST(EntryRanges, ParsesOnlyValidRangeNames) {
     const auto range = daemon::parse_range_name(daemon::range_name(Index{7}, Index{UINT64_MAX}));
     ASSERT_TRUE(range);
     EXPECT_EQ(range->first, Index{7});
@@ -21,8 +22,8 @@ TEST(EntryRanges, NameTwoIndexesInOrder) {
 
 Slice range_slice(const std::string& bytes) { return Slice::copy_of(as_bytes(bytes)); }
 
-// What it takes is written into the log.
-TEST(EntryRanges, TakeOnlyWhatFits) {
+// Accepted entries are written to the log.
+TEST(EntryRanges, AcceptsOnlyMatchingEntries) {
     const ReferenceLog& reference = reference_log();
     const Index first = reference.end(1), last = first + 2;
     const std::string valid = reference.bytes(first, last);
@@ -39,8 +40,8 @@ TEST(EntryRanges, TakeOnlyWhatFits) {
     EXPECT_TRUE(range.is_complete());
 }
 
-// The chain at the hole's end judges it, as any other entry.
-TEST(EntryRanges, PassOverAConfigurationThatCantBeRead) {
+// Like any other entry, it is validated by the chain checksum at the end of the hole.
+TEST(EntryRanges, SkipsUndecodableConfiguration) {
     const LogPoint from = reference_log().points.begin()->second;
     ScriptedLog log(from);
     const ByteView body = as_bytes(std::string_view("nonsense"));
@@ -52,8 +53,8 @@ TEST(EntryRanges, PassOverAConfigurationThatCantBeRead) {
     EXPECT_TRUE(range.configs.empty());
 }
 
-// Otherwise the questions of a round would multiply with each member.
-TEST(EntryRanges, NobodyIsAskedTwiceFromOnePlace) {
+// Otherwise the number of requests per round would multiply with each member.
+TEST(EntryRanges, SearchQueriesEachSourceOncePerPosition) {
     const ReferenceLog& reference = reference_log();
     const daemon::EntryRange empty(reference.points.at(reference.end(1)),
                                    reference.points.at(reference.end(2)));
@@ -73,7 +74,7 @@ void corrupt_entries(FakeSources& sources, Index first, Index last) {
             sources.harness.storage.flip_bit(group.path, group.offset + 60, 3);
 }
 
-/// n1 has seven entries that aren't committed. It starts with a hole where the third and the fourth were.
+/// Starts n1 with seven uncommitted entries, of which the third and fourth are corrupt.
 void start_with_hole(FakeSources& sources) {
     sources.start();
     sources.feed(sources.reference.end(0) + 7, false);
@@ -82,7 +83,7 @@ void start_with_hole(FakeSources& sources) {
     ASSERT_TRUE(sources.node().has_holes());
 }
 
-/// The hole goes, and a start finds none either.
+/// Expects that the hole disappears and does not return after a restart.
 void expect_no_hole(FakeSources& sources) {
     ASSERT_TRUE(sources.run_until([&] { return !sources.node().has_holes(); }));
     sources.run_for(milliseconds(200));
@@ -94,8 +95,8 @@ void expect_no_hole(FakeSources& sources) {
     EXPECT_EQ(sources.node().log_end(), end);
 }
 
-// One member hasn't got them. The other one may, for all that n1 knows: to end now would be a mistake.
-TEST(Holes, AnAnswerThatIsNoneProvesNoLoss) {
+// One member lacks the entries. The other may still have them, so n1 must not exit.
+TEST(HoleRepair, InvalidReplyDoesNotProveLoss) {
     const std::vector<FakeSources::ReplyEditor> edits{
         [](HoleReply& reply) { reply.type = proto::FrameType::response; },
         [](HoleReply& reply) { reply.chunk.size = 8; },
@@ -119,13 +120,14 @@ TEST(Holes, AnAnswerThatIsNoneProvesNoLoss) {
 }
 
 std::string wait_for_hole_exit(FakeSources& sources) {
-    if (!sources.run_until([&] { return sources.harness.exit_status().has_value(); })) return "it goes on";
+    if (!sources.run_until([&] { return sources.harness.exit_status().has_value(); }))
+        return "the member did not exit";
     EXPECT_EQ(sources.harness.exit_status()->code, ExitCode::damaged)
         << sources.harness.exit_status()->message;
     return sources.harness.exit_status()->message;
 }
 
-TEST(Holes, OnlyWhatNobodyHasIsCalledLost) {
+TEST(HoleRepair, ReportsOnlyUnavailableEntriesAsLost) {
     FakeSources sources;
     const Index third = sources.reference.end(0) + 3;
     sources.edit_reply = [&](HoleReply& reply) {
@@ -134,10 +136,10 @@ TEST(Holes, OnlyWhatNobodyHasIsCalledLost) {
     start_with_hole(sources);
     const std::string reason = wait_for_hole_exit(sources), lost = std::to_string(raw(third) + 1);
     EXPECT_TRUE(reason.starts_with("entries " + lost + " to " + lost)) << reason;
-    EXPECT_NE(reason.find("up to " + std::to_string(raw(third)) + " they have them"), reason.npos) << reason;
+    EXPECT_NE(reason.find("up to " + std::to_string(raw(third)) + " are available"), reason.npos) << reason;
 }
 
-/// n1 is the only member, and appends three entries. The first of them.
+/// Appends three entries on the only member, n1, and returns the index of the first.
 Index append_as_sole_member(FakeSources& sources) {
     EXPECT_TRUE(sources.harness.wait_for_leadership());
     const Index first = sources.node().core().last() + 1;
@@ -149,7 +151,7 @@ void corrupt_as_sole_member(FakeSources& sources) {
     corrupt_entries(sources, first, first);
 }
 
-TEST(Holes, WhoHasAlwaysBeenAloneEndsAtOnce) {
+TEST(HoleRepair, SoleMemberExitsImmediately) {
     FakeSources sources(1);
     sources.sends_heartbeats = false;
     sources.start();
@@ -157,11 +159,11 @@ TEST(Holes, WhoHasAlwaysBeenAloneEndsAtOnce) {
     sources.start();
     sources.run_for(milliseconds(100));
     ASSERT_TRUE(sources.harness.exit_status());
-    EXPECT_NE(wait_for_hole_exit(sources).find("hint: raftctl member replace n1"), std::string::npos);
+    EXPECT_NE(wait_for_hole_exit(sources).find("hint: run raftctl member replace n1"), std::string::npos);
 }
 
-// It may have the entries, and come back.
-TEST(Holes, WhoIsAloneGivesAStrangerThatLeftOneMoreRound) {
+// The peer may have the entries and may reconnect.
+TEST(HoleRepair, SoleMemberWaitsOneRoundForDisconnectedPeer) {
     FakeSources sources(1);
     sources.sends_heartbeats = false;
     sources.start();
@@ -180,11 +182,11 @@ TEST(Holes, WhoIsAloneGivesAStrangerThatLeftOneMoreRound) {
     ASSERT_TRUE(sources.run_until([&] { return sources.dial_count == 1; })) << wait_for_hole_exit(sources);
     sources.run_for(milliseconds(100));
     EXPECT_FALSE(sources.harness.exit_status());
-    EXPECT_NE(wait_for_hole_exit(sources).find("are lost here"), std::string::npos);
+    EXPECT_NE(wait_for_hole_exit(sources).find("are lost on this member"), std::string::npos);
 }
 
-// The hole may hide the configuration that has added them.
-TEST(Holes, WhoHasKnownOthersWaitsForThem) {
+// The hole may contain the configuration that added them.
+TEST(HoleRepair, WaitsForPreviouslyKnownPeers) {
     for (const bool peer_connects : {false, true}) {
         FakeSources sources(2);
         sources.sends_heartbeats = false;
@@ -193,7 +195,7 @@ TEST(Holes, WhoHasKnownOthersWaitsForThem) {
         ASSERT_TRUE(sources.harness.wait_for_leadership());
         ASSERT_FALSE(sources.harness.rpc(sources.harness.change_members_request({1}, {})).has_error());
         corrupt_as_sole_member(sources);
-        sources.harness.peer(2).genesis = 0;  // so it doesn't link
+        sources.harness.peer(2).genesis = 0;  // prevents the handshake
         sources.edit_reply = [](HoleReply& reply) { reply.refuse(); };
         sources.start();
         sources.run_for(seconds(1));
@@ -201,17 +203,19 @@ TEST(Holes, WhoHasKnownOthersWaitsForThem) {
         sources.harness.peer(2).genesis.reset();
         if (peer_connects) sources.harness.connect(sources.harness.peer(2), "n2:7001");
         const std::string reason = wait_for_hole_exit(sources);
-        EXPECT_NE(reason.find(peer_connects ? "2: it hasn't got them" : "hint: start the other members"),
+        EXPECT_NE(reason.find(peer_connects ? "2: the source does not have the entries"
+                                            : "hint: start the other members"),
                   reason.npos)
             << reason;
     }
 }
 
-// The log may be dropped only where no reader and no restart needs it. To drop less than the hole would leave
-// the member waiting for ever.
-TEST(Holes, ASnapshotExcusesOnlyWhatCanBeDropped) {
+// The log may be discarded only where no reader and no restart needs it. Discarding less than the entire hole
+// would leave the member waiting forever.
+TEST(HoleRepair, ExitsIfSnapshotCannotReplaceLostEntries) {
     const ReferenceLog& reference = reference_log();
-    // After the snapshot; in an archive that is lost too; trimmed, in a segment with newer entries.
+    // The lost entry is after the snapshot, in a missing archive, or trimmed but in a segment with newer
+    // entries.
     for (const Index lost : {reference.end(6) + 1, reference.end(4), reference.end(1)}) {
         SCOPED_TRACE(raw(lost));
         FakeSources sources;
@@ -228,12 +232,12 @@ TEST(Holes, ASnapshotExcusesOnlyWhatCanBeDropped) {
         sources.harness.send_append_as(sources.harness.peer(2),
                                        {sources.term, last.id(), last.index, last.index, 0}, 0, {});
         sources.verify();
-        EXPECT_NE(wait_for_hole_exit(sources).find("are lost here"), std::string::npos);
+        EXPECT_NE(wait_for_hole_exit(sources).find("are lost on this member"), std::string::npos);
     }
 }
 
-// The buffer is the first source, and no checksum guards it but the entries' own.
-TEST(Holes, AreNotFilledFromMemoryThatIsWrong) {
+// The log buffer is the first repair source, and only the entries' own checksums protect it.
+TEST(HoleRepair, DoesNotUseCorruptMemory) {
     FakeSources sources;
     sources.sends_heartbeats = false;
     sources.harness.peer(3).grants_votes = true;
@@ -267,7 +271,7 @@ TEST(Holes, AreNotFilledFromMemoryThatIsWrong) {
     expect_no_hole(sources);
 }
 
-/// A reader finds the hole, so that the test sees all jobs from there on.
+/// Creates a hole that a verification discovers, so that the test sees every job of the repair.
 void discover_hole_by_verify(FakeSources& sources, bool in_memory) {
     sources.start();
     sources.feed(sources.reference.end(0) + 7, false);
@@ -278,11 +282,11 @@ void discover_hole_by_verify(FakeSources& sources, bool in_memory) {
 }
 bool is_hole_repaired(FakeSources& sources) { return sources.node().repair_counts().holes != 0; }
 
-// The entries that come back must not be taken for those that stand there now.
-TEST(Holes, MayBeCutOffAtAnyTime) {
+// The fetched entries must not be confused with the entries that have replaced them.
+TEST(HoleRepair, ToleratesTruncationAtAnyStep) {
     for (const bool in_memory : {false, true})
         for (const uint64_t keep : {2, 3}) {
-            SCOPED_TRACE(std::to_string(keep) + (in_memory ? " stay, in memory" : " stay"));
+            SCOPED_TRACE(std::to_string(keep) + (in_memory ? " entries kept, in memory" : " entries kept"));
             const Index kept = reference_log().end(0) + keep;
             for_each_held_job(
                 [&](FakeSources& sources) { discover_hole_by_verify(sources, in_memory); }, is_hole_repaired,
@@ -290,7 +294,7 @@ TEST(Holes, MayBeCutOffAtAnyTime) {
                     sources.in_one_turn([&] { sources.replace_after(kept); });
                     sources.run_for(milliseconds(100));
                     ASSERT_TRUE(sources.run_until([&] { return !sources.node().has_holes(); }));
-                    // Inside a hole that is known, the leader has to try again.
+                    // A truncation inside a known hole is rejected, so the leader must retry.
                     if (sources.node().core().last() != kept + 1) sources.replace_after(kept);
                     sources.run_for(milliseconds(100));
                     EXPECT_EQ(sources.node().core().last(), kept + 1);
@@ -303,7 +307,7 @@ TEST(Holes, MayBeCutOffAtAnyTime) {
         }
 }
 
-TEST(Holes, MayBeReplacedByASnapshotAtAnyTime) {
+TEST(HoleRepair, ToleratesSnapshotInstallAtAnyStep) {
     for_each_held_job([](FakeSources& sources) { discover_hole_by_verify(sources, false); }, is_hole_repaired,
                       [](FakeSources& sources) {
                           sources.source_snapshot = sources.reference.snapshots.at(2);
@@ -316,8 +320,8 @@ TEST(Holes, MayBeReplacedByASnapshotAtAnyTime) {
                       });
 }
 
-// The one that is silent would be waited for, and what it sends at last would belong to no hole.
-TEST(Holes, AFetchEndsWhenItsHoleIsCutOff) {
+// Otherwise n1 would keep waiting for the silent source, whose late reply would match no hole.
+TEST(HoleRepair, CancelsFetchWhenHoleIsTruncated) {
     FakeSources sources;
     sources.edit_reply = [](HoleReply& reply) { reply.times = 0; };
     start_with_hole(sources);
@@ -332,8 +336,8 @@ TEST(Holes, AFetchEndsWhenItsHoleIsCutOff) {
     EXPECT_TRUE(sources.run_until([&] { return is_hole_repaired(sources); }));
 }
 
-// The room was there when the entries were asked for.
-TEST(Holes, TheAlarmForRoomEndsWithTheHole) {
+// The disk fills up after the entries were requested.
+TEST(HoleRepair, ClearsDiskSpaceAlarmWhenHoleIsTruncated) {
     FakeSources sources;
     sources.edit_reply = [&](HoleReply&) { sources.harness.storage.set_free_bytes(600u << 10); };
     start_with_hole(sources);
@@ -342,12 +346,12 @@ TEST(Holes, TheAlarmForRoomEndsWithTheHole) {
     expect_no_hole(sources);
 }
 
-TEST(Holes, DamageBehindAHoleIsAnotherOne) {
+TEST(HoleRepair, RepairsLaterCorruptionAsSeparateHole) {
     FakeSources sources;
     sources.start();
     const Index third = sources.reference.end(0) + 3, seventh = third + 4;
     sources.feed(seventh, false);
-    sources.replace_after(seventh - 1);  // which begins a segment
+    sources.replace_after(seventh - 1);  // starts a new segment
     sources.run_for(milliseconds(500));
     sources.harness.storage.set_free_bytes(400u << 10);  // too little for a repair
     const io::ConnId conn = sources.harness.connect_bulk(sources.harness.peer(3));
@@ -361,8 +365,8 @@ TEST(Holes, DamageBehindAHoleIsAnotherOne) {
     expect_no_hole(sources);
 }
 
-// A reader that meets more damage meanwhile won't come back to say so again.
-TEST(Holes, DamageThatIsMetDuringARepairIsRepairedToo) {
+// A reader that finds more corruption during the repair does not report it a second time.
+TEST(HoleRepair, RepairsCorruptionFoundDuringRepair) {
     for (const uint64_t offset : {1, 6})
         for_each_held_job([](FakeSources& sources) { discover_hole_by_verify(sources, false); },
                           is_hole_repaired,

@@ -1,4 +1,4 @@
-// Indices, LSNs and terms around 2^63: logs, archives, manifests and the replicated state go on through it.
+// Tests that logs, archives, manifests and the replicated state work when indexes, LSNs and terms cross 2^63.
 #include <gtest/gtest.h>
 #include <stdlib.h>
 
@@ -19,7 +19,7 @@ namespace raftd {
 namespace {
 
 constexpr uint64_t kTwoTo63 = 1ull << 63;
-/// Some entries below 2^63, so that a few hundred go beyond.
+/// A point just below 2^63, so that a few hundred entries cross the boundary.
 const LogPoint kNearBoundary{Index{kTwoTo63 - 300}, Term{kTwoTo63 - 5}, 77, Lsn{kTwoTo63 - 200},
                              1'700'000'000'000};
 
@@ -28,16 +28,16 @@ struct BoundaryLogSink final : LogSink {
     void write(LogLevel, std::string_view) override {}
 };
 
-struct Half : testing::Test {
+struct Int64BoundaryTest : testing::Test {
     std::string dir = testing::TempDir() + "raftd-half-XXXXXX";
     BoundaryLogSink log_sink;
     std::unique_ptr<io::asio::Loop> loop;
 
-    Half() {
+    Int64BoundaryTest() {
         EXPECT_NE(::mkdtemp(dir.data()), nullptr);
         loop = std::make_unique<io::asio::Loop>(io::asio::LoopOptions{.data_dir = dir}, log_sink);
     }
-    ~Half() override {
+    ~Int64BoundaryTest() override {
         loop.reset();
         std::filesystem::remove_all(dir);
     }
@@ -60,7 +60,7 @@ ArchiveLog make_boundary_log(const LogPoint& before, uint64_t entries, uint64_t 
     return log;
 }
 
-TEST_F(Half, ALogGoesOnThroughTwoToThe63) {
+TEST_F(Int64BoundaryTest, LogCrossesBoundary) {
     const ArchiveLog log = make_boundary_log(kNearBoundary, 1000, 300);
     ASSERT_GT(raw(log.end.index), kTwoTo63);
     ASSERT_GT(raw(log.end.lsn_next), kTwoTo63);
@@ -96,7 +96,7 @@ TEST_F(Half, ALogGoesOnThroughTwoToThe63) {
     }
 }
 
-TEST_F(Half, AnArchiveAndAManifestGoThroughTwoToThe63) {
+TEST_F(Int64BoundaryTest, ArchiveAndManifestCrossBoundary) {
     const ArchiveLog log = make_boundary_log(kNearBoundary, 1000, 300);
     snapshot::ArchiveWriter writer(dir, log.before, 1);
     ASSERT_TRUE(writer.add(files(), log.view()));
@@ -136,7 +136,7 @@ TEST_F(Half, AnArchiveAndAManifestGoThroughTwoToThe63) {
     EXPECT_TRUE(snapshot::is_state_file_name(parsed->state.name));
 }
 
-TEST_F(Half, TheReplicatedStateGoesThroughTwoToThe63) {
+TEST_F(Int64BoundaryTest, ReplicatedStateCrossesBoundary) {
     const daemon::StateLimits limits{.producers_max = 8,
                                      .results_each_max = 50,
                                      .results_total_max = 200,

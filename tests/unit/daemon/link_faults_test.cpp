@@ -1,4 +1,4 @@
-// Faults of links: what they do to single messages, and how whole simulated clusters cope with them.
+// Tests injected link faults: their effect on individual messages and on simulated clusters.
 #include "daemon/peers/fault_injector.h"
 
 #include <gtest/gtest.h>
@@ -13,17 +13,17 @@ namespace {
 constexpr NodeId kPeer2{2}, kPeer3{3};
 constexpr Direction kTo = Direction::outbound, kFrom = Direction::inbound;
 
-struct FaultsTest : testing::Test {
+struct FaultInjectorTest : testing::Test {
     FaultInjector faults{1};
     Instant now{seconds(100).ns};
     Instant expiry = now + seconds(60);
 
-    /// A message whose first byte is `number`; true when it passed at once.
+    /// Filters a message whose first byte is `number`. Returns true if it passes immediately.
     bool passes(NodeId peer, Direction direction, uint8_t number = 0, uint32_t bytes = 1) {
         std::vector<std::byte> body(bytes, std::byte{number});
         return faults.filter({peer, direction, {Slice::copy_of(body)}, std::nullopt}, now);
     }
-    /// First bytes of all that is due.
+    /// Takes all due messages and returns their first bytes, each followed by a space.
     std::string take_due() {
         std::string numbers;
         while (auto message = faults.take_due(now))
@@ -36,18 +36,18 @@ struct FaultsTest : testing::Test {
     }
 };
 
-TEST_F(FaultsTest, NothingIsAsCheapAsBefore) {
+TEST_F(FaultInjectorTest, IsInactiveWithoutFaults) {
     EXPECT_FALSE(faults.is_active());
     EXPECT_EQ(faults.deadline(), kNever);
     EXPECT_TRUE(fault_lines().empty());
 }
 
-TEST_F(FaultsTest, DisconnectIsOneWayOrBoth) {
+TEST_F(FaultInjectorTest, DisconnectsOneOrBothDirections) {
     faults.set(FaultKind::disconnect, kPeer2, kTo, {expiry}, now);
     EXPECT_FALSE(passes(kPeer2, kTo));
     EXPECT_TRUE(passes(kPeer2, kFrom));
     EXPECT_TRUE(passes(kPeer3, kTo));
-    EXPECT_TRUE(faults.is_partitioned(kPeer2, now)) << "a handshake needs both ways";
+    EXPECT_TRUE(faults.is_partitioned(kPeer2, now)) << "a handshake needs both directions";
     EXPECT_FALSE(faults.is_partitioned(kPeer3, now));
     faults.set(FaultKind::disconnect, NodeId{}, kFrom, {expiry}, now);
     EXPECT_FALSE(passes(kPeer2, kFrom));
@@ -58,7 +58,7 @@ TEST_F(FaultsTest, DisconnectIsOneWayOrBoth) {
     EXPECT_EQ(faults.counts().lost, 3u);
 }
 
-TEST_F(FaultsTest, OneOfAllIsReconnected) {
+TEST_F(FaultInjectorTest, ReconnectsOnePeerAfterDisconnectingAll) {
     for (Direction direction : {kTo, kFrom})
         faults.set(FaultKind::disconnect, NodeId{}, direction, {expiry}, now);
     faults.clear(FaultKind::disconnect, kPeer2, kTo, now);
@@ -71,8 +71,8 @@ TEST_F(FaultsTest, OneOfAllIsReconnected) {
     EXPECT_FALSE(faults.is_active());
 }
 
-// What is shown must be what is in force, also where two faults end at the same moment.
-TEST_F(FaultsTest, EachPeerKeepsItsOwn) {
+// The listing must match the active faults, even if two faults expire at the same time.
+TEST_F(FaultInjectorTest, TracksFaultsPerPeer) {
     for (NodeId peer : {kPeer2, kPeer3}) faults.set(FaultKind::disconnect, peer, kFrom, {expiry}, now);
     EXPECT_EQ(fault_lines(), std::vector<std::string>{"fault disconnect from n2, n3"});
     faults.clear(FaultKind::disconnect, kPeer3, kFrom, now);
@@ -86,14 +86,14 @@ TEST_F(FaultsTest, EachPeerKeepsItsOwn) {
     EXPECT_EQ(fault_lines(), (std::vector<std::string>{"fault drop to all, n2", "fault delay to all, n3"}));
 }
 
-// A status may be asked for between the end of a fault and the next tick.
-TEST_F(FaultsTest, WhatIsOverIsNotShown) {
+// The status may be requested between a fault's expiry and the next tick.
+TEST_F(FaultInjectorTest, OmitsExpiredFaults) {
     faults.set(FaultKind::disconnect, kPeer2, kTo, {expiry}, now);
     now = expiry;
     EXPECT_TRUE(fault_lines().empty());
 }
 
-TEST_F(FaultsTest, ItEndsByItself) {
+TEST_F(FaultInjectorTest, FaultExpiresAutomatically) {
     faults.set(FaultKind::drop, NodeId{}, kTo, {expiry, 1'000'000}, now);
     EXPECT_FALSE(passes(kPeer2, kTo));
     EXPECT_EQ(faults.deadline(), expiry);
@@ -105,7 +105,7 @@ TEST_F(FaultsTest, ItEndsByItself) {
     EXPECT_TRUE(passes(kPeer2, kTo));
 }
 
-TEST_F(FaultsTest, DropAndDuplicateMeetTheirShare) {
+TEST_F(FaultInjectorTest, DropsAndDuplicatesAtConfiguredRate) {
     faults.set(FaultKind::drop, kPeer2, kTo, {expiry, 200'000}, now);
     int passed = 0;
     for (int i = 0; i < 10'000; ++i) passed += passes(kPeer2, kTo);
@@ -121,7 +121,7 @@ TEST_F(FaultsTest, DropAndDuplicateMeetTheirShare) {
     EXPECT_EQ(faults.counts().doubled, static_cast<uint64_t>(copies - 10'000));
 }
 
-TEST_F(FaultsTest, DelayedMessagesComeInOrderAndBeforeWhatIsSentAfterTheDelay) {
+TEST_F(FaultInjectorTest, DelayPreservesMessageOrder) {
     faults.set(FaultKind::delay, kPeer2, kTo, {expiry, 0, milliseconds(100)}, now);
     EXPECT_FALSE(passes(kPeer2, kTo, 1));
     now = now + milliseconds(50);
@@ -131,7 +131,7 @@ TEST_F(FaultsTest, DelayedMessagesComeInOrderAndBeforeWhatIsSentAfterTheDelay) {
     EXPECT_EQ(faults.deadline(), now + milliseconds(50));
     now = now + milliseconds(50);
     EXPECT_EQ(take_due(), "1 ");
-    // A shorter delay, or none, lets go of what is held; nothing overtakes it.
+    // Shortening or clearing the delay releases the held messages, and no later message overtakes them.
     faults.clear(FaultKind::delay, kPeer2, kTo, now);
     EXPECT_FALSE(passes(kPeer2, kTo, 3));
     EXPECT_EQ(take_due(), "2 3 ");
@@ -139,7 +139,7 @@ TEST_F(FaultsTest, DelayedMessagesComeInOrderAndBeforeWhatIsSentAfterTheDelay) {
     EXPECT_FALSE(faults.is_active());
 }
 
-TEST_F(FaultsTest, WhatIsHeldIsBoundedAndGoesWithTheConnection) {
+TEST_F(FaultInjectorTest, HeldMessagesAreBoundedAndDroppedOnDisconnect) {
     faults.set(FaultKind::delay, NodeId{}, kTo, {expiry, 0, seconds(10)}, now);
     for (int i = 0; i < 40; ++i) passes(kPeer2, kTo, 1, 1u << 20);
     EXPECT_EQ(faults.counts().overflowed, 40 - (FaultInjector::kHeldBytesMax >> 20));
@@ -206,21 +206,22 @@ struct FaultyCluster : testing::Test, SimContext {
     }
 };
 
-TEST_F(FaultyCluster, ADisconnectedLeaderIsReplacedAndComesBackByItself) {
+TEST_F(FaultyCluster, DisconnectedLeaderIsReplacedAndRejoins) {
     uint32_t old_leader = leader();
     inject_fault(old_leader, FaultKind::disconnect, {});
     until([&] { return leader() != old_leader; });
-    EXPECT_EQ(cluster.node(old_leader)->core().role(), raft::Role::follower) << "it can't hear a majority";
+    EXPECT_EQ(cluster.node(old_leader)->core().role(), raft::Role::follower)
+        << "the old leader has lost its majority";
     wait_for_acks(50);
     Term term = cluster.node(leader())->core().term();
-    kernel.run_until(kernel.now() + seconds(40));  // the fault is over
+    kernel.run_until(kernel.now() + seconds(40));  // the fault expires
     EXPECT_FALSE(cluster.link_faults(old_leader).is_active());
     until([&] { return cluster.node(old_leader)->core().leader() != NodeId{}; });
-    EXPECT_EQ(cluster.node(old_leader)->core().term(), term) << "coming back disturbs nobody";
+    EXPECT_EQ(cluster.node(old_leader)->core().term(), term) << "rejoining must not cause an election";
     wait_for_acks(50);
 }
 
-TEST_F(FaultyCluster, LossDoublingAndDelayLoseNothing) {
+TEST_F(FaultyCluster, ToleratesDropsDuplicatesAndDelays) {
     for (uint32_t i = 1; i <= cluster.count(); ++i) {
         inject_fault(i, FaultKind::drop, {.per_million = 30'000});
         inject_fault(i, FaultKind::duplicate, {.per_million = 200'000});
@@ -234,7 +235,7 @@ TEST_F(FaultyCluster, LossDoublingAndDelayLoseNothing) {
     wait_for_acks(50);
 }
 
-/// n1 leads, and the test plays the others.
+/// n1 is the leader, and the test acts as the other members.
 struct FaultyLinks : testing::Test {
     ObservedHarness harness;
 
@@ -243,7 +244,7 @@ struct FaultyLinks : testing::Test {
         harness.start();
         ASSERT_TRUE(harness.wait_for_leadership());
     }
-    /// Both ways between n1 and this member; a delay is of 300 ms.
+    /// Injects a fault in both directions between n1 and `member`. A delay fault adds 300 ms.
     void request_fault(pb::FaultRequest::Kind kind, const std::string& member = "n2") {
         pb::Request request;
         pb::FaultRequest& fault = *request.mutable_fault();
@@ -259,8 +260,8 @@ struct FaultyLinks : testing::Test {
     }
 };
 
-// Else a member that is cut off would still link, and fetch a snapshot.
-TEST_F(FaultyLinks, NeitherGreetingsNorFilesPassACut) {
+// Otherwise a partitioned member could still connect and fetch a snapshot.
+TEST_F(FaultyLinks, DisconnectBlocksHandshakesAndFiles) {
     const io::ConnId cut_conn = harness.connect_bulk(harness.peer(2)),
                      healthy_conn = harness.connect_bulk(harness.peer(3));
     request_fault(pb::FaultRequest::DISCONNECT);
@@ -270,7 +271,7 @@ TEST_F(FaultyLinks, NeitherGreetingsNorFilesPassACut) {
     for (io::ConnId conn : {cut_conn, healthy_conn})
         harness.deliver(
             conn, proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request)), true);
-    EXPECT_EQ(frames_sent_on(cut_conn), 1u) << "only the answer to its greeting";
+    EXPECT_EQ(frames_sent_on(cut_conn), 1u) << "only the handshake response";
     EXPECT_EQ(frames_sent_on(healthy_conn), 2u);
 
     for (uint64_t id : {3, 2}) {
@@ -284,11 +285,11 @@ TEST_F(FaultyLinks, NeitherGreetingsNorFilesPassACut) {
     }
     const io::ConnId unanswered = harness.peer(2).conn;
     request_fault(pb::FaultRequest::RECONNECT);
-    EXPECT_TRUE(harness.closed.contains(unanswered)) << "so it dials again at once";
+    EXPECT_TRUE(harness.closed.contains(unanswered)) << "closing makes the peer redial immediately";
 }
 
-// It would be called a failure, and the change of members refused.
-TEST_F(FaultyLinks, AProbeGoesOnWhenFaultsChange) {
+// Otherwise the probe would fail and the membership change would be rejected.
+TEST_F(FaultyLinks, ProbeSurvivesFaultChange) {
     pb::Request request = harness.change_members_request({1, 2, 3}, {4});
     request.mutable_change_members()->mutable_target(3)->clear_incarnation();
     harness.send_request(request);
@@ -297,7 +298,7 @@ TEST_F(FaultyLinks, AProbeGoesOnWhenFaultsChange) {
     EXPECT_FALSE(harness.closed.contains(probe));
 }
 
-TEST_F(FaultyLinks, AFaultOfAMemberThatWasRemovedIsStillShown) {
+TEST_F(FaultyLinks, ListsFaultOfRemovedMember) {
     request_fault(pb::FaultRequest::DISCONNECT, "n3");
     ASSERT_TRUE(harness.rpc(harness.change_members_request({1, 2}, {})).has_member_list());
     EXPECT_TRUE(harness.run_until([&] { return harness.has_alarm("fault disconnect to member 3"); }));
@@ -306,7 +307,7 @@ TEST_F(FaultyLinks, AFaultOfAMemberThatWasRemovedIsStillShown) {
     EXPECT_TRUE(harness.has_alarm("fault disconnect to member 3"));
 }
 
-TEST_F(FaultyLinks, ALateFrameThatIsBadEndsItsConnectionAndWhatCameBehindIt) {
+TEST_F(FaultyLinks, InvalidDelayedFrameClosesConnectionAndDropsLaterFrames) {
     request_fault(pb::FaultRequest::DELAY);
     const Term term = harness.node().core().term();
     harness.deliver(harness.peer(2).conn,
@@ -319,8 +320,8 @@ TEST_F(FaultyLinks, ALateFrameThatIsBadEndsItsConnectionAndWhatCameBehindIt) {
     EXPECT_EQ(harness.node().core().term(), term);
 }
 
-// Its new connection waits for the disk. A message before the answer to its greeting would end it.
-TEST_F(FaultyLinks, ALateMessageIsNotSentAheadOfAGreeting) {
+// The new connection is waiting for the disk. A message sent before the handshake response would close it.
+TEST_F(FaultyLinks, DelayedMessageDoesNotPrecedeHandshake) {
     request_fault(pb::FaultRequest::DELAY);
     harness.run_for(milliseconds(200));
     harness.disk.hung_until = harness.kernel.now() + milliseconds(400);

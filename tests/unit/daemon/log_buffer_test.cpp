@@ -31,7 +31,7 @@ std::string buffer_bytes(const LogBuffer& buffer, Index first, Index last) {
     return all;
 }
 
-TEST(LogBuffer, EntriesFormAChainFromWhereTheLogEnded) {
+TEST(LogBuffer, ChainContinuesFromLogEnd) {
     LogPoint end{Index{7}, Term{2}, 99, Lsn{4}, 1};
     LogBuffer buffer(end);
     EXPECT_EQ(buffer.first(), Index{8});
@@ -45,8 +45,8 @@ TEST(LogBuffer, EntriesFormAChainFromWhereTheLogEnded) {
     EXPECT_FALSE(buffer.point_at(Index{9}));
 }
 
-// Memory errors: any bit that changes in an entry is noticed, at that entry.
-TEST(LogBuffer, AChangedBitIsFound) {
+// Simulates memory errors: a flipped bit in any byte must be detected at the affected entry.
+TEST(LogBuffer, DetectsBitFlip) {
     LogBuffer buffer(LogPoint{});
     for (int i = 1; i <= 6; ++i) append_record(buffer, "record-" + std::to_string(i));
     EXPECT_FALSE(buffer.find_corrupt(Index{1}, Index{6}));
@@ -65,8 +65,8 @@ TEST(LogBuffer, AChangedBitIsFound) {
     EXPECT_FALSE(buffer.find_corrupt(Index{1}, Index{6}));
 }
 
-// No later entry vouches for the last one, so the end of the log has to.
-TEST(LogBuffer, AnotherValidEntryInThePlaceOfTheLastOneIsFound) {
+// No later entry's chain covers the last entry, so it must be checked against the end of the log.
+TEST(LogBuffer, DetectsSubstitutedLastEntry) {
     LogBuffer buffer(LogPoint{}), other(LogPoint{});
     append_record(buffer, "mine");
     append_record(other, "else");
@@ -76,8 +76,8 @@ TEST(LogBuffer, AnotherValidEntryInThePlaceOfTheLastOneIsFound) {
     EXPECT_EQ(buffer.find_corrupt(Index{1}, Index{1}), std::pair(Index{1}, EntryError::chain_mismatch));
 }
 
-// A write or a send may still hold the bytes of what was cut: they must stay as they were.
-TEST(LogBuffer, CutNeverChangesBytesThatSomebodyHolds) {
+// A write or a send may still reference the truncated bytes.
+TEST(LogBuffer, TruncationPreservesReferencedBytes) {
     LogBuffer buffer(LogPoint{});
     for (int i = 0; i < 5; ++i) append_record(buffer, "old-" + std::to_string(i));
     std::vector<Slice> held;
@@ -92,7 +92,7 @@ TEST(LogBuffer, CutNeverChangesBytesThatSomebodyHolds) {
     EXPECT_EQ(buffer.header(Index{3}).term, 2u);
 }
 
-TEST(LogBuffer, AnEntryNeverStraddlesChunksAndALargeOneHasItsOwn) {
+TEST(LogBuffer, EntriesNeverSpanChunks) {
     LogBuffer buffer(LogPoint{}, 4096);
     for (int i = 0; i < 40; ++i) append_record(buffer, std::string(300, 'x'));
     append_record(buffer, std::string(100'000, 'y'));
@@ -109,7 +109,7 @@ TEST(LogBuffer, AnEntryNeverStraddlesChunksAndALargeOneHasItsOwn) {
     }
 }
 
-TEST(LogBuffer, ReleaseGivesBackWholeRunsUpToTheBound) {
+TEST(LogBuffer, ReleaseFreesWholeRunsUpToIndex) {
     LogBuffer buffer(LogPoint{}, 4096);
     for (int i = 0; i < 100; ++i) append_record(buffer, std::string(300, 'x'));
     buffer.release(Index{50}, 0);
@@ -120,7 +120,7 @@ TEST(LogBuffer, ReleaseGivesBackWholeRunsUpToTheBound) {
     EXPECT_EQ(buffer.bytes_of(buffer.first(), buffer.last()), buffer.bytes());
 }
 
-TEST(LogBuffer, FindsTheEntryOfARecord) {
+TEST(LogBuffer, FindsEntryByLsn) {
     LogBuffer buffer(LogPoint{Index{3}, Term{1}, 0, Lsn{10}, 0});
     for (int i = 0; i < 10; ++i) append_record(buffer, "r");
     EXPECT_FALSE(buffer.index_of(Lsn{9}));
@@ -134,16 +134,16 @@ EntryHeader append_record_at(LogBuffer& buffer, uint64_t time_ms) {
     return buffer.append(draft_for_body(body), body, Term{1}, time_ms);
 }
 
-// A tail that began one entry late would never show the first record of a time.
-TEST(LogBuffer, FindsTheFirstEntryOfATime) {
+// A tail that started one entry late would skip the first record with that timestamp.
+TEST(LogBuffer, FindsFirstEntryByTimestamp) {
     LogBuffer buffer(LogPoint{Index{3}, Term{1}, 99, Lsn{10}, 50});
-    EXPECT_FALSE(buffer.index_at(50));  // the one before it, in files, is stamped so
+    EXPECT_FALSE(buffer.index_at(50));  // the previous entry, which is on disk, has this timestamp
     EXPECT_EQ(buffer.index_at(51), Index{4});
     for (uint64_t time : {50, 60, 60, 60, 75}) append_record_at(buffer, time);
     EXPECT_FALSE(buffer.index_at(0));
     EXPECT_FALSE(buffer.index_at(50));
     EXPECT_EQ(buffer.index_at(51), Index{5});
-    EXPECT_EQ(buffer.index_at(60), Index{5});  // of equal stamps the first
+    EXPECT_EQ(buffer.index_at(60), Index{5});  // the first of several equal timestamps
     EXPECT_EQ(buffer.index_at(61), Index{8});
     EXPECT_EQ(buffer.index_at(75), Index{8});
     EXPECT_EQ(buffer.index_at(76), Index{9});
@@ -151,7 +151,7 @@ TEST(LogBuffer, FindsTheFirstEntryOfATime) {
     EXPECT_EQ(buffer.index_at(61), Index{7});
 }
 
-TEST(LogBuffer, TimesThatWereReleasedAreNotItsToFind) {
+TEST(LogBuffer, DoesNotFindReleasedTimestamps) {
     LogBuffer buffer(LogPoint{}, 4096);
     for (uint64_t time = 100; time < 200; ++time) append_record_at(buffer, time);
     buffer.release(Index{90}, 1000);
@@ -161,7 +161,6 @@ TEST(LogBuffer, TimesThatWereReleasedAreNotItsToFind) {
     EXPECT_EQ(buffer.index_at(released + 1), buffer.first());
 }
 
-// The same operations on a plain list of entries must give the same log.
 TEST(LogBuffer, BehavesLikeAListUnderRandomOperations) {
     for (uint64_t seed = 0; seed < 200; ++seed) {
         Random random(seed);
@@ -182,7 +181,7 @@ TEST(LogBuffer, BehavesLikeAListUnderRandomOperations) {
                 buffer.release(Index{random.below(model.size() + 1)}, random.below(20'000));
                 released = raw(buffer.first()) - 1;
             } else if (dice < 9 && model.size() > released) {
-                // What another member would send: the same bytes, received elsewhere.
+                // Simulate receiving the same bytes from another member.
                 Index first = buffer.first() + random.below(model.size() - released);
                 Slice copy = Slice::copy_of(as_bytes(buffer_bytes(buffer, first, buffer.last())));
                 buffer.truncate_after(first - 1);

@@ -1,5 +1,5 @@
-// H9: one bad clock must not move the log's time. Without these a leader whose clock is a year ahead would
-// expire every producer with one entry, and then time would stand still for a year.
+// H9: one bad clock must not move the log time. Otherwise a leader whose clock is a year ahead would expire
+// every producer with one entry, and log time would then stop for a year.
 #include <gtest/gtest.h>
 
 #include "base/random.h"
@@ -19,7 +19,7 @@ Configuration make_voters(std::initializer_list<uint64_t> outgoing,
     return members;
 }
 
-/// Member 1 leads. Each clock is true time plus an offset, unless it has stopped.
+/// Member 1 is the leader. Each member's clock is the true time plus an offset, unless it is stopped.
 struct ClockFixture : testing::Test {
     LogClock clock{NodeId{1}, seconds(10), seconds(1)};
     Instant now{5'000'000'000};
@@ -39,10 +39,10 @@ struct ClockFixture : testing::Test {
     }
     uint64_t stamp() {
         uint64_t stamped = raw(clock.next_timestamp(now, wall_ms(1), last_stamp));
-        EXPECT_GE(stamped, last_stamp) << "a stamp fell";
+        EXPECT_GE(stamped, last_stamp) << "the timestamp decreased";
         return last_stamp = stamped;
     }
-    /// Time passes, with an answer of each of `heard` every 100 ms.
+    /// Advances time by `ms`. Each member in `responders` reports its clock every 100 ms.
     void advance(int64_t ms, std::initializer_list<int> responders) {
         for (int64_t at = 0; at < ms; at += 100) {
             now = now + milliseconds(std::min<int64_t>(100, ms - at));
@@ -53,7 +53,7 @@ struct ClockFixture : testing::Test {
 };
 using LogClockTest = ClockFixture;
 
-TEST_F(LogClockTest, FollowsItsClockWhileAllAgree) {
+TEST_F(LogClockTest, UsesWallClockWhileAllAgree) {
     offset_ms[2] = -4000, offset_ms[3] = 5000;
     advance(100, {2, 3});
     EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
@@ -63,35 +63,35 @@ TEST_F(LogClockTest, FollowsItsClockWhileAllAgree) {
     EXPECT_FALSE(clock.alarm());
 }
 
-TEST_F(LogClockTest, AMajorityIsEnough) {
+TEST_F(LogClockTest, MajorityOfReadingsSuffices) {
     advance(100, {2});
     EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
     EXPECT_TRUE(clock.clocks_agree());
 }
 
-// A leader cut off from all others can't know whether its clock is right.
-TEST_F(LogClockTest, WithoutAMajorityTimeIsCounted) {
+// A partitioned leader cannot know whether its clock is right.
+TEST_F(LogClockTest, UsesElapsedTimeWithoutMajority) {
     advance(100, {2, 3});
     uint64_t before = stamp();
     offset_ms[1] = kYearMs;
     advance(3000, {});
     EXPECT_EQ(stamp(), before + 3000);
     EXPECT_FALSE(clock.clocks_agree());
-    EXPECT_FALSE(clock.alarm());  // nobody disagrees
+    EXPECT_FALSE(clock.alarm());  // no clock is known to disagree
 }
 
-TEST_F(LogClockTest, AloneItFollowsItsOwnClock) {
+TEST_F(LogClockTest, SoleVoterUsesOwnClock) {
     clock.set_members(make_voters({1}));
     EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
     offset_ms[1] = -kYearMs;
     uint64_t before = last_stamp;
-    EXPECT_EQ(stamp(), before);  // and yet it never falls
+    EXPECT_EQ(stamp(), before);  // the timestamp still never decreases
 }
 
-TEST_F(LogClockTest, ALeaderAYearAheadCountsOnFromTheNewestStamp) {
+TEST_F(LogClockTest, SkewedLeaderAddsElapsedTimeToLastTimestamp) {
     advance(100, {2, 3});
     uint64_t before = stamp();
-    // The very next stamp, before anybody has answered again.
+    // The jump must not affect even the next timestamp, before any follower responds again.
     offset_ms[1] = kYearMs;
     EXPECT_EQ(stamp(), before);
     advance(60'000, {2, 3});
@@ -105,8 +105,8 @@ TEST_F(LogClockTest, ALeaderAYearAheadCountsOnFromTheNewestStamp) {
     EXPECT_FALSE(clock.alarm());
 }
 
-// As member 2 becomes leader with a clock a year ahead; the votes already told it of the others' clocks.
-TEST_F(LogClockTest, ANewLeaderAYearAheadStampsNothingByIt) {
+// The new leader already knows member 2's clock from its vote.
+TEST_F(LogClockTest, SkewedNewLeaderIgnoresOwnClock) {
     last_stamp = static_cast<uint64_t>(true_ms()) - 700;
     uint64_t before = last_stamp;
     offset_ms[1] = kYearMs;
@@ -116,7 +116,7 @@ TEST_F(LogClockTest, ANewLeaderAYearAheadStampsNothingByIt) {
     EXPECT_EQ(stamp(), before + 5000);
 }
 
-TEST_F(LogClockTest, AFollowerAYearAheadIsNamed) {
+TEST_F(LogClockTest, AlarmNamesSkewedFollower) {
     advance(100, {2, 3});
     uint64_t before = stamp();
     offset_ms[3] = kYearMs;
@@ -125,13 +125,13 @@ TEST_F(LogClockTest, AFollowerAYearAheadIsNamed) {
     ASSERT_TRUE(clock.alarm());
     EXPECT_EQ(*clock.alarm(), (ClockSkew{NodeId{3}, kYearMs}));
     EXPECT_EQ(text_of(*clock.alarm(), "n3"), "member=n3 difference=+31536000s");
-    // Its connection ends: the others agree and are a majority.
+    // n3 disconnects. The remaining members agree and form a majority.
     advance(3000, {2});
     EXPECT_FALSE(clock.alarm());
     EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
 }
 
-TEST_F(LogClockTest, OfTwoClocksTheOtherOneIsNamed) {
+TEST_F(LogClockTest, AlarmNamesPeerIfOnlyTwoClocksAreKnown) {
     advance(100, {2});
     offset_ms[2] = -30'000;
     advance(2000, {2});
@@ -140,8 +140,8 @@ TEST_F(LogClockTest, OfTwoClocksTheOtherOneIsNamed) {
     EXPECT_EQ(text_of(*clock.alarm(), "n2"), "member=n2 difference=-30s");
 }
 
-// "All heard agree", not "most": two of three clocks can be wrong together.
-TEST_F(LogClockTest, TwoClocksAYearAheadDontWinAgainstOne) {
+// All reporting clocks must agree, because two of three clocks can be wrong together.
+TEST_F(LogClockTest, TwoSkewedClocksDoNotOutvoteOne) {
     advance(100, {2, 3});
     uint64_t before = stamp();
     offset_ms[1] = offset_ms[2] = kYearMs;
@@ -150,7 +150,7 @@ TEST_F(LogClockTest, TwoClocksAYearAheadDontWinAgainstOne) {
     EXPECT_FALSE(clock.clocks_agree());
 }
 
-TEST_F(LogClockTest, TheBoundIsKeptExactly) {
+TEST_F(LogClockTest, EnforcesExactSkewBound) {
     offset_ms[2] = 10'000;
     advance(100, {2, 3});
     EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
@@ -158,20 +158,20 @@ TEST_F(LogClockTest, TheBoundIsKeptExactly) {
     advance(100, {2, 3});
     stamp();
     EXPECT_FALSE(clock.clocks_agree());
-    // Two that stand apart by it in both directions differ by twice as much.
+    // Each follower is within the bound of the leader, but they are too far from each other.
     offset_ms[2] = 6000, offset_ms[3] = -6000;
     advance(100, {2, 3});
     stamp();
     EXPECT_FALSE(clock.clocks_agree());
 }
 
-TEST_F(LogClockTest, AStoppedClockOfTheLeaderIsLeftAfterTheBound) {
+TEST_F(LogClockTest, IgnoresStoppedLeaderClockBeyondBound) {
     advance(100, {2, 3});
     stamp();
     stopped[1] = true;
     uint64_t before = last_stamp;
     advance(9000, {2, 3});
-    EXPECT_EQ(stamp(), before);  // within the bound its clock is believed, and stands
+    EXPECT_EQ(stamp(), before);  // within the bound, the stopped clock is trusted
     advance(60'000, {2, 3});
     stamp();
     advance(60'000, {2, 3});
@@ -182,7 +182,7 @@ TEST_F(LogClockTest, AStoppedClockOfTheLeaderIsLeftAfterTheBound) {
     EXPECT_LT(clock.alarm()->difference_ms, -100'000);
 }
 
-TEST_F(LogClockTest, AStoppedClockOfAFollowerIsNamed) {
+TEST_F(LogClockTest, AlarmNamesFollowerWithStoppedClock) {
     advance(100, {2, 3});
     stopped[2] = true;
     advance(30'000, {2, 3});
@@ -190,18 +190,18 @@ TEST_F(LogClockTest, AStoppedClockOfAFollowerIsNamed) {
     EXPECT_EQ(clock.alarm()->member, NodeId{2});
 }
 
-TEST_F(LogClockTest, AClockThatGoesBackHoldsTimeAndNeverLowersIt) {
+TEST_F(LogClockTest, BackwardStepPausesLogTime) {
     advance(100, {2, 3});
     uint64_t before = stamp();
-    for (int i = 1; i <= 3; ++i) offset_ms[i] = -5000;  // all together: as when a time server steps
+    for (int i = 1; i <= 3; ++i) offset_ms[i] = -5000;  // all at once, as after an NTP step
     advance(1000, {2, 3});
     EXPECT_EQ(stamp(), before);
     advance(5000, {2, 3});
     EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms() - 5000));
 }
 
-// Counting begins again at each stamp otherwise, and the log's time would run slow under load.
-TEST_F(LogClockTest, CountingLosesNoPartsOfAMillisecond) {
+// If the remainder were dropped at each timestamp, log time would run slow under load.
+TEST_F(LogClockTest, ElapsedTimeKeepsFractionalMilliseconds) {
     advance(100, {2, 3});
     offset_ms[1] = kYearMs;
     uint64_t before = stamp();
@@ -213,9 +213,8 @@ TEST_F(LogClockTest, CountingLosesNoPartsOfAMillisecond) {
     EXPECT_EQ(last_stamp, before + 3000);
 }
 
-// An answer that was held up looks like a clock that is behind: time is counted at once, people aren't told.
-// Who waits for the log's time asks for it again and again.
-TEST_F(LogClockTest, LookingAtTheTimeDoesntHoldItUp) {
+// Code that waits for a log time polls it repeatedly.
+TEST_F(LogClockTest, PeekDoesNotSlowLogTime) {
     advance(100, {2, 3});
     const uint64_t begin = stamp();
     offset_ms[1] = kYearMs;
@@ -227,7 +226,9 @@ TEST_F(LogClockTest, LookingAtTheTimeDoesntHoldItUp) {
     EXPECT_EQ(stamp(), begin + 2000);
 }
 
-TEST_F(LogClockTest, ALateAnswerIsNoAlarm) {
+// A delayed response looks like a slow clock. The leader switches to elapsed time immediately but raises no
+// alarm.
+TEST_F(LogClockTest, DelayedResponseRaisesNoAlarm) {
     advance(1000, {2, 3});
     stamp();
     uint64_t old = static_cast<uint64_t>(wall_ms(2));
@@ -240,23 +241,23 @@ TEST_F(LogClockTest, ALateAnswerIsNoAlarm) {
     EXPECT_FALSE(clock.alarm());
 }
 
-TEST_F(LogClockTest, EntriesOfAnotherLeaderAreCountedFrom) {
+TEST_F(LogClockTest, ContinuesFromOtherLeadersTimestamps) {
     advance(100, {2, 3});
     uint64_t own_stamp = stamp();
     offset_ms[1] = kYearMs;
-    last_stamp = own_stamp + 500'000;  // it led meanwhile
+    last_stamp = own_stamp + 500'000;  // written by another leader
     advance(1000, {2, 3});
     EXPECT_EQ(stamp(), own_stamp + 500'000);
     advance(1000, {2, 3});
     EXPECT_EQ(stamp(), own_stamp + 501'000);
-    // What I placed was cut: my next one may be earlier than those, never than the log's end.
+    // After a truncation, the next timestamp may precede the truncated ones, but never the end of the log.
     last_stamp = own_stamp + 400'000;
     EXPECT_EQ(stamp(), own_stamp + 400'000);
     advance(1000, {2, 3});
     EXPECT_EQ(stamp(), own_stamp + 401'000);
 }
 
-TEST_F(LogClockTest, WhileJointBothHalvesMustBeHeard) {
+TEST_F(LogClockTest, JointConfigurationNeedsBothMajorities) {
     clock.set_members(make_voters({1, 2, 3}, {1, 4, 5}));
     advance(100, {2, 3});
     last_stamp = 1000;
@@ -270,7 +271,7 @@ TEST_F(LogClockTest, WhileJointBothHalvesMustBeHeard) {
     EXPECT_FALSE(clock.clocks_agree());
 }
 
-TEST_F(LogClockTest, LearnersDontCount) {
+TEST_F(LogClockTest, IgnoresLearners) {
     Configuration members = make_voters({1, 2, 3, 4});
     members.current[3].learner = true;
     clock.set_members(members);
@@ -282,7 +283,7 @@ TEST_F(LogClockTest, LearnersDontCount) {
     EXPECT_FALSE(clock.clocks_agree());
 }
 
-TEST_F(LogClockTest, AbsurdClocksOverflowNothing) {
+TEST_F(LogClockTest, ExtremeClocksDoNotOverflow) {
     last_stamp = 77;
     for (uint64_t peer_wall : {uint64_t{0}, UINT64_MAX, uint64_t{1} << 63}) {
         clock.record_reading(NodeId{2}, peer_wall, now);
@@ -296,8 +297,9 @@ TEST_F(LogClockTest, AbsurdClocksOverflowNothing) {
     EXPECT_EQ(raw(clock.next_timestamp(now + seconds(9), 5, last_stamp)), UINT64_MAX);
 }
 
-// Any clocks, any answers: stamps never fall, and without an agreement they pass no faster than time does.
-TEST_F(LogClockTest, RandomClocks) {
+// For any clocks and responses, timestamps never decrease. Without agreement they advance no faster than real
+// time.
+TEST_F(LogClockTest, RandomClocksKeepTimestampsMonotonic) {
     for (uint64_t seed = 1; seed <= 200; ++seed) {
         Random random(seed);
         clock = LogClock(NodeId{1}, seconds(10), seconds(1));

@@ -1,5 +1,5 @@
-// The parts of daemon/log/ without a node around them, over a real log on a simulated disk. The test makes
-// the entries, and decides when a turn comes and how far it may apply.
+// The components of daemon/log/ without a Node, on a real write-ahead log and a simulated disk. The test
+// creates the entries and decides when each turn runs and how far it applies.
 #pragma once
 
 #include "daemon/log/applier.h"
@@ -9,7 +9,7 @@
 
 namespace raftd::daemon {
 
-/// The only voter, with an empty log.
+/// Returns the replica of a single-voter cluster with an empty log.
 inline Replica single_voter_replica(Term term = {}) {
     const std::vector<ConfigEntry> configs{{Index{0}, StateLog::configuration({1}).membership}};
     const raft::RecoveredState restart{
@@ -43,7 +43,8 @@ public:
         reader.emplace(*context, replica, *rig.wal);
     }
 
-    /// Makes it durable in the log's files; it isn't in memory.
+    /// Writes the entry durably to the log files, but not to the in-memory log. Returns the new end of the
+    /// log.
     LogPoint write(const LoggedEntry& entry) {
         std::vector<std::byte> bytes(sizeof entry.header);
         std::memcpy(bytes.data(), &entry.header, sizeof entry.header);
@@ -55,7 +56,7 @@ public:
         EXPECT_TRUE(rig.run_until_durable(id));
         return end;
     }
-    /// A record, and the end of its archive.
+    /// Writes a record and an entry that ends its archive. Returns the new end of the log.
     LogPoint write_archive() {
         write(log.records(1, 4));
         return write(log.take_snapshot());
@@ -63,18 +64,18 @@ public:
     Result<LoadedState> try_load() { return load_state({*events_, files(), options, dir}, *rig.wal, end); }
     LoadedState load() { return try_load().value(); }
     void start() { applier.emplace(*context, *reader, options.store_factory, load()); }
-    /// The disk does all that it was asked for; what was read is passed on.
+    /// Completes all pending disk operations and delivers the read results.
     void settle() {
         rig.run_until_idle();
         context->now = rig.world->io().clock.now();
         reader->deliver_results();
     }
-    /// Applies what is in files; a write to the store may be due after it.
+    /// Applies the entries on disk through `upto`. A write to the store may still be due afterward.
     void apply_upto(Index upto) {
         applier->turn(upto);
         settle();
     }
-    /// Some turns, with more time between them than a part waits after its first failures.
+    /// Runs several turns, spaced further apart than the first retry delays.
     void run() {
         for (int turn = 0; turn < 4; ++turn) {
             apply_upto(end.index);
@@ -91,7 +92,7 @@ public:
     NodeOptions options;
     snapshot::DataDir dir;
     StateLog log;
-    LogPoint end;  // of what was written
+    LogPoint end;  // the last entry written
     Replica replica = single_voter_replica();
     std::optional<Context> context;
     std::optional<LogReader> reader;

@@ -1,5 +1,5 @@
-// The one reader of the log, where segments no longer hold what is asked for. Its mistakes would show only on
-// a member that has run for long: as records that a reader skips, or as damage that there isn't.
+// Tests LogReader on entries that are no longer in segments. Bugs here would appear only on long-running
+// members, as skipped records or false corruption reports.
 #include "snapshot/archive.h"
 #include "tests/support/frames.h"
 #include "tests/unit/daemon/log_components.h"
@@ -7,8 +7,9 @@
 namespace raftd::daemon {
 namespace {
 
-/// Entry N has record N and is stamped 10 N. Entry 1 is trimmed, archives hold 2 to 3 and 4 to 5, segments 6.
-struct ReadingArchives : testing::Test, LogComponents {
+/// Entry N holds record N and has timestamp 10 * N. Entry 1 is trimmed, two archives hold entries 2-3 and
+/// 4-5, and a segment holds entry 6.
+struct LogReaderArchiveTest : testing::Test, LogComponents {
     using By = wal::ReadRequest::By;
 
     void SetUp() override {
@@ -38,7 +39,7 @@ struct ReadingArchives : testing::Test, LogComponents {
     }
 };
 
-TEST_F(ReadingArchives, ByTimeFindsTheFirstEntryNotOlder) {
+TEST_F(LogReaderArchiveTest, FindsFirstEntryAtOrAfterTime) {
     for (uint64_t ms = 0; ms <= 60; ms += 5) {
         const wal::ReadResult outcome = read({By::time_ms, ms, 1 << 20, end.index});
         EXPECT_EQ(outcome.code, wal::ReadCode::ok) << ms;
@@ -46,20 +47,20 @@ TEST_F(ReadingArchives, ByTimeFindsTheFirstEntryNotOlder) {
     }
 }
 
-TEST_F(ReadingArchives, AnEntryLargerThanWhatIsAskedForComesWhole) {
+TEST_F(LogReaderArchiveTest, ReturnsCompleteEntryAboveByteLimit) {
     const wal::ReadResult outcome = read({By::index, 4, 1, end.index});
     EXPECT_EQ(outcome.code, wal::ReadCode::ok);
     EXPECT_EQ(outcome.last, Index{4});
     EXPECT_EQ(outcome.entries.size(), kEntryHeaderBytes + body_bytes_for(1, 100'000));
 }
 
-// After a start the commit may not be known up to the archives' end. Callers of a read that is ok look at its
-// first entry.
-TEST_F(ReadingArchives, WhatLiesBehindTheLastEntryAskedForIsBeyond) {
+// After a restart, the known commit index may be before the end of the archives. The read must not return
+// `ok` without entries, because callers then access the first entry.
+TEST_F(LogReaderArchiveTest, ReadAfterLastIndexReturnsPastEnd) {
     EXPECT_EQ(read({By::lsn, 3, 1 << 20, Index{2}}).code, wal::ReadCode::past_end);
 }
 
-TEST_F(ReadingArchives, AMissingFileIsDamageUnlessItWasTrimmed) {
+TEST_F(LogReaderArchiveTest, MissingFileIsCorruptionUnlessTrimmed) {
     const std::string name = reader->archives().front().name();
     ASSERT_EQ(rig.storage.remove("d/snapshot/" + name), 0);
     for (const bool is_needed : {false, true}) {
@@ -70,8 +71,8 @@ TEST_F(ReadingArchives, AMissingFileIsDamageUnlessItWasTrimmed) {
     }
 }
 
-// Each one is an error in the log, and waits for a scan.
-TEST_F(ReadingArchives, OnlySoManyDamagedEntriesAreNoted) {
+// Each corrupt entry is logged as an error and queued for a scan.
+TEST_F(LogReaderArchiveTest, LimitsRecordedCorruptEntries) {
     for (uint64_t index = 100; index < 164; ++index) reader->corrupt_entries().insert(Index{index});
     ASSERT_TRUE(rig.storage.flip_bit(rig.wal->path_of_entry(end.index), wal::kFirstGroupOffset + 40, 1));
     EXPECT_EQ(read({By::index, 6, 1, end.index}).code, wal::ReadCode::corrupt);
@@ -81,8 +82,8 @@ TEST_F(ReadingArchives, OnlySoManyDamagedEntriesAreNoted) {
     EXPECT_TRUE(has_logged("log_damaged"));
 }
 
-// The point before entry 1 has time 0 too, but no entry lies there.
-TEST(LogReader, ReadsFromTimeZeroInSegmentsWhileTheyHoldAll) {
+// The log point before entry 1 also has timestamp 0, but it is not an entry.
+TEST(LogReader, ReadsTimeZeroFromSegmentsIfTheyHoldEntireLog) {
     LogComponents parts;
     snapshot::ArchiveInfo never_opened;
     never_opened.end = parts.write_archive();

@@ -1,5 +1,5 @@
-// The long logs that scripts/bench scale measures are what a member writes: real recovery takes one, and
-// every record of it is there, in archives and segments, once.
+// Tests that the long logs generated for scripts/bench scale are valid: real recovery accepts them, and every
+// record appears exactly once in the archives and segments.
 #include <gtest/gtest.h>
 #include <stdlib.h>
 
@@ -53,7 +53,7 @@ struct LongLogTest : testing::Test {
         return options;
     }
 
-    /// Checks place and bytes of the records in these entries.
+    /// Checks the LSNs, timestamps and contents of the records in `entries`.
     void check_entries(ByteView entries, const LongLogOptions& spec) {
         EntryCursor cursor(entries);
         while (const EntryHeader* header = cursor.next()) {
@@ -81,7 +81,7 @@ struct LongLogTest : testing::Test {
             }
         }
     }
-    /// The whole directory, as a start and as a reader sees it.
+    /// Checks the entire data directory through recovery and by reading every record.
     void expect_complete_log(const LongLogOptions& spec, const LongLogSummary& summary) {
         io::asio::Loop loop({.data_dir = temp_dir}, log_sink);
         io::Files& files = loop.world().files;
@@ -136,7 +136,7 @@ TEST_F(LongLogTest, ArchivesAndSegmentsHoldAllRecordsTogether) {
     EXPECT_EQ(summary->archives, 1u);
     EXPECT_EQ(summary->producers, 100u);
     expect_complete_log(spec, *summary);
-    EXPECT_FALSE(make_long_log(path, spec)) << "it has entries";
+    EXPECT_FALSE(make_long_log(path, spec)) << "the log is not empty";
 }
 
 }  // namespace
