@@ -1,4 +1,4 @@
-// Changes of members, asked of a real leader: a new member is asked for its identity first.
+// Tests membership change requests on a real leader, which probes each new member for its identity first.
 #include "tests/support/raw_client.h"
 #include "tests/support/sim_fixture.h"
 #include "tests/unit/daemon/node_harness.h"
@@ -27,7 +27,7 @@ struct MemberChangesTest : SimFixture, testing::Test {
         uint64_t id;
         std::string name, peer;
     };
-    /// The members as they are, and these as learners.
+    /// Requests the current membership plus `added` as learners. Returns the stream id of the request.
     uint32_t add_learners(const std::vector<NewMember>& added) {
         pb::MemberList current = list_members();
         pb::Request request;
@@ -45,7 +45,7 @@ struct MemberChangesTest : SimFixture, testing::Test {
     }
 };
 
-/// Somebody who listens at an address of peers, and answers when it is told to.
+/// Listens on a peer address and responds to a probe only when the test calls accept_hello().
 struct FakeNewMember {
     RawClient raw_client;
     FakeNewMember(Kernel& kernel, SimNetwork& network, uint32_t host, const std::string& address)
@@ -69,9 +69,9 @@ struct FakeNewMember {
     }
 };
 
-// A change that was refused leaves probes under way. What they find once reached the next change, when that
-// wanted the same id at another address: it took the wrong directory for its new member (P6).
-TEST_F(MemberChangesTest, AnEarlierProbeSaysNothingToALaterChange) {
+// Regression test: a rejected change leaves its probes in flight. Their results used to reach the next change
+// if that added the same id at another address, so the wrong data directory became the new member (P6).
+TEST_F(MemberChangesTest, StaleProbeResultDoesNotAffectLaterChange) {
     FakeNewMember first(kernel, network, 151, "first:7001"), second(kernel, network, 152, "second:7001");
     uint32_t refused = add_learners({{4, "n4", "first:7001"}, {5, "n5", "nobody:7001"}});
     run_until([&] { return first.was_probed(); });
@@ -83,7 +83,7 @@ TEST_F(MemberChangesTest, AnEarlierProbeSaysNothingToALaterChange) {
     run_until([&] { return second.was_probed(); });
     first.accept_hello(4, 111);
     run_for(milliseconds(100));
-    EXPECT_FALSE(requester.responses.control.contains(accepted)) << "only the first directory was heard";
+    EXPECT_FALSE(requester.responses.control.contains(accepted)) << "only the stale probe has a response";
     second.accept_hello(4, 222);
     const pb::Response& response = await_response(accepted);
     ASSERT_TRUE(response.has_member_list()) << response.error().message();
@@ -93,29 +93,30 @@ TEST_F(MemberChangesTest, AnEarlierProbeSaysNothingToALaterChange) {
     EXPECT_EQ(current.members(3).incarnation().high(), 222u);
 }
 
-// Not only raftctl asks. Nothing of a refused change is begun: nobody is probed, and the members stay.
-TEST_F(MemberChangesTest, WhatIsWantedMustMakeSense) {
+// The leader must validate the request because raftctl is not the only client. A rejected change probes no
+// member and leaves the membership unchanged.
+TEST_F(MemberChangesTest, RejectsInvalidTargetMembership) {
     FakeNewMember new_member(kernel, network, 151, "first:7001");
     const auto add_error = [&](const std::vector<NewMember>& added) {
         return await_response(add_learners(added)).error().message();
     };
     const NewMember valid{4, "n4", "first:7001"};
-    EXPECT_EQ(add_error({{0, "n4", "first:7001"}}), "n4: an id is missing");
-    EXPECT_EQ(add_error({{4, "4 n", "first:7001"}}), "`4 n` can't be a member's name");
+    EXPECT_EQ(add_error({{0, "n4", "first:7001"}}), "n4: the id is missing");
+    EXPECT_EQ(add_error({{4, "4 n", "first:7001"}}), "invalid member name `4 n`");
     EXPECT_EQ(add_error({{4, "n4", "first"}}), "n4: `first` is not HOST:PORT");
-    EXPECT_EQ(add_error({valid, {5, "n4", "second:7001"}}), "`n4` is given twice among the wanted members");
-    EXPECT_EQ(add_error({valid, {4, "n5", "second:7001"}}), "an id is given twice among the wanted members");
+    EXPECT_EQ(add_error({valid, {5, "n4", "second:7001"}}), "`n4` appears twice in the requested membership");
+    EXPECT_EQ(add_error({valid, {4, "n5", "second:7001"}}),
+              "an id appears twice in the requested membership");
     std::vector<NewMember> many;
     for (uint64_t id = 4; id <= 17; ++id)
         many.push_back({id, "n" + std::to_string(id), "n" + std::to_string(id) + ":7001"});
-    EXPECT_NE(add_error(many).find("(9 voters, 16 in all)"), std::string::npos) << add_error(many);
+    EXPECT_NE(add_error(many).find("at most 9 voters and 16 members"), std::string::npos) << add_error(many);
     EXPECT_FALSE(new_member.was_probed());
     EXPECT_EQ(list_members().members_size(), 3);
 }
 
-// One that is moved votes no sooner than it did: nobody has asked for that, and a majority would be counted
-// with it.
-TEST_F(MemberChangesTest, ALearnerThatMovesStaysALearner) {
+// An address change must not promote a learner, which would change the quorum without a request to do so.
+TEST_F(MemberChangesTest, AddressChangeDoesNotPromoteLearner) {
     FakeNewMember learner(kernel, network, 151, "first:7001");
     const uint32_t added = add_learners({{4, "n4", "first:7001"}});
     run_until([&] { return learner.was_probed(); });
@@ -140,9 +141,9 @@ TEST_F(MemberChangesTest, ALearnerThatMovesStaysALearner) {
     EXPECT_EQ(current.members(3).incarnation().high(), 111u);
 }
 
-// The link to a voter was lost and came back this moment: nothing of it is known, and yet it is there. A
-// change that needs it waits for its answer, at most an election time-out, before it is refused.
-TEST_F(MemberChangesTest, AVoterWhoseLinkJustCameBackIsWaitedFor) {
+// Right after a link is restored, the leader does not know yet that the voter is reachable. A change that
+// needs the voter waits up to one election timeout for its response before it is rejected.
+TEST_F(MemberChangesTest, WaitsForVoterWhoseLinkWasJustRestored) {
     const uint32_t leader_id = leader();
     std::vector<uint32_t> others;
     for (uint32_t i = 1; i <= 3; ++i)
@@ -161,7 +162,7 @@ TEST_F(MemberChangesTest, AVoterWhoseLinkJustCameBackIsWaitedFor) {
     run_for(milliseconds(1500));
     ASSERT_EQ(leader(), leader_id);
     uint32_t refused = remove_leader();
-    ASSERT_TRUE(await_response(refused).has_error()) << "one of the two that stay is cut off";
+    ASSERT_TRUE(await_response(refused).has_error()) << "one of the two remaining voters is partitioned";
     EXPECT_NE(await_response(refused).error().message().find("majority"), std::string::npos);
 
     uint32_t accepted = remove_leader();
@@ -171,9 +172,9 @@ TEST_F(MemberChangesTest, AVoterWhoseLinkJustCameBackIsWaitedFor) {
     EXPECT_TRUE(await_response(accepted).has_member_list()) << await_response(accepted).error().message();
 }
 
-// Ids never return. Once compaction has dropped the entry of a configuration, only the replicated state
-// knows who was in it.
-TEST(MemberIds, OneThatOnlyTheStateRemembersIsNotGivenAgain) {
+// Once compaction has dropped a membership entry, only the replicated state records the ids that the entry
+// used.
+TEST(MemberIds, IdRecordedOnlyInStateIsNotReused) {
     NodeHarness harness;
     auto before = daemon::genesis_config(harness.genesis);
     before.membership.current.push_back({NodeId{9}, true, false, 0});
@@ -194,9 +195,9 @@ TEST(MemberIds, OneThatOnlyTheStateRemembersIsNotGivenAgain) {
     ASSERT_TRUE(refused.has_error());
     EXPECT_EQ(static_cast<Reason>(refused.error().reason()), Reason::member_id_reused)
         << refused.error().message();
-    // Nor may one request use them up.
+    // A single request must not exhaust the id space either.
     refused = harness.rpc(harness.change_members_request({1, 2, 3}, {5000}));
-    EXPECT_NE(refused.error().message().find("10, the next free one"), std::string::npos)
+    EXPECT_NE(refused.error().message().find("the next free id, 10"), std::string::npos)
         << refused.error().message();
     EXPECT_TRUE(harness.rpc(harness.change_members_request({1, 2, 3}, {10})).has_member_list());
 }

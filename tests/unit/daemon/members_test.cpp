@@ -1,4 +1,4 @@
-// The configurations of a log as the daemon follows them, and the body of a membership entry.
+// Tests the daemon's configuration history and the encoding of membership entries.
 #include "daemon/state/config_history.h"
 
 #include <gtest/gtest.h>
@@ -35,9 +35,9 @@ ClusterConfig make_config(uint64_t index, std::initializer_list<uint64_t> ids) {
     return {Index{index}, simple_membership(ids), make_member_infos(ids)};
 }
 
-// A log whose membership entries are damaged: without what the snapshot says of them, a member that once was
-// alone would believe that it still is, and lead by itself.
-TEST(ConfigurationsOfAStart, ThoseInDamagedEntriesAreTheSnapshots) {
+// Without the snapshot's copies of the corrupt membership entries, a member that was once the only voter
+// would believe that it still is and elect itself.
+TEST(ConfigRecovery, UsesSnapshotForCorruptMembershipEntries) {
     snapshot::CurrentManifest current;
     current.snapshot.emplace();
     current.snapshot->at.index = Index{20};
@@ -66,12 +66,12 @@ TEST(ConfigurationsOfAStart, ThoseInDamagedEntriesAreTheSnapshots) {
         EXPECT_EQ(configs->at(2).infos.size(), 3u);
         EXPECT_EQ(configs->at(3).membership, simple_membership({2, 3}));
     }
-    recovered.last.index = Index{8};  // the log was cut off there: what lies behind it is no part of it
+    recovered.last.index = Index{8};  // configurations after the log's end are ignored
     recovered.configs.pop_back();
     EXPECT_EQ(recover_configs(current, recovered)->size(), 2u);
 }
 
-TEST(ConfigurationBody, ComesBackWithAddressesAndIdentities) {
+TEST(ConfigurationBody, RoundTripsAddressesAndIncarnations) {
     Configuration joint{{{NodeId{1}, false, false, 3}, {NodeId{2}, true, true, 0}}, {{NodeId{5}}}, true};
     auto body = encode_cluster_config(joint, make_member_infos({1, 2, 5}));
     auto decoded = decode_cluster_config(Index{9}, body);
@@ -86,7 +86,7 @@ TEST(ConfigurationBody, ComesBackWithAddressesAndIdentities) {
     EXPECT_EQ(decoded->infos.at(NodeId{1}).priority, 3);
 }
 
-TEST(ConfigurationBody, IsRefusedWhenCutAnywhereOrWhenItLies) {
+TEST(ConfigurationBody, RejectsTruncatedOrInconsistentInput) {
     auto body = encode_cluster_config(simple_membership({1, 2}), make_member_infos({1, 2}));
     for (size_t length = 0; length < body.size(); ++length)
         EXPECT_FALSE(decode_cluster_config(Index{1}, ByteView(body).first(length))) << length;
@@ -105,7 +105,7 @@ TEST(ConfigurationBody, IsRefusedWhenCutAnywhereOrWhenItLies) {
         decode_cluster_config(Index{1}, encode_cluster_config(simple_membership({}), make_member_infos({}))));
 }
 
-TEST(Members, TheNewestIsInForceAndATruncationBringsTheOneBeforeBack) {
+TEST(ConfigHistory, TruncationRestoresPreviousConfiguration) {
     ConfigHistory members({make_config(0, {1, 2, 3})});
     members.push(make_config(10, {1, 2, 3, 4}));
     members.push(make_config(20, {2, 3, 4}));
@@ -123,8 +123,8 @@ TEST(Members, TheNewestIsInForceAndATruncationBringsTheOneBeforeBack) {
     EXPECT_EQ(members.active().index, Index{0});
 }
 
-// A repair brings all configurations of the damaged entries, also those that are known or long past.
-TEST(Members, ARepairedOneTakesItsPlaceOnce) {
+// A repair delivers every configuration in the corrupt range, including known and obsolete configurations.
+TEST(ConfigHistory, RepairedConfigurationIsInsertedOnce) {
     ConfigHistory members({make_config(5, {1})});
     members.push(make_config(20, {1, 2, 3}));
     const uint64_t version = members.version();
@@ -137,10 +137,10 @@ TEST(Members, ARepairedOneTakesItsPlaceOnce) {
     EXPECT_EQ(members.active().membership, simple_membership({1, 2}));
 }
 
-// Entry 4 changed the members and is damaged. The log holds the snapshot's last entry, so it stays, and the
-// hole goes without a repair. The daemon must learn of the change as the core does: else it has no address of
-// the new member, and refuses its connections.
-TEST(Members, ASnapshotThatLeavesTheLogInPlaceBringsItsConfiguration) {
+// Membership entry 4 is corrupt. The log contains the snapshot's last entry, so the log is kept and the hole
+// disappears without a repair. The daemon must learn of the change just as the core does. Otherwise it has no
+// address for the new member and rejects its connections.
+TEST(ConfigHistory, SnapshotThatKeepsLogAddsItsConfiguration) {
     for (const Index commit : {Index{}, Index{8}}) {
         const ConfigEntry genesis{Index{}, simple_membership({1, 2})};
         const TermRun run{Term{1}, Index{1}};
@@ -160,7 +160,7 @@ TEST(Members, ASnapshotThatLeavesTheLogInPlaceBringsItsConfiguration) {
     }
 }
 
-TEST(Members, OnlyWhatIsCommittedSettles) {
+TEST(ConfigHistory, CommittedConfigurationFollowsCommitIndex) {
     ConfigHistory members({make_config(0, {1})});
     members.push(make_config(4, {1, 2}));
     members.push(make_config(8, {2}));
@@ -173,7 +173,7 @@ TEST(Members, OnlyWhatIsCommittedSettles) {
     EXPECT_EQ(members.active().index, Index{8});
 }
 
-TEST(Members, WhatWasProposedGoesBeforeWhatIsInForceAndIsForgotten) {
+TEST(ConfigHistory, ProposedInfosOverrideActiveInfosUntilCleared) {
     ConfigHistory members({make_config(0, {1, 2})});
     MemberInfos moved = make_member_infos({1, 2, 3});
     moved.at(NodeId{2}).peer = "10.9.9.9:7101";
@@ -187,7 +187,7 @@ TEST(Members, WhatWasProposedGoesBeforeWhatIsInForceAndIsForgotten) {
     EXPECT_EQ(members.infos_for(simple_membership({1, 2})).at(NodeId{2}).peer, "10.0.0.2:7101");
 }
 
-TEST(Members, RememberWhatWasInForce) {
+TEST(ConfigHistory, ReturnsConfigurationActiveAtIndex) {
     ConfigHistory members({make_config(1, {1})});
     members.push(make_config(5, {1, 2}));
     members.push(make_config(9, {1, 2, 3}));
@@ -197,7 +197,7 @@ TEST(Members, RememberWhatWasInForce) {
     EXPECT_EQ(members.at(Index{8})->index, Index{5});
     EXPECT_EQ(members.at(Index{100})->index, Index{9});
     members.reset(make_config(20, {1}));
-    EXPECT_EQ(members.at(Index{9}), nullptr) << "a snapshot came in between";
+    EXPECT_EQ(members.at(Index{9}), nullptr) << "the snapshot replaced the history";
 }
 
 }  // namespace

@@ -1,4 +1,4 @@
-// A plan that says less than the change does, or lets one through that stops the cluster, is worse than none.
+// Tests that a membership plan lists every step of a change and rejects changes that would stop the cluster.
 #include "daemon/clients/membership_plan.h"
 
 #include <gtest/gtest.h>
@@ -10,7 +10,7 @@ namespace {
 
 using Kind = PlanStep::Kind;
 
-/// Learners are negative.
+/// Builds a configuration. Negative ids denote learners.
 Configuration make_membership(std::initializer_list<int> ids) {
     Configuration out;
     for (int id : ids)
@@ -29,14 +29,14 @@ PlanInputs plan_input(std::initializer_list<uint64_t> up, uint64_t used) {
     return out;
 }
 
-TEST(MembershipPlan, NothingToDoIsNoStep) {
+TEST(MembershipPlan, UnchangedMembershipHasNoSteps) {
     const Plan result =
         plan_change(make_membership({1, 2, 3}), make_membership({1, 2, 3}), plan_input({1}, 3));
     EXPECT_TRUE(result.steps.empty());
     EXPECT_FALSE(result.rejection);
 }
 
-TEST(MembershipPlan, GrowingTakesLearnersFirstThenOneJointChange) {
+TEST(MembershipPlan, GrowingAddsLearnersBeforeJointChange) {
     const Plan result =
         plan_change(make_membership({1}), make_membership({1, 2, 3}), plan_input({1, 2, 3}, 1));
     ASSERT_FALSE(result.rejection);
@@ -52,7 +52,7 @@ TEST(MembershipPlan, GrowingTakesLearnersFirstThenOneJointChange) {
     EXPECT_EQ(result.steps[2].tolerated_failures, 1u);
 }
 
-TEST(MembershipPlan, LearnersAloneNeedNoJointStep) {
+TEST(MembershipPlan, AddingLearnerNeedsNoJointStep) {
     const Plan result =
         plan_change(make_membership({1, 2, 3}), make_membership({1, 2, 3, -4}), plan_input({1, 2}, 3));
     ASSERT_EQ(result.steps.size(), 1u);
@@ -76,7 +76,7 @@ TEST(MembershipPlan, AFullDiskBlocksAChangeOnlyWhileAppendsWork) {
     EXPECT_FALSE(plan_change(make_membership({1, 2, 3}), make_membership({1, 2}), input).rejection);
 }
 
-TEST(MembershipPlan, EachStepMayFollowTheOneBefore) {
+TEST(MembershipPlan, EveryStepIsValidTransition) {
     const std::initializer_list<std::pair<Configuration, Configuration>> changes = {
         {make_membership({1, 2, 3}), make_membership({4, 5, 6})},
         {make_membership({1, 2, 3, -4}), make_membership({1, -2, 4})},
@@ -98,15 +98,15 @@ TEST(MembershipPlan, EachStepMayFollowTheOneBefore) {
     }
 }
 
-TEST(MembershipPlan, SaysWhichStepWouldLoseTheQuorum) {
-    // 3 and 4 are down: the present three can decide, {1 3 4} could not.
+TEST(MembershipPlan, ReportsStepThatWouldLoseQuorum) {
+    // Member 3 is down: the current voters {1, 2, 3} have a quorum, but the new voters {1, 3} would not.
     const Plan no_quorum =
         plan_change(make_membership({1, 2, 3, -4}), make_membership({1, -2, 3}), plan_input({1, 2}, 4));
     ASSERT_TRUE(no_quorum.rejection);
     EXPECT_EQ(no_quorum.rejection->step, 0u);
     EXPECT_EQ(no_quorum.rejection->reason, raft::ChangeRefusal::would_lose_quorum);
     EXPECT_EQ(no_quorum.rejection->missing, node_ids({3}));
-    // New voters that nobody can reach: they may come as learners, not further.
+    // An unreachable new member can be added as a learner but not promoted.
     const Plan unreachable = plan_change(make_membership({1, 2, 3}), make_membership({1, 2, 3, 4, 5}),
                                          plan_input({1, 2, 3, 4}, 3));
     ASSERT_TRUE(unreachable.rejection);
@@ -114,14 +114,14 @@ TEST(MembershipPlan, SaysWhichStepWouldLoseTheQuorum) {
     EXPECT_EQ(unreachable.rejection->reason, raft::ChangeRefusal::not_caught_up);
     EXPECT_EQ(unreachable.rejection->missing, node_ids({5}));
     EXPECT_EQ(unreachable.steps.size(), 2u);
-    // The present ones are too few to begin anything.
+    // Too few of the current voters are up to start any change.
     const Plan stuck = plan_change(make_membership({1, 2, 3}), make_membership({1}), plan_input({1}, 3));
     ASSERT_TRUE(stuck.rejection);
     EXPECT_EQ(stuck.rejection->reason, raft::ChangeRefusal::would_lose_quorum);
     EXPECT_EQ(stuck.rejection->missing, node_ids({2, 3}));
 }
 
-TEST(MembershipPlan, RefusesWhatTheCoreWouldRefuse) {
+TEST(MembershipPlan, RejectsSameChangesAsCore) {
     auto refusal_reason = [](const Configuration& from, const Configuration& to, PlanInputs input) {
         const Plan result = plan_change(from, to, input);
         return result.rejection ? std::optional(result.rejection->reason) : std::nullopt;
@@ -145,14 +145,14 @@ TEST(MembershipPlan, RefusesWhatTheCoreWouldRefuse) {
               raft::ChangeRefusal::too_many_members);
 }
 
-// As the core has it: else there would be no way back under the limits.
-TEST(MembershipPlan, AClusterThatIsTooLargeAlreadyMayShrink) {
+// The core allows this too. Otherwise the cluster could never get back within the limits.
+TEST(MembershipPlan, OversizedClusterCanShrink) {
     PlanInputs limited = plan_input({1, 2, 3, 4}, 4);
     limited.voters_max = limited.members_max = 2;
     EXPECT_FALSE(plan_change(make_membership({1, 2, 3, 4}), make_membership({1, 2, 3}), limited).rejection);
 }
 
-TEST(MembershipPlan, LossesOfAJointConfigurationMustSpareBothHalves) {
+TEST(MembershipPlan, JointConfigurationNeedsBothMajorities) {
     Configuration joint = make_membership({1, 2, 3});
     joint.incoming = make_membership({3, 4, 5}).current;
     EXPECT_TRUE(survives(joint, node_ids({1, 4})));

@@ -13,7 +13,7 @@ constexpr const char* kDataDir = "/data";
 
 }  // namespace
 
-/// All connections end in the test's hands.
+/// A network that records dials and sent frames in the harness instead of delivering them.
 class NodeHarness::FakeNetwork : public NetworkInterface {
 public:
     explicit FakeNetwork(NodeHarness& harness) : harness_(harness) {}
@@ -133,7 +133,7 @@ NodeHarness::FakePeer& NodeHarness::add_peer(uint64_t id) {
     return peer;
 }
 
-/// Who a peer is, in either direction.
+/// Fills in the identity fields that Hello and HelloAccept share.
 template <class Greeting>
 void NodeHarness::fill_identity(const FakePeer& peer, Greeting& hello) const {
     hello.mutable_cluster_id()->set_high(genesis.cluster_id.high);
@@ -301,7 +301,7 @@ void NodeHarness::dispatch_sent(FakePeer& peer, const SentFrame& sent) {
     auto message = daemon::decode_peer_message({sent.conn, sent.header.type, 0, 0, sent.payload()});
     if (!message || peer.mute || (peer.intercept && peer.intercept(peer, sent, *message))) return;
     if (auto* vote = std::get_if<msg::RequestVote>(&message->message)) {
-        // Who refuses a pre-vote stays in its term, and says that.
+        // A peer that rejects a pre-vote responds with its current term, not the proposed term.
         Term term = vote->pre_vote && !peer.grants_votes ? vote->term - 1 : vote->term;
         return send_as(peer, msg::VoteResponse{term, peer.grants_votes, vote->pre_vote, {}});
     }

@@ -1,7 +1,6 @@
-// One real member, n1, in a world where the test plays the other members of its cluster and its clients. What
-// n1 sends is kept as the very memory that it sent, so that a test can also damage that. The other members
-// behave correctly until they are told otherwise: they dial, shake hands, vote for n1 and acknowledge what
-// they are sent.
+// Runs one real member, n1, while the test acts as the other members and the clients. Frames that n1 sends
+// are kept without copying, so a test can corrupt n1's memory through them. By default the fake peers behave
+// correctly: they connect, complete the handshake, vote for n1 and acknowledge its entries.
 #pragma once
 
 #include <deque>
@@ -18,33 +17,35 @@
 
 namespace raftd::sim {
 
+/// Owns n1 and its simulated machine. Set the public options, then call start().
 class NodeHarness : public NetworkFabric {
 public:
     /// A frame that n1 sent.
     struct SentFrame {
         io::ConnId conn;
         proto::FrameHeader header;
-        std::vector<Slice> parts;  // header included
+        std::vector<Slice> parts;  // includes the header
         proto::FrameType type() const { return static_cast<proto::FrameType>(header.type); }
-        Slice payload() const;  // a copy, in one piece
+        Slice payload() const;  // returns a contiguous copy
     };
+    /// Another member, whose behavior the test controls through these fields.
     struct FakePeer {
         NodeId id;
         io::ConnId conn{};
         bool linked = false;
-        bool mute = false;                      // takes frames and answers none
-        bool grants_votes = true;               // its vote
-        Index acks_upto{~0ull};                 // acknowledges nothing behind this
-        uint32_t trailer_flags = 0;             // of its trailers
-        std::optional<LogPoint> claimed_point;  // what its trailers say of its log; else n1's own genesis
-        proto::Trailer extra_trailer{};         // what else its trailers say: archives
-        Index match{};                          // acknowledged by it so far
+        bool mute = false;  // receives frames but never responds
+        bool grants_votes = true;
+        Index acks_upto{~0ull};                 // acknowledges no entry after this index
+        uint32_t trailer_flags = 0;             // flags in the trailers that the peer sends
+        std::optional<LogPoint> claimed_point;  // log position in its trailers; defaults to the genesis
+        proto::Trailer extra_trailer{};         // source of the other trailer fields, such as archives
+        Index match{};                          // highest index acknowledged so far
         std::vector<proto::FrameType> received;
-        /// Sees each message first; true: it is answered already.
+        /// Called first for each Raft message. Returns true to suppress the default response.
         std::function<bool(FakePeer& peer, const SentFrame& sent, const daemon::PeerMessage& message)>
             intercept;
-        std::optional<Principal> principal{};  // shown with its next connection
-        // What it greets with; else what a member of this cluster does.
+        std::optional<Principal> principal{};  // certificate presented on the next connection
+        // Handshake fields. The defaults are those of a valid member of this cluster.
         std::optional<Incarnation> incarnation{};
         std::optional<uint64_t> genesis{};
         snapshot::BootId boot{1, 0};
@@ -54,85 +55,86 @@ public:
     explicit NodeHarness(uint32_t members = 3);
     ~NodeHarness() override;
 
-    daemon::NodeOptions options;  // before start()
+    daemon::NodeOptions options;  // set before start()
     SimStorage storage;
     SimStoreDisk store;
     DiskModel disk;
     ClockModel clock;
     Kernel kernel{77};
     snapshot::Genesis genesis;
-    /// What n1 runs in, if a test stands between it and its machine (tests/unit/daemon/event_interceptor.h).
+    /// If set, returns the world that n1 runs in instead of its machine's (see event_interceptor.h).
     std::function<io::World&(Machine& machine)> wrap_world;
 
-    /// Makes the data directory if there is none, starts n1, and connects the others.
+    /// Creates the data directory if necessary, starts or restarts n1, and connects the peers and the client.
     void start();
     const daemon::Node& node() const { return *node_; }
     const std::optional<ProcessExit>& exit_status() const { return machine_->exit_status(); }
     FakePeer& peer(uint64_t id) { return peers_.at(NodeId{id}); }
-    /// Somebody whom no configuration names yet dials too.
+    /// Adds and connects a peer that is not in the genesis configuration.
     FakePeer& add_peer(uint64_t id);
-    /// The peer dials, and says nothing yet.
+    /// Opens a connection from `peer` without sending Hello.
     void open_connection(FakePeer& peer);
-    /// The peer dials, and says that it listens at `address`.
+    /// Opens a connection from `peer` and sends a Hello that advertises `address`.
     void connect(FakePeer& peer, const std::string& address = {});
-    /// A linked peer dials once more, to ask for files; what it is answered is in `others`.
+    /// Opens a file transfer connection from a linked peer. The responses appear in `unhandled`.
     io::ConnId connect_bulk(const FakePeer& peer);
-    /// What n1 dialed, oldest first. Nobody answers by itself.
+    /// A connection attempt by n1. It stays pending until the test accepts or refuses it.
     struct Dial {
         io::ConnId conn;
         io::ConnClass kind;
         std::string address;
     };
-    std::vector<Dial> dials;
-    /// The peer answers at the connection that n1 dialed.
+    std::vector<Dial> dials;  // oldest first
+    /// Completes the connection that n1 dialed and sends HelloAccept as `peer`.
     void accept_dial(FakePeer& peer, io::ConnId conn);
-    /// It takes a connection that n1 dialed, and refuses to go on.
+    /// Completes the connection that n1 dialed and sends `reject` as `peer`.
     void refuse_dial(const FakePeer& peer, io::ConnId conn, const pb::HelloReject& reject);
     void disconnect(FakePeer& peer);
-    /// n1 is asked to stop.
+    /// Requests a graceful shutdown of n1.
     void stop();
-    /// n1 is given this event, in a turn of its own.
+    /// Delivers `event` to n1 and runs a turn.
     void inject_event(decltype(io::Event::payload) event) {
         machine_->post({kernel.now(), std::move(event)}, Inbox::kPeers);
         machine_->process_inbox();
     }
-    /// For what daemon/main.cpp does to a node between two turns.
+    /// Returns the node for calls that daemon/main.cpp makes between turns, such as reload().
     daemon::Node& mutable_node() { return *node_; }
     void send_as(FakePeer& peer, const raft::msg::Any& message);
-    /// Sends an append with these entries, encoded end to end.
+    /// Sends AppendEntries as `peer`. `entries` holds `count` encoded entries back to back.
     void send_append_as(FakePeer& peer, const raft::msg::AppendEntries& append, uint32_t count,
                         ByteView entries);
 
     void run_for(Duration time);
-    /// At most 30 s; whether it came true.
+    /// Runs until `done` returns true, n1 exits or 30 simulated seconds pass. Returns the final value of
+    /// `done`.
     bool run_until(const std::function<bool()>& done);
     bool wait_for_leadership();  // waits until n1 leads and the no-op of its term is committed
 
-    Responses responses;  // by the one client
+    Responses responses;  // client responses, by stream id
     uint32_t send_append(const AppendDraft& draft);
     uint32_t send_request(const pb::Request& request);
-    /// Appends or asks, and waits for the answer; code `unknown` when none comes.
+    /// Sends an append and waits for the response. Returns the code `unknown` if no response arrives.
     proto::AppendResponseItem append_and_wait(const AppendDraft& draft);
     pb::Response rpc(const pb::Request& request);
 
-    /// A change to these members, from the configuration in force.
+    /// Returns a request that changes the active configuration to the given members.
     pb::Request change_members_request(const std::vector<uint64_t>& voters,
                                        const std::vector<uint64_t>& learners);
 
-    /// A client comes, and says nothing yet.
+    /// Opens a client connection without sending Hello.
     io::ConnId open_client_connection(const std::optional<Principal>& principal = {},
                                       io::ConnClass kind = io::ConnClass::client);
     io::ConnId connect_client(const std::optional<Principal>& principal = {},
                               io::ConnClass kind = io::ConnClass::client);
-    std::set<io::ConnId> paused, closed;  // by n1: it doesn't read from them, or hung up
-    std::set<io::ConnId> backpressured;   // the other end doesn't read: there is no room to send more
-    /// Like a client's frame, but n1 gets no turn for it: it comes with the next one.
+    std::set<io::ConnId> paused, closed;  // connections that n1 stopped reading or closed
+    std::set<io::ConnId> backpressured;   // connections whose send buffer appears full to n1
+    /// Queues a client event without running a turn. n1 handles the event in its next turn.
     void post_as_client(decltype(io::Event::payload) event);
-    /// From now on the one client is this one, on a new connection.
+    /// Replaces the default client connection with a new connection that presents `principal`.
     void reconnect_client(const Principal& principal) { client_ = connect_client(principal); }
     io::ConnId client() const { return client_; }
     void deliver(io::ConnId conn, const Slice& frame, bool from_peer);
-    /// Frames that went to nobody whom the stage plays by itself.
+    /// Frames from n1 that neither a fake peer nor `responses` consumed.
     std::deque<SentFrame> unhandled;
 
 private:

@@ -1,4 +1,4 @@
-// What a member makes of its files and settings at a start, and of what its process tells it later.
+// Tests how a member interprets its files and settings at startup, and how it behaves as a running process.
 #include <gtest/gtest.h>
 
 #include "daemon/log/black_box.h"
@@ -8,8 +8,8 @@
 namespace raftd::sim {
 namespace {
 
-// Without it the member would count votes in an older configuration.
-TEST(NodeStart, AMembershipEntryThatCannotBeReadIsDamage) {
+// If the entry were skipped, the member would count votes in an outdated configuration.
+TEST(NodeStart, UndecodableMembershipEntryIsCorruption) {
     snapshot::CurrentManifest current;
     current.genesis = NodeHarness().genesis;
     wal::RecoveryResult recovered;
@@ -20,8 +20,8 @@ TEST(NodeStart, AMembershipEntryThatCannotBeReadIsDamage) {
     EXPECT_NE(configs.error().message.find("entry 7"), std::string::npos);
 }
 
-// An old file would lead back to where a member was before it moved.
-TEST(NodeStart, AddressesOfClusterTomlCountUnlessTheLogHasNewerOnes) {
+// An outdated file would point to the address that a member had before it moved.
+TEST(NodeStart, UsesClusterTomlAddressesUnlessLogIsNewer) {
     daemon::ClusterConfig config = snapshot::genesis_config(NodeHarness().genesis);
     config.index = Index{5};
     conf::ClusterSpec file;
@@ -32,11 +32,12 @@ TEST(NodeStart, AddressesOfClusterTomlCountUnlessTheLogHasNewerOnes) {
     file.config_index = 4;
     EXPECT_TRUE(daemon::address_hints_of(file, config).empty());
     file.config_index = 5;
-    EXPECT_EQ(daemon::address_hints_of(file, config).size(), 1u) << "9 is no member";
+    EXPECT_EQ(daemon::address_hints_of(file, config).size(), 1u) << "9 is not a member";
 }
 
-// As when `raftctl member add` has made the directory, and the entry hasn't come yet.
-TEST(NodeStart, AMemberThatNoConfigurationNamesListensWhereItsFilesSay) {
+// This happens after `raftctl member add` has created the data directory and before the membership entry
+// arrives.
+TEST(NodeStart, MemberOutsideConfigurationUsesConfiguredAddresses) {
     SimStorage storage;
     SimWorld world(storage);
     daemon::NodeOptions options;
@@ -53,12 +54,12 @@ TEST(NodeStart, AMemberThatNoConfigurationNamesListensWhereItsFilesSay) {
     EXPECT_FALSE(daemon::resolve_self(context));
     options.settings.listen_peer = "0.0.0.0:7001";
     EXPECT_TRUE(daemon::resolve_self(context));
-    conf::MemberSpec& listed = options.cluster_spec.emplace().members.emplace_back();  // without an id yet
+    conf::MemberSpec& listed = options.cluster_spec.emplace().members.emplace_back();  // has no id yet
     listed.name = "n4", listed.peer = "n4:7001";
     EXPECT_EQ(daemon::resolve_self(context)->peer, "n4:7001");
 }
 
-TEST(NodeProcess, ACertificateThatHasEndedIsAnotherAlarmThanOneThatWill) {
+TEST(NodeProcess, ExpiringAndExpiredCertificatesRaiseDifferentAlarms) {
     ObservedHarness harness;
     harness.options.certificates_expiry_s = kWallStartMs / 1000 + 60;
     harness.start();
@@ -67,8 +68,8 @@ TEST(NodeProcess, ACertificateThatHasEndedIsAnotherAlarmThanOneThatWill) {
     EXPECT_TRUE(harness.has_alarm("certificate_ended"));
 }
 
-// Only a failed check asks for it, so nothing else would show that it is empty.
-TEST(NodeProcess, ItsBlackBoxReplays) {
+// The black box is read only after a failed check, so no other test would notice if it were empty.
+TEST(NodeProcess, BlackBoxCanBeReplayed) {
     NodeHarness harness;
     harness.options.black_box = true;
     harness.start();
@@ -78,8 +79,9 @@ TEST(NodeProcess, ItsBlackBoxReplays) {
     EXPECT_GT(*replayed, 0u);
 }
 
-// If the network passed it on by mistake, the log would go to any process at a member's address.
-TEST(NodeProcess, WhoIsDialedAndShowsNoCertificateHearsNothing) {
+// If the network layer let such a connection through by mistake, any process at a member's address could
+// receive the log.
+TEST(NodeProcess, ClosesDialedConnectionWithoutCertificate) {
     ObservedHarness harness;
     harness.options.settings.tls.folder = "/tls";
     harness.start();
@@ -88,7 +90,7 @@ TEST(NodeProcess, WhoIsDialedAndShowsNoCertificateHearsNothing) {
     EXPECT_TRUE(harness.closed.contains(conn));
     const Instant since = harness.kernel.now();
     harness.wait_for_dial("n2:7001");
-    EXPECT_LT(harness.kernel.now(), since + seconds(2)) << "it doesn't wait for an answer there";
+    EXPECT_LT(harness.kernel.now(), since + seconds(2)) << "n1 must redial without waiting for a response";
     EXPECT_TRUE(harness.unhandled.empty());
 }
 

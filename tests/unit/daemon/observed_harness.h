@@ -1,4 +1,5 @@
-// A Stage with short ways to see what its member says and whom it dials, and to hold up one of its jobs.
+// A NodeHarness with helpers that inspect the member's alarms, counters, events and dials, and pause its
+// jobs.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -20,7 +21,7 @@ struct ObservedHarness : NodeHarness {
         const std::string text = node().dump();
         return std::stoull(text.substr(text.find(name + "=") + name.size() + 1));
     }
-    /// How many of its events begin like this.
+    /// Returns the number of the member's events that start with `prefix`.
     int count_events(const std::string& prefix) {
         pb::Request request;
         request.mutable_events();
@@ -39,7 +40,7 @@ struct ObservedHarness : NodeHarness {
         for (int i = 0; i < count; ++i)
             ASSERT_EQ(append_and_wait(AppendDraft::of({record})).code, proto::AppendCode::committed);
     }
-    /// Of all that is in the log; waits until it is in force.
+    /// Takes a snapshot of the entire log and waits until the snapshot is committed.
     void take_snapshot() {
         pb::Request request;
         request.mutable_take_snapshot();
@@ -48,7 +49,7 @@ struct ObservedHarness : NodeHarness {
         ASSERT_TRUE(
             run_until([&] { return node().snapshot() != nullptr && node().snapshot()->at.index > last; }));
     }
-    /// Waits until the member dials this address once more.
+    /// Waits for a pending dial to `address`, removes it from `dials` and returns its connection.
     io::ConnId wait_for_dial(const std::string& address) {
         const auto find_dial = [&] { return std::ranges::find(dials, address, &Dial::address); };
         std::erase_if(dials, [&](const Dial& old) { return closed.contains(old.conn); });
@@ -59,12 +60,13 @@ struct ObservedHarness : NodeHarness {
         return conn;
     }
 
-    /// The next job that opens a file with this in its path stands still there while `meanwhile` runs, as a
-    /// thread may. The member and its other jobs go on. With an `error`, the job can't open the file then.
-    /// Requires: ENOENT if the file is removed meanwhile, since the disk has looked it up before.
+    /// Pauses the next job that opens an existing file whose path contains `path_part`, and runs `action`
+    /// while the member and its other jobs continue. If `error` is nonzero, the open then fails with that
+    /// errno. Pass ENOENT if `action` removes the file, because the simulated disk has already looked up the
+    /// path.
     void before_opening(std::string path_part, std::function<void()> action, int error = 0) {
         open_hook_ = OpenHook{std::move(path_part), std::move(action), error};
-        if (storage.fault_hook) return;  // it may be running
+        if (storage.fault_hook) return;  // the installed hook may be running
         storage.fault_hook = [this](uint64_t, const DiskCall& call) {
             if (!open_hook_ || call.op != DiskOp::open || call.creates ||
                 call.path.find(open_hook_->path_part) == std::string_view::npos)

@@ -1,5 +1,4 @@
-// Offsets beyond 4 GiB, in sparse files of the real file system: nothing is read by fewer bits than its
-// format has.
+// Uses sparse files on the real file system to test that offsets over 4 GiB are never truncated to 32 bits.
 #include <gtest/gtest.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -26,16 +25,16 @@ struct SparseLogSink final : LogSink {
     void write(LogLevel, std::string_view) override {}
 };
 
-struct Large : testing::Test {
+struct LargeOffsetsTest : testing::Test {
     std::string dir = testing::TempDir() + "raftd-large-XXXXXX";
     SparseLogSink log_sink;
     std::unique_ptr<io::asio::Loop> loop;
 
-    Large() {
+    LargeOffsetsTest() {
         EXPECT_NE(::mkdtemp(dir.data()), nullptr);
         loop = std::make_unique<io::asio::Loop>(io::asio::LoopOptions{.data_dir = dir}, log_sink);
     }
-    ~Large() override {
+    ~LargeOffsetsTest() override {
         loop.reset();
         std::filesystem::remove_all(dir);
     }
@@ -64,7 +63,7 @@ struct Large : testing::Test {
         options.segment_bytes = options.first_segment_bytes = 1u << 20;
         return options;
     }
-    /// Without the gigabytes that nobody wrote.
+    /// Returns the allocated size of all files, which excludes their sparse regions.
     uint64_t bytes_on_disk() const {
         uint64_t blocks = 0;
         for (const auto& entry : std::filesystem::recursive_directory_iterator(dir)) {
@@ -83,14 +82,13 @@ ArchiveLog make_random_log(const LogPoint& before, uint64_t entries, uint64_t by
     return log;
 }
 
-/// A sealed segment whose last group lies behind 4 GiB of a file, with the footer behind it; and the next
-/// one.
+/// Writes a sealed segment whose last group and footer are past the 4 GiB offset, and the next segment.
 struct SparseSegment {
     static constexpr uint64_t kGroupOffset = kFourGiB + (1u << 20);
     ArchiveLog log = make_random_log({Index{9000}, Term{2}, 55, Lsn{8000}, 1'700'000'000'000}, 50, 400);
     wal::Segment segment;
 
-    void write(Large& test, const wal::Options& options) {
+    void write(LargeOffsetsTest& test, const wal::Options& options) {
         const LogPoint base{Index{1000}, Term{2}, 5, Lsn{900}, 1'600'000'000'000};
         const wal::SegmentKey key{1, 99};
         const std::string path = wal::segment_path(options.dir, 1);
@@ -136,7 +134,7 @@ struct SparseSegment {
     }
 };
 
-TEST_F(Large, ASegmentIsReadBehindFourGiB) {
+TEST_F(LargeOffsetsTest, ReadsSegmentPastFourGiB) {
     wal::Options options = log_options({Index{1000}, Term{2}, 5, Lsn{900}, 1'600'000'000'000});
     SparseSegment sparse;
     sparse.write(*this, options);
@@ -144,7 +142,7 @@ TEST_F(Large, ASegmentIsReadBehindFourGiB) {
     auto recovered = wal::open(loop->world(), options);
     ASSERT_TRUE(recovered) << recovered.error().message;
     EXPECT_EQ(recovered->last, sparse.log.end);
-    EXPECT_LT(recovered->stats.bytes_read, 4u << 20) << "footers, not groups";
+    EXPECT_LT(recovered->stats.bytes_read, 4u << 20) << "recovery must read footers, not groups";
     EXPECT_GT(recovered->wal->total_bytes(), kFourGiB);
     using By = wal::ReadRequest::By;
     const LogPoint& at = sparse.log.points[20];
@@ -162,7 +160,7 @@ TEST_F(Large, ASegmentIsReadBehindFourGiB) {
     }
 }
 
-TEST_F(Large, DamageBehindFourGiBIsNamedByItsOffset) {
+TEST_F(LargeOffsetsTest, ReportsCorruptionOffsetPastFourGiB) {
     wal::Options options = log_options({Index{1000}, Term{2}, 5, Lsn{900}, 1'600'000'000'000});
     SparseSegment sparse;
     sparse.write(*this, options);
@@ -176,8 +174,8 @@ TEST_F(Large, DamageBehindFourGiBIsNamedByItsOffset) {
     EXPECT_NE(result.message.find("at byte " + std::to_string(offset)), std::string::npos) << result.message;
 }
 
-// An archive is at most 128 MiB, so that it lies behind 4 GiB of a backup only.
-TEST_F(Large, AnArchiveIsReadBehindFourGiBOfASave) {
+// An archive is at most 128 MiB, so its offsets can exceed 4 GiB only inside a backup.
+TEST_F(LargeOffsetsTest, ReadsArchivePastFourGiBInBackup) {
     const ArchiveLog log =
         make_random_log({Index{9000}, Term{2}, 55, Lsn{8000}, 1'700'000'000'000}, 2000, 600);
     snapshot::ArchiveWriter writer(dir, log.before, 1);
@@ -207,8 +205,8 @@ TEST_F(Large, AnArchiveIsReadBehindFourGiBOfASave) {
     EXPECT_EQ(*verified, *info);
 }
 
-// State files have a bound below that: a larger one is refused before memory is taken for it.
-TEST_F(Large, AStateFileOfMoreThanItsBoundIsRefused) {
+// The limit for state files is below 4 GiB. A larger file must be rejected before memory is allocated for it.
+TEST_F(LargeOffsetsTest, RejectsOversizedStateFile) {
     write_at(dir + "/state-7", kFourGiB + 100, as_bytes("x"));
     auto file = snapshot::StateFile::open(files(), dir, {"state-7", kFourGiB + 101, {}});
     ASSERT_FALSE(file);

@@ -34,7 +34,7 @@ std::string encode_entries_after(LogPoint point, int count) {
     return bytes;
 }
 
-TEST(PeerCodec, EveryMessageComesBackAsItWent) {
+TEST(PeerCodec, RoundTripsEveryMessage) {
     proto::Trailer trailer{1, 2, 3, 4, 5, 6, 0, 7, 8};
     auto round_trip = [&](const msg::Any& message) {
         auto decoded = decode_peer_message(make_test_frame(encode_peer_message(message, 0, 0, trailer)));
@@ -76,8 +76,8 @@ TEST(PeerCodec, AppendCarriesItsEntries) {
     EXPECT_EQ(as_text(decoded->entry_bytes.view()), entries);
 }
 
-// The entries point to their configurations, so one more than was announced would move those under them.
-TEST(PeerCodec, AnAppendIsRefusedUnlessItHasWhatItAnnounces) {
+// Decoded entries point into a vector of configurations, which an unannounced extra entry would reallocate.
+TEST(PeerCodec, RejectsAppendWithWrongCountOrInvalidConfiguration) {
     const auto decodes = [](ByteView body, uint32_t announced) {
         LogPoint point{Index{10}, Term{3}, 77, Lsn{5}, 0};
         std::string entries;
@@ -101,17 +101,16 @@ TEST(PeerCodec, AnAppendIsRefusedUnlessItHasWhatItAnnounces) {
     EXPECT_FALSE(decodes(as_bytes("no configuration"), 2));
 }
 
-// A later version may have more reasons. The leader then looks for the place where the logs agree.
-TEST(PeerCodec, AnUnknownReasonForARefusalIsAConflict) {
+// A later version may add reasons. On a conflict, the leader searches for the index where the logs match.
+TEST(PeerCodec, DecodesUnknownRejectReasonAsConflict) {
     const msg::AppendReject reject{Term{7}, {}, Index{4}, 5, msg::RejectReason{4}};
     const auto decoded = decode_peer_message(make_test_frame(encode_peer_message(reject, 0, 0, {})));
     ASSERT_TRUE(decoded);
     EXPECT_EQ(std::get<msg::AppendReject>(decoded->message).reason, msg::RejectReason::conflict);
 }
 
-// Peers are remote input: whatever the bytes, decoding ends with a message that is consistent, or with
-// nothing.
-TEST(PeerCodec, HostileBytesNeverPass) {
+// Peer frames are untrusted input. Decoding must either fail or return a consistent message.
+TEST(PeerCodec, MutatedFramesAreRejectedOrConsistent) {
     std::string entries = encode_entries_after({Index{10}, Term{3}, 77, Lsn{5}, 0}, 3);
     msg::AppendEntries append{Term{4}, {Term{3}, Index{10}}, Index{13}, Index{9}, 2};
     io::Frame good = make_test_frame(encode_peer_message(append, 3, entries.size(), {}), as_bytes(entries));

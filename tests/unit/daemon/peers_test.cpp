@@ -1,4 +1,4 @@
-// Links to the other members, and where files are fetched from.
+// Tests the links to other members and the choice of address for file transfers.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -10,8 +10,9 @@
 namespace raftd::sim {
 namespace {
 
-// It said once where it listens, and has moved since: where it answers counts for more.
-TEST(Peers, FilesAreFetchedFromWhereAMemberAnswers) {
+// The member has moved since it advertised an address. The address at which it accepts a dial takes
+// precedence.
+TEST(Peers, FetchesFilesFromAddressThatAcceptedDial) {
     NodeHarness harness;
     harness.start();
     NodeHarness::FakePeer& leader = harness.peer(2);
@@ -34,8 +35,8 @@ TEST(Peers, FilesAreFetchedFromWhereAMemberAnswers) {
     EXPECT_EQ(harness.dials.front().address, "n2:7001");
 }
 
-// It greeted before it had heard that it has moved, and says where it was. Its link lasts.
-TEST(Peers, FilesAreFetchedFromAMemberThatHasMovedUnawares) {
+// The member connected before it learned of its move, so it advertised its old address. The link stays up.
+TEST(Peers, FetchAlternatesBetweenAdvertisedAndConfiguredAddress) {
     NodeHarness harness;
     harness.start();
     NodeHarness::FakePeer& leader = harness.peer(2);
@@ -59,7 +60,7 @@ TEST(Peers, FilesAreFetchedFromAMemberThatHasMovedUnawares) {
     EXPECT_EQ(addresses, (std::vector<std::string>{"n2.before:7001", "n2:7001", "n2.before:7001"}));
 }
 
-/// n1 leads, with two others that show no certificates.
+/// n1 is the leader, and its two peers present no certificates.
 struct PlainPeers : testing::Test {
     NodeHarness harness;
 
@@ -69,17 +70,17 @@ struct PlainPeers : testing::Test {
         ASSERT_TRUE(harness.peer(2).linked && harness.peer(3).linked);
         harness.unhandled.clear();
     }
-    /// Somebody greets n1 as member 2; what n1 says to that.
+    /// Connects as `impostor` and returns the HelloReject that n1 sends.
     pb::HelloReject reject_for(NodeHarness::FakePeer impostor) {
         harness.connect(impostor);
         harness.run_for(milliseconds(5));
         for (const NodeHarness::SentFrame& sent : harness.unhandled)
             if (sent.conn == impostor.conn && sent.type() == proto::FrameType::hello_reject)
                 return parse_reject(sent.payload().view());
-        ADD_FAILURE() << "nobody was refused";
+        ADD_FAILURE() << "n1 sent no HelloReject";
         return {};
     }
-    /// The newest start of this member that n1 has on its disk; 0: none.
+    /// Returns the latest boot number that n1 has persisted for member `id`, or 0 if there is none.
     uint64_t recorded_boot(uint64_t id) {
         SimFiles files(harness.storage);
         std::string bytes;
@@ -100,7 +101,7 @@ struct PlainPeers : testing::Test {
         peer.id = NodeId{2};
         return peer;
     }
-    /// The process at this member's address refuses n1 when it dials.
+    /// Waits until n1 dials member `id`, and rejects the handshake with `code` and `nonce`.
     void reject_dial(uint64_t id, pb::HelloReject::Code code, uint64_t nonce) {
         NodeHarness::FakePeer& peer = harness.peer(id);
         if (peer.linked) harness.disconnect(peer);
@@ -124,8 +125,9 @@ struct PlainPeers : testing::Test {
     }
 };
 
-// The disk refused to note a start, once. From then on no member could link, though the disk was well.
-TEST_F(PlainPeers, AStartThatWasntNotedIsNotedWithTheNextGreeting) {
+// Regression test: after one failed write of the boots file, no member could connect although the disk had
+// recovered.
+TEST_F(PlainPeers, FailedBootWriteIsRetriedOnNextHandshake) {
     NodeHarness::FakePeer& second = harness.peer(2);
     harness.disconnect(second);
     ++second.boot.number;
@@ -144,8 +146,9 @@ TEST_F(PlainPeers, AStartThatWasntNotedIsNotedWithTheNextGreeting) {
     EXPECT_EQ(recorded_boot(2), 2u);
 }
 
-// Rolled back, the addition leaves its id to another member, which must not be taken for a copy of the first.
-TEST_F(PlainPeers, StartsOfANewMemberAreNotedOnceItsAdditionIsCommitted) {
+// If the addition is rolled back, another member may get the id and must not be mistaken for a copy of the
+// first.
+TEST_F(PlainPeers, RecordsBootOfNewMemberAfterAdditionCommits) {
     for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = harness.peer(id).match;
     harness.send_request(harness.change_members_request({1, 2, 3}, {4}));
     ASSERT_TRUE(harness.run_until(
@@ -159,9 +162,9 @@ TEST_F(PlainPeers, StartsOfANewMemberAreNotedOnceItsAdditionIsCommitted) {
     EXPECT_TRUE(added.linked);
 }
 
-// Its data directory isn't the one that was made for it. Who greets in its name ends nobody, and the true one
-// stays.
-TEST_F(PlainPeers, AKnownMemberWithAnotherIncarnationIsRefused) {
+// The impostor has a different data directory. Its handshake must neither stop n1 nor displace the real
+// member.
+TEST_F(PlainPeers, RejectsKnownMemberWithWrongIncarnation) {
     NodeHarness::FakePeer impostor = make_peer2();
     impostor.incarnation = Incarnation{1, 2};
     const pb::HelloReject reject = reject_for(impostor);
@@ -169,8 +172,8 @@ TEST_F(PlainPeers, AKnownMemberWithAnotherIncarnationIsRefused) {
     expect_cluster_unaffected();
 }
 
-// Its directory was copied: the copy ends, and n1 goes on.
-TEST_F(PlainPeers, ACopyOfThisMemberIsRefused) {
+// The data directory of n1 was copied. The copy is told to exit, and n1 continues.
+TEST_F(PlainPeers, RejectsCopyOfThisMember) {
     NodeHarness::FakePeer copy;
     copy.id = NodeId{1};
     const pb::HelloReject reject = reject_for(copy);
@@ -178,7 +181,7 @@ TEST_F(PlainPeers, ACopyOfThisMemberIsRefused) {
     expect_cluster_unaffected();
 }
 
-TEST_F(PlainPeers, AMemberOfALaterProtocolIsRefused) {
+TEST_F(PlainPeers, RejectsNewerProtocolVersion) {
     NodeHarness::FakePeer later;
     harness.open_connection(later);
     pb::Hello hello = client_hello();
@@ -192,8 +195,8 @@ TEST_F(PlainPeers, AMemberOfALaterProtocolIsRefused) {
     expect_cluster_unaffected();
 }
 
-// The same when it is dialed: n1 refuses, and doesn't take the answer for its own trouble.
-TEST_F(PlainPeers, WhoAnswersWithAnotherIncarnationIsRefused) {
+// n1 must reject the peer and must not conclude that its own data directory is wrong.
+TEST_F(PlainPeers, RejectsDialedPeerWithWrongIncarnation) {
     harness.disconnect(harness.peer(2));
     harness.dials.clear();
     ASSERT_TRUE(harness.run_until([&] { return !harness.dials.empty(); }));
@@ -209,8 +212,8 @@ TEST_F(PlainPeers, WhoAnswersWithAnotherIncarnationIsRefused) {
     expect_cluster_unaffected();
 }
 
-// Two addresses were swapped. Taken for member 2, member 3 would count twice.
-TEST_F(PlainPeers, WhoAnswersAtTheAddressOfAnotherIsRefused) {
+// Two addresses were swapped. If member 3 were accepted as member 2, it would count twice.
+TEST_F(PlainPeers, RejectsDialedPeerWithWrongId) {
     harness.dials.clear();
     harness.disconnect(harness.peer(2));
     ASSERT_TRUE(harness.run_until([&] { return !harness.dials.empty(); }));
@@ -221,19 +224,21 @@ TEST_F(PlainPeers, WhoAnswersAtTheAddressOfAnotherIsRefused) {
     EXPECT_EQ(parse_reject(harness.unhandled.back().payload().view()).code(), pb::HelloReject::WRONG_NODE);
 }
 
-// Restored from another backup under the same cluster id: its entries have the same places, and other bytes.
-TEST_F(PlainPeers, AMemberThatBeganWithOtherDataIsRefused) {
+// The peer was restored from another backup with the same cluster id, so it has different entries at the same
+// indexes.
+TEST_F(PlainPeers, RejectsMemberWithDifferentGenesis) {
     NodeHarness::FakePeer impostor = make_peer2();
     impostor.genesis = 7;
     const pb::HelloReject reject = reject_for(impostor);
     EXPECT_EQ(reject.code(), pb::HelloReject::WRONG_INCARNATION) << reject.message();
     EXPECT_NE(reject.message().find("n2 (genesis 0000000000000007)"), std::string::npos) << reject.message();
-    EXPECT_NE(reject.hint().find("from the same backup"), std::string::npos) << reject.hint();
+    EXPECT_NE(reject.hint().find("with the same backup"), std::string::npos) << reject.hint();
     expect_cluster_unaffected();
 }
 
-// An old copy of a directory has the first nonce's upper half, one that was made again has another.
-TEST_F(PlainPeers, ADirectoryMadeAgainIsToldFromAnOldCopy) {
+// The nonce of an old copy has the same upper half as the first nonce. That of a recreated directory does
+// not.
+TEST_F(PlainPeers, DistinguishesRecreatedDirectoryFromOldCopy) {
     NodeHarness::FakePeer impostor = make_peer2();
     impostor.boot = {1, impostor.nonce() + 1};
     EXPECT_EQ(reject_for(impostor).code(), pb::HelloReject::COPIED_BOOT);
@@ -242,8 +247,9 @@ TEST_F(PlainPeers, ADirectoryMadeAgainIsToldFromAnOldCopy) {
     expect_cluster_unaffected();
 }
 
-// Without TLS anybody may be at an address that a member had: he can't show that he has met this directory.
-TEST_F(PlainPeers, AStrangerAtTheAddressOfAMemberEndsNobody) {
+// Without TLS, any process can listen at a member's former address. Only the nonce proves that it has seen
+// n1's data directory before.
+TEST_F(PlainPeers, RejectionWithoutKnownNonceDoesNotStopMember) {
     for (auto code :
          {pb::HelloReject::WRONG_INCARNATION, pb::HelloReject::STALE_BOOT, pb::HelloReject::COPIED_BOOT}) {
         reject_dial(2, code, 0);
@@ -255,15 +261,15 @@ TEST_F(PlainPeers, AStrangerAtTheAddressOfAMemberEndsNobody) {
     EXPECT_TRUE(harness.exit_status());
 }
 
-// Two of three members were restored once more, and the third still has its first restore.
-TEST_F(PlainPeers, ADirectoryMadeAgainEndsOnlyWhenMostMembersSaySo) {
+// For example, two of three members were restored again while the third still runs from the first restore.
+TEST_F(PlainPeers, RecreatedDirectoryExitsOnlyWhenMajorityRejectsIt) {
     reject_dial(2, pb::HelloReject::WRONG_INCARNATION, harness.peer(2).nonce());
     EXPECT_FALSE(harness.exit_status());
     reject_dial(3, pb::HelloReject::WRONG_INCARNATION, harness.peer(3).nonce());
     EXPECT_TRUE(harness.exit_status());
 }
 
-struct CertifiedPeers : testing::Test {
+struct TlsPeers : testing::Test {
     NodeHarness harness;
 
     void SetUp() override {
@@ -276,7 +282,7 @@ struct CertifiedPeers : testing::Test {
     Principal certificate(uint64_t id) const {
         return {.cluster = harness.genesis.cluster_id, .member = NodeId{id}};
     }
-    /// Somebody with the name of n2 and this certificate. The stage plays the true n2 beside it.
+    /// Returns a peer that claims to be n2 and presents `principal`. The harness still runs the real n2.
     NodeHarness::FakePeer make_impostor(const Principal& principal) {
         NodeHarness::FakePeer peer;
         peer.id = NodeId{2};
@@ -290,7 +296,7 @@ struct CertifiedPeers : testing::Test {
                 foreign,
                 {.cluster = harness.genesis.cluster_id, .permissions = Permissions::all(), .name = "ingest"}};
     }
-    /// What n1 said to it.
+    /// Returns the types of the unhandled frames that n1 sent on `conn`.
     std::vector<proto::FrameType> frame_types_sent(io::ConnId conn) const {
         std::vector<proto::FrameType> types;
         for (const NodeHarness::SentFrame& sent : harness.unhandled)
@@ -299,8 +305,8 @@ struct CertifiedPeers : testing::Test {
     }
 };
 
-// Else one stolen disk of a member would speak for all of them, and push their connections aside.
-TEST_F(CertifiedPeers, NobodyGreetsInTheNameOfAnother) {
+// Otherwise one stolen member certificate could impersonate every member and displace their connections.
+TEST_F(TlsPeers, RejectsIncomingPeerWithWrongCertificate) {
     const io::ConnId real_conn = harness.peer(2).conn;
     for (const Principal& principal : wrong_certificates()) {
         NodeHarness::FakePeer impostor = make_impostor(principal);
@@ -312,7 +318,7 @@ TEST_F(CertifiedPeers, NobodyGreetsInTheNameOfAnother) {
     EXPECT_EQ(harness.peer(2).conn, real_conn);
 }
 
-TEST_F(CertifiedPeers, WhoAnswersForAnotherHearsNothing) {
+TEST_F(TlsPeers, RejectsDialedPeerWithWrongCertificate) {
     for (const Principal& principal : wrong_certificates()) {
         harness.disconnect(harness.peer(2));
         harness.dials.clear();
@@ -326,8 +332,8 @@ TEST_F(CertifiedPeers, WhoAnswersForAnotherHearsNothing) {
     }
 }
 
-// A member whose own greeting is refused like this ends itself, with reason.
-TEST_F(CertifiedPeers, WhoHasNotGreetedRefusesNobody) {
+// The same HelloReject from a peer that has completed the handshake correctly makes n1 exit.
+TEST_F(TlsPeers, IgnoresRejectionBeforeHandshake) {
     pb::HelloReject reject;
     reject.set_code(pb::HelloReject::COPIED_BOOT);
     reject.set_boot_nonce(harness.peer(3).nonce());
@@ -343,8 +349,8 @@ TEST_F(CertifiedPeers, WhoHasNotGreetedRefusesNobody) {
     EXPECT_TRUE(harness.exit_status());
 }
 
-// A new member is asked for its incarnation at the address given: that decides who joins.
-TEST_F(CertifiedPeers, AProbeBelievesNobodyElse) {
+// A probe asks the new member for its incarnation, so the response determines which process joins.
+TEST_F(TlsPeers, ProbeRejectsWrongCertificate) {
     harness.dials.clear();
     pb::Request request = harness.change_members_request({1, 2, 3}, {4});
     request.mutable_change_members()->mutable_target(3)->clear_incarnation();
@@ -359,7 +365,7 @@ TEST_F(CertifiedPeers, AProbeBelievesNobodyElse) {
         << harness.responses.control[stream].error().message();
 }
 
-TEST_F(CertifiedPeers, FilesAreAskedOfNobodyElse) {
+TEST_F(TlsPeers, FileFetchRejectsWrongCertificate) {
     NodeHarness::FakePeer& leader = harness.peer(2);
     harness.dials.clear();
     harness.send_append_as(leader, {Term{99}, {Term{}, Index{}}, Index{}, Index{}, 1}, 0, {});

@@ -1,6 +1,6 @@
-// Who may do what (P9): every request that lib/proto/control.proto has, asked by clients of each right,
-// against the table of docs/protocol.md. The test fails if a request is missing there, or if a member carries
-// it out for a client without the right.
+// Tests authorization (P9). Sends every request in lib/proto/control.proto with each set of permissions and
+// compares the outcome with the table in docs/protocol.md. Fails if the table omits a request or if a member
+// executes a request without the required permission.
 #include <gtest/gtest.h>
 
 #include <fstream>
@@ -22,7 +22,7 @@ std::vector<std::string> read_source_lines(const std::string& path) {
     return lines;
 }
 
-/// All of them, empty, by name.
+/// Returns an empty request of every type, by field name.
 std::map<std::string, pb::Request> all_request_types() {
     const std::regex field("    \\w+ (\\w+) = (\\d+);.*");
     std::map<std::string, pb::Request> result;
@@ -32,7 +32,8 @@ std::map<std::string, pb::Request> all_request_types() {
         std::smatch match;
         if (!inside || !std::regex_match(line, match, field)) continue;
         const auto number = static_cast<uint32_t>(std::stoul(match[2]));
-        // A message without content: its number and wire type 2, as a varint of one or two bytes, and a 0.
+        // Encode an empty message: the field number and wire type 2 as a one- or two-byte varint, then length
+        // 0.
         const uint32_t key = number << 3 | 2;
         std::string bytes(1, static_cast<char>(key & 0x7f));
         if (key > 0x7f) bytes = {static_cast<char>((key & 0x7f) | 0x80), static_cast<char>(key >> 7)};
@@ -44,7 +45,7 @@ std::map<std::string, pb::Request> all_request_types() {
     return result;
 }
 
-/// What stands in `backquotes` in the rows of the table, and the right that its row needs.
+/// Maps each backquoted word in the documented table to the permission of its row.
 std::multimap<std::string, std::string> documented_permissions() {
     const std::regex row("\\| (any|read|append|admin) \\| (.*) \\|"), word("`(\\w+)`");
     std::multimap<std::string, std::string> result;
@@ -63,18 +64,19 @@ bool is_permitted(const Permissions& permissions, const std::string& needed) {
     return (needed == "read" && permissions.read) || (needed == "append" && permissions.append);
 }
 
-struct RightsTest : testing::Test {
+struct PermissionsTest : testing::Test {
     NodeHarness harness;
 
     void start() {
-        harness.options.settings.debug.faults = true;  // else `fault` is denied to everybody
+        harness.options.settings.debug.faults = true;  // otherwise `fault` is always denied
         harness.start();
         ASSERT_TRUE(harness.wait_for_leadership());
     }
     Principal make_principal(const Permissions& permissions) const {
         return {.cluster = harness.genesis.cluster_id, .permissions = permissions, .name = "ingest"};
     }
-    /// Empty: it isn't answered at once, so it isn't denied.
+    /// Sends `request` and returns its error. Returns an empty error if there is no immediate response, which
+    /// means that the request was not denied.
     pb::Error immediate_error(const pb::Request& request) {
         const uint32_t stream = harness.send_request(request);
         harness.run_for(milliseconds(2));
@@ -101,7 +103,7 @@ struct RightsTest : testing::Test {
     }
 };
 
-TEST_F(RightsTest, EachRequestNeedsWhatTheDocumentSays) {
+TEST_F(PermissionsTest, EachRequestRequiresDocumentedPermission) {
     const auto requests = all_request_types();
     const auto documented = documented_permissions();
     ASSERT_GE(requests.size(), 25u);
@@ -109,13 +111,13 @@ TEST_F(RightsTest, EachRequestNeedsWhatTheDocumentSays) {
     for (const Permissions& permissions : kPermissionSets) {
         harness.reconnect_client(make_principal(permissions));
         for (const auto& [name, request] : requests) {
-            ASSERT_EQ(documented.count(name), 1u) << name << " stands once in the table of docs/protocol.md";
+            ASSERT_EQ(documented.count(name), 1u) << name << " must appear exactly once in docs/protocol.md";
             const bool allowed = is_permitted(permissions, documented.find(name)->second);
             const Index end = harness.node().log_end().index;
             const pb::Error error = immediate_error(request);
             EXPECT_EQ(static_cast<Errc>(error.code()) != Errc::denied, allowed)
                 << name << " by " << text_of(permissions);
-            EXPECT_EQ(error.message().find("doesn't know"), std::string::npos) << name << " has no row";
+            EXPECT_EQ(error.message().find("does not support"), std::string::npos) << name << " has no route";
             if (!allowed) {
                 EXPECT_EQ(harness.node().log_end().index, end) << name;
             }
@@ -124,7 +126,7 @@ TEST_F(RightsTest, EachRequestNeedsWhatTheDocumentSays) {
     }
 }
 
-TEST_F(RightsTest, AppendsAndTailsNeedTheirs) {
+TEST_F(PermissionsTest, AppendsAndTailsRequirePermission) {
     start();
     for (const Permissions& permissions : kPermissionSets) {
         harness.reconnect_client(make_principal(permissions));
@@ -140,19 +142,18 @@ TEST_F(RightsTest, AppendsAndTailsNeedTheirs) {
     }
 }
 
-TEST_F(RightsTest, ADenialNamesTheClientAndTheRight) {
+TEST_F(PermissionsTest, DenialNamesClientAndPermission) {
     start();
     harness.reconnect_client(make_principal(kReadOnly));
     pb::Request request;
     request.mutable_trim()->set_before(1);
     const pb::Error error = harness.rpc(request).error();
-    EXPECT_EQ(error.message(), "client ingest may only read: this needs the right admin");
+    EXPECT_EQ(error.message(), "client ingest lacks the admin permission (granted: read)");
     EXPECT_NE(error.hint(), "");
 }
 
-// A reader could else let go of what somebody else must still see.
-// To parse one that is made for it takes a second, in which a leader says nothing to the others.
-TEST_F(RightsTest, LargeRequestsAreParsedForAdminsOnly) {
+// A crafted request can take a second to parse, during which a leader sends no heartbeats.
+TEST_F(PermissionsTest, LargeRequestsAreParsedForAdminsOnly) {
     start();
     pb::Request large;
     large.mutable_list_members();
@@ -163,7 +164,8 @@ TEST_F(RightsTest, LargeRequestsAreParsedForAdminsOnly) {
     EXPECT_EQ(immediate_error(large).code(), 0u);
 }
 
-TEST_F(RightsTest, OnlyAnAdminMakesOrEndsAHold) {
+// Otherwise a reader could release records that another consumer has not read yet.
+TEST_F(PermissionsTest, OnlyAdminCreatesOrRemovesHold) {
     using Op = pb::CursorChange;
     start();
     const auto is_denied = [&](const Permissions& permissions, const pb::Request& request) {
@@ -176,7 +178,8 @@ TEST_F(RightsTest, OnlyAnAdminMakesOrEndsAHold) {
     EXPECT_FALSE(is_denied(Permissions::all(), cursor_request(Op::SET, "backup", true)));
     EXPECT_TRUE(is_denied(kReadOnly, cursor_request(Op::SET, "backup", false)));
     EXPECT_TRUE(is_denied(kReadOnly, cursor_request(Op::REMOVE, "backup", false)));
-    // The policy takes at once what it lets go of: only its own reader moves it.
+    // Retention immediately trims what a hold releases, so only the client with the cursor's name may advance
+    // it.
     EXPECT_TRUE(is_denied(kReadOnly, cursor_request(Op::ADVANCE, "backup", false)));
     EXPECT_FALSE(is_denied(Permissions::all(), cursor_request(Op::SET, "ingest", true)));
     EXPECT_FALSE(is_denied(kReadOnly, cursor_request(Op::ADVANCE, "ingest", false)));
@@ -186,7 +189,7 @@ TEST_F(RightsTest, OnlyAnAdminMakesOrEndsAHold) {
     EXPECT_TRUE(harness.node().state().retention().cursors().at("backup").hold);
 }
 
-TEST_F(RightsTest, OnlyAGatewayMayNameItsCaller) {
+TEST_F(PermissionsTest, OnlyAGatewayMayNameItsCaller) {
     start();
     harness.reconnect_client(make_principal(Permissions::all()));
     ASSERT_TRUE(harness.rpc(cursor_request(pb::CursorChange::SET, "backup", true)).has_retained());
@@ -200,8 +203,8 @@ TEST_F(RightsTest, OnlyAGatewayMayNameItsCaller) {
     }
 }
 
-// Whether a cursor holds is known when that is applied: who comes just before must not slip through.
-TEST_F(RightsTest, AHoldThatIsUnderWayCounts) {
+// A hold is known only once its entry is applied. A request that arrives just before that must not bypass it.
+TEST_F(PermissionsTest, InFlightHoldCannotBeBypassed) {
     start();
     harness.reconnect_client(make_principal(Permissions::all()));
     harness.run_for(milliseconds(2));
@@ -219,7 +222,7 @@ TEST_F(RightsTest, AHoldThatIsUnderWayCounts) {
     EXPECT_TRUE(harness.node().state().retention().cursors().at("backup").hold);
 }
 
-TEST_F(RightsTest, AClientShowsACertificateOfThisClusterAndOfAClient) {
+TEST_F(PermissionsTest, RejectsForeignOrMemberCertificateAsClient) {
     start();
     Principal foreign = make_principal(Permissions::all());
     foreign.cluster.low ^= 1;
@@ -234,16 +237,15 @@ TEST_F(RightsTest, AClientShowsACertificateOfThisClusterAndOfAClient) {
     }
 }
 
-// Whatever the reason that the network handed it on: a member that is told to use TLS speaks with nobody
-// else.
-TEST_F(RightsTest, WithTlsNobodyGetsInWithoutACertificate) {
+// A member that is configured for TLS must drop such a connection even if the network layer lets it through.
+TEST_F(PermissionsTest, TlsRequiresClientCertificate) {
     harness.options.settings.tls.folder = "/tls";
-    harness.options.simulated = false;  // so that it minds where it listens: n1:7002 isn't loopback
+    harness.options.simulated = false;  // enables the address check: n1:7002 is not loopback
     for (uint64_t id : {2, 3})
         harness.peer(id).principal = {.cluster = harness.genesis.cluster_id, .member = NodeId{id}};
     harness.start();
     ASSERT_TRUE(harness.wait_for_leadership());
-    EXPECT_TRUE(harness.unhandled.empty());  // not a word to the client that start() makes
+    EXPECT_TRUE(harness.unhandled.empty());  // nothing is sent to the client that start() connects
     harness.reconnect_client(make_principal(kAppendOnly));
     EXPECT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, proto::AppendCode::committed);
 }

@@ -1,4 +1,4 @@
-// Requests that open, close and ask about producers, as a leader answers them (docs/protocol.md, Producers).
+// Tests how a leader handles requests that open, close and query producers (docs/protocol.md, Producers).
 #include <gtest/gtest.h>
 
 #include "tests/unit/daemon/node_harness.h"
@@ -6,7 +6,7 @@
 namespace raftd::sim {
 namespace {
 
-struct ProducersTest : testing::Test {
+struct ProducerRequestsTest : testing::Test {
     NodeHarness harness;
 
     void lead() {
@@ -50,7 +50,7 @@ struct ProducersTest : testing::Test {
     }
 };
 
-TEST_F(ProducersTest, OpeningAgainTellsTheTruthAboutAllBefore) {
+TEST_F(ProducerRequestsTest, ReopenReportsHistoryAndRaisesEpoch) {
     lead();
     pb::ProducerResponse first = rpc_ok(open_request("job"));
     EXPECT_EQ(first.epoch(), 1u);
@@ -62,16 +62,16 @@ TEST_F(ProducersTest, OpeningAgainTellsTheTruthAboutAllBefore) {
     EXPECT_EQ(reopened.epoch(), 2u);
     EXPECT_EQ(reopened.last_sequence(), 2u);
     EXPECT_EQ(reopened.records(), 4u);
-    // By id and epoch: only who has the newest one opens it again.
+    // Reopening by id requires the current epoch.
     pb::ProducerResponse fenced = rpc_ok(open_request("", first.id(), 1));
     EXPECT_TRUE(fenced.fenced());
     EXPECT_EQ(fenced.epoch(), 2u);
     EXPECT_EQ(rpc_ok(open_request("", first.id(), 2)).epoch(), 3u);
-    // Without a name each is another one.
+    // Each unnamed open creates a new producer.
     EXPECT_NE(rpc_ok(open_request("")).id(), rpc_ok(open_request("")).id());
 }
 
-TEST_F(ProducersTest, WhatMakesNoSenseIsRefused) {
+TEST_F(ProducerRequestsTest, RejectsInvalidRequests) {
     lead();
     EXPECT_EQ(rpc_error(open_request(std::string(129, 'x'))), Errc::bad_input);
     EXPECT_EQ(rpc_error(open_request("", 77, 1)), Errc::not_found);
@@ -85,7 +85,7 @@ TEST_F(ProducersTest, WhatMakesNoSenseIsRefused) {
     EXPECT_EQ(rpc_ok(query_request("", job.id(), 0)).id(), 0u);
 }
 
-TEST_F(ProducersTest, ASequenceIsRemembered) {
+TEST_F(ProducerRequestsTest, QueryReturnsResultOfSequence) {
     lead();
     pb::ProducerResponse job = rpc_ok(open_request("job"));
     append(job, 1);
@@ -97,7 +97,7 @@ TEST_F(ProducersTest, ASequenceIsRemembered) {
     EXPECT_FALSE(rpc_ok(query_request("", job.id(), 3)).has_sequence());
 }
 
-TEST_F(ProducersTest, WhoDoesNotLeadNamesTheLeader) {
+TEST_F(ProducerRequestsTest, FollowerRedirectsToLeader) {
     for (uint64_t id : {2, 3}) harness.peer(id).grants_votes = false;
     harness.start();
     harness.send_append_as(harness.peer(3), {Term{9}, {Term{}, Index{}}, Index{}, Index{}, 1}, 0, {});
@@ -109,12 +109,12 @@ TEST_F(ProducersTest, WhoDoesNotLeadNamesTheLeader) {
     }
 }
 
-TEST_F(ProducersTest, TheLongestIdleMakesRoomByTheLogsTime) {
+TEST_F(ProducerRequestsTest, EvictsLongestIdleProducerByLogTime) {
     harness.options.state_limits.producers_max = 2;
     harness.options.state_limits.producer_idle_ms = 5000;
     lead();
     pb::ProducerResponse idle = rpc_ok(open_request("idle")), busy = rpc_ok(open_request("busy"));
-    EXPECT_EQ(rpc_error(open_request("third")), Errc::unavailable) << "nobody is idle";
+    EXPECT_EQ(rpc_error(open_request("third")), Errc::unavailable) << "no producer is idle";
     harness.run_for(seconds(4));
     append(busy, 1);
     harness.run_for(seconds(2));
@@ -123,8 +123,8 @@ TEST_F(ProducersTest, TheLongestIdleMakesRoomByTheLogsTime) {
     EXPECT_EQ(rpc_ok(query_request("busy", 0, 0)).last_sequence(), 1u);
 }
 
-// The leader keeps a list of the idle ones from one opening to the next.
-TEST_F(ProducersTest, AnIdleOneThatWasClosedSinceIsPassedOver) {
+// The leader caches the list of idle producers between open requests.
+TEST_F(ProducerRequestsTest, EvictionSkipsClosedProducer) {
     harness.options.state_limits.producers_max = 3;
     harness.options.state_limits.producer_idle_ms = 5000;
     lead();
@@ -139,8 +139,8 @@ TEST_F(ProducersTest, AnIdleOneThatWasClosedSinceIsPassedOver) {
     EXPECT_EQ(rpc_ok(query_request("idle", 0, 0)).id(), 0u);
 }
 
-// Their retries would be refused, and what became of their batches would stay unknown (H9).
-TEST_F(ProducersTest, AJumpOfTheLeadersClockMakesNobodyIdle) {
+// Retries of an evicted producer are rejected, so the outcome of its batches would remain unknown (H9).
+TEST_F(ProducerRequestsTest, LeaderClockJumpDoesNotMakeProducersIdle) {
     harness.options.state_limits.producers_max = 1;
     harness.options.state_limits.producer_idle_ms = 600'000;
     lead();
@@ -149,8 +149,8 @@ TEST_F(ProducersTest, AJumpOfTheLeadersClockMakesNobodyIdle) {
     EXPECT_EQ(rpc_error(open_request("other")), Errc::unavailable);
 }
 
-// A retry under the old id is refused, and under the name all of it is still counted.
-TEST_F(ProducersTest, WhoComesBackUnderItsNameGoesOnWhereItWas) {
+// A retry with the old id is rejected, but the record count and sequence number are kept under the name.
+TEST_F(ProducerRequestsTest, EvictedProducerResumesByName) {
     harness.options.state_limits.producers_max = 1;
     harness.options.state_limits.producer_idle_ms = 1000;
     harness.options.state_limits.evicted_max = 1;
@@ -175,19 +175,19 @@ TEST_F(ProducersTest, WhoComesBackUnderItsNameGoesOnWhereItWas) {
     EXPECT_NE(returned.id(), job.id());
     EXPECT_EQ(returned.records(), 4u);
     EXPECT_EQ(returned.last_sequence(), 2u);
-    // What the last batch was, too: by that another input isn't taken for the one that is in.
+    // The checksum of the last batch is kept too, so that a resuming client can detect a different input.
     EXPECT_EQ(rpc_ok(query_request("job", 0, 2)).sequence().body_checksum(), last);
     append(returned, 3);
-    // `other` is the one name that is remembered; with `job` there are two.
+    // Only one evicted name is kept. Evicting `job` displaces `other`.
     append(open_after_idle("third"), 1);
     EXPECT_TRUE(rpc_ok(query_request("other", 0, 0)).unsure());
-    EXPECT_TRUE(open_after_idle("other").unsure()) << "it did append, and that is forgotten";
+    EXPECT_TRUE(open_after_idle("other").unsure()) << "its earlier appends are forgotten";
     append(rpc_ok(open_request("other")), 1);
-    EXPECT_FALSE(rpc_ok(open_request("other")).unsure()) << "from here on its records are counted";
+    EXPECT_FALSE(rpc_ok(open_request("other")).unsure()) << "its history is known after a new append";
 }
 
-// One client that registers without end takes nobody else's place.
-TEST_F(ProducersTest, AClientWithManyMakesRoomForOthers) {
+// A client that keeps registering producers must not lock out other clients.
+TEST_F(ProducerRequestsTest, EvictsFromGreedyClientForOtherClient) {
     harness.options.state_limits.producers_max = 40;
     lead();
     pb::ProducerResponse first;
@@ -195,19 +195,19 @@ TEST_F(ProducersTest, AClientWithManyMakesRoomForOthers) {
         pb::ProducerResponse opened = rpc_ok(open_request("many-" + std::to_string(i)));
         if (i == 0) first = opened;
     }
-    EXPECT_EQ(rpc_error(open_request("one more")), Errc::unavailable) << "all were used just now";
+    EXPECT_EQ(rpc_error(open_request("one more")), Errc::unavailable) << "every producer was recently active";
     EXPECT_NE(harness.node().dump().find("alarm=producers_full"), std::string::npos);
     harness.reconnect_client(
         {.cluster = harness.genesis.cluster_id, .permissions = Permissions::all(), .name = "another"});
     pb::ProducerResponse newcomer = rpc_ok(open_request("mine"));
-    EXPECT_EQ(rpc_ok(query_request("", first.id(), 0)).id(), 0u) << "it was unused for the longest time";
+    EXPECT_EQ(rpc_ok(query_request("", first.id(), 0)).id(), 0u) << "the least recently used is evicted";
     append(newcomer, 1);
     harness.run_for(seconds(61));
     EXPECT_EQ(harness.node().dump().find("alarm=producers_full"), std::string::npos);
 }
 
-// Before it costs anybody else's, however idle that is.
-TEST_F(ProducersTest, WhoHasManyGivesUpItsOwnFirst) {
+// The producers of other clients are kept, however long they have been idle.
+TEST_F(ProducerRequestsTest, GreedyClientEvictsItsOwnProducersFirst) {
     harness.options.state_limits.producers_max = 40;
     harness.options.state_limits.producer_idle_ms = 5000;
     lead();
@@ -222,7 +222,7 @@ TEST_F(ProducersTest, WhoHasManyGivesUpItsOwnFirst) {
     EXPECT_EQ(rpc_ok(query_request("slow", 0, 0)).id(), slow.id());
 }
 
-TEST_F(ProducersTest, EachCallerOfAGatewayHasItsOwnQuota) {
+TEST_F(ProducerRequestsTest, EachCallerOfAGatewayHasItsOwnQuota) {
     harness.options.state_limits.producers_max = 40;
     lead();
     const auto open_for = [](const std::string& caller) {
@@ -247,7 +247,7 @@ TEST_F(ProducersTest, EachCallerOfAGatewayHasItsOwnQuota) {
     rpc_ok(open_for("other"));
 }
 
-TEST_F(ProducersTest, SeveralSequencesAreToldAtOnce) {
+TEST_F(ProducerRequestsTest, QueryReturnsEarlierSequences) {
     lead();
     pb::ProducerResponse job = rpc_ok(open_request("job"));
     for (uint64_t i = 1; i <= 4; ++i) append(job, i);
@@ -260,10 +260,10 @@ TEST_F(ProducersTest, SeveralSequencesAreToldAtOnce) {
     EXPECT_EQ(info.before(1).lsn_first(), 1u);
 }
 
-TEST_F(ProducersTest, AFullDiskRegistersNobody) {
+TEST_F(ProducerRequestsTest, FullDiskRejectsRegistration) {
     lead();
     for (uint64_t id : {2, 3})
-        harness.peer(id).trailer_flags = proto::kTrailerDiskFull;  // else it hands over
+        harness.peer(id).trailer_flags = proto::kTrailerDiskFull;  // prevents a leadership transfer
     harness.run_for(milliseconds(300));
     harness.storage.set_free_bytes(400u << 10);
     EXPECT_EQ(rpc_error(open_request("job")), Errc::unavailable);
@@ -271,8 +271,8 @@ TEST_F(ProducersTest, AFullDiskRegistersNobody) {
     EXPECT_EQ(rpc_ok(open_request("job")).epoch(), 1u);
 }
 
-// What is in the log of a leader that goes may happen yet; what was only asked didn't.
-TEST_F(ProducersTest, LostLeadershipIsToldApart) {
+// The open request is in the old leader's log and may still commit. The query had no effect.
+TEST_F(ProducerRequestsTest, LostLeadershipMakesOpenUnknownAndQueryUnavailable) {
     lead();
     for (uint64_t id : {2, 3}) harness.peer(id).mute = true;
     uint32_t opened = harness.send_request(open_request("job")),

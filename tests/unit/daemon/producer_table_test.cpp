@@ -1,5 +1,5 @@
-// The projected table against the plainest reference: the whole log applied to a fresh state. If the two
-// differed, a leader would append a retry twice, or refuse the right next batch (H8 d).
+// Compares the projected producer table with a reference that applies the entire log to a fresh state. If
+// they differed, a leader would append a retry twice or reject the correct next batch (H8 d).
 #include <gtest/gtest.h>
 
 #include <map>
@@ -72,15 +72,15 @@ struct TableFixture {
     void truncate_to(Index upto) {
         log.resize(raw(upto));
         points.resize(raw(upto) + 1);
-        if (table.last_index() > upto) table.reset();  // another term has begun
+        if (table.last_index() > upto) table.reset();  // as when a new term begins
     }
 };
 
-/// The same verdict from the whole log alone.
+/// Computes the expected verdict by applying the entire log to a fresh state.
 struct ReferenceTable {
     State state;
     std::map<std::pair<uint64_t, uint64_t>, std::pair<Index, uint64_t>>
-        batches;  // (id, sequence) -> index, sum
+        batches;  // (id, sequence) -> index, checksum
     explicit ReferenceTable(const TableFixture& fixture) : state(fixture.limits, LogPoint{}, 2) {
         for (const auto& [header, body] : fixture.log) {
             const Producer* before = state.find(header.producer);
@@ -103,7 +103,7 @@ struct ReferenceTable {
         if (producer->epoch != epoch) return VerdictKind::fenced;
         if (sequence == producer->last_sequence + 1) return VerdictKind::next;
         if (sequence == 0 || sequence > producer->last_sequence) return VerdictKind::out_of_order;
-        if (!batches.contains({id, sequence})) {  // under its name, before it was forgotten
+        if (!batches.contains({id, sequence})) {  // appended under the same name before eviction
             const Producer* known = fixture.state.find(id);
             const BatchResult* response = known != nullptr ? known->result_of(sequence) : nullptr;
             return response != nullptr && response->body_checksum != checksum ? VerdictKind::sequence_reused
@@ -117,7 +117,7 @@ struct ReferenceTable {
     }
 };
 
-TEST(ProducerTable, AgreesWithTheWholeLogApplied) {
+TEST(ProducerTable, MatchesReferenceThatAppliesEntireLog) {
     std::map<VerdictKind, int> counts;
     for (uint64_t seed = 1; seed <= 300; ++seed) {
         Random random(seed);
@@ -147,7 +147,7 @@ TEST(ProducerTable, AgreesWithTheWholeLogApplied) {
                     break;
                 case 3:
                     fixture.batch(any_id(), 1, random.below(4), random.below(3));
-                    break;  // mostly nonsense
+                    break;  // usually invalid
                 case 4:
                     fixture.apply_to(Index{random.between(raw(fixture.state.applied()), raw(fixture.end()))});
                     break;
@@ -215,8 +215,9 @@ TEST(ProducerTable, AgreesWithTheWholeLogApplied) {
     for (const auto& [kind, count] : counts) EXPECT_GT(count, 200) << static_cast<int>(kind);
 }
 
-// A refusal rests on the entry that made it so, which may not be committed yet: it waits for that (H12).
-TEST(ProducerTable, RefusalsNameTheEntryTheyRestOn) {
+// A rejection depends on an entry that may not be committed yet, so the response must wait for that entry
+// (H12).
+TEST(ProducerTable, RejectionsReportEntryTheyDependOn) {
     TableFixture fixture;
     uint64_t id = raw(fixture.open());
     fixture.batch(id, 1, 1, 10);
@@ -231,7 +232,7 @@ TEST(ProducerTable, RefusalsNameTheEntryTheyRestOn) {
     fixture.push_all();
     EXPECT_EQ(fixture.table.look_up(id, 2, 2, 0).kind, VerdictKind::expired);
     EXPECT_EQ(fixture.table.look_up(id, 2, 2, 0).index, Index{4});
-    fixture.truncate_to(Index{3});  // it never happened
+    fixture.truncate_to(Index{3});  // rolls back the close
     fixture.push_all();
     EXPECT_EQ(fixture.table.look_up(id, 2, 2, 0).kind, VerdictKind::next);
     EXPECT_TRUE(fixture.table.has_unapplied_entry(id));
@@ -240,7 +241,8 @@ TEST(ProducerTable, RefusalsNameTheEntryTheyRestOn) {
     EXPECT_EQ(fixture.table.look_up(id, 2, 2, 0).kind, VerdictKind::next);
 }
 
-// What the state applied before the table knew of it, as on a member that catches up before it leads.
+// The state applies entries that the table never saw, as on a member that catches up before it becomes
+// leader.
 TEST(ProducerTable, FollowsAStateThatIsAhead) {
     TableFixture fixture;
     uint64_t id = raw(fixture.open());
@@ -250,7 +252,7 @@ TEST(ProducerTable, FollowsAStateThatIsAhead) {
     EXPECT_EQ(fixture.table.producer_count(), 1u);
     EXPECT_EQ(fixture.table.look_up(id, 1, 6, 0).kind, VerdictKind::next);
     EXPECT_EQ(fixture.table.look_up(id, 1, 5, 5).result->index, 6u);
-    EXPECT_EQ(fixture.table.look_up(id, 1, 1, 77).kind, VerdictKind::duplicate);  // its answer is forgotten
+    EXPECT_EQ(fixture.table.look_up(id, 1, 1, 77).kind, VerdictKind::duplicate);  // the result has expired
     EXPECT_EQ(fixture.table.look_up(id, 1, 1, 77).result, nullptr);
 }
 

@@ -1,5 +1,5 @@
-// Entries that are in files only: what a member does when a read fails, or the world has changed by the time
-// that the read comes back.
+// Tests reads of entries that are only on disk: the read fails, or the member's state changes before it
+// completes.
 #include <gtest/gtest.h>
 
 #include "tests/unit/daemon/fake_leader.h"
@@ -8,12 +8,12 @@
 namespace raftd::sim {
 namespace {
 
-/// n1 leads, and n3 lacks 300 entries of 1 KB.
-struct PumpOfALeader : testing::Test {
+/// n1 is the leader, and n3 lacks 300 entries of 1 KB.
+struct LeaderPumpTest : testing::Test {
     ObservedHarness harness;
-    Index follower_last{};       // by n3
-    bool is_responsive = false;  // n3 takes what it is sent
-    Term min_term{};             // no append of an older term may come
+    Index follower_last{};       // last index in n3's log
+    bool is_responsive = false;  // whether n3 responds to AppendEntries
+    Term min_term{};             // n3 must receive no AppendEntries of an older term
     Index silent_from{UINT64_MAX};
 
     void start_lagging() {
@@ -48,27 +48,27 @@ struct PumpOfALeader : testing::Test {
         harness.options.settings.log.buffer_bytes = 32u << 10;
         start_lagging();
     }
-    /// The core has to ask for the sizes of those entries then.
+    /// Lets n3 lag and restarts n1, whose core must then fetch the sizes of the missing entries.
     void lag_and_restart() {
         start_lagging();
         harness.start();
         ASSERT_TRUE(harness.wait_for_leadership());
-        harness.run_for(milliseconds(200));  // its state has read the log
+        harness.run_for(milliseconds(200));  // let the state apply the log
     }
     bool catches_up() {
         is_responsive = true;
         return harness.run_until([&] { return follower_last == harness.node().core().last(); });
     }
     void depose() {
-        harness.run_for(milliseconds(1));  // what it has sent arrives
+        harness.run_for(milliseconds(1));  // deliver the frames already sent
         is_responsive = false;
         min_term = harness.node().core().term() + 1;
         harness.send_append_as(harness.peer(2), {min_term, {}, Index{}, Index{}, 1}, 0, {});
     }
 };
 
-// The core still knows their sizes, and has counted them as sent.
-TEST_F(PumpOfALeader, EntriesThatCouldNotBeReadAreSentLater) {
+// The core still knows the sizes of the entries and has counted them as sent.
+TEST_F(LeaderPumpTest, ResendsEntriesAfterFailedRead) {
     lag_beyond_buffer();
     harness.before_opening(
         ".wal", [] {}, EMFILE);
@@ -78,14 +78,14 @@ TEST_F(PumpOfALeader, EntriesThatCouldNotBeReadAreSentLater) {
     EXPECT_TRUE(harness.peer(3).linked);
 }
 
-// After a start it has to ask for their sizes first.
-TEST_F(PumpOfALeader, EntriesThatCouldNotBeFetchedAreSentLater) {
+// After a restart, the core must first fetch the sizes of the entries.
+TEST_F(LeaderPumpTest, SendsEntriesAfterFailedFetch) {
     for (int error : {EMFILE, ENOENT}) {
         follower_last = {}, is_responsive = false;
         if (error == EMFILE) start_lagging();
         harness.start();
         ASSERT_TRUE(harness.wait_for_leadership());
-        harness.run_for(milliseconds(200));  // its state has read the log
+        harness.run_for(milliseconds(200));  // let the state apply the log
         harness.before_opening(
             ".wal", [] {}, error);
         EXPECT_TRUE(catches_up());
@@ -93,8 +93,8 @@ TEST_F(PumpOfALeader, EntriesThatCouldNotBeFetchedAreSentLater) {
     }
 }
 
-// What was fetched stays in memory, and must not go out in place of other entries.
-TEST_F(PumpOfALeader, AFollowerMayTurnOutToHaveWhatIsBeingFetched) {
+// The fetched entries stay in memory and must not be sent in place of other entries.
+TEST_F(LeaderPumpTest, FollowerCatchesUpDuringFetch) {
     lag_and_restart();
     harness.before_opening(".wal", [&] {
         follower_last = harness.node().core().last();
@@ -108,7 +108,7 @@ TEST_F(PumpOfALeader, AFollowerMayTurnOutToHaveWhatIsBeingFetched) {
     EXPECT_TRUE(harness.was_opened());
 }
 
-TEST_F(PumpOfALeader, AFollowerIsOfferedTheSnapshotWhenWhatIsBeingFetchedGoes) {
+TEST_F(LeaderPumpTest, OffersSnapshotWhenFetchedEntriesAreCompacted) {
     harness.options.settings.snapshot.wal_keep_bytes = 0;
     lag_and_restart();
     harness.before_opening(
@@ -127,8 +127,8 @@ TEST_F(PumpOfALeader, AFollowerIsOfferedTheSnapshotWhenWhatIsBeingFetchedGoes) {
     EXPECT_FALSE(harness.has_alarm("damaged"));
 }
 
-// Another leader may have put other entries there, and they would go out under the old term.
-TEST_F(PumpOfALeader, WhatIsReadForAFollowerIsNotSentAfterItsTerm) {
+// Another leader may have replaced the entries, which would then be sent with the old term.
+TEST_F(LeaderPumpTest, DiscardsReadFromEarlierTerm) {
     lag_beyond_buffer();
     for (bool leads_again : {false, true}) {
         SCOPED_TRACE(leads_again);
@@ -146,8 +146,9 @@ TEST_F(PumpOfALeader, WhatIsReadForAFollowerIsNotSentAfterItsTerm) {
     EXPECT_TRUE(catches_up());
 }
 
-// A turn sends a few batches. The rest must follow at once, not with the next answer or heartbeat.
-TEST_F(PumpOfALeader, AFollowerFarBehindGetsAWholeWindowWithoutAnswering) {
+// A turn sends only a few batches. The rest must follow immediately, not after the next response or
+// heartbeat.
+TEST_F(LeaderPumpTest, FillsWindowOfLaggingFollowerWithoutAcks) {
     harness.options.settings.raft.batch_bytes_max = 4u << 10;
     harness.options.settings.raft.in_flight_bytes_max = 64u << 10;
     start_lagging();
@@ -158,8 +159,8 @@ TEST_F(PumpOfALeader, AFollowerFarBehindGetsAWholeWindowWithoutAnswering) {
     EXPECT_GT(harness.node().memory_usage().in_flight, 56u << 10);
 }
 
-/// n1 was started again, with three entries that aren't committed. A new leader has others.
-struct PumpOfAFollower : testing::Test {
+/// n1 has restarted with three uncommitted entries, and a new leader has different entries.
+struct FollowerPumpTest : testing::Test {
     ObservedHarness harness;
     FakeLeader leader{harness};
 
@@ -191,14 +192,14 @@ struct PumpOfAFollower : testing::Test {
     }
 };
 
-// No file has an entry before the first.
-TEST_F(PumpOfAFollower, ItsWholeLogIsReplaced) {
+// The first entry has no predecessor that could be read from a file.
+TEST_F(FollowerPumpTest, ReplacesEntireLog) {
     diverge_after(0);
     EXPECT_TRUE(accepts_last_entry());
     EXPECT_EQ(harness.node().log_end(), leader.log.buffer.end());
 }
 
-TEST_F(PumpOfAFollower, AnAppendIsTakenTheNextTimeWhenTheEntryBeforeItCouldNotBeRead) {
+TEST_F(FollowerPumpTest, AcceptsRetriedAppendAfterFailedReadOfPreviousEntry) {
     diverge_after(1);
     harness.before_opening(
         ".wal", [] {}, EMFILE);
@@ -206,8 +207,8 @@ TEST_F(PumpOfAFollower, AnAppendIsTakenTheNextTimeWhenTheEntryBeforeItCouldNotBe
     EXPECT_TRUE(accepts_last_entry());
 }
 
-// A leader repeats itself with each heartbeat, and the disk is slow already.
-TEST_F(PumpOfAFollower, OneEntryIsReadAtATime) {
+// The leader resends with every heartbeat, and duplicate reads would overload a disk that is already slow.
+TEST_F(FollowerPumpTest, DoesNotStartDuplicateRead) {
     diverge_after(1);
     harness.before_opening(".wal", [&] {
         const uint64_t reads = harness.counter("log_reads");
@@ -218,8 +219,8 @@ TEST_F(PumpOfAFollower, OneEntryIsReadAtATime) {
     EXPECT_TRUE(harness.run_until([&] { return leader.has_acked(Index{2}); }));
 }
 
-// Readers see the log up to that entry, and no new one may ever come.
-TEST_F(PumpOfAFollower, TheEntryAtTheCommitIsReadAgainWhenThatHasFailed) {
+// Readers see the log only up to that entry, and the commit index may never advance again.
+TEST_F(FollowerPumpTest, RetriesFailedReadOfCommitEntry) {
     int tries = 0;
     harness.storage.fault_hook = [&](uint64_t, const DiskCall& call) {
         if (call.op != DiskOp::open || call.creates || !call.path.ends_with(".wal")) return DiskFault{};
@@ -228,14 +229,14 @@ TEST_F(PumpOfAFollower, TheEntryAtTheCommitIsReadAgainWhenThatHasFailed) {
     };
     for (int heartbeat = 0; heartbeat < 15; ++heartbeat) commit(2);
     EXPECT_GT(tries, 1);
-    EXPECT_LT(tries, 15) << "it pauses in between";
+    EXPECT_LT(tries, 15) << "retries must be delayed";
     harness.storage.fault_hook = nullptr;
     harness.run_for(milliseconds(100));
     commit(2);
     EXPECT_EQ(committed_lsn(), 2u);
 }
 
-TEST_F(PumpOfAFollower, TheCommitMayMoveOnWhileItsEntryIsRead) {
+TEST_F(FollowerPumpTest, CommitCanAdvanceDuringReadOfCommitEntry) {
     harness.before_opening(".wal", [&] {
         commit(3);
         EXPECT_EQ(committed_lsn(), 3u);
@@ -245,8 +246,8 @@ TEST_F(PumpOfAFollower, TheCommitMayMoveOnWhileItsEntryIsRead) {
     EXPECT_EQ(committed_lsn(), 3u);
 }
 
-/// Member 2 leads and offers a snapshot. Its files are those of another real member, of the same cluster.
-struct PumpWithASnapshot : PumpOfAFollower {
+/// Member 2 is the leader and offers a snapshot. A second real member of the same cluster serves the files.
+struct SnapshotPumpTest : FollowerPumpTest {
     ObservedHarness source;
 
     void SetUp() override {
@@ -282,8 +283,8 @@ struct PumpWithASnapshot : PumpOfAFollower {
     }
 };
 
-TEST_F(PumpWithASnapshot, AnAppendThatWaitsForAReadIsForgottenWithTheLog) {
-    PumpOfAFollower::SetUp();
+TEST_F(SnapshotPumpTest, InstallDiscardsAppendWaitingForRead) {
+    FollowerPumpTest::SetUp();
     diverge_after(1);
     harness.before_opening(".wal", [&] { install(); });
     leader.send(Index{2}, Index{2});
@@ -294,9 +295,9 @@ TEST_F(PumpWithASnapshot, AnAppendThatWaitsForAReadIsForgottenWithTheLog) {
     EXPECT_TRUE(accepts_last_entry());
 }
 
-// It stayed until the new log had an entry.
-TEST_F(PumpWithASnapshot, TheAlarmOfADamagedSegmentEndsWithTheLog) {
-    PumpOfAFollower::SetUp();
+// Regression test: the alarm used to stay until the new log had an entry.
+TEST_F(SnapshotPumpTest, InstallClearsCorruptSegmentAlarm) {
+    FollowerPumpTest::SetUp();
     pb::Request verify;
     verify.mutable_verify()->set_run(7);
     harness.before_opening(
@@ -307,8 +308,8 @@ TEST_F(PumpWithASnapshot, TheAlarmOfADamagedSegmentEndsWithTheLog) {
     EXPECT_FALSE(harness.has_alarm("damaged"));
 }
 
-// It would replace the only copy of what this member has committed.
-TEST_F(PumpWithASnapshot, ASnapshotOfAnotherHistoryIsNotInstalled) {
+// The snapshot would replace the only copy of the entries that this member has committed.
+TEST_F(SnapshotPumpTest, DoesNotInstallSnapshotOfDivergentHistory) {
     harness.peer(2).intercept = {};
     harness.peer(2).grants_votes = true;
     harness.start();

@@ -1,4 +1,5 @@
-// Draws entries for the replicated state: some of every kind, also such as no leader would make.
+// Generates random entries of every kind for the replicated state, including entries that no leader would
+// create.
 #pragma once
 
 #include "base/random.h"
@@ -6,7 +7,7 @@
 
 namespace raftd::daemon {
 
-/// Of what stays of the log: trims, policy, cursors, checkpoints.
+/// Returns a random trim, retention policy change, cursor change or checkpoint chunk.
 inline LoggedEntry random_retention_entry(StateLog& log, const State& state, Random& random) {
     const RetentionState& retained = state.retention();
     const uint64_t end = raw(log.end.lsn_next), first = raw(state.first_lsn());

@@ -1,4 +1,4 @@
-// A log and its snapshots as a real member has made them, for tests that play the members which give them.
+// A log and its snapshots, produced by a real member, for tests in which fake peers serve them.
 #pragma once
 
 #include <map>
@@ -12,18 +12,18 @@ namespace raftd::sim {
 
 struct ReferenceLog {
     static constexpr uint64_t kArchiveEntries = 8, kArchives = 7;
-    /// The first entry of this archive is a trim, which frees the first two.
+    /// The first entry of this archive is a trim that frees the first two archives.
     static constexpr uint64_t kTrimArchive = 7;
 
     struct Snapshot {
         snapshot::SnapshotManifest manifest;
         std::map<std::string, std::string> files;
     };
-    std::map<Index, LogPoint> points;  // after each entry, and the genesis
+    std::map<Index, LogPoint> points;  // the genesis and the point after each entry
     std::map<Index, std::string> entries;
-    std::map<uint64_t, Snapshot> snapshots;  // by the number of their last archive; the first is 1
+    std::map<uint64_t, Snapshot> snapshots;  // keyed by the number of the last archive, from 1
 
-    /// The last entry of this archive.
+    /// Returns the index of the last entry in archive number `archive`.
     Index end(uint64_t archive) const { return points.begin()->first + archive * kArchiveEntries; }
     std::string bytes(Index first, Index last) const {
         std::string all;

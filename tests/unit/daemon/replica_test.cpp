@@ -1,11 +1,11 @@
-// The core and the log buffer must stay in step when a snapshot arrives that the core doesn't need any more.
-// If the buffer alone begins again, the next write doesn't fit the log.
+// Tests that the core and the log buffer stay consistent when a snapshot arrives that the core no longer
+// needs. If only the buffer were reset, the next write would not continue the log.
 #include "tests/unit/daemon/log_components.h"
 
 namespace raftd::daemon {
 namespace {
 
-/// Leads term 2, with entry 1 committed and 2 and 3 not yet durable.
+/// The replica is the leader in term 2. Entry 1 is committed, and entries 2 and 3 are not durable yet.
 struct ReplicaInstall : testing::Test {
     Replica replica = single_voter_replica(Term{1});
     Instant now{};
@@ -42,19 +42,19 @@ struct ReplicaInstall : testing::Test {
     }
 };
 
-TEST_F(ReplicaInstall, ALogThatHoldsTheSnapshotsEndIsKept) {
+TEST_F(ReplicaInstall, KeepsLogThatContainsSnapshotEnd) {
     replica.step(now, raft::ev::Message{NodeId{2}, raft::msg::AppendAck{Term{3}, {}, 0, false}, {}});
     for (uint64_t index : {1u, 3u, 3u}) expect_kept(*replica.point_at(Index{index}));
     EXPECT_EQ(replica.core().commit(), Index{3});
 }
 
-// It was elected while it fetched, and a later leader that it hasn't heard of committed entries of an earlier
-// term.
-TEST_F(ReplicaInstall, ALeadersLogIsKeptWhereverItEnds) {
+// The member was elected during the download, and a later leader that it has not heard from committed entries
+// of an earlier term.
+TEST_F(ReplicaInstall, LeaderAlwaysKeepsItsLog) {
     for (uint64_t index : {2u, 3u, 4u}) expect_kept({Index{index}, Term{1}, 77, Lsn{1}, 1});
 }
 
-TEST_F(ReplicaInstall, ASnapshotOfALaterTermReplacesALogThatIsAsLong) {
+TEST_F(ReplicaInstall, SnapshotOfLaterTermReplacesLogOfSameLength) {
     const LogPoint at{Index{3}, Term{3}, 77, Lsn{1}, 1};
     EXPECT_TRUE(install(at));
     EXPECT_EQ(replica.take_installed(), at);
@@ -62,8 +62,8 @@ TEST_F(ReplicaInstall, ASnapshotOfALaterTermReplacesALogThatIsAsLong) {
     EXPECT_EQ(replica.core().term_at(at.index), at.term);
 }
 
-// Entries would be checked against the chain of another place.
-TEST_F(ReplicaInstall, APointThatWasReadAnswersForItsOwnEntryOnly) {
+// Otherwise entries would be verified against the chain hash of another index.
+TEST_F(ReplicaInstall, ProvidedPointAppliesOnlyToItsIndex) {
     ASSERT_TRUE(install({Index{9}, Term{3}, 77, Lsn{1}, 1}));
     const LogPoint from_disk{Index{5}, Term{2}, 55, Lsn{1}, 1};
     replica.provide_point(from_disk);

@@ -1,11 +1,11 @@
-// Requests that go through the log, when the leader can't take them or they change nothing. A client must be
-// told which, since it tries again after one and gives up after the other.
+// Tests replicated requests that the leader cannot accept or that have no effect. The client must be able to
+// tell the cases apart, because it retries in the first case and gives up in the second.
 #include "tests/unit/daemon/request_fixture.h"
 
 namespace raftd::sim {
 namespace {
 
-struct LogRequestsTest : RequestFixture, testing::Test {
+struct ReplicatedRequestsTest : RequestFixture, testing::Test {
     static std::string cursor_request(const std::string& name, uint64_t lsn = 1) {
         return "change_cursor { name: '" + name + "' lsn: " + std::to_string(lsn) + " }";
     }
@@ -23,7 +23,7 @@ struct LogRequestsTest : RequestFixture, testing::Test {
     static std::string open_request(const std::string& name) {
         return "open_producer { name: '" + name + "' }";
     }
-    /// One client registers all 20 producers that there may be; returns their ids.
+    /// Starts n1 as leader and registers the maximum of 20 producers from one client. Returns their ids.
     std::vector<uint64_t> lead_with_all_producers() {
         harness.options.state_limits.producers_max = 20;
         start_as_leader();
@@ -35,11 +35,11 @@ struct LogRequestsTest : RequestFixture, testing::Test {
     bool has_producer(uint64_t id) const { return harness.node().state().find(id) != nullptr; }
 };
 
-TEST_F(LogRequestsTest, ALeaderThatStopsTakesNone) {
+TEST_F(ReplicatedRequestsTest, StoppingLeaderRejectsRequests) {
     --harness.genesis.feature_level;
     start_as_leader();
     for (uint64_t id : {2, 3})
-        harness.peer(id).trailer_flags = proto::kTrailerDiskStalled;  // nobody can take over
+        harness.peer(id).trailer_flags = proto::kTrailerDiskStalled;  // prevents a leadership transfer
     harness.run_for(milliseconds(300));
     hold_acks(true);
     harness.send_append(AppendDraft::of({"it waits for this"}));
@@ -47,19 +47,19 @@ TEST_F(LogRequestsTest, ALeaderThatStopsTakesNone) {
     const Index before = last();
     for (const std::string& text : std::vector<std::string>{
              cursor_request("c"), "cursors {}", "raise_feature {}", "close_producer { id: 1 epoch: 1 }"})
-        EXPECT_TRUE(is_error(rpc(text), Errc::unavailable, "takes no requests")) << text;
+        EXPECT_TRUE(is_error(rpc(text), Errc::unavailable, "not accepting requests")) << text;
     EXPECT_EQ(last(), before);
     const pb::Response invalid = rpc("close_producer { id: 1 }");
-    EXPECT_TRUE(is_error(invalid, Errc::bad_input, "by id and epoch"));
-    EXPECT_EQ(invalid.error().leader(), 0u) << "it sends nobody back to itself";
+    EXPECT_TRUE(is_error(invalid, Errc::bad_input, "requires its id and epoch"));
+    EXPECT_EQ(invalid.error().leader(), 0u) << "the leader must not redirect to itself";
 }
 
-// It can't read the entries that say which producers there are.
-TEST_F(LogRequestsTest, ALeaderThatHasNotAppliedItsLogClosesNoProducer) {
+// The leader cannot read the entries that determine which producers exist.
+TEST_F(ReplicatedRequestsTest, LeaderWithUnappliedLogRejectsProducerClose) {
     start_as_leader();
     const uint64_t id = rpc(open_request("job")).producer().id();
     for (uint64_t peer : {2, 3})
-        harness.peer(peer).trailer_flags = proto::kTrailerDiskStalled;  // else it hands over
+        harness.peer(peer).trailer_flags = proto::kTrailerDiskStalled;  // prevents a leadership transfer
     harness.store = SimStoreDisk();
     harness.start();
     harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
@@ -69,26 +69,26 @@ TEST_F(LogRequestsTest, ALeaderThatHasNotAppliedItsLogClosesNoProducer) {
     ASSERT_TRUE(harness.wait_for_leadership());
     ASSERT_TRUE(harness.node().core().accepts_proposals());
     const std::string close = "close_producer { id: " + std::to_string(id) + " epoch: 1 }";
-    EXPECT_TRUE(is_error(rpc(close), Errc::unavailable, "takes no requests"));
+    EXPECT_TRUE(is_error(rpc(close), Errc::unavailable, "not accepting requests"));
     harness.storage.fault_hook = nullptr;
     ASSERT_TRUE(harness.run_until([&] { return harness.node().state().applied() == last(); }));
     ASSERT_TRUE(harness.wait_for_leadership());
     EXPECT_EQ(rpc(close).error().message(), "");
 }
 
-// Its predecessor may have made the cursor a hold.
-TEST_F(LogRequestsTest, ANewLeaderLetsNoReaderChangeACursorBeforeItHasCommitted) {
+// The previous leader may have given the cursor a hold.
+TEST_F(ReplicatedRequestsTest, NewLeaderRejectsReaderCursorChangeUntilFirstCommit) {
     for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = Index{};
     harness.start();
     ASSERT_TRUE(harness.run_until([&] { return harness.node().core().accepts_proposals(); }));
     harness.reconnect_client(make_principal("reader", {.read = true}));
-    EXPECT_TRUE(is_error(rpc(cursor_request("c")), Errc::unavailable, "has still to apply"));
+    EXPECT_TRUE(is_error(rpc(cursor_request("c")), Errc::unavailable, "has not applied earlier requests"));
     hold_acks(false);
     ASSERT_TRUE(harness.wait_for_leadership());
     EXPECT_TRUE(rpc(cursor_request("c")).has_retained());
 }
 
-TEST_F(LogRequestsTest, CursorsThatAreUnderWayCountAgainstTheLimit) {
+TEST_F(ReplicatedRequestsTest, InFlightCursorsCountTowardLimit) {
     harness.options.state_limits.retention.cursors_max = 2;
     start_as_leader();
     post(cursor_request("a")), post(cursor_request("b"));
@@ -99,7 +99,7 @@ TEST_F(LogRequestsTest, CursorsThatAreUnderWayCountAgainstTheLimit) {
     EXPECT_EQ(retention.cursors(1).name(), "b");
 }
 
-TEST_F(LogRequestsTest, WhatChangesNothingSaysWhy) {
+TEST_F(ReplicatedRequestsTest, RejectedRetentionRequestsReportReason) {
     start_as_leader();
     append(5);
     ASSERT_TRUE(rpc("trim { before: 3 }").has_retained());
@@ -109,18 +109,20 @@ TEST_F(LogRequestsTest, WhatChangesNothingSaysWhy) {
     EXPECT_TRUE(is_error(rpc(cursor_request(std::string(129, 'c'), 3)), Errc::bad_input, "1 to 128 bytes"));
     EXPECT_TRUE(is_error(rpc("put_checkpoint { upto: 4 sha256: 'short' }"), Errc::bad_input, "SHA-256"));
     EXPECT_TRUE(
-        is_error(harness.rpc(checkpoint_part(4, 30, 10, 10)), Errc::not_found, "the upload was dropped"));
+        is_error(harness.rpc(checkpoint_part(4, 30, 10, 10)), Errc::not_found, "the upload was discarded"));
     ASSERT_TRUE(harness.rpc(checkpoint_part(4, 30, 0, 10)).has_retained());
-    EXPECT_TRUE(is_error(harness.rpc(checkpoint_part(4, 30, 20, 10)), Errc::conflict, "isn't the next one"));
-    EXPECT_TRUE(is_error(harness.rpc(checkpoint_part(4, 30, 10, 21)), Errc::failed, "changes nothing"));
-    EXPECT_EQ(harness.rpc(checkpoint_part(5, 10, 0, 10)).retained().checkpoints_size(), 1) << "its own alone";
+    EXPECT_TRUE(
+        is_error(harness.rpc(checkpoint_part(4, 30, 20, 10)), Errc::conflict, "chunk is out of order"));
+    EXPECT_TRUE(is_error(harness.rpc(checkpoint_part(4, 30, 10, 21)), Errc::failed, "had no effect"));
+    EXPECT_EQ(harness.rpc(checkpoint_part(5, 10, 0, 10)).retained().checkpoints_size(), 1)
+        << "the response lists only the uploaded checkpoint";
     const pb::RetentionInfo retention = rpc("checkpoints {}").retained();
     ASSERT_EQ(retention.checkpoints_size(), 2);
     EXPECT_EQ(retention.checkpoints(0).received(), 10u);
 }
 
-// An operator decides by these numbers what to let go.
-TEST_F(LogRequestsTest, SizesAreToldBeforeATrim) {
+// Operators use these sizes to decide what to trim.
+TEST_F(ReplicatedRequestsTest, ReportsSizesBeforeTrim) {
     start_as_leader();
     for (int i = 0; i < 2; ++i) {
         append(4, 1000);
@@ -138,7 +140,7 @@ TEST_F(LogRequestsTest, SizesAreToldBeforeATrim) {
     EXPECT_EQ(first_kept_lsn(100 * entry_bytes), 1u);
 }
 
-TEST_F(LogRequestsTest, UploadsWaitBeforeSmallChangesDo) {
+TEST_F(ReplicatedRequestsTest, UploadsAreThrottledBeforeSmallChanges) {
     constexpr size_t kUploadPart = 900u << 10;
     start_as_leader();
     append(1);
@@ -154,7 +156,7 @@ TEST_F(LogRequestsTest, UploadsWaitBeforeSmallChangesDo) {
     EXPECT_TRUE(harness.rpc(fifth).has_retained());
 }
 
-TEST_F(LogRequestsTest, ChangesUnderWayAreBoundedButAnOperatorFindsAPlace) {
+TEST_F(ReplicatedRequestsTest, InFlightLimitLeavesCapacityForAdminSocket) {
     start_as_leader();
     const io::ConnId admin = harness.connect_client({}, io::ConnClass::admin);
     hold_acks(true);
@@ -165,15 +167,16 @@ TEST_F(LogRequestsTest, ChangesUnderWayAreBoundedButAnOperatorFindsAPlace) {
     hold_acks(false);
     EXPECT_TRUE(wait_for_response(accepted).has_producer());
     EXPECT_EQ(harness.node().state().producer_count(), 8193u);
-    // A digest of so large a state would hold up the loop.
+    // Computing the digest of such a large state would block the event loop.
     pb::VerifyProgress verify_progress;
     ASSERT_TRUE(harness.run_until(
         [&] { return (verify_progress = rpc("verify { run: 1 }").verify_progress()).done(); }));
     EXPECT_EQ(verify_progress.applied_index(), 0u);
 }
 
-// A leader has to get to its heartbeats, and those who ask must not have to wait for one.
-TEST_F(LogRequestsTest, LongAnswersAreSpreadOverTurns) {
+// The leader must send heartbeats between the responses, and the remaining responses must not wait for a
+// heartbeat.
+TEST_F(ReplicatedRequestsTest, LargeResponsesAreSpreadOverTurns) {
     start_as_leader();
     for (int i = 0; i < 299; ++i) post(cursor_request(std::string(120, 'c') + std::to_string(i)));
     ASSERT_TRUE(wait_for_response(post(cursor_request("last"))).has_retained());
@@ -183,7 +186,7 @@ TEST_F(LogRequestsTest, LongAnswersAreSpreadOverTurns) {
                                     const daemon::PeerMessage& message) {
         const auto& sent = std::get<raft::msg::AppendEntries>(message.message);
         harness.send_as(peer, raft::msg::AppendAck{sent.term, sent.last, sent.round, false});
-        disconnect(departing);  // in the turn after the one that confirms the reads
+        disconnect(departing);  // in the turn after the reads are confirmed
         return peer.mute = true;
     };
     std::vector<uint32_t> streams;
@@ -196,20 +199,20 @@ TEST_F(LogRequestsTest, LongAnswersAreSpreadOverTurns) {
     EXPECT_TRUE(has_response(streams.back()));
 }
 
-// The other opening may never be committed: it would be fenced by nothing.
-TEST_F(LogRequestsTest, AProducerIsNotFencedByAnOpeningThatIsUnderWay) {
+// The other open request may never commit, in which case the producer would have been fenced for no reason.
+TEST_F(ReplicatedRequestsTest, InFlightOpenDoesNotFenceProducer) {
     start_as_leader();
     const std::string reopen =
         "open_producer { id: " + std::to_string(rpc(open_request("job")).producer().id()) + " epoch: 1 }";
     hold_acks(true);
     const uint32_t pending = harness.send_request(parse_request(open_request("job")));
-    EXPECT_TRUE(is_error(rpc(reopen), Errc::unavailable, "being opened by somebody else"));
+    EXPECT_TRUE(is_error(rpc(reopen), Errc::unavailable, "being opened by another client"));
     hold_acks(false);
     EXPECT_EQ(wait_for_response(pending).producer().epoch(), 2u);
     EXPECT_TRUE(rpc(reopen).producer().fenced());
 }
 
-TEST_F(LogRequestsTest, EarlierSequencesAreToldAsFarAsTheyAreRemembered) {
+TEST_F(ReplicatedRequestsTest, QueryReturnsOnlyRetainedSequences) {
     harness.options.state_limits.results_each_max = 2;
     start_as_leader();
     const uint64_t id = rpc(open_request("job")).producer().id();
@@ -220,8 +223,9 @@ TEST_F(LogRequestsTest, EarlierSequencesAreToldAsFarAsTheyAreRemembered) {
     EXPECT_EQ(info.before(0).lsn_first(), 4u);
 }
 
-// The state still shows it as idle. Its retry would be refused, and the batch's outcome stay unknown (H9).
-TEST_F(LogRequestsTest, AClientDoesNotGiveUpAProducerWhoseBatchIsUnderWay) {
+// The applied state still shows the producer as idle. After an eviction its retry would be rejected, and the
+// outcome of the batch would remain unknown (H9).
+TEST_F(ReplicatedRequestsTest, DoesNotEvictProducerWithInFlightBatch) {
     harness.options.state_limits.producer_idle_ms = 100;
     const std::vector<uint64_t> ids = lead_with_all_producers();
     harness.run_for(milliseconds(200));
@@ -231,7 +235,7 @@ TEST_F(LogRequestsTest, AClientDoesNotGiveUpAProducerWhoseBatchIsUnderWay) {
     EXPECT_FALSE(has_producer(ids[1]));
 }
 
-TEST_F(LogRequestsTest, TheGreediestClientLosesTheProducerThatWasUnusedLongest) {
+TEST_F(ReplicatedRequestsTest, EvictsLeastRecentlyUsedProducerOfGreediestClient) {
     const std::vector<uint64_t> ids = lead_with_all_producers();
     harness.run_for(milliseconds(10));
     harness.append_and_wait(AppendDraft::of({"a"}).with_producer(ids[0], 1, 1));
@@ -240,7 +244,7 @@ TEST_F(LogRequestsTest, TheGreediestClientLosesTheProducerThatWasUnusedLongest) 
     const uint64_t modest_id = rpc(open_request("first")).producer().id();
     EXPECT_TRUE(rpc(open_request("second")).has_producer());
     for (size_t i = 0; i < 5; ++i) EXPECT_EQ(has_producer(ids[i]), i != 2 && i != 3) << i;
-    // While all of them have a batch under way none goes, nor does that of somebody else.
+    // While each of those producers has a batch in flight, no producer of any client is evicted.
     hold_acks(true);
     for (size_t i = 0; i < ids.size(); ++i)
         if (has_producer(ids[i]))
@@ -249,13 +253,13 @@ TEST_F(LogRequestsTest, TheGreediestClientLosesTheProducerThatWasUnusedLongest) 
     EXPECT_TRUE(has_producer(modest_id));
 }
 
-// A member that doesn't know the level would stop at its entry (H17).
-TEST_F(LogRequestsTest, TheFeatureLevelRisesOnlyToWhatAllSupport) {
+// A member that does not support the level would stop at the entry that raises it (H17).
+TEST_F(ReplicatedRequestsTest, RaisesFeatureLevelOnlyIfAllMembersSupportIt) {
     const uint32_t max_level = harness.genesis.feature_level--;
     start_as_leader();
     const auto raise = [](uint32_t to) { return "raise_feature { to: " + std::to_string(to) + " }"; };
     EXPECT_TRUE(is_error(rpc(raise(max_level + 1)), Errc::conflict,
-                         "n1 (older program, level " + std::to_string(max_level) + "), n2 (older"));
+                         "n1 (older version, level " + std::to_string(max_level) + "), n2 (older"));
     harness.disconnect(harness.peer(3));
     for (uint32_t to : {0u, max_level})
         EXPECT_TRUE(is_error(rpc(raise(to)), Errc::conflict, "supported by n3 (not connected);")) << to;
@@ -269,7 +273,7 @@ TEST_F(LogRequestsTest, TheFeatureLevelRisesOnlyToWhatAllSupport) {
     }
 }
 
-/// Has the only member append until it lacks the next segment.
+/// Appends to a single-member cluster until an append fails because the next segment cannot be created.
 void append_until_no_segment(RequestFixture& fixture) {
     const AppendDraft draft = AppendDraft::of({std::string(32u << 10, 'x')});
     for (int i = 0; i < 40 && fixture.harness.append_and_wait(draft).code == proto::AppendCode::committed;
@@ -277,14 +281,14 @@ void append_until_no_segment(RequestFixture& fixture) {
         fixture.harness.run_for(milliseconds(5));
 }
 
-// `df` shows room in both cases.
-TEST(LogWithoutFiles, SaysWhyItTakesNothing) {
+// In both cases `df` shows free space, so the member must report the actual cause.
+TEST(SegmentCreationFailure, ReportsWhyRequestsAreRejected) {
     RequestFixture no_inodes(1), removed(1);
     no_inodes.start_as_leader();
     no_inodes.harness.storage.set_has_free_inodes(false);
     append_until_no_segment(no_inodes);
     EXPECT_TRUE(
-        RequestFixture::is_error(no_inodes.rpc("open_producer {}"), Errc::unavailable, "no inode is left"));
+        RequestFixture::is_error(no_inodes.rpc("open_producer {}"), Errc::unavailable, "no free inodes"));
     removed.start_as_leader();
     removed.harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
         return DiskFault{call.op == DiskOp::open ? ENOENT : 0};

@@ -1,5 +1,5 @@
-// A Stage for tests of what clients ask. Requests are written in protobuf's text format, such as
-// "trim { before: 3 }". Many of them can come in one turn, and on any connection.
+// A NodeHarness wrapper for tests of client requests. Requests are written in protobuf text format, such as
+// "trim { before: 3 }". A test can queue many requests for one turn, on any connection.
 #pragma once
 
 #include <google/protobuf/text_format.h>
@@ -17,18 +17,18 @@ struct RequestFixture {
         harness.start();
         ASSERT_TRUE(harness.wait_for_leadership());
     }
-    /// The others acknowledge nothing more of the log, but go on answering.
+    /// While `on` is true, the peers keep responding but acknowledge no new entries.
     void hold_acks(bool on) {
         for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = on ? last() : Index{~0ull};
     }
-    /// Neither writes nor jobs finish.
+    /// While `on` is true, no write or disk job completes.
     void hang_disk(bool on) { harness.disk.hung_until = harness.kernel.now() + seconds(on ? 1'000'000 : 0); }
-    /// Both clocks of n1 jump ahead, as if its machine had slept.
+    /// Advances both clocks of n1 at once, as if its machine had been suspended.
     void advance_clock(Duration time) {
         harness.clock.local_since = harness.clock.local_since + time;
         run_turn();
     }
-    /// What was posted is handled now.
+    /// Runs a turn, which handles everything that was posted.
     void run_turn() { harness.send_request(parse_request("times {}")); }
     Index last() const { return harness.node().core().last(); }
 
@@ -45,7 +45,7 @@ struct RequestFixture {
         harness.post_as_client(io::Frame{conn, header.type, header.flags, header.stream,
                                          Slice::copy_of(frame.view().subspan(sizeof header))});
     }
-    /// For the next turn; returns the stream.
+    /// Queues `request` for the next turn and returns its stream id.
     uint32_t post(io::ConnId conn, const pb::Request& request) {
         const uint32_t stream = new_stream();
         post_frame(conn, message_frame(proto::FrameType::request, stream, request));
@@ -67,17 +67,19 @@ struct RequestFixture {
         if (static_cast<Errc>(response.error().code()) == code &&
             static_cast<Reason>(response.error().reason()) == reason)
             return testing::AssertionSuccess();
-        return testing::AssertionFailure() << "the answer is: " << response.ShortDebugString().substr(0, 300);
+        return testing::AssertionFailure()
+               << "actual response: " << response.ShortDebugString().substr(0, 300);
     }
     static testing::AssertionResult is_error(const pb::Response& response, Errc code,
                                              std::string_view substring) {
         if (static_cast<Errc>(response.error().code()) == code &&
             response.error().message().find(substring) != std::string::npos)
             return testing::AssertionSuccess();
-        return testing::AssertionFailure() << "the answer is: " << response.ShortDebugString().substr(0, 300);
+        return testing::AssertionFailure()
+               << "actual response: " << response.ShortDebugString().substr(0, 300);
     }
 
-    /// Each record is a batch.
+    /// Appends `records` records, each in its own batch, and waits for them to commit.
     void append(int records, size_t bytes = 1) {
         for (int i = 0; i < records; ++i)
             ASSERT_EQ(harness.append_and_wait(AppendDraft::of({std::string(bytes, 'x')})).code,
@@ -89,14 +91,14 @@ struct RequestFixture {
             return harness.node().snapshot() != nullptr && harness.node().snapshot()->at.index == at;
         }));
     }
-    /// Of `raftctl debug dump`, without a turn.
+    /// Returns a numeric value from the output of `raftctl debug dump` without running a turn.
     uint64_t dump_value(const std::string& name) const {
         const std::string dump = harness.node().dump();
         return std::stoull(dump.substr(dump.find("\n" + name + "=") + name.size() + 2));
     }
 
 private:
-    uint32_t last_stream_ = 1'000'000;  // above those of the stage
+    uint32_t last_stream_ = 1'000'000;  // above the stream ids that the harness uses
 };
 
 }  // namespace raftd::sim

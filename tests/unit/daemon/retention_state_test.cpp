@@ -1,5 +1,5 @@
-// What stays of the log (H23, H25): trims against holds, checkpoints and the end, and a model that keeps
-// every entry and asks of each one whether a reader may still want it.
+// Tests retention (H23, H25): how holds, checkpoints and the end of the log limit trims. Randomized cases
+// compare the state with models that keep every entry.
 #include "daemon/state/retention.h"
 
 #include <gtest/gtest.h>
@@ -24,7 +24,7 @@ constexpr StateLimits kLimits{
 struct RetentionFixture {
     RetentionResult operator()(const LoggedEntry& entry) { return apply(state, entry).retention.value(); }
     void append_records(uint32_t count) { apply(state, log.records(count)); }
-    /// A whole checkpoint; its number.
+    /// Uploads a complete checkpoint and returns its id.
     uint64_t put_checkpoint(uint64_t upto, uint64_t bytes = 10) {
         const uint64_t id = raw(log.end.index) + 1;
         EXPECT_EQ((*this)(log.put_checkpoint(upto, bytes, 0, 1)).rejection, Refused::none);
@@ -36,7 +36,7 @@ struct RetentionFixture {
     State state{kLimits, LogPoint{}, 3};
 };
 
-TEST(RetentionInfo, ATrimComesToTheEndAtMostAndNeverBack) {
+TEST(RetentionState, TrimIsMonotonicAndStopsAtEnd) {
     RetentionFixture fixture;
     EXPECT_EQ(fixture.state.first_lsn(), Lsn{1});
     fixture.append_records(10);
@@ -49,7 +49,7 @@ TEST(RetentionInfo, ATrimComesToTheEndAtMostAndNeverBack) {
     EXPECT_EQ(effects.floor.lsn, Lsn{11});
 }
 
-TEST(RetentionInfo, AHoldKeepsWhatItsCursorHasNotRead) {
+TEST(RetentionState, HoldKeepsUnreadRecords) {
     RetentionFixture fixture;
     fixture.append_records(10);
     fixture(fixture.log.set_cursor("audit", 5, true));
@@ -64,7 +64,7 @@ TEST(RetentionInfo, AHoldKeepsWhatItsCursorHasNotRead) {
     EXPECT_EQ(fixture(fixture.log.remove_cursor("audit")).rejection, Refused::not_found);
 }
 
-TEST(RetentionInfo, ACursorIsSetToAnywhereButAdvancesOnlyForward) {
+TEST(RetentionState, CursorSetMovesBothWaysButAdvanceOnlyForward) {
     RetentionFixture fixture;
     fixture.append_records(10);
     fixture(fixture.log.set_cursor("a", 5, true, 777));
@@ -85,9 +85,9 @@ TEST(RetentionInfo, ACursorIsSetToAnywhereButAdvancesOnlyForward) {
     EXPECT_EQ(fixture.state.retention().cursors().size(), 3u);
 }
 
-// A reader was killed, and what it had said of its cursor came in after the next one had begun: records may
-// go that this one still reads.
-TEST(RetentionInfo, WhoIsBehindItsCursorMayReadOn) {
+// A cursor update from a killed consumer can arrive after its successor has started. The successor's updates
+// are then behind the cursor and may name trimmed records.
+TEST(RetentionState, AdvanceBehindCursorSucceedsWithoutEffect) {
     RetentionFixture fixture;
     fixture.append_records(10);
     fixture(fixture.log.set_cursor("a", 8, true, 777));
@@ -97,7 +97,7 @@ TEST(RetentionInfo, WhoIsBehindItsCursorMayReadOn) {
     EXPECT_EQ(fixture.state.retention().cursors().at("a"), before);
 }
 
-TEST(RetentionInfo, AHoldWithALimitEndsWhereItKeepsMore) {
+TEST(RetentionState, HoldIsIgnoredOnceItExceedsItsLimit) {
     RetentionFixture fixture;
     fixture.append_records(1);
     fixture(fixture.log.set_cursor("slow", 1, true, 1500));
@@ -107,7 +107,7 @@ TEST(RetentionInfo, AHoldWithALimitEndsWhereItKeepsMore) {
     RetentionResult effects = fixture(fixture.log.trim(4));
     EXPECT_EQ(effects.trimmed_to, Lsn{4});
     EXPECT_EQ(effects.exceeded_holds, std::vector<std::string>{"slow"});
-    // What it lost doesn't come back, so it keeps nothing more, and is named once.
+    // The cursor has already lost records, so its hold no longer applies and is reported only once.
     EXPECT_EQ(fixture(fixture.log.trim(35)).trimmed_to, Lsn{35});
     fixture.append_records(1);
     effects = fixture(fixture.log.trim(36));
@@ -115,8 +115,9 @@ TEST(RetentionInfo, AHoldWithALimitEndsWhereItKeepsMore) {
     EXPECT_TRUE(effects.exceeded_holds.empty());
 }
 
-// Else who takes a bound back would lose what went between his answer and the trim.
-TEST(RetentionInfo, ATrimOfAPolicyCountsByTheOneInForce) {
+// Otherwise a trim computed from the old policy could remove records after the operator has relaxed the
+// limit.
+TEST(RetentionState, PolicyTrimIsLimitedByCurrentPolicy) {
     RetentionFixture fixture;
     fixture.append_records(10);
     fixture(fixture.log.keep_records(3));
@@ -128,33 +129,33 @@ TEST(RetentionInfo, ATrimOfAPolicyCountsByTheOneInForce) {
     EXPECT_EQ(fixture(fixture.log.trim(8)).trimmed_to, Lsn{8});
 }
 
-TEST(RetentionInfo, ACheckpointCountsWithItsLastByte) {
+TEST(RetentionState, CheckpointCompletesWithLastByte) {
     RetentionFixture fixture;
     fixture.append_records(10);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(11, 5, 0, 5)).rejection, Refused::beyond_end);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 5, 10)).rejection, Refused::not_found);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 0, 10)).rejection, Refused::none);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 0, 10)).rejection,
-              Refused::none);  // its answer was lost
+              Refused::none);  // retry after a lost response
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 20, 5)).rejection, Refused::chunk_gap);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 10, 16)).rejection, Refused::malformed);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 10, 0)).rejection, Refused::malformed);
     ASSERT_EQ(fixture.state.retention().checkpoints().size(), 1u);
     EXPECT_EQ(fixture.state.retention().checkpoints().begin()->second.received, 10u);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 5, 10)).rejection,
-              Refused::none);  // begun again, in other parts
+              Refused::none);  // restarted with other chunk boundaries
     EXPECT_EQ(fixture.state.retention().latest_checkpoint(), nullptr);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 15, 10)).rejection, Refused::none);
     ASSERT_NE(fixture.state.retention().latest_checkpoint(), nullptr);
     EXPECT_EQ(fixture.state.retention().latest_checkpoint()->upto, Lsn{10});
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 15, 10)).rejection,
-              Refused::none);  // its answer was lost
+              Refused::none);  // retry after a lost response
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 5, 0, 5)).rejection, Refused::stale_checkpoint);
 }
 
-// The state is the last judge, whatever a leader let through. A short hash would be read past its end, and
-// the others would make a state that can't be loaded again.
-TEST(RetentionInfo, AMalformedCursorOrCheckpointChangesNothing) {
+// The state must validate entries regardless of what the leader accepted. A short hash would be read out of
+// bounds, and the other entries would produce a state that cannot be loaded.
+TEST(RetentionState, MalformedCursorOrCheckpointHasNoEffect) {
     RetentionFixture fixture;
     fixture.append_records(10);
     pb::Request short_hash;
@@ -169,8 +170,8 @@ TEST(RetentionInfo, AMalformedCursorOrCheckpointChangesNothing) {
     EXPECT_TRUE(fixture.state.retention().checkpoints().empty());
 }
 
-// A reader could not go on from it: the record after it is gone.
-TEST(RetentionInfo, ACheckpointBelowTheTrimIsRefused) {
+// A reader could not resume from the checkpoint because the next record is trimmed.
+TEST(RetentionState, RejectsCheckpointBelowTrimPoint) {
     RetentionFixture fixture;
     fixture.append_records(10);
     fixture(fixture.log.trim(6));
@@ -178,8 +179,8 @@ TEST(RetentionInfo, ACheckpointBelowTheTrimIsRefused) {
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(5, 1, 0, 1)).rejection, Refused::none);
 }
 
-// Two upload other bytes of one size for the same records. Taken for one, they would make a mixture.
-TEST(RetentionInfo, UploadsAreToldApartByTheirHash) {
+// Two clients upload different data of the same size for the same LSN. Their chunks must not be mixed.
+TEST(RetentionState, DistinguishesUploadsByHash) {
     RetentionFixture fixture;
     fixture.append_records(10);
     const LoggedEntry first = fixture.log.put_checkpoint(5, 2, 0, 1);
@@ -191,16 +192,16 @@ TEST(RetentionInfo, UploadsAreToldApartByTheirHash) {
     EXPECT_EQ(fixture.state.retention().latest_checkpoint(), nullptr);
 }
 
-// Log lines name the bound that caused a trim by these words.
-TEST(RetentionInfo, EachReasonForATrimHasItsWord) {
+// Log lines use these names for the limit that caused a trim.
+TEST(RetentionState, TrimReasonsHaveStableNames) {
     EXPECT_STREQ(text_of(TrimReason::asked), "asked");
     EXPECT_STREQ(text_of(TrimReason::bytes), "bytes");
     EXPECT_STREQ(text_of(TrimReason::age), "age");
     EXPECT_STREQ(text_of(TrimReason::records), "records");
 }
 
-// Two upload at once: the one for fewer records comes too late.
-TEST(RetentionInfo, ACheckpointForFewerRecordsThanTheNewestIsNotCommitted) {
+// Of two concurrent uploads, the upload at the lower LSN finishes last.
+TEST(RetentionState, RejectsCheckpointOlderThanLatest) {
     RetentionFixture fixture;
     fixture.append_records(10);
     fixture(fixture.log.put_checkpoint(5, 2, 0, 1));
@@ -208,11 +209,11 @@ TEST(RetentionInfo, ACheckpointForFewerRecordsThanTheNewestIsNotCommitted) {
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(6, 2, 1, 1)).rejection, Refused::none);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(5, 2, 1, 1)).rejection, Refused::stale_checkpoint);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(5, 2, 1, 1)).rejection,
-              Refused::stale_checkpoint);  // asked again
+              Refused::stale_checkpoint);  // retry
     EXPECT_EQ(fixture.state.retention().latest_checkpoint()->upto, Lsn{6});
 }
 
-TEST(RetentionInfo, ATrimPastACheckpointDropsIt) {
+TEST(RetentionState, ATrimPastACheckpointDropsIt) {
     RetentionFixture fixture;
     fixture.append_records(10);
     uint64_t id = fixture.put_checkpoint(5);
@@ -225,7 +226,7 @@ TEST(RetentionInfo, ATrimPastACheckpointDropsIt) {
     EXPECT_TRUE(fixture.state.retention().checkpoints().empty());
 }
 
-TEST(RetentionInfo, TooManyAndAbandonedOnesGo) {
+TEST(RetentionState, DropsExcessCheckpointsAndAbandonedUploads) {
     RetentionFixture fixture;
     fixture.append_records(10);
     uint64_t first = fixture.put_checkpoint(1);
@@ -233,7 +234,7 @@ TEST(RetentionInfo, TooManyAndAbandonedOnesGo) {
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(3, 0, 0, 0)).dropped, std::vector<uint64_t>{first});
     uint64_t upload = raw(fixture.log.end.index) + 1;
     fixture(fixture.log.put_checkpoint(4, 9, 0, 1)), fixture(fixture.log.put_checkpoint(5, 9, 0, 1));
-    fixture(fixture.log.put_checkpoint(4, 9, 1, 3));  // the other one has stood still for longer
+    fixture(fixture.log.put_checkpoint(4, 9, 1, 3));  // makes the other upload the idlest
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(6, 9, 0, 1)).dropped, std::vector<uint64_t>{upload + 1});
     std::vector<uint64_t> dropped;
     for (int i = 0; i < 60; ++i)
@@ -242,20 +243,20 @@ TEST(RetentionInfo, TooManyAndAbandonedOnesGo) {
     EXPECT_EQ(dropped, (std::vector<uint64_t>{upload, upload + 3}));
 }
 
-// A run shares its archive with records that go: it must not go with them.
-TEST(RetentionInfo, ATrimFreesNothingOfARunThatIsUseful) {
+// The first chunks of the checkpoint share an archive with trimmed records and must not be freed with them.
+TEST(RetentionState, TrimKeepsEntriesOfLiveCheckpoint) {
     RetentionFixture fixture;
     fixture.append_records(3);
-    uint64_t id = fixture.put_checkpoint(3);  // ends the archive of four entries
-    EXPECT_EQ(fixture.state.archives().open_first(), Index{5});
+    uint64_t id = fixture.put_checkpoint(3);                     // ends the archive of four entries
+    EXPECT_EQ(fixture.state.archives().open_first(), Index{5});  // ends the four-entry archive
     fixture.append_records(3);
     fixture(fixture.log.trim(4));
     EXPECT_EQ(fixture.state.first_index(), Index{id});
-    fixture(fixture.log.trim(5));  // drops it
+    fixture(fixture.log.trim(5));  // drops the checkpoint
     EXPECT_EQ(fixture.state.first_index(), Index{5});
 }
 
-/// Batches as somebody would count them who doesn't know of archives.
+/// A reference model that tracks individual batches and ignores archives.
 struct BatchModel {
     struct Batch {
         uint64_t lsn, records, bytes, time_ms;
@@ -268,7 +269,8 @@ struct BatchModel {
             if (batch.lsn >= lsn) bytes += batch.bytes;
         return bytes;
     }
-    /// No bound lets go of what is at or above; `slack`: bytes that a bound in bytes may keep besides.
+    /// Returns the lowest LSN that `policy` must keep. `slack` is the number of extra bytes that the byte
+    /// limit may keep.
     uint64_t trim_bound(const RetentionPolicy& policy, uint64_t end, uint64_t now_ms,
                         uint64_t slack = 0) const {
         uint64_t bound = policy.records != 0 && end > policy.records ? end - policy.records : 1, newer = 0;
@@ -286,9 +288,9 @@ struct BatchModel {
     }
 };
 
-// An operator who sets a bound relies on it. A trim that was wanted by an older policy, checkpoints larger
-// than the bound, and holds that end by their limit are among it.
-TEST(RetentionInfo, ABoundKeepsAtLeastWhatItSaysAndNotMuchMore) {
+// The random histories include trims computed from an older policy, checkpoints larger than the limit, and
+// holds that exceed their own limit.
+TEST(RetentionState, PolicyKeepsAtLeastItsLimitAndLittleMore) {
     uint64_t by_bytes = 0, by_age = 0, by_records = 0, late = 0, held = 0, holds_exceeded = 0;
     for (uint64_t seed = 1; seed <= 60; ++seed) {
         Random random(seed);
@@ -332,7 +334,7 @@ TEST(RetentionInfo, ABoundKeepsAtLeastWhatItSaysAndNotMuchMore) {
                     apply(state, entry);
                 }
             }
-            // As the leader does it; now and then from what it knew before the last entry.
+            // Trim as the leader does, sometimes with a target computed before the last entry.
             const bool stale = random.below(4) == 0;
             const TrimTarget trim = stale ? before : due();
             const uint64_t bound =
@@ -356,7 +358,7 @@ TEST(RetentionInfo, ABoundKeepsAtLeastWhatItSaysAndNotMuchMore) {
             by_age += trim.reason == TrimReason::age;
             by_records += trim.reason == TrimReason::records;
             if (stale || !effects.floor.cursor.empty()) continue;
-            // What is far older does go.
+            // Records well outside the limit must be trimmed.
             ASSERT_GE(now_first,
                       model.trim_bound(state.retention().policy(), raw(log.end.lsn_next), log.now_ms, slack))
                 << "seed " << seed << ", step " << i;
@@ -365,7 +367,7 @@ TEST(RetentionInfo, ABoundKeepsAtLeastWhatItSaysAndNotMuchMore) {
     for (uint64_t count : {by_bytes, by_age, by_records, late, held, holds_exceeded}) EXPECT_GT(count, 20u);
 }
 
-/// Everything there ever was.
+/// A reference model that keeps every entry ever appended.
 struct EntryModel {
     struct Entry {
         uint64_t index, lsn_first, records, checkpoint_id;
@@ -383,7 +385,7 @@ struct EntryModel {
     }
 };
 
-TEST(RetentionInfo, NoEntryThatSomebodyMayWantIsFreed) {
+TEST(RetentionState, NeverFreesEntryThatIsStillNeeded) {
     uint64_t trims = 0, freed = 0, completed = 0, held = 0, dropped = 0;
     for (uint64_t seed = 1; seed <= 40; ++seed) {
         Random random(seed);

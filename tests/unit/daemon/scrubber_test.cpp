@@ -1,5 +1,5 @@
-// What a member says when it has read back its files: each damage with its true file and entries, and nothing
-// about files that merely went away while it read.
+// Tests the results of scrubbing and verification. Each corruption must be reported with the correct file and
+// entries, and files that the member removes during the read must not be reported.
 #include <gtest/gtest.h>
 
 #include "base/checksum.h"
@@ -26,7 +26,7 @@ pb::VerifyProgress verify_to_end(NodeHarness& harness, uint64_t from_lsn = 0, ui
     return report;
 }
 
-/// A follower with several segments. Entry N holds record N, and is on disk only: nothing repairs it.
+/// A follower with several segments. Entry N holds record N and exists only on disk, so it is never repaired.
 struct ScrubbedLog {
     ObservedHarness harness;
     FakeLeader leader{harness};
@@ -66,7 +66,7 @@ struct ScrubbedLog {
         const FileLocation location = locate(entry);
         ASSERT_TRUE(harness.storage.flip_bit(location.path, location.offset + byte, 3));
     }
-    /// The leader's entries up to `keep`, and another one behind them.
+    /// Returns a log that continues the leader's entry `keep` with a different entry.
     ScriptedLog log_diverging_after(uint64_t keep, Term term) const {
         ScriptedLog other(*leader.log.buffer.point_at(Index{keep}));
         other.append(std::string(record.size(), 'b'), term);
@@ -74,9 +74,9 @@ struct ScrubbedLog {
     }
 };
 
-// Behind a damaged header nothing of a small segment can be found. The next segment must be read from its
-// first entry on, and the log's last damage must have an end.
-TEST(ReadBack, DamageIsNamedFromItsFirstEntryToItsLast) {
+// In a small segment, no entry after a corrupt header can be located. The scan must resume at the first entry
+// of the next segment, and a corrupt range in the last segment must have an end.
+TEST(Scrubber, ReportsFirstAndLastEntryOfCorruptRange) {
     for (uint64_t entry : {1, 2, 3, 14, 16, 37, 40}) {
         SCOPED_TRACE(entry);
         ScrubbedLog log;
@@ -92,8 +92,8 @@ TEST(ReadBack, DamageIsNamedFromItsFirstEntryToItsLast) {
     }
 }
 
-// The log's first segment was blamed for it, and got an alarm that no repair would end.
-TEST(ReadBack, DamageInTheFirstRecordAskedForIsNamedWhereItIs) {
+// Regression test: the first segment used to be reported instead, with an alarm that no repair could clear.
+TEST(Scrubber, ReportsCorrectFileWhenFirstRequestedRecordIsCorrupt) {
     ScrubbedLog log;
     log.corrupt_entry(2);
     log.corrupt_entry(30);
@@ -105,15 +105,15 @@ TEST(ReadBack, DamageInTheFirstRecordAskedForIsNamedWhereItIs) {
     EXPECT_FALSE(log.harness.has_alarm("damaged " + log.file_of(1)));
 }
 
-// It was taken for one that the member had let go: the rest of the log wasn't read, and all was said to be
-// well.
-TEST(ReadBack, ASegmentThatSomebodyRemovedIsDamage) {
+// Regression test: the segment used to be treated as compacted, so the rest of the log was skipped and the
+// verification succeeded.
+TEST(Scrubber, ReportsMissingSegmentAsCorruption) {
     for (uint64_t from_lsn : {0, 20}) {
         SCOPED_TRACE(from_lsn);
         ScrubbedLog log;
         const std::string file = log.file_of(20);
         const uint64_t last = log.last_in_file_of(20);
-        if (from_lsn != 0) log.corrupt_entry(2);  // not asked for
+        if (from_lsn != 0) log.corrupt_entry(2);  // before the requested range
         log.corrupt_entry(38);
         ASSERT_EQ(SimFiles(log.harness.storage).remove("/data/" + file).error, 0);
         const pb::VerifyProgress report = verify_to_end(log.harness, from_lsn);
@@ -125,8 +125,8 @@ TEST(ReadBack, ASegmentThatSomebodyRemovedIsDamage) {
     }
 }
 
-// As after a write that the disk lost: each entry has its checksums, but they aren't of one log.
-TEST(ReadBack, AnEntryOfAnotherHistoryAtTheEndOfASegmentIsFound) {
+// As after a lost write, each entry has valid checksums, but the entries do not form one chain.
+TEST(Scrubber, DetectsDivergentEntryAtSegmentEnd) {
     ScrubbedLog log;
     const Index last{log.last_in_file_of(1)};
     const ScrubbedLog::FileLocation location = log.locate(raw(last));
@@ -137,8 +137,9 @@ TEST(ReadBack, AnEntryOfAnotherHistoryAtTheEndOfASegmentIsFound) {
     EXPECT_EQ(report.corruptions(0).first(), raw(last) + 1);
 }
 
-// The answer must fit into a frame however bad the disk is, and the last damage named mustn't grow by others.
-TEST(ReadBack, OnlyTheFirst64DamagesAreNamed) {
+// The response must fit in a frame however bad the disk is, and later corruptions must not extend the last
+// reported range.
+TEST(Scrubber, ReportsOnlyFirst64Corruptions) {
     ScrubbedLog log(140, 100);
     for (uint64_t entry = 1; entry < 140; entry += 2) log.corrupt_entry(entry);
     const pb::VerifyProgress report = verify_to_end(log.harness);
@@ -148,8 +149,8 @@ TEST(ReadBack, OnlyTheFirst64DamagesAreNamed) {
     EXPECT_EQ(report.entries(), 70u);
 }
 
-// The segments were read already when a new leader replaces the end of the log.
-TEST(ReadBack, OfDamageThatWasFoundOnlyWhatIsReplacedIsForgotten) {
+// The segments have already been read when a new leader replaces the end of the log.
+TEST(Scrubber, TruncationDiscardsOnlyCorruptionsInReplacedEntries) {
     ScrubbedLog log;
     log.leader.commit = Index{10};
     log.leader.send(Index{41}, Index{40});
@@ -169,8 +170,8 @@ TEST(ReadBack, OfDamageThatWasFoundOnlyWhatIsReplacedIsForgotten) {
     EXPECT_TRUE(report.corruptions(0).file().starts_with("snapshot/"));
 }
 
-// Such a member is linked, but can't be dialed.
-TEST(ReadBack, WhatIsDamagedIsAskedOnlyOfMembersWithAnAddress) {
+// Member 9 is linked but has no address to dial.
+TEST(Scrubber, RepairDialsOnlyMembersWithAddress) {
     ScrubbedLog log;
     log.harness.add_peer(9);
     for (uint64_t id : {2, 3}) log.harness.disconnect(log.harness.peer(id));
@@ -181,8 +182,8 @@ TEST(ReadBack, WhatIsDamagedIsAskedOnlyOfMembersWithAnAddress) {
     for (const NodeHarness::Dial& dial : log.harness.dials) EXPECT_NE(dial.address, "");
 }
 
-/// A leader with four archives, and segments that hold the same entries.
-struct ReadBackArchives : testing::Test {
+/// A leader with four archives and with segments that hold the same entries.
+struct ScrubberArchivesTest : testing::Test {
     ObservedHarness harness;
     std::vector<snapshot::ArchiveInfo> archives;
 
@@ -201,11 +202,11 @@ struct ReadBackArchives : testing::Test {
         harness.options.settings.log.scrub_rate = rate;
         harness.mutable_node().reload(harness.options.settings);
     }
-    /// Some part of the path of each kind of file.
+    /// Returns a path substring for each kind of file: archive, segment and state.
     std::vector<std::string> file_patterns() const {
         return {archives[1].name(), ".wal", harness.node().snapshot()->state.name};
     }
-    /// Whenever the newest state is to be read, `times` in a row, a newer one takes its place.
+    /// Replaces the latest state file with a newer one just before it is opened, `times` times in a row.
     void supersede_state(int times) {
         if (times == 0) return;
         const std::string name = harness.node().snapshot()->state.name;
@@ -221,7 +222,7 @@ struct ReadBackArchives : testing::Test {
     }
 };
 
-TEST_F(ReadBackArchives, WhatHoldsOnlyEarlierRecordsIsLeftOut) {
+TEST_F(ScrubberArchivesTest, SkipsFilesBeforeStartLsn) {
     const pb::VerifyProgress later = verify_to_end(harness, raw(archives[2].before.lsn_next));
     EXPECT_EQ(later.archives(), 2u);
     EXPECT_EQ(later.entries(), 2 * (archives[3].last() - archives[2].before.index));
@@ -230,23 +231,23 @@ TEST_F(ReadBackArchives, WhatHoldsOnlyEarlierRecordsIsLeftOut) {
     EXPECT_EQ(none.corruptions_size(), 0);
 }
 
-// Somebody copied files back under the wrong names. Each of them is whole.
-TEST_F(ReadBackArchives, AnArchiveInThePlaceOfAnotherIsDamage) {
+// Simulates intact files that were copied back under the wrong names.
+TEST_F(ScrubberArchivesTest, ReportsMisnamedArchiveAsCorruption) {
     ASSERT_EQ(
         SimFiles(harness.storage).rename(path_of(archives[2].name()), path_of(archives[1].name())).error, 0);
     const pb::VerifyProgress report = verify_to_end(harness);
-    ASSERT_EQ(report.corruptions_size(), 2) << "the other one is missing";
+    ASSERT_EQ(report.corruptions_size(), 2) << "the renamed archive must be reported as missing";
     EXPECT_EQ(report.corruptions(0).file(), "snapshot/" + archives[1].name());
-    EXPECT_NE(report.corruptions(0).message().find("not the archive"), std::string::npos)
+    EXPECT_NE(report.corruptions(0).message().find("does not match the snapshot manifest"), std::string::npos)
         << report.corruptions(0).message();
 }
 
-// The hash was wrong from the beginning, in the file and in the manifest. No other member would take the
+// The file and the manifest have had the same wrong hash from the start. No other member would accept the
 // file.
-TEST_F(ReadBackArchives, AnArchiveWithoutItsHashIsDamage) {
+TEST_F(ScrubberArchivesTest, ReportsHashMismatchAsCorruption) {
     snapshot::SnapshotManifest manifest = *harness.node().snapshot();
     ++manifest.revision;
-    manifest.archives[1].hash.back() ^= 1;  // not a part of its name
+    manifest.archives[1].hash.back() ^= 1;  // this byte is not part of the file name
     const std::string path = path_of(archives[1].name());
     std::vector<std::byte> file = harness.storage.visible_bytes(path);
     snapshot::ArchiveFooter footer{};
@@ -261,12 +262,12 @@ TEST_F(ReadBackArchives, AnArchiveWithoutItsHashIsDamage) {
     harness.start();
     const pb::VerifyProgress report = verify_to_end(harness);
     ASSERT_EQ(report.corruptions_size(), 1);
-    EXPECT_NE(report.corruptions(0).message().find("its hash"), std::string::npos)
+    EXPECT_NE(report.corruptions(0).message().find("content hash mismatch"), std::string::npos)
         << report.corruptions(0).message();
     EXPECT_EQ(report.corruptions(0).first(), raw(archives[1].first()));
 }
 
-TEST_F(ReadBackArchives, AnArchiveThatIsTrimmedMeanwhileIsNoDamage) {
+TEST_F(ScrubberArchivesTest, IgnoresArchiveTrimmedDuringRead) {
     harness.before_opening(
         archives[0].name(),
         [&] {
@@ -280,8 +281,8 @@ TEST_F(ReadBackArchives, AnArchiveThatIsTrimmedMeanwhileIsNoDamage) {
     EXPECT_TRUE(harness.was_opened());
 }
 
-// Where snapshots come faster than a state is read, the run must end all the same.
-TEST_F(ReadBackArchives, AStateThatIsSupersededMeanwhileIsNoDamage) {
+// The run must finish even if snapshots are taken faster than a state file can be read.
+TEST_F(ScrubberArchivesTest, IgnoresStateFileSupersededDuringRead) {
     supersede_state(2);
     const pb::VerifyProgress newest = verify_to_end(harness);
     EXPECT_EQ(newest.corruptions_size(), 0);
@@ -292,13 +293,13 @@ TEST_F(ReadBackArchives, AStateThatIsSupersededMeanwhileIsNoDamage) {
     EXPECT_EQ(none.state_index(), 0u);
 }
 
-// What the scrub was reading comes back later. It must neither count for the new run nor end it.
-TEST_F(ReadBackArchives, AScrubMakesWayWhateverItIsReading) {
+// The scrub's pending read completes later. It must neither count toward the verification nor end it.
+TEST_F(ScrubberArchivesTest, VerificationPreemptsScrubOfAnyFile) {
     uint64_t run_id = 0;
     set_scrub_rate(1u << 20);
     for (const std::string& pattern : file_patterns()) {
         SCOPED_TRACE(pattern);
-        harness.start();  // a scrub begins soon after it
+        harness.start();  // a scrub begins soon after startup
         harness.before_opening(pattern, [&] { harness.rpc(make_verify_request(0, ++run_id)); });
         ASSERT_TRUE(harness.run_until([&] { return harness.was_opened(); }));
         const pb::VerifyProgress report = verify_to_end(harness, 0, run_id);
@@ -307,11 +308,11 @@ TEST_F(ReadBackArchives, AScrubMakesWayWhateverItIsReading) {
     }
 }
 
-// The rate 0 comes with a reload, at any moment: here just before a piece is paced.
-TEST_F(ReadBackArchives, AScrubSlowsDownBesideABusyLogAndGoesOn) {
+TEST_F(ScrubberArchivesTest, ScrubSlowsDownButContinuesUnderLoad) {
     constexpr uint64_t kRate = 4000;
     harness.disk.sync_latency = milliseconds(10);
-    // From the second archive's end to the third's: the pause is for the bytes of the second.
+    // Measures from the end of the second archive to the end of the third. That pause pays for the bytes of
+    // the second.
     const auto slowdown_with = [&](int appends_per_sync) {
         set_scrub_rate(0);
         harness.start();
@@ -334,7 +335,8 @@ TEST_F(ReadBackArchives, AScrubSlowsDownBesideABusyLogAndGoesOn) {
     EXPECT_NEAR(slowdown_with(2), 7.5, 1);
 }
 
-TEST_F(ReadBackArchives, AScrubEndsWhenItIsTurnedOff) {
+// A reload can set the rate to 0 at any time, here just before the pause after a read is computed.
+TEST_F(ScrubberArchivesTest, ScrubStopsWhenDisabled) {
     set_scrub_rate(1u << 20);
     harness.before_opening(archives[1].name(), [&] { set_scrub_rate(0); });
     harness.run_for(seconds(2));
@@ -342,8 +344,8 @@ TEST_F(ReadBackArchives, AScrubEndsWhenItIsTurnedOff) {
     EXPECT_EQ(harness.counter("scrub_passes"), 0u);
 }
 
-// Two reads at a time would be taken for each other.
-TEST_F(ReadBackArchives, AScrubThatIsTurnedOffAndOnWaitsForItsLastRead) {
+// The results of two concurrent reads could be confused.
+TEST_F(ScrubberArchivesTest, ReenabledScrubWaitsForPendingRead) {
     set_scrub_rate(1u << 20);
     harness.before_opening(archives[0].name(), [&] {
         for (uint64_t rate : {0, 1 << 20}) {

@@ -1,5 +1,5 @@
-// A member that reads back what it has while a new leader replaces the end of its log: what was replaced is
-// no damage, and what was damaged before it was replaced isn't there any more.
+// Tests verification while a new leader replaces the end of the log. Replaced entries must not be reported as
+// corrupt, even if they were corrupt before they were replaced.
 #include <gtest/gtest.h>
 
 #include "proto/control.pb.h"
@@ -9,7 +9,7 @@
 namespace raftd::sim {
 namespace {
 
-/// A member whose log, of which it knows nothing to be committed, is more than one piece to read.
+/// A follower whose log is entirely uncommitted and takes several reads to verify.
 struct ActiveVerification {
     static constexpr uint64_t kEntries = 48, kEntryBytes = 100u << 10;
     NodeHarness harness;
@@ -30,10 +30,10 @@ struct ActiveVerification {
         request.mutable_verify()->set_run(7);
         return harness.rpc(request).verify_progress();
     }
-    /// Begins, and stops where some of it was read.
+    /// Starts the verification and returns when part of the log has been read.
     void begin() {
         ASSERT_FALSE(poll().done());
-        harness.run_for(milliseconds(10));  // a piece of 2 MiB; the next one comes 30 ms later
+        harness.run_for(milliseconds(10));  // one 2 MiB read; the next follows 30 ms later
         ASSERT_GE(poll().entries(), 12u);
         ASSERT_LT(poll().entries(), 18u);
     }
@@ -48,7 +48,7 @@ struct ActiveVerification {
             ADD_FAILURE() << corruption.file() << " " << corruption.first() << ": " << corruption.message();
         return report;
     }
-    /// Entries behind `keep` become others, of a newer term.
+    /// Replaces the entries after `keep` with entries of a newer term.
     void replace_after(Index keep) {
         ScriptedLog other_log(snapshot::genesis_point(harness.genesis));
         for (Index at{1}; at <= keep; at = at + 1)
@@ -60,20 +60,21 @@ struct ActiveVerification {
     }
 };
 
-TEST(Verifier, WhatANewLeaderReplacesMeanwhileIsNoDamage) {
+TEST(ScrubberTruncation, ReplacedEntriesAreNotReportedAsCorrupt) {
     for (uint64_t keep : {2, 10, 15, 16, 17, 30, 47}) {
         SCOPED_TRACE(keep);
         ActiveVerification scrub;
         scrub.begin();
         scrub.replace_after(Index{keep});
         EXPECT_GE(scrub.finish().entries(), ActiveVerification::kEntries)
-            << "all of what is there now was read";
+            << "the entire new log must be read";
         EXPECT_EQ(scrub.harness.node().core().status().commit, Index{});
     }
 }
 
-// The end of the log rots and is replaced, both while it is read: nothing of it is left.
-TEST(Verifier, DamageInWhatWasReplacedIsGone) {
+// The corrupt end of the log is replaced during the verification, so neither a report nor an alarm may
+// remain.
+TEST(ScrubberTruncation, ReplacingCorruptEntriesClearsReportAndAlarm) {
     ActiveVerification scrub;
     int error = 0;
     const std::vector<std::string> segments = scrub.harness.storage.list("/data/wal", error);
@@ -88,8 +89,8 @@ TEST(Verifier, DamageInWhatWasReplacedIsGone) {
     EXPECT_EQ(scrub.harness.node().dump().find("alarm=damaged"), std::string::npos);
 }
 
-// Otherwise it would name a file that isn't there, until the next scrub.
-TEST(Verifier, TheAlarmOfASegmentEndsWhenASnapshotLetsItGo) {
+// Otherwise the alarm would name a nonexistent file until the next scrub.
+TEST(ScrubberTruncation, CompactingCorruptSegmentClearsAlarm) {
     ObservedHarness harness;
     harness.options.settings.log.scrub_rate = 0;
     harness.options.settings.snapshot.wal_keep_bytes = 0;

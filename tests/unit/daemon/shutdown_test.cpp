@@ -1,5 +1,4 @@
-// A graceful stop in whole simulated clusters: the leader hands over first, and clients that append notice
-// nothing.
+// Tests graceful shutdown. The leader transfers leadership first, so that no append fails.
 #include <gtest/gtest.h>
 
 #include "tests/support/sim_fixture.h"
@@ -22,16 +21,17 @@ struct ShutdownTest : SimFixture, testing::Test {
     }
 };
 
-TEST_F(ShutdownTest, AStoppedLeaderHandsOverAndNoAppendFails) {
+TEST_F(ShutdownTest, LeaderTransfersLeadershipWithoutFailedAppends) {
     for (int round = 0; round < 10; ++round) {
         uint32_t old_leader = leader();
         ASSERT_NE(old_leader, 0u);
         Instant stop_time = kernel.now();
         cluster.stop(old_leader);
         run_until([&] { return !cluster.is_up(old_leader); });
-        // A heartbeat of listening, the transfer, a heartbeat of silence; an election would take T or more.
+        // Shutdown takes the transfer plus one heartbeat interval before and after. An election would take at
+        // least an election timeout.
         EXPECT_LT((kernel.now() - stop_time).ns, cluster.election_timeout().ns);
-        EXPECT_NE(leader(), 0u) << "nobody leads when the old leader has gone";
+        EXPECT_NE(leader(), 0u) << "no leader after the old leader exited";
         uint64_t before = writer->acked();
         run_until([&] { return writer->acked() > before + 50; });
         cluster.start(old_leader);
@@ -42,7 +42,7 @@ TEST_F(ShutdownTest, AStoppedLeaderHandsOverAndNoAppendFails) {
     EXPECT_EQ(coverage[CoveragePoint::append_unknown], 0u);
 }
 
-TEST_F(ShutdownTest, AllStoppedAtOnceHandNothingOver) {
+TEST_F(ShutdownTest, StoppingAllMembersSkipsTransfer) {
     Term term = cluster.node(leader())->core().term();
     writer->set_appending(false);
     run_until([&] { return writer->outstanding() == 0; });
@@ -55,11 +55,11 @@ TEST_F(ShutdownTest, AllStoppedAtOnceHandNothingOver) {
         }
         return !cluster.is_up(1) && !cluster.is_up(2) && !cluster.is_up(3);
     });
-    EXPECT_LT((kernel.now() - stop_time).ns, seconds(1).ns) << "nobody is there to wait for";
+    EXPECT_LT((kernel.now() - stop_time).ns, seconds(1).ns) << "there is no successor to wait for";
 }
 
-// Leadership was on its way to a member that has just died: that says nothing against the others.
-TEST(Leaving, AHandOverUnderWayToADeadMemberIsntTheLast) {
+// The target of the transfer in progress has just died, but another member can still take over.
+TEST(ShutdownTransfer, TriesAnotherMemberWhenTargetIsDead) {
     NodeHarness harness;
     harness.start();
     ASSERT_TRUE(harness.wait_for_leadership());
@@ -78,8 +78,8 @@ TEST(Leaving, AHandOverUnderWayToADeadMemberIsntTheLast) {
     EXPECT_TRUE(received_timeout_now(3));
 }
 
-/// n1 leads. The others, which the test plays, never take over by themselves.
-struct LeavingLeader : testing::Test {
+/// n1 is the leader. The fake peers never start an election.
+struct LeaderShutdownTest : testing::Test {
     ObservedHarness harness;
 
     void lead() {
@@ -101,7 +101,7 @@ struct LeavingLeader : testing::Test {
         ASSERT_TRUE(
             harness.run_until([&] { return harness.node().core().status().transfer_to == NodeId{id}; }));
     }
-    /// Asks it to stop, and n2 takes over.
+    /// Requests a shutdown of n1 and lets n2 take over.
     void stop_and_transfer() {
         harness.stop();
         ASSERT_TRUE(harness.run_until([&] { return received_timeout_now(2); }));
@@ -110,7 +110,7 @@ struct LeavingLeader : testing::Test {
         ASSERT_FALSE(harness.is_leader());
     }
     void fill_disk() { harness.storage.set_free_bytes(harness.options.settings.log.disk_free_min / 2); }
-    /// n1 is the only voter. n2 is a learner, and n3 was removed but is still being told so.
+    /// Makes n1 the only voter. n2 becomes a learner, and n3 is removed but has not acknowledged its removal.
     void become_only_voter() {
         ASSERT_TRUE(harness.rpc(harness.change_members_request({1}, {2, 3})).has_member_list());
         harness.run_for(milliseconds(200));
@@ -120,9 +120,9 @@ struct LeavingLeader : testing::Test {
     }
 };
 
-// The end of an earlier transfer was taken for that of the one under way, and the leader left without a
-// successor.
-TEST_F(LeavingLeader, AnEarlierTransferSaysNothingAboutTheOneUnderWay) {
+// Regression test: the end of an earlier transfer was mistaken for the end of the current transfer, and the
+// leader exited without a successor.
+TEST_F(LeaderShutdownTest, EarlierTransferDoesNotEndCurrentTransfer) {
     lead();
     transfer_to(2);
     ASSERT_TRUE(harness.run_until([&] { return harness.node().core().status().transfer_to == NodeId{}; }));
@@ -131,7 +131,7 @@ TEST_F(LeavingLeader, AnEarlierTransferSaysNothingAboutTheOneUnderWay) {
     EXPECT_FALSE(stops_within(milliseconds(500)));
 }
 
-TEST_F(LeavingLeader, ItDoesNotWaitForASuccessorWhoseLinkHasEnded) {
+TEST_F(LeaderShutdownTest, DoesNotWaitForDisconnectedSuccessor) {
     lead();
     harness.stop();
     ASSERT_TRUE(harness.run_until([&] { return received_timeout_now(2); }));
@@ -139,8 +139,8 @@ TEST_F(LeavingLeader, ItDoesNotWaitForASuccessorWhoseLinkHasEnded) {
     EXPECT_TRUE(stops_within(milliseconds(200)));
 }
 
-// It has handed nothing over, so it doesn't wait for its clients to fall silent.
-TEST_F(LeavingLeader, DeposedBeforeItHasAskedAnybodyItStopsAtOnce) {
+// n1 has not transferred leadership, so it does not wait for its clients to become idle.
+TEST_F(LeaderShutdownTest, StopsImmediatelyIfDeposedBeforeTransfer) {
     lead();
     harness.stop();
     harness.send_append_as(harness.peer(2), {harness.node().core().term() + 1, {}, Index{}, Index{}, 1}, 0,
@@ -149,8 +149,8 @@ TEST_F(LeavingLeader, DeposedBeforeItHasAskedAnybodyItStopsAtOnce) {
     EXPECT_FALSE(received_timeout_now(2) || received_timeout_now(3));
 }
 
-// One election timeout is for all of them together.
-TEST_F(LeavingLeader, ItDoesNotWaitForOneSuccessorAfterTheOther) {
+// All transfer attempts share one election timeout.
+TEST_F(LeaderShutdownTest, TransferAttemptsShareOneTimeout) {
     lead();
     transfer_to(2);
     harness.run_for(milliseconds(500));
@@ -159,9 +159,9 @@ TEST_F(LeavingLeader, ItDoesNotWaitForOneSuccessorAfterTheOther) {
     EXPECT_TRUE(received_timeout_now(3));
 }
 
-// The core hands over by itself here. When it turned to another member, the leader left before it had told
-// that one.
-TEST_F(LeavingLeader, ItFollowsAHandOverForAFullDiskThatTurnsToAnother) {
+// Regression test: with a full disk, the core starts the transfer itself. When the core switched to another
+// target, the leader exited before sending TimeoutNow to that target.
+TEST_F(LeaderShutdownTest, FollowsFullDiskTransferToNewTarget) {
     lead();
     fill_disk();
     ASSERT_TRUE(harness.run_until([&] { return received_timeout_now(2); }));
@@ -172,16 +172,16 @@ TEST_F(LeavingLeader, ItFollowsAHandOverForAFullDiskThatTurnsToAnother) {
     EXPECT_TRUE(received_timeout_now(3));
 }
 
-// With a successor in sight it would first listen for a heartbeat.
-TEST_F(LeavingLeader, OnlyAVoterIsASuccessor) {
+// If there were a possible successor, n1 would first wait for one heartbeat interval.
+TEST_F(LeaderShutdownTest, OnlyVotersAreSuccessors) {
     lead();
     become_only_voter();
     harness.stop();
     EXPECT_TRUE(stops_within(milliseconds(50)));
 }
 
-// Else nobody would lead, and nobody could free space.
-TEST_F(LeavingLeader, WithAFullDiskItMakesWayOnlyForAVoter) {
+// Otherwise the cluster would have no leader, and no client could free space.
+TEST_F(LeaderShutdownTest, FullDiskTransfersOnlyToVoter) {
     lead();
     become_only_voter();
     fill_disk();
@@ -192,7 +192,7 @@ TEST_F(LeavingLeader, WithAFullDiskItMakesWayOnlyForAVoter) {
     EXPECT_NE(harness.append_and_wait(AppendDraft::of({"a"})).code, proto::AppendCode::committed);
 }
 
-TEST_F(LeavingLeader, NeitherASilentMemberNorOneThatLostEntriesIsASuccessor) {
+TEST_F(LeaderShutdownTest, SilentOrRegressedMemberIsNotSuccessor) {
     harness.peer(3).mute = true;
     lead();
     harness.peer(2).intercept = [&](NodeHarness::FakePeer& peer, const NodeHarness::SentFrame&,
@@ -207,7 +207,7 @@ TEST_F(LeavingLeader, NeitherASilentMemberNorOneThatLostEntriesIsASuccessor) {
     EXPECT_TRUE(stops_within(milliseconds(50)));
 }
 
-TEST_F(LeavingLeader, AClientThatNeverFallsSilentDoesNotHoldTheStopUp) {
+TEST_F(LeaderShutdownTest, BusyClientDoesNotBlockShutdown) {
     lead();
     stop_and_transfer();
     for (int i = 0; i < 140 && !harness.node().is_stopped(); ++i) {
@@ -217,8 +217,8 @@ TEST_F(LeavingLeader, AClientThatNeverFallsSilentDoesNotHoldTheStopUp) {
     EXPECT_TRUE(harness.node().is_stopped());
 }
 
-// It took turn after turn without a pause, until the disk answered or its time was over.
-TEST_F(LeavingLeader, ItSleepsWhileItWaitsForItsDisk) {
+// Regression test: n1 used to busy-loop until the disk responded or the shutdown timed out.
+TEST_F(LeaderShutdownTest, DoesNotBusyLoopWhileDiskHangs) {
     lead();
     harness.append_records(1);
     harness.disk.hung_until = harness.kernel.now() + seconds(60);
@@ -227,7 +227,7 @@ TEST_F(LeavingLeader, ItSleepsWhileItWaitsForItsDisk) {
     EXPECT_TRUE(harness.node().is_stopped());
 }
 
-TEST_F(LeavingLeader, AskedTwiceItStopsAtOnce) {
+TEST_F(LeaderShutdownTest, SecondStopRequestStopsImmediately) {
     lead();
     harness.stop();
     ASSERT_FALSE(harness.node().is_stopped());
@@ -237,8 +237,8 @@ TEST_F(LeavingLeader, AskedTwiceItStopsAtOnce) {
     EXPECT_FALSE(received_timeout_now(2));
 }
 
-// Its successor dies in the middle of the transfer: the stop ends all the same, and another is elected.
-TEST_F(ShutdownTest, ADeadSuccessorDoesNotHoldTheStopUp) {
+// The successor hangs during the transfer. The shutdown must still finish, and a new leader must be elected.
+TEST_F(ShutdownTest, DeadSuccessorDoesNotBlockShutdown) {
     uint32_t old_leader = leader();
     for (uint32_t i = 1; i <= cluster.count(); ++i)
         if (i != old_leader) cluster.set_paused(i, true);

@@ -1,5 +1,5 @@
-// The files of a member's snapshot, while they are given to others, repaired and replaced all at once, on a
-// disk that fails now and then.
+// Tests a member's snapshot files while they are concurrently served, repaired and replaced, with injected
+// disk errors.
 #include "daemon/storage/file_server.h"
 #include "tests/support/group_locations.h"
 #include "tests/unit/daemon/fake_sources.h"
@@ -11,8 +11,8 @@ std::string archive_name_at(size_t position) {
     return reference_log().snapshots.at(6).manifest.archives.at(position).name();
 }
 
-/// n1 has two archives, and member 3 has come to ask for them.
-struct GivingFiles : testing::Test, FakeSources {
+/// n1 has two archives, and member 3 has opened a file transfer connection.
+struct ServingFilesTest : testing::Test, FakeSources {
     io::ConnId conn{};
 
     void SetUp() override {
@@ -31,7 +31,7 @@ struct GivingFiles : testing::Test, FakeSources {
     }
 };
 
-TEST_F(GivingFiles, OnlyPlainNamesAreOpened) {
+TEST_F(ServingFilesTest, OpensOnlyValidFileNames) {
     put_file("a_b", "plain");
     put_file("a~b", "a copy that an editor has made");
     EXPECT_EQ(fetch_chunk("a_b").bytes, "plain");
@@ -40,8 +40,8 @@ TEST_F(GivingFiles, OnlyPlainNamesAreOpened) {
     EXPECT_EQ(code_of(fetch_chunk("")), proto::FileCode::gone);
 }
 
-// To say `gone` would make the other one believe it, and a wrong alarm would have the file refused to all.
-TEST_F(GivingFiles, ACallThatFailsIsNeitherLossNorDamage) {
+// The requester would trust `gone`, and a false alarm would make n1 refuse the file to every member.
+TEST_F(ServingFilesTest, IoErrorIsNotReportedAsGoneOrCorrupt) {
     for (const std::string& name : {std::string(), archive_name_at(0), node().snapshot()->state.name,
                                     daemon::range_name(reference.end(1), reference.end(1))})
         for (const bool short_read : {false, true}) {
@@ -54,7 +54,8 @@ TEST_F(GivingFiles, ACallThatFailsIsNeitherLossNorDamage) {
                         return DiskFault{};
                     if (call.op == DiskOp::open) return DiskFault{EMFILE};
                     const bool is_state_file =
-                        name == node().snapshot()->state.name;  // which no other reader looks at
+                        name ==
+                        node().snapshot()->state.name;  // the only file that is served without decoding
                     return short_read && is_state_file ? DiskFault{.bytes_max = 1}
                                                        : DiskFault{name.starts_with("entries") ? 0 : EIO};
                 };
@@ -67,8 +68,8 @@ TEST_F(GivingFiles, ACallThatFailsIsNeitherLossNorDamage) {
         }
 }
 
-// No archive can stand in for its segment.
-TEST_F(GivingFiles, ANewEntryThatCantBeReadIsNotGone) {
+// The entry is in no archive yet, so its segment is the only source.
+TEST_F(ServingFilesTest, UnreadableUnarchivedEntryIsNotReportedAsGone) {
     const Index newest = reference.end(2) + 1;
     feed(newest);
     harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
@@ -79,7 +80,7 @@ TEST_F(GivingFiles, ANewEntryThatCantBeReadIsNotGone) {
     EXPECT_EQ(fetch_chunk(daemon::range_name(newest, newest)).bytes, reference.entries.at(newest));
 }
 
-TEST_F(GivingFiles, NothingIsLeftBehindTheEnd) {
+TEST_F(ServingFilesTest, ReadPastEndReturnsEmptyChunk) {
     for (const std::string& name : {archive_name_at(0), node().snapshot()->state.name})
         for (const uint64_t excess : {0, 1}) {
             const uint64_t size = fetch_chunk(name).bytes.size();
@@ -90,8 +91,8 @@ TEST_F(GivingFiles, NothingIsLeftBehindTheEnd) {
         }
 }
 
-// Otherwise a member that doesn't read could take all memory.
-TEST_F(GivingFiles, AnswersWaitForTheNetworkAndQuestionsAreLimited) {
+// Otherwise a member that does not read its responses could exhaust n1's memory.
+TEST_F(ServingFilesTest, AppliesBackpressureAndLimitsQueuedRequests) {
     interceptor.queued = io::Network::kHighWaterBytes + 1;
     for (size_t i = 0; i < daemon::FileServer::kQueuedRequestsMax; ++i) request_file(conn, "");
     run_for(milliseconds(100));
@@ -104,7 +105,7 @@ TEST_F(GivingFiles, AnswersWaitForTheNetworkAndQuestionsAreLimited) {
     EXPECT_TRUE(harness.closed.contains(conn));
 }
 
-TEST_F(GivingFiles, WhoHasHungUpIsNotAnswered) {
+TEST_F(ServingFilesTest, DoesNotRespondAfterDisconnect) {
     disconnect(harness.connect_bulk(harness.peer(3)));
     interceptor.hold(io::WorkQueue::read);
     request_file(conn, daemon::range_name(reference.end(1), reference.end(1)));
@@ -115,8 +116,8 @@ TEST_F(GivingFiles, WhoHasHungUpIsNotAnswered) {
     EXPECT_EQ(replies.size(), 0u);
 }
 
-// A source can ask on the connection that n1 has dialed, too.
-TEST_F(GivingFiles, AStateIsKeptNoLongerThanTheConnectionThatAskedForIt) {
+// A source can also send requests on a connection that n1 dialed.
+TEST_F(ServingFilesTest, ReleasesStateFileWhenConnectionCloses) {
     harness.storage.flip_bit(path(archive_name_at(0)), 100, 1);
     edit_reply = [&](Reply&) { request_file(accepted.rbegin()->first, node().snapshot()->state.name); };
     verify();
@@ -125,8 +126,8 @@ TEST_F(GivingFiles, AStateIsKeptNoLongerThanTheConnectionThatAskedForIt) {
     EXPECT_EQ(leftovers(), std::vector<std::string>{});
 }
 
-// Nobody would have them, and the alarm would stay.
-TEST(SnapshotFiles, ThoseThatNoSnapshotNeedsAreNotRepaired) {
+// No member would have these files, so the alarm would never clear.
+TEST(SnapshotFiles, DoesNotRepairUnreferencedFiles) {
     FakeSources sources;
     sources.start();
     sources.put_file(archive_name_at(4), "rotten");
@@ -141,7 +142,7 @@ TEST(SnapshotFiles, ThoseThatNoSnapshotNeedsAreNotRepaired) {
     }
 }
 
-/// The first archive of n1 is damaged, and it is about to find out.
+/// Starts n1 with `archives` archives, corrupts the first, and requests it so that n1 detects the corruption.
 void corrupt_first_archive(FakeSources& sources, uint64_t archives) {
     sources.start();
     sources.feed_snapshot(archives);
@@ -150,7 +151,7 @@ void corrupt_first_archive(FakeSources& sources, uint64_t archives) {
 }
 bool is_archive_repaired(FakeSources& sources) { return sources.node().repair_counts().files != 0; }
 
-TEST(SnapshotFiles, TheNextMemberIsAskedWhenOneLetsARepairDown) {
+TEST(SnapshotFiles, RepairTriesNextMemberAfterFailure) {
     using Reply = FakeSources::Reply;
     const std::vector<FakeSources::ReplyEditor> edits{
         [](Reply& reply) { reply.times = 0; },
@@ -168,7 +169,7 @@ TEST(SnapshotFiles, TheNextMemberIsAskedWhenOneLetsARepairDown) {
     }
 }
 
-TEST(SnapshotFiles, AMemberThatIsAwayIsNotAsked) {
+TEST(SnapshotFiles, RepairSkipsDisconnectedMember) {
     FakeSources sources;
     corrupt_first_archive(sources, 2);
     sources.harness.disconnect(sources.harness.peer(2));
@@ -176,7 +177,7 @@ TEST(SnapshotFiles, AMemberThatIsAwayIsNotAsked) {
     EXPECT_EQ(sources.accepted.begin()->second, 3u);
 }
 
-TEST(SnapshotFiles, AMemberThatCantBeDialedHoldsUpNoRepair) {
+TEST(SnapshotFiles, UnreachableMemberDoesNotBlockRepair) {
     FakeSources sources;
     sources.unreachable = 2;
     corrupt_first_archive(sources, 2);
@@ -184,7 +185,7 @@ TEST(SnapshotFiles, AMemberThatCantBeDialedHoldsUpNoRepair) {
     EXPECT_TRUE(is_archive_repaired(sources));
 }
 
-TEST(SnapshotFiles, ARepairOutlivesItsConnection) {
+TEST(SnapshotFiles, RepairCompletesAfterConnectionCloses) {
     for_each_held_job([](FakeSources& sources) { corrupt_first_archive(sources, 2); }, is_archive_repaired,
                       [](FakeSources& sources) {
                           sources.run_for(milliseconds(30));
@@ -196,8 +197,8 @@ TEST(SnapshotFiles, ARepairOutlivesItsConnection) {
                       });
 }
 
-// A trim is how room is made: the file must not come back, under any name.
-TEST(SnapshotFiles, ATrimMayFreeTheFileThatIsBeingRepaired) {
+// A trim frees disk space, so the repair must not bring the file back under any name.
+TEST(SnapshotFiles, TrimCanFreeFileDuringRepair) {
     const auto corrupt_two = [](FakeSources& sources) {
         corrupt_first_archive(sources, 6);
         sources.harness.storage.flip_bit(sources.path(archive_name_at(1)), 100, 1);
@@ -214,8 +215,9 @@ TEST(SnapshotFiles, ATrimMayFreeTheFileThatIsBeingRepaired) {
     });
 }
 
-// A backup announces the size of each file, and the next manifest was made before the repair.
-TEST(SnapshotFiles, ARepairDuringTheNextSnapshotKeepsItsSize) {
+// The next manifest was built before the repair. It must list the new size, because a backup announces file
+// sizes.
+TEST(SnapshotFiles, NextSnapshotRecordsSizeOfRepairedArchive) {
     FakeSources sources;
     SimStorage other_storage;
     SimFiles files(other_storage);
@@ -238,16 +240,16 @@ TEST(SnapshotFiles, ARepairDuringTheNextSnapshotKeepsItsSize) {
     sources.verify();
     ASSERT_TRUE(sources.run_until([&] { return is_archive_repaired(sources); }));
 
-    pb::Request backup;  // its files would be removed under its hands
+    pb::Request backup;  // its files would be removed while it is read
     backup.mutable_begin_backup();
-    EXPECT_EQ(sources.harness.rpc(backup).error().message(), "a newer snapshot is being put in force");
+    EXPECT_EQ(sources.harness.rpc(backup).error().message(), "a newer snapshot is being committed");
     sources.interceptor.release();
     sources.expect_snapshot(2);
     EXPECT_EQ(sources.node().snapshot()->archives.front().file_bytes, size);
 }
 
-// The new file may be packed differently, so its parts wouldn't fit those that the client has.
-TEST(SnapshotFiles, ARepairEndsABackup) {
+// The repaired file may be compressed differently, so its chunks would not match those that the client has.
+TEST(SnapshotFiles, RepairAbortsBackup) {
     FakeSources sources;
     sources.start();
     sources.feed_snapshot(2);
@@ -255,17 +257,17 @@ TEST(SnapshotFiles, ARepairEndsABackup) {
     request.mutable_begin_backup();
     const uint64_t id = sources.harness.rpc(request).backup_started().id();
     pb::ReadBackup& part = *request.mutable_read_backup();
-    part.set_id(id), part.set_file(3), part.set_bytes_max(50);  // of the first archive
+    part.set_id(id), part.set_file(3), part.set_bytes_max(50);  // file 3 is the first archive
     ASSERT_TRUE(sources.harness.rpc(request).has_backup_chunk());
     sources.harness.storage.flip_bit(sources.path(archive_name_at(0)), 100, 1);
     sources.verify();
     ASSERT_TRUE(sources.run_until([&] { return is_archive_repaired(sources); }));
     part.set_offset(50);
-    EXPECT_EQ(sources.harness.rpc(request).error().message(), "an archive was repaired meanwhile");
+    EXPECT_EQ(sources.harness.rpc(request).error().message(), "an archive was repaired during the backup");
     EXPECT_EQ(static_cast<Errc>(sources.harness.rpc(request).error().code()), Errc::not_found);
 }
 
-TEST(SnapshotFiles, OneThatATrimIsRemovingIsNotMissed) {
+TEST(SnapshotFiles, DoesNotRepairArchiveThatTrimIsRemoving) {
     FakeSources sources;
     sources.start();
     sources.feed_snapshot(6);
@@ -273,14 +275,14 @@ TEST(SnapshotFiles, OneThatATrimIsRemovingIsNotMissed) {
     sources.feed(sources.reference.end(6) + 1);
     ASSERT_TRUE(sources.run_until([&] { return sources.interceptor.has_held_job(); }));
     sources.harness.storage.remove(
-        sources.path(archive_name_at(0)));  // as that job does, before n1 hears of its end
+        sources.path(archive_name_at(0)));  // as the job does before n1 sees its completion
     sources.request_file(sources.harness.connect_bulk(sources.harness.peer(3)), archive_name_at(0));
     sources.run_for(milliseconds(100));
     EXPECT_EQ(sources.replies.size(), 1u);
     EXPECT_EQ(sources.dial_count, 0);
 }
 
-TEST(SnapshotFiles, ATrimThatTheDiskRefusesIsTriedOnceASecond) {
+TEST(SnapshotFiles, FailedTrimIsRetriedEverySecond) {
     FakeSources sources;
     sources.start();
     sources.feed_snapshot(6);
@@ -300,8 +302,9 @@ TEST(SnapshotFiles, ATrimThatTheDiskRefusesIsTriedOnceASecond) {
     EXPECT_EQ(sources.leftovers(), std::vector<std::string>{});
 }
 
-// A backup of it would lack archives that its state counts on.
-TEST(SnapshotFiles, ATrimShowsInTheRevisionWhateverThatWas) {
+// The revision must show the trim, because a backup of this snapshot would lack archives that its state
+// lists.
+TEST(SnapshotFiles, RevisionShowsTrimAtRevisionLimit) {
     FakeSources sources;
     sources.start();
     sources.source_snapshot.manifest.revision = snapshot::SnapshotManifest::kRevisionsPerAttempt - 1;
@@ -312,7 +315,7 @@ TEST(SnapshotFiles, ATrimShowsInTheRevisionWhateverThatWas) {
     EXPECT_TRUE(sources.node().snapshot()->has_trimmed_archives(false));
 }
 
-TEST(SnapshotFiles, ALogThatCantBeReadIsArchivedLater) {
+TEST(SnapshotFiles, RetriesArchivingAfterLogReadError) {
     FakeSources sources;
     sources.harness.options.settings.log.buffer_bytes = 4096;
     sources.start();
@@ -328,8 +331,8 @@ TEST(SnapshotFiles, ALogThatCantBeReadIsArchivedLater) {
     EXPECT_FALSE(sources.has_alarm("snapshot"));
 }
 
-// It has closed its connections, and would wait for this one.
-TEST(SnapshotFiles, AMemberThatStopsBeginsNoRepair) {
+// The member has closed its connections, and a new connection would delay the shutdown.
+TEST(SnapshotFiles, StoppingMemberStartsNoRepair) {
     FakeSources sources;
     sources.edit_reply = [](FakeSources::Reply& reply) { reply.refuse(); };
     sources.start();

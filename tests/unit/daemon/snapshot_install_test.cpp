@@ -1,5 +1,5 @@
-// A member that is brought up to date by a snapshot, while its source lies, its disk fails, or its own log
-// and its own snapshots go on. Whatever happens, the snapshot in force is whole, and no file is left behind.
+// Tests snapshot installation while the source sends bad data, the disk fails, or the member's own log and
+// snapshots advance. In every case the current snapshot must be complete and no file may be left behind.
 #include "base/uuid.h"
 #include "tests/unit/daemon/fake_sources.h"
 
@@ -8,7 +8,7 @@ namespace {
 
 using InstallReply = FakeSources::Reply;
 
-/// n1 has this many archives, and is offered the snapshot that has four.
+/// Starts n1 with `local_archives` archives and offers it the snapshot that has four.
 void offer_install(FakeSources& sources, uint64_t local_archives) {
     sources.start();
     sources.feed_snapshot(local_archives);
@@ -24,7 +24,7 @@ void expect_installed(FakeSources& sources, uint64_t archive = 4) {
     EXPECT_FALSE(sources.has_alarm("snapshot"));
 }
 
-/// Why the next try ends.
+/// Waits for the next installation attempt and returns the reason why it failed.
 std::string next_install_error(FakeSources& sources) {
     const int before = sources.dial_count;
     sources.run_until([&] { return sources.dial_count > before; });
@@ -32,17 +32,19 @@ std::string next_install_error(FakeSources& sources) {
     return sources.status().install().why();
 }
 
-TEST(Install, TakesNoPartThatDoesntFit) {
+TEST(SnapshotInstall, RejectsInvalidChunks) {
     const std::vector<std::pair<FakeSources::ReplyEditor, std::string>> edits{
-        {[](InstallReply& reply) { reply.type = proto::FrameType::response; }, "what wasn't asked"},
-        {[](InstallReply& reply) { reply.chunk.size = 8; }, "what wasn't asked"},
+        {[](InstallReply& reply) { reply.type = proto::FrameType::response; }, "unexpected response"},
+        {[](InstallReply& reply) { reply.chunk.size = 8; }, "unexpected response"},
         {[](InstallReply& reply) { reply.times = reply.chunk.offset + 256 < reply.chunk.file_bytes ? 1 : 2; },
-         "what wasn't asked"},
-        {[](InstallReply& reply) { reply.chunk.tag += reply.chunk.offset; }, "parts of different files"},
+         "unexpected response"},
+        {[](InstallReply& reply) { reply.chunk.tag += reply.chunk.offset; }, "chunks of different files"},
         {[](InstallReply& reply) { reply.chunk.file_bytes += reply.chunk.offset; },
-         "parts of different files"},
-        {[](InstallReply& reply) { reply.bytes.clear(), reply.chunk.file_bytes = 0; }, "of another length"},
-        {[](InstallReply& reply) { reply.chunk.file_bytes = 1ull << 60; }, "no such file is as large"}};
+         "chunks of different files"},
+        {[](InstallReply& reply) { reply.bytes.clear(), reply.chunk.file_bytes = 0; },
+         "of unexpected length"},
+        {[](InstallReply& reply) { reply.chunk.file_bytes = 1ull << 60; },
+         "the file exceeds the maximum size"}};
     for (const auto& [edit, expected] : edits) {
         SCOPED_TRACE(expected);
         FakeSources sources;
@@ -57,13 +59,13 @@ TEST(Install, TakesNoPartThatDoesntFit) {
     }
 }
 
-// Each of its files is what the manifest says, and the whole would still replace the log by something else.
-TEST(Install, TakesNoSnapshotOfAnotherLog) {
+// Every file matches the manifest, but the snapshot would replace the log with a different history.
+TEST(SnapshotInstall, RejectsSnapshotOfDifferentLog) {
     using Change = std::function<void(ReferenceLog::Snapshot&)>;
     const ReferenceLog::Snapshot& older = reference_log().snapshots.at(3);
     const std::vector<std::pair<Change, std::string>> changes{
-        {[](auto& offered) { ++offered.manifest.cluster_id.low; }, "of another cluster"},
-        {[](auto& offered) { ++offered.manifest.genesis_hash; }, "of another cluster"},
+        {[](auto& offered) { ++offered.manifest.cluster_id.low; }, "belongs to another cluster"},
+        {[](auto& offered) { ++offered.manifest.genesis_hash; }, "belongs to another cluster"},
         {[](auto& offered) {
              offered.manifest.archives[1].before.chain = ++offered.manifest.archives[0].end.chain;
          },
@@ -74,7 +76,7 @@ TEST(Install, TakesNoSnapshotOfAnotherLog) {
              offered.manifest.state.name = name;
              offered.files[name] = older.files.at(older.manifest.state.name);
          },
-         "of another entry"}};
+         "does not match the snapshot's last entry"}};
     for (const auto& [change, expected] : changes) {
         FakeSources sources;
         begin_install(sources);
@@ -85,8 +87,8 @@ TEST(Install, TakesNoSnapshotOfAnotherLog) {
     }
 }
 
-// A large file is checked piece by piece, and only the last one shows that its hash is wrong.
-TEST(Install, TakesNoLargeStateThatIsWrong) {
+// A large file is verified in pieces, and only the last piece reveals the hash mismatch.
+TEST(SnapshotInstall, RejectsLargeStateFileWithWrongHash) {
     FakeSources sources;
     sources.harness.options.transfer_chunk_bytes = 1u << 20;
     begin_install(sources);
@@ -94,12 +96,12 @@ TEST(Install, TakesNoLargeStateThatIsWrong) {
     state.bytes = (1u << 20) + 1;
     sources.source_snapshot.files.at(state.name).resize(state.bytes);
     const std::string error = next_install_error(sources);
-    EXPECT_TRUE(error.ends_with("its content doesn't have its hash")) << error;
+    EXPECT_TRUE(error.ends_with("content hash mismatch")) << error;
     sources.expect_snapshot(1);
 }
 
-// The log's own syncs wait for whatever the disk has taken since the last one.
-TEST(Install, SyncsALargeFileAsItArrives) {
+// Otherwise a sync of the log would have to wait for all the unsynced data of the download.
+TEST(SnapshotInstall, SyncsALargeFileAsItArrives) {
     FakeSources sources;
     sources.harness.options.transfer_chunk_bytes = 1u << 20;
     begin_install(sources);
@@ -118,8 +120,9 @@ TEST(Install, SyncsALargeFileAsItArrives) {
     EXPECT_EQ(mib_at_syncs, (std::vector<uint64_t>{4, 8}));
 }
 
-// Its messages may be lost while its files arrive. A leader of the term in between isn't listened to then.
-TEST(Install, BringsTheTermOfItsSource) {
+// The source's Raft messages may be lost while its files arrive. n1 must still reject leaders of earlier
+// terms.
+TEST(SnapshotInstall, AdoptsTermOfSource) {
     FakeSources sources;
     begin_install(sources);
     sources.edit_reply = [](InstallReply& reply) { reply.term = Term{7}; };
@@ -127,8 +130,8 @@ TEST(Install, BringsTheTermOfItsSource) {
     EXPECT_GE(sources.node().core().term(), Term{7});
 }
 
-// The format allows it, so a source can send it.
-TEST(Install, AManifestMayNameNoUsedIds) {
+// The format allows an empty list, so a source can send one.
+TEST(SnapshotInstall, AcceptsManifestWithoutUsedIds) {
     FakeSources sources;
     begin_install(sources);
     sources.source_snapshot.manifest.used_ids.clear();
@@ -136,7 +139,8 @@ TEST(Install, AManifestMayNameNoUsedIds) {
     EXPECT_EQ(sources.node().core().max_member_id(), NodeId{3});
 }
 
-/// What an earlier try may have left: a state that has rotted since, and parts, of which one is too long.
+/// Creates leftovers of an earlier attempt: a corrupt state file and two partial archives, one of which is
+/// too long.
 void put_stale_install_files(FakeSources& sources) {
     const auto part = [](const std::string& name) {
         return name + "." + to_hex(FakeSources::kTag) + ".part";
@@ -148,7 +152,7 @@ void put_stale_install_files(FakeSources& sources) {
     sources.put_file(part(fourth), sources.source_snapshot.files.at(fourth) + "more");
 }
 
-TEST(Install, FetchesAgainWhatAnEarlierTryLeftWrong) {
+TEST(SnapshotInstall, RefetchesInvalidLeftoversOfEarlierAttempt) {
     FakeSources sources;
     begin_install(sources);
     put_stale_install_files(sources);
@@ -156,8 +160,8 @@ TEST(Install, FetchesAgainWhatAnEarlierTryLeftWrong) {
     EXPECT_EQ(sources.dial_count, 1);
 }
 
-// A failed sync ends the process; after any other call it goes on.
-TEST(Install, GoesOnWhicheverCallOfTheDiskFails) {
+// Syncs are excluded because a failed sync terminates the process.
+TEST(SnapshotInstall, RecoversFromAnyFailedDiskCall) {
     for (int nth = 0, remaining = -1; remaining < 0 && !HasFailure(); ++nth) {
         FakeSources sources;
         offer_install(sources, 2);
@@ -176,8 +180,8 @@ TEST(Install, GoesOnWhicheverCallOfTheDiskFails) {
     }
 }
 
-// It must not look like a wrong file: the operator would search at the source.
-TEST(Install, SaysWhatItsOwnDiskRefuses) {
+// A local disk error must not look like a bad file, or the operator would investigate the source.
+TEST(SnapshotInstall, ReportsLocalDiskErrors) {
     const std::vector<std::tuple<DiskOp, DiskFault, int>> faults{{DiskOp::write, {.error = EDQUOT}, EDQUOT},
                                                                  {DiskOp::write, {.bytes_max = 9}, ENOSPC},
                                                                  {DiskOp::rename, {.error = EROFS}, EROFS},
@@ -197,8 +201,9 @@ TEST(Install, SaysWhatItsOwnDiskRefuses) {
     }
 }
 
-// A next try that began before the jobs of the last one have ended would write the files that they check.
-TEST(Install, GoesOnWheneverTheConnectionEnds) {
+// If the next attempt began before the previous attempt's jobs finished, it would write to files that they
+// are verifying.
+TEST(SnapshotInstall, RecoversFromDisconnectAtAnyStep) {
     for_each_held_job(begin_install, is_install_done, [](FakeSources& sources) {
         sources.run_for(milliseconds(30));
         sources.disconnect_all();
@@ -210,7 +215,8 @@ TEST(Install, GoesOnWheneverTheConnectionEnds) {
     });
 }
 
-// Another leader may still have the entries. n1 then makes files of the same names as those that it fetches.
+// Another leader may still have the entries. n1 then creates files with the same names as those that it
+// downloads.
 void overtake_install(uint64_t local_archives, uint64_t archive) {
     const auto begin = [local_archives](FakeSources& sources) { offer_install(sources, local_archives); };
     for_each_held_job(begin, is_install_done, [archive](FakeSources& sources) {
@@ -224,13 +230,13 @@ void overtake_install(uint64_t local_archives, uint64_t archive) {
         EXPECT_FALSE(sources.status().has_install());
     });
 }
-TEST(Install, TheLogMayReachTheSnapshotAtAnyTime) { overtake_install(1, 4); }
-TEST(Install, TheLogMayPassTheSnapshotAtAnyTime) {
+TEST(SnapshotInstall, LogCanReachSnapshotAtAnyStep) { overtake_install(1, 4); }
+TEST(SnapshotInstall, LogCanPassSnapshotAtAnyStep) {
     for (const uint64_t local_archives : {2, 3}) overtake_install(local_archives, 5);
 }
 
-// Only one of the two may rename CURRENT, and the older snapshot must not come last.
-TEST(Install, WaitsForTheMembersOwnSnapshot) {
+// Only one of the two snapshots may rename CURRENT at a time, and the older snapshot must not be last.
+TEST(SnapshotInstall, WaitsForLocalSnapshot) {
     for (const bool overtaken : {false, true})
         for_each_held_job(
             [](FakeSources& sources) {
@@ -255,8 +261,8 @@ TEST(Install, WaitsForTheMembersOwnSnapshot) {
             });
 }
 
-// What the backup has kept is removed by a job, and none may run while CURRENT is renamed.
-TEST(Install, ABackupMayEndAtAnyTime) {
+// A job removes the files that the backup retained, and no such job may run while CURRENT is renamed.
+TEST(SnapshotInstall, BackupCanEndAtAnyStep) {
     pb::Request request;
     const auto begin = [&](FakeSources& sources) {
         sources.start();
@@ -279,7 +285,7 @@ TEST(Install, ABackupMayEndAtAnyTime) {
     });
 }
 
-TEST(Install, AnOwnStateThatIsSavedTooLateIsRemoved) {
+TEST(SnapshotInstall, RemovesLocalStateFileSavedTooLate) {
     FakeSources sources;
     sources.start();
     sources.interceptor.hold(io::WorkQueue::state);
@@ -291,8 +297,8 @@ TEST(Install, AnOwnStateThatIsSavedTooLateIsRemoved) {
     expect_installed(sources, 6);
 }
 
-// After a start no offer may come any more, and nothing else would remove them.
-TEST(Install, FetchedFilesGoWhenNobodyOffersThemAfterAStart) {
+// After a restart the snapshot may never be offered again, and nothing else would remove the files.
+TEST(SnapshotInstall, RemovesDownloadedFilesIfNotOfferedAfterRestart) {
     FakeSources sources;
     begin_install(sources);
     sources.edit_reply = [&](InstallReply& reply) {
@@ -307,8 +313,8 @@ TEST(Install, FetchedFilesGoWhenNobodyOffersThemAfterAStart) {
     expect_installed(sources, 1);
 }
 
-// The files of n1's own next snapshot look just like those that were fetched: no manifest names them yet.
-TEST(Install, GivingUpSparesTheSnapshotThatIsBeingTaken) {
+// The files of n1's own next snapshot look like downloaded files, because no manifest lists them yet.
+TEST(SnapshotInstall, CancellationKeepsFilesOfLocalSnapshot) {
     for (const uint64_t local_archives : {0, 1, 2})
         for (const bool offered_again : {false, true}) {
             FakeSources sources;
@@ -335,8 +341,8 @@ TEST(Install, GivingUpSparesTheSnapshotThatIsBeingTaken) {
         }
 }
 
-// Until the new segment is on disk the old ones are still there, and some begin behind what is committed.
-TEST(Install, ReplacesALongerLog) {
+// The old segments remain until the new segment is on disk, and some of them begin after the commit index.
+TEST(SnapshotInstall, ReplacesALongerLog) {
     FakeSources sources;
     sources.harness.options.settings.snapshot.wal_keep_bytes = 0;
     sources.start();

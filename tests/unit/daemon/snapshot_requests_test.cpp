@@ -1,4 +1,4 @@
-// What a member's snapshots say, and how often clients may have one taken.
+// Tests the contents of requested snapshots and the rate limit on snapshot requests.
 #include <gtest/gtest.h>
 
 #include "tests/unit/daemon/node_harness.h"
@@ -6,7 +6,7 @@
 namespace raftd::sim {
 namespace {
 
-struct SnapshotsTest : testing::Test {
+struct SnapshotRequestsTest : testing::Test {
     NodeHarness harness;
 
     void SetUp() override {
@@ -27,8 +27,8 @@ struct SnapshotsTest : testing::Test {
     Index last_index() const { return harness.node().core().last(); }
 };
 
-// The newest configuration in the log may still be replaced by another one.
-TEST_F(SnapshotsTest, NameTheMembersThatAreCommitted) {
+// The latest configuration in the log is uncommitted and may still be replaced.
+TEST_F(SnapshotRequestsTest, SnapshotRecordsOnlyCommittedMembership) {
     append();
     harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
         return DiskFault{call.op == DiskOp::write && call.path.find("manifest-") != call.path.npos ? ENOSPC
@@ -50,7 +50,7 @@ TEST_F(SnapshotsTest, NameTheMembersThatAreCommitted) {
     EXPECT_NE(harness.node().core().status().membership.members, before);
 }
 
-TEST_F(SnapshotsTest, HaveAllThatWasCommittedWhenTheyWereAskedFor) {
+TEST_F(SnapshotRequestsTest, SnapshotCoversEntriesCommittedBeforeRequest) {
     for (int i = 0; i < 10; ++i) {
         append();
         const Index upto = last_index();
@@ -58,8 +58,8 @@ TEST_F(SnapshotsTest, HaveAllThatWasCommittedWhenTheyWereAskedFor) {
     }
 }
 
-// A reader may ask for them: it can't fill the log.
-TEST_F(SnapshotsTest, WriteNothingWhereThereIsOneAlready) {
+// The read permission is enough to request snapshots, so repeated requests must not fill the log.
+TEST_F(SnapshotRequestsTest, RepeatedRequestAppendsNothing) {
     append();
     const uint64_t index = request_snapshot().index();
     const Index before = last_index();
@@ -68,7 +68,7 @@ TEST_F(SnapshotsTest, WriteNothingWhereThereIsOneAlready) {
     EXPECT_EQ(archive_count(), 1u);
 }
 
-TEST_F(SnapshotsTest, OneIsTakenForAllWhoAskAtATime) {
+TEST_F(SnapshotRequestsTest, ConcurrentRequestsShareOneSnapshot) {
     append();
     pb::Request request;
     request.mutable_take_snapshot();
@@ -81,8 +81,9 @@ TEST_F(SnapshotsTest, OneIsTakenForAllWhoAskAtATime) {
     EXPECT_EQ(archive_count(), 1u);
 }
 
-// Archives are never merged, so who asks after each append of somebody else is told to wait: ever longer.
-TEST_F(SnapshotsTest, TheMoreThereAreTheLongerTheNextOneWaits) {
+// Archives are never merged, so a client that requests a snapshot after every append must wait increasingly
+// long.
+TEST_F(SnapshotRequestsTest, DelayGrowsWithArchiveCount) {
     const Instant start_time = harness.kernel.now();
     uint64_t deferred = 0, requests = 0;
     while (harness.kernel.now() < start_time + seconds(5) && archive_count() < 50) {
@@ -93,7 +94,8 @@ TEST_F(SnapshotsTest, TheMoreThereAreTheLongerTheNextOneWaits) {
     EXPECT_GT(requests, 1000u);
     EXPECT_GT(deferred, requests - 60);
     EXPECT_LT(archive_count(), 50u);
-    // What waits is served as it was told, by whatever was taken meanwhile.
+    // After the announced delay, a deferred request is satisfied by any snapshot that was taken in the
+    // meantime.
     append();
     const pb::SnapshotStarted postponed = request_snapshot();
     ASSERT_NE(postponed.wait_ms(), 0u);

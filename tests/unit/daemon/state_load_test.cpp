@@ -1,5 +1,6 @@
-// A store's content is foreign bytes, and a backup may be forged. What breaks a bound or an invariant of the
-// state must be damage: taken as it is, it would fail a CHECK later, or make members differ.
+// The content of a store is untrusted, because a backup may be forged. Content that violates a limit or an
+// invariant of the state must be reported as corruption. Otherwise it would fail a CHECK later or make
+// members diverge.
 #include <gtest/gtest.h>
 
 #include <cstring>
@@ -13,9 +14,9 @@ namespace {
 
 using snapshot::state_key;
 
-/// The store of a state that has as much of each kind as its limits allow.
+/// The store of a state that has as many items of each kind as its limits allow.
 struct FilledStore {
-    static constexpr uint64_t kFirst = 4, kSecond = 7;  // the producers
+    static constexpr uint64_t kFirst = 4, kSecond = 7;  // producer ids
     static constexpr uint64_t kComplete = 9, kUpload = 10, kApplied = 11;
 
     FilledStore() {
@@ -28,7 +29,7 @@ struct FilledStore {
             apply(state, entry);
         store.write(state.encode()).value();
     }
-    /// Changes the record that a value begins with.
+    /// Applies `change` to the Record at the start of the value of `key`.
     template <class Record, class Change>
     void edit(std::string_view key, Change change) {
         std::string& value = store.keys.at(std::string(key));
@@ -71,16 +72,17 @@ void expect_each_rejected(std::initializer_list<StoreForgery> forgeries) {
     }
 }
 
-TEST(StateLoad, RefusesProducersThatCannotBe) {
+TEST(StateLoad, RejectsInvalidProducers) {
     static const std::string first = state_key('p', FilledStore::kFirst),
                              second = state_key('p', FilledStore::kSecond);
     expect_each_rejected({
         {"id 0", [](FilledStore& s) { s.move(second, state_key('p', 0)); }},
         {"a long name", [](FilledStore& s) { s.store.keys[second].append(kProducerNameBytesMax, 'x'); }},
-        {"one name twice", [](FilledStore& s) { s.store.keys[second].replace(40, 6, "first"); }},
-        {"too many", [](FilledStore& s) { s.store.keys[state_key('p', 6)] = s.store.keys[second] + "2"; }},
-        {"answers of none", [](FilledStore& s) { s.store.keys.erase(first); }},
-        {"too many answers",
+        {"duplicate name", [](FilledStore& s) { s.store.keys[second].replace(40, 6, "first"); }},
+        {"too many producers",
+         [](FilledStore& s) { s.store.keys[state_key('p', 6)] = s.store.keys[second] + "2"; }},
+        {"results without a producer", [](FilledStore& s) { s.store.keys.erase(first); }},
+        {"too many results",
          [](FilledStore& s) {
              s.limits.results_each_max = 1;
              s.edit_header([](auto& header) { header.results_each_max = 1; });
@@ -88,16 +90,16 @@ TEST(StateLoad, RefusesProducersThatCannotBe) {
     });
 }
 
-TEST(StateLoad, RefusesFormerNamesThatCannotBe) {
+TEST(StateLoad, RejectsInvalidEvictedNames) {
     static const std::string evicted = state_key('g', 1);
     expect_each_rejected({
         {"number 0", [](FilledStore& s) { s.move(evicted, state_key('g', 0)); }},
-        {"one former name twice",
+        {"duplicate evicted name",
          [](FilledStore& s) {
              s.copy(evicted, state_key('g', 2));
              s.edit_header([](auto& header) { header.evicted_last_number = 2; });
          }},
-        {"too many former names",
+        {"too many evicted names",
          [](FilledStore& s) {
              s.limits.evicted_max = 0;
              s.edit_header([](auto& header) { header.evicted_max = 0; });
@@ -105,7 +107,7 @@ TEST(StateLoad, RefusesFormerNamesThatCannotBe) {
     });
 }
 
-TEST(StateLoad, RefusesMembersThatCannotBe) {
+TEST(StateLoad, RejectsInvalidMembership) {
     static const std::string genesis = state_key('c', 0);
     expect_each_rejected({
         {"a used id with a value", [](FilledStore& s) { s.store.keys.at(state_key('u', 1)) = "x"; }},
@@ -117,7 +119,7 @@ TEST(StateLoad, RefusesMembersThatCannotBe) {
     });
 }
 
-TEST(StateLoad, RefusesCursorsAndCheckpointsThatCannotBe) {
+TEST(StateLoad, RejectsInvalidCursorsAndCheckpoints) {
     static const std::string complete = state_key('k', FilledStore::kComplete),
                              upload = state_key('k', FilledStore::kUpload);
     expect_each_rejected({
@@ -130,10 +132,11 @@ TEST(StateLoad, RefusesCursorsAndCheckpointsThatCannotBe) {
         {"too many checkpoints", [](FilledStore& s) { s.copy(complete, state_key('k', 2)); }},
         {"too many uploads", [](FilledStore& s) { s.copy(upload, state_key('k', 2)); }},
     });
-    EXPECT_FALSE(RetentionState({}, Lsn{1}, 2).decode_entry("z", "")) << "a key of another part";
+    EXPECT_FALSE(RetentionState({}, Lsn{1}, 2).decode_entry("z", ""))
+        << "the key does not belong to retention";
 }
 
-TEST(StateLoad, RefusesArchivesThatCannotBe) {
+TEST(StateLoad, RejectsInvalidArchives) {
     static const std::string mark = state_key('m', 1);
     expect_each_rejected({
         {"no mark", [](FilledStore& s) { s.store.keys.erase(mark); }},
@@ -148,12 +151,12 @@ TEST(StateLoad, RefusesArchivesThatCannotBe) {
              s.edit_header([](auto& header) { ++header.archive_entries, header.archive_bytes += 1000; });
          }},
         {"begins after the end", [](FilledStore& s) { s.move(mark, state_key('m', s.kApplied + 2)); }},
-        {"should have ended",
+        {"open archive exceeds its limit",
          [](FilledStore& s) {
              s.limits.archive.entries = s.kApplied;
              s.edit_header([](auto& header) { header.archive_entries_max = header.archive_entries; });
          }},
-        {"fewer bytes than its headers have",
+        {"archive smaller than its entry headers",
          [](FilledStore& s) {
              s.store.keys.erase(state_key('k', s.kComplete));
              s.store.keys.erase(state_key('k', s.kUpload));
@@ -162,14 +165,14 @@ TEST(StateLoad, RefusesArchivesThatCannotBe) {
     });
 }
 
-// A load doesn't compare the two. The state must not look before its first mark then.
+// Loading does not compare the two positions, so the state must not read before its first archive mark.
 TEST(StateLoad, AFirstLsnBeforeTheFirstArchiveKeepsAllArchives) {
     const ArchiveBounds archives({}, LogPoint{.index = Index{20}, .lsn_next = Lsn{10}});
     EXPECT_EQ(RetentionState({}, Lsn{3}, 2).first_index(archives), Index{21});
 }
 
-// One more would be epoch 0, and the epochs after that were given before: a fenced process could write again.
-TEST(StateLoad, AProducerInTheLastEpochIsNotOpenedAgain) {
+// The epoch would wrap around to values that were already issued, and a fenced process could write again.
+TEST(StateLoad, ProducerAtMaximumEpochCannotBeReopened) {
     FilledStore filled;
     constexpr uint64_t kId = FilledStore::kFirst;
     filled.edit<snapshot::ProducerRecord>(state_key('p', kId),

@@ -1,4 +1,4 @@
-// Members that should be the same and aren't: which one notices, and that nothing is trimmed meanwhile.
+// Tests that the leader detects members whose log or state has diverged, and suspends trims while they exist.
 #include <gtest/gtest.h>
 
 #include "tests/unit/daemon/node_harness.h"
@@ -6,7 +6,7 @@
 namespace raftd::sim {
 namespace {
 
-struct DifferenceTest : testing::Test {
+struct StateMismatchTest : testing::Test {
     NodeHarness harness;
 
     void SetUp() override {
@@ -22,7 +22,8 @@ struct DifferenceTest : testing::Test {
             ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"record"})).code,
                       proto::AppendCode::committed);
     }
-    /// Appends until an archive ends, and it is made; returns its last entry.
+    /// Appends until an archive ends and its snapshot is committed. Returns the index of the archive's last
+    /// entry.
     uint64_t end_archive() {
         const daemon::State& state = harness.node().state();
         do {
@@ -35,7 +36,7 @@ struct DifferenceTest : testing::Test {
         }));
         return raw(state.applied());
     }
-    /// From now on n2 says that its newest archive ends there, with this state.
+    /// Makes n2 report that its latest archive ends at index `end` with the state digest `digest`.
     void report_digest(uint64_t end, uint64_t digest) {
         harness.peer(2).extra_trailer.archive_end = end;
         harness.peer(2).extra_trailer.state_digest = digest;
@@ -55,8 +56,8 @@ struct DifferenceTest : testing::Test {
     }
 };
 
-// What somebody must look at may be among it.
-TEST_F(DifferenceTest, NothingIsTrimmedUntilTheMemberIsRemoved) {
+// The records may be needed to diagnose the divergence.
+TEST_F(StateMismatchTest, SuspendsTrimsUntilDivergentMemberIsRemoved) {
     append(10);
     LogPoint divergent = *harness.node().log_at(harness.node().core().status().commit);
     divergent.chain ^= 1;
@@ -77,14 +78,14 @@ TEST_F(DifferenceTest, NothingIsTrimmedUntilTheMemberIsRemoved) {
     EXPECT_FALSE(trim(35).has_error());
 }
 
-TEST_F(DifferenceTest, EqualStatesAreNothingToTell) {
+TEST_F(StateMismatchTest, EqualDigestsAreNotMismatch) {
     const uint64_t end = end_archive();
     report_digest(end, harness.node().snapshot()->state.digest());
     harness.run_for(seconds(2));
     EXPECT_FALSE(harness.node().has_divergent_member());
 }
 
-TEST_F(DifferenceTest, AnotherStateWhereAnArchiveEndedIsAnAlarm) {
+TEST_F(StateMismatchTest, DifferentDigestRaisesAlarm) {
     const uint64_t end = end_archive();
     report_digest(end, harness.node().snapshot()->state.digest() ^ 1);
     ASSERT_TRUE(harness.run_until(
@@ -93,8 +94,8 @@ TEST_F(DifferenceTest, AnotherStateWhereAnArchiveEndedIsAnAlarm) {
     EXPECT_NE(event_lines().find("states_differ peer=n2"), std::string::npos);
 }
 
-// Each answer says it again.
-TEST_F(DifferenceTest, AnotherStateIsToldOnce) {
+// Every response from n2 repeats the digest.
+TEST_F(StateMismatchTest, MismatchIsLoggedOnce) {
     const uint64_t end = end_archive();
     report_digest(end, harness.node().snapshot()->state.digest() ^ 1);
     harness.run_for(seconds(1));
@@ -103,14 +104,14 @@ TEST_F(DifferenceTest, AnotherStateIsToldOnce) {
     EXPECT_EQ(logged.find("states_differ"), logged.rfind("states_differ"));
 }
 
-TEST_F(DifferenceTest, AStateWithoutADigestIsNotAnotherOne) {
+TEST_F(StateMismatchTest, MissingDigestIsNotMismatch) {
     report_digest(end_archive(), 0);
     harness.run_for(seconds(1));
     EXPECT_FALSE(harness.node().has_divergent_member());
 }
 
-// Else a rolling restart, which is what one does after an alarm, would let trims go on.
-TEST_F(DifferenceTest, ARestartDoesNotForgetWhatTheStateWas) {
+// Otherwise a rolling restart, a common reaction to an alarm, would let trims resume.
+TEST_F(StateMismatchTest, DetectsMismatchAfterRestart) {
     const uint64_t end = end_archive();
     harness.start();
     ASSERT_TRUE(harness.wait_for_leadership());
@@ -118,8 +119,8 @@ TEST_F(DifferenceTest, ARestartDoesNotForgetWhatTheStateWas) {
     EXPECT_TRUE(harness.run_until([&] { return has_alarm("state_mismatch member=n2"); }));
 }
 
-// Where archives end is part of the state.
-TEST_F(DifferenceTest, AnArchiveThatEndsElsewhereIsADifferenceToo) {
+// Archive boundaries are part of the replicated state.
+TEST_F(StateMismatchTest, DifferentArchiveBoundaryRaisesAlarm) {
     report_digest(end_archive() - 1, 0);
     EXPECT_TRUE(harness.run_until([&] { return has_alarm("state_mismatch member=n2"); }));
 }

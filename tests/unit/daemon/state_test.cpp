@@ -32,7 +32,7 @@ State reload_state(const StateLimits& limits, const snapshot::Store& store) {
     return std::move(*loaded);
 }
 
-TEST(State, TheIndexOfTheRegistrationIsTheProducersId) {
+TEST(State, ProducerIdIsIndexOfRegistration) {
     StateFixture fixture;
     fixture(fixture.log.add(EntryKind::noop, {}));
     ApplyResult effects = fixture(fixture.log.open_producer("jobs"));
@@ -48,8 +48,8 @@ TEST(State, TheIndexOfTheRegistrationIsTheProducersId) {
     EXPECT_EQ(fixture.state.find("others"), nullptr);
 }
 
-// An older process with the same name must be fenced, and the new one must go on where it ended.
-TEST(State, OpeningAgainRaisesTheEpochAndKeepsTheSequence) {
+// An older process with the same name must be fenced, and the new process must resume where it stopped.
+TEST(State, ReopenRaisesEpochAndKeepsSequence) {
     StateFixture fixture;
     uint64_t id = fixture.open_producer("jobs");
     fixture(fixture.log.batch(id, 1, 1, 10));
@@ -66,9 +66,9 @@ TEST(State, OpeningAgainRaisesTheEpochAndKeepsTheSequence) {
     EXPECT_EQ(fixture(fixture.log.open_producer({}, {}, 999)).producer, ProducerEffect::unknown);
 }
 
-// Who comes back under a name goes on where it was, however long others had its place. Of names beyond the
-// bound nothing is known, and a new one may be one of those.
-TEST(State, AForgottenNameGoesOnOrIsUnsure) {
+// An evicted name resumes its history however long ago it was evicted. Once names beyond the limit are
+// forgotten, the history of every new name is unknown, because it could be one of them.
+TEST(State, EvictedNameResumesOrHasUnknownHistory) {
     StateLimits limits = kSmallLimits;
     limits.evicted_max = 2;
     StateFixture fixture(limits);
@@ -81,23 +81,24 @@ TEST(State, AForgottenNameGoesOnOrIsUnsure) {
     fixture(fixture.log.open_producer({}, {ids[0], ids[1]}));
     EXPECT_EQ(fixture.state.find("b"), nullptr);
     const uint64_t reopened = fixture.open_producer("b");
-    EXPECT_NE(reopened, ids[1]) << "a frame of the old one would land";
+    EXPECT_NE(reopened, ids[1]) << "a delayed append with the old id would commit";
     EXPECT_EQ(fixture.state.find(reopened)->records, 15u);
     EXPECT_FALSE(fixture.state.find(fixture.open_producer("new"))->history_unknown) << "all names are known";
     fixture(fixture.log.open_producer({}, {reopened, ids[2]}));
     EXPECT_TRUE(fixture.state.find(fixture.open_producer("a"))->history_unknown);
-    EXPECT_TRUE(fixture.state.find(fixture.open_producer("another"))->history_unknown) << "it looks like `a`";
+    EXPECT_TRUE(fixture.state.find(fixture.open_producer("another"))->history_unknown)
+        << "indistinguishable from the forgotten `a`";
     EXPECT_FALSE(fixture.state.find(fixture.open_producer())->history_unknown);
 }
 
-TEST(State, UnnamedProducersAreDifferentOnes) {
+TEST(State, UnnamedProducersAreDistinct) {
     StateFixture fixture;
     EXPECT_NE(fixture.open_producer(), fixture.open_producer());
     EXPECT_EQ(fixture.state.producer_count(), 2u);
     EXPECT_EQ(fixture.state.find(""), nullptr);
 }
 
-TEST(State, ABatchThatIsNotTheNextOneChangesNothing) {
+TEST(State, BatchWithWrongProducerEpochOrSequenceHasNoEffect) {
     StateFixture fixture;
     uint64_t id = fixture.open_producer();
     fixture(fixture.log.batch(id, 1, 1));
@@ -111,7 +112,7 @@ TEST(State, ABatchThatIsNotTheNextOneChangesNothing) {
     EXPECT_EQ(fixture(fixture.log.batch(0, 0, 0)).producer, ProducerEffect::none);
 }
 
-TEST(State, AnAnswerIsThatOfTheEntryInTheLog) {
+TEST(State, BatchResultMatchesLogEntry) {
     StateFixture fixture;
     uint64_t id = fixture.open_producer();
     fixture.log.now_ms = 5000;
@@ -132,7 +133,7 @@ TEST(State, AnAnswerIsThatOfTheEntryInTheLog) {
     EXPECT_EQ(fixture.state.find(id)->result_of(0), nullptr);
 }
 
-TEST(State, EachRemembersItsLastAnswersOnly) {
+TEST(State, LimitsResultsPerProducer) {
     StateFixture fixture;
     uint64_t id = fixture.open_producer();
     for (uint64_t sequence = 1; sequence <= 9; ++sequence) fixture(fixture.log.batch(id, 1, sequence));
@@ -141,9 +142,9 @@ TEST(State, EachRemembersItsLastAnswersOnly) {
     EXPECT_EQ(fixture.state.result_count(), 5u);
 }
 
-// What is too old goes by the log's order, so it is the same on every member. Of each the newest stays: by
-// that a client that resumes can tell whether its input is the same.
-TEST(State, OldAnswersAreForgottenButForTheNewestOfEach) {
+// Results expire in log order, which is the same on every member. Each producer keeps its latest result, so
+// that a resuming client can check that its input is unchanged.
+TEST(State, OldResultsExpireExceptLatestOfEachProducer) {
     StateFixture fixture;
     uint64_t a = fixture.open_producer(), b = fixture.open_producer();
     for (uint64_t sequence = 1; sequence <= 4; ++sequence) fixture(fixture.log.batch(a, 1, sequence));
@@ -157,12 +158,12 @@ TEST(State, OldAnswersAreForgottenButForTheNewestOfEach) {
     EXPECT_EQ(fixture.state.find(a)->result_of(5)->index, 37u);
 }
 
-TEST(State, DeepAnswersOfManyAreFound) {
+TEST(State, FindsRecentResultsOfManyProducers) {
     StateLimits limits{.producers_max = 50, .results_each_max = 300, .results_total_max = 4000};
     StateFixture fixture(limits);
     Random random(7);
     std::vector<uint64_t> ids, last(50);
-    std::map<std::pair<uint64_t, uint64_t>, uint64_t> index_of;  // of (producer, sequence)
+    std::map<std::pair<uint64_t, uint64_t>, uint64_t> index_of;  // keyed by (producer, sequence)
     for (int i = 0; i < 50; ++i) ids.push_back(fixture.open_producer());
     for (int i = 0; i < 20000; ++i) {
         size_t producer = random.below(random.below(2) == 0 ? 3 : 50);
@@ -186,7 +187,7 @@ TEST(State, DeepAnswersOfManyAreFound) {
     EXPECT_EQ(kept, fixture.state.result_count());
 }
 
-TEST(State, ACloseForgetsTheProducerOfItsOwnEpochOnly) {
+TEST(State, CloseRequiresCurrentEpoch) {
     StateFixture fixture;
     uint64_t id = fixture.open_producer("jobs");
     fixture(fixture.log.batch(id, 1, 1));
@@ -197,11 +198,11 @@ TEST(State, ACloseForgetsTheProducerOfItsOwnEpochOnly) {
     EXPECT_EQ(fixture.state.find(id), nullptr);
     EXPECT_EQ(fixture.state.find("jobs"), nullptr);
     EXPECT_EQ(fixture(fixture.log.batch(id, 2, 2)).producer, ProducerEffect::unknown);
-    EXPECT_NE(fixture.open_producer("jobs"), id);  // a zombie of the old one can't be taken for the new one
+    EXPECT_NE(fixture.open_producer("jobs"), id);  // a zombie process must not match the new producer
     EXPECT_EQ(fixture.state.find("jobs")->last_sequence, 0u);
 }
 
-TEST(State, AFullTableTakesNoMoreUntilTheEntryNamesWhoGoes) {
+TEST(State, FullTableRejectsOpenWithoutEvictions) {
     StateFixture fixture;
     std::vector<uint64_t> ids;
     for (int i = 0; i < 8; ++i) ids.push_back(fixture.open_producer());
@@ -212,13 +213,14 @@ TEST(State, AFullTableTakesNoMoreUntilTheEntryNamesWhoGoes) {
     EXPECT_EQ(effects.evicted, (std::vector<uint64_t>{ids[3], ids[5]}));
     EXPECT_EQ(fixture.state.producer_count(), 7u);
     EXPECT_EQ(fixture.state.find(ids[3]), nullptr);
-    // A known name needs no room.
+    // Reopening a known name needs no free slot.
     fixture.open_producer();
     EXPECT_EQ(fixture(fixture.log.open_producer("jobs")).producer, ProducerEffect::opened);
 }
 
-// No leader makes such an entry. Applied, the long name would make a state that can't be loaded again.
-TEST(State, AnOpeningBeyondTheBoundsChangesNothing) {
+// No leader creates such an entry. If it were applied, the long name would produce a state that cannot be
+// loaded.
+TEST(State, OpenExceedingLimitsHasNoEffect) {
     StateFixture fixture;
     const uint64_t id = fixture.open_producer();
     ProducerTable table(fixture.state);
@@ -232,7 +234,7 @@ TEST(State, AnOpeningBeyondTheBoundsChangesNothing) {
     }
 }
 
-TEST(State, IdleOnesByLogTimeUnnamedFirstLongestFirst) {
+TEST(State, OrdersIdleProducersUnnamedFirstThenByLogTime) {
     StateFixture fixture;
     fixture.log.now_ms = 1000;
     uint64_t named = fixture.open_producer("a"), first = fixture.open_producer();
@@ -249,7 +251,7 @@ TEST(State, IdleOnesByLogTimeUnnamedFirstLongestFirst) {
     EXPECT_TRUE(fixture.state.idle_producers(0, 10).empty());
 }
 
-TEST(State, MembersIdsStayUsedAndTheNewestConfigurationsAreKept) {
+TEST(State, KeepsAllUsedIdsAndLatestConfigurations) {
     State state(kSmallLimits, LogPoint{}, 2, StateLog::configuration({1, 2}));
     StateLog log;
     for (uint64_t id = 3; id < 20; ++id) apply(state, log.change_members({1, id}));
@@ -257,12 +259,12 @@ TEST(State, MembersIdsStayUsedAndTheNewestConfigurationsAreKept) {
     EXPECT_TRUE(state.used_ids().contains(NodeId{2}));
     EXPECT_EQ(state.configs().size(), State::kConfigsKept);
     EXPECT_EQ(state.configs().rbegin()->first, Index{17});
-    apply(state, log.add(EntryKind::membership, {}));  // can't be read: changes nothing
+    apply(state, log.add(EntryKind::membership, {}));  // undecodable, so it has no effect
     EXPECT_EQ(state.configs().rbegin()->first, Index{17});
     EXPECT_EQ(state.applied(), Index{18});
 }
 
-TEST(State, TheFeatureLevelNeverFalls) {
+TEST(State, FeatureLevelNeverDecreases) {
     State state(kSmallLimits, LogPoint{}, 1);
     StateLog log;
     EXPECT_EQ(apply(state, log.raise_feature(2)).feature_level, 2u);
@@ -289,9 +291,9 @@ StateLimits random_limits(Random& random) {
             .evicted_max = random.below(4)};
 }
 
-// Two members with the same entries are equal, and one that was stopped at any point and read its store is
-// too: load invents nothing.
-TEST(State, EqualOnEveryMemberAlsoAfterALoadAtAnyPoint) {
+// Two members that apply the same entries have the same state, even if one reloads from its store at any
+// point.
+TEST(State, DigestIsUnchangedByReloadAtAnyPoint) {
     for (uint64_t seed = 1; seed <= 40; ++seed) {
         Random random(seed);
         StateLimits limits = random_limits(random);
@@ -315,7 +317,7 @@ TEST(State, EqualOnEveryMemberAlsoAfterALoadAtAnyPoint) {
     }
 }
 
-TEST(State, ADigestTellsStatesApart) {
+TEST(State, DifferentStatesHaveDifferentDigests) {
     StateFixture a, b;
     a.open_producer("x");
     b.open_producer("y");
@@ -329,8 +331,8 @@ TEST(State, ADigestTellsStatesApart) {
     EXPECT_NE(c.state.digest(), d.state.digest());
 }
 
-// A store's content is foreign bytes: each way in which it can't be is found, and none crashes.
-TEST(State, AChangedStoreIsDamageOrAnotherStateAndNeverACrash) {
+// The content of a store is untrusted. No bit flip, truncation or missing key may cause a crash.
+TEST(State, LoadingCorruptStoreNeverCrashes) {
     Random random(3);
     StateLimits limits{.producers_max = 8,
                        .results_each_max = 20,
@@ -376,8 +378,8 @@ TEST(State, AChangedStoreIsDamageOrAnotherStateAndNeverACrash) {
     EXPECT_EQ(State::load(limits, snapshot::MemoryStore{}).error().code, Errc::not_found);
 }
 
-// P7: what it takes is bounded, whatever the producers do. Measured by the allocator where it is the C
-// library's own; a sanitizer's says nothing, and there the reckoning alone is held to the bound.
+// P7: memory is bounded whatever the producers do. Usage is measured with the C library's allocator.
+// Sanitizers replace that allocator, so sanitized builds check only the state's own estimate.
 TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
     StateLimits limits;
     StateLog log;
@@ -409,7 +411,7 @@ TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
     const uint64_t measured = after.uordblks + after.hblkhd - before.uordblks - before.hblkhd;
     RecordProperty("measured_bytes", std::to_string(measured));
     RecordProperty("reckoned_bytes", std::to_string(state->memory_bytes()));
-#ifndef RAFTD_SANITIZED  // its allocator isn't counted
+#ifndef RAFTD_SANITIZED  // mallinfo2() does not see a sanitizer's allocator
     EXPECT_LE(measured, State::memory_bytes_max(limits));
     EXPECT_GE(measured, state->memory_bytes() * 3 / 4);
 #endif
@@ -418,8 +420,8 @@ TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
     EXPECT_EQ(reload_state(limits, store).digest(), state->digest());
 }
 
-// By a forged backup; the next name would get a number that is taken.
-TEST(FormerNames, ANumberMustBeFree) {
+// A forged backup could otherwise make the next evicted name get a number that is already in use.
+TEST(EvictedProducers, LoadRejectsExhaustedNumber) {
     snapshot::StateHeader header{};
     header.evicted_last_number = UINT64_MAX;
     EXPECT_FALSE(EvictedProducers(10).load(header, {}));

@@ -1,20 +1,20 @@
-// Tails and questions about the chain, frame by frame: where they begin, and what a client is told when the
-// entries are trimmed, unreadable or not here yet. Without these a reader could wait for ever, or be told
-// that records are gone which aren't.
+// Tests tails and chain queries at the frame level: their start positions, and the responses when entries are
+// trimmed, unreadable or not yet replicated. A reader must never wait forever or be told that existing
+// records are gone.
 #include "tests/unit/daemon/fake_leader.h"
 #include "tests/unit/daemon/request_fixture.h"
 
 namespace raftd::sim {
 namespace {
 
-struct OldEntriesTest : RequestFixture, testing::Test {
+struct TailRequestsTest : RequestFixture, testing::Test {
     using Start = proto::TailFrom;
     using Code = proto::TailCode;
     using Lsns = std::vector<uint64_t>;
     static constexpr uint64_t kAmpleCredit = 1u << 30;
     static constexpr size_t kRecordBytes = 16u << 10;
 
-    OldEntriesTest() { harness.options.settings.log.buffer_bytes = 64u << 10; }
+    TailRequestsTest() { harness.options.settings.log.buffer_bytes = 64u << 10; }
 
     static proto::TailOpen tail_from(Start start, uint64_t value = 0, uint32_t flags = 0,
                                      uint64_t credit = kAmpleCredit) {
@@ -35,10 +35,10 @@ struct OldEntriesTest : RequestFixture, testing::Test {
     }
     struct TailResult {
         Lsns lsns;
-        std::optional<Code> code;  // of its end
+        std::optional<Code> code;  // from the TailEnd frame, if any
         uint64_t lsn = 0;
     };
-    /// All that has come for a tail, after so much more time.
+    /// Runs for `after` and returns everything that the tail on `stream` has received so far.
     TailResult collect_tail(uint32_t stream, Duration after = milliseconds(100)) {
         harness.run_for(after);
         TailResult result;
@@ -67,7 +67,7 @@ struct OldEntriesTest : RequestFixture, testing::Test {
     void trim(uint64_t before) {
         ASSERT_EQ(rpc("trim { before: " + std::to_string(before) + " }").retained().first_lsn(), before);
     }
-    /// LSN 1 to 40 are in one archive and no segment, LSN 41 to 80 in another archive.
+    /// Starts n1 as leader with LSNs 1 to 40 only in one archive, and LSNs 41 to 80 in a second archive.
     void lead_with_two_archives() {
         harness.options.settings.snapshot.wal_keep_bytes = 0;
         start_as_leader();
@@ -81,7 +81,7 @@ struct OldEntriesTest : RequestFixture, testing::Test {
     }
 };
 
-TEST_F(OldEntriesTest, ATailThatMakesNoSenseIsEnded) {
+TEST_F(TailRequestsTest, RejectsInvalidTailOpen) {
     start_as_leader();
     proto::TailOpen both = tail_from(Start::first, 0, proto::kTailLinearizable);
     both.max_lag_ms = 5;
@@ -93,14 +93,14 @@ TEST_F(OldEntriesTest, ATailThatMakesNoSenseIsEnded) {
     EXPECT_TRUE(harness.closed.empty());
 }
 
-TEST_F(OldEntriesTest, AStreamThatIsOpenedTwiceEndsTheConnection) {
+TEST_F(TailRequestsTest, DuplicateStreamIdClosesConnection) {
     start_as_leader();
     const proto::TailOpen request = tail_from(Start::end, 0, proto::kTailFollow);
     send_fixed(proto::FrameType::tail_open, open_tail(request), request);
     EXPECT_TRUE(harness.closed.contains(harness.client()));
 }
 
-TEST_F(OldEntriesTest, ATailBeginsWhereItAsksToOrWithWhatIsLeft) {
+TEST_F(TailRequestsTest, ResolvesEveryStartPosition) {
     start_as_leader();
     append(5);
     trim(3);
@@ -140,14 +140,15 @@ TEST_F(OldEntriesTest, ATailBeginsWhereItAsksToOrWithWhatIsLeft) {
     expect_tail(ahead, {7}, std::nullopt, 0);
 }
 
-// It used to be told, too, that the member lags, once that had run for two seconds.
-TEST_F(OldEntriesTest, ATailThatIsRefusedEndsOnce) {
+// Regression test: once the member had run for two seconds, it also sent a second TailEnd with the code
+// `lagging`.
+TEST_F(TailRequestsTest, RejectedTailEndsOnlyOnce) {
     start_as_leader();
     advance_clock(seconds(3));
     expect_tail(open_tail(tail_from(Start::lsn, 9)), {}, Code::beyond_end, 0);
 }
 
-TEST_F(OldEntriesTest, CreditDoesNotWrapAround) {
+TEST_F(TailRequestsTest, CreditDoesNotWrapAround) {
     start_as_leader();
     const uint32_t stream = open_tail(tail_from(Start::end, 0, proto::kTailFollow, 10));
     grant_credit(stream, UINT64_MAX - 9);
@@ -155,8 +156,8 @@ TEST_F(OldEntriesTest, CreditDoesNotWrapAround) {
     expect_tail(stream, {1, 2}, std::nullopt, 0);
 }
 
-// A leader has to get to its heartbeats, and the reader must not have to wait for one.
-TEST_F(OldEntriesTest, ATurnSendsABoundedAmountAndTheNextOneGoesOn) {
+// The leader must send heartbeats between the turns, and the remaining data must not wait for a heartbeat.
+TEST_F(TailRequestsTest, LimitsBytesPerTurnAndContinuesImmediately) {
     harness.options.settings.log.buffer_bytes = 32u << 20;
     start_as_leader();
     append(24, 200u << 10);
@@ -165,7 +166,7 @@ TEST_F(OldEntriesTest, ATurnSendsABoundedAmountAndTheNextOneGoesOn) {
     EXPECT_EQ(collect_tail(stream, microseconds(10)).lsns.size(), 24u);
 }
 
-TEST_F(OldEntriesTest, WhatWasReadForAClosedTailGoesToNoOtherOfItsStream) {
+TEST_F(TailRequestsTest, ReadForClosedTailIsNotSentOnReusedStream) {
     start_as_leader();
     append(10, kRecordBytes);
     const uint32_t stream = open_tail(tail_from(Start::first));
@@ -175,7 +176,7 @@ TEST_F(OldEntriesTest, WhatWasReadForAClosedTailGoesToNoOtherOfItsStream) {
     expect_tail(stream, {11}, std::nullopt, 0);
 }
 
-TEST_F(OldEntriesTest, ATailThatATrimOvertakesIsToldTheFirstRecord) {
+TEST_F(TailRequestsTest, TailOvertakenByTrimReportsFirstLsn) {
     lead_with_two_archives();
     const uint32_t slow = open_tail(tail_from(Start::first, 0, 0, 1)),
                    unstarted = open_tail(tail_from(Start::lsn, 80, 0, 0));
@@ -189,21 +190,21 @@ TEST_F(OldEntriesTest, ATailThatATrimOvertakesIsToldTheFirstRecord) {
     }
 }
 
-// Reads wait in one line, and their archive is removed meanwhile.
-TEST_F(OldEntriesTest, AReadThatATrimOvertakesSaysSo) {
+// Reads wait in a single queue, and their archive is removed in the meantime.
+TEST_F(TailRequestsTest, QueuedReadOvertakenByTrimReportsTrimmed) {
     lead_with_two_archives();
     for (int i = 0; i < 200; ++i) open_tail(tail_from(Start::lsn, 1, 0, 1));
     const uint32_t tail = open_tail(tail_from(Start::lsn, 1));
     const uint32_t by_lsn = post("chain { lsn: 1 }"), by_index = post("chain { index: 2 }");
     trim(50);
     wait_for_archive_release();
-    ASSERT_FALSE(has_response(by_lsn)) << "else nothing is shown";
+    ASSERT_FALSE(has_response(by_lsn)) << "the query must still be queued";
     for (uint32_t stream : {by_lsn, by_index})
         EXPECT_EQ(wait_for_response(stream).chain().availability(), pb::Chain::TRIMMED);
     expect_tail(tail, {}, Code::trimmed, 50);
 }
 
-TEST_F(OldEntriesTest, AnIndexBelowTheTrimIsRefusedThoughItsArchiveIsStillThere) {
+TEST_F(TailRequestsTest, RejectsTrimmedIndexWhileArchiveStillExists) {
     start_as_leader();
     append(2);
     take_snapshot();
@@ -212,8 +213,9 @@ TEST_F(OldEntriesTest, AnIndexBelowTheTrimIsRefusedThoughItsArchiveIsStillThere)
     expect_tail(open_tail(tail_from(Start::index, 2)), {}, Code::trimmed, 3);
 }
 
-// The log gives up a read of a large entry when its end is cut meanwhile. What is committed is still there.
-TEST_F(OldEntriesTest, AReadThatACutOvertakesIsNotTakenForATrim) {
+// The log aborts a read of a large entry if its end is truncated during the read. The committed entries still
+// exist.
+TEST_F(TailRequestsTest, ReadAbortedByTruncationIsNotReportedAsTrimmed) {
     FakeLeader leader(harness);
     harness.start();
     for (int i = 0; i < 3; ++i) leader.log.append(std::string(100u << 10, 'a'), leader.term);
@@ -235,9 +237,9 @@ TEST_F(OldEntriesTest, AReadThatACutOvertakesIsNotTakenForATrim) {
         EXPECT_EQ(wait_for_response(stream).chain().availability(), pb::Chain::UNREADABLE);
 }
 
-// The reader goes to another member. It used to wait for ever for a missing file, and the member to look for
-// that without a pause.
-TEST_F(OldEntriesTest, ASegmentThatCannotBeOpenedEndsTheTail) {
+// The reader can then try another member. Regression test: the reader used to wait forever for a missing file
+// while the member retried in a busy loop.
+TEST_F(TailRequestsTest, UnopenableSegmentEndsTail) {
     start_as_leader();
     append(40, kRecordBytes);
     harness.run_for(milliseconds(20));
@@ -258,7 +260,7 @@ TEST_F(OldEntriesTest, ASegmentThatCannotBeOpenedEndsTheTail) {
     EXPECT_EQ("/data/" + verify_progress.corruptions(0).file(), path);
 }
 
-TEST_F(OldEntriesTest, AnArchiveStandsInForAMissingSegment) {
+TEST_F(TailRequestsTest, ReadsArchiveWhenSegmentIsMissing) {
     start_as_leader();
     append(40, kRecordBytes);
     const std::string path = "/data/" + query_chain("index: 2").file();
@@ -267,7 +269,7 @@ TEST_F(OldEntriesTest, AnArchiveStandsInForAMissingSegment) {
     EXPECT_EQ(collect_tail(open_tail(tail_from(Start::first))).lsns.size(), 40u);
 }
 
-TEST_F(OldEntriesTest, AMemberThatLacksWhatWasConfirmedForTooLongSaysThatItLags) {
+TEST_F(TailRequestsTest, ReportsLaggingAfterMaxLag) {
     FakeLeader leader(harness);
     harness.start();
     leader.log.append("a", leader.term);
@@ -284,8 +286,8 @@ TEST_F(OldEntriesTest, AMemberThatLacksWhatWasConfirmedForTooLongSaysThatItLags)
     EXPECT_EQ(collect_tail(stream, milliseconds(4)).code, Code::lagging);
 }
 
-// It has no bound of its own, and would wait for as long as this member's disk is full.
-TEST_F(OldEntriesTest, ALinearizableTailWaitsTwoSecondsForWhatWasConfirmed) {
+// The tail has no lag limit of its own, and would otherwise wait for as long as the member's disk is full.
+TEST_F(TailRequestsTest, LinearizableTailWaitsTwoSecondsForReadIndex) {
     FakeLeader leader(harness);
     harness.start();
     leader.log.append("a", leader.term);
@@ -300,8 +302,8 @@ TEST_F(OldEntriesTest, ALinearizableTailWaitsTwoSecondsForWhatWasConfirmed) {
     EXPECT_EQ(collect_tail(stream, milliseconds(20)).code, Code::lagging);
 }
 
-// That says nothing about how far this member lags now.
-TEST_F(OldEntriesTest, WhatWasConfirmedForAnotherTailTooLongAgoIsAskedAgain) {
+// An old confirmation does not show how far the member lags now.
+TEST_F(TailRequestsTest, DoesNotReuseExpiredReadIndex) {
     start_as_leader();
     proto::TailOpen bounded = tail_from(Start::last_n, 1);
     bounded.max_lag_ms = 50;
@@ -311,8 +313,8 @@ TEST_F(OldEntriesTest, WhatWasConfirmedForAnotherTailTooLongAgoIsAskedAgain) {
     }
 }
 
-// As after a start. Readers skip what is older than they asked for.
-TEST_F(OldEntriesTest, ATimeIsAwaitedWhileTheCommitLiesBelowWhatIsInMemory) {
+// This happens after a restart. Readers skip records that are older than the requested time.
+TEST_F(TailRequestsTest, TimeTailWaitsWhileCommitIsBelowBuffer) {
     FakeLeader leader(harness);
     harness.start();
     for (uint64_t i = 1; i <= 10; ++i) {
@@ -331,8 +333,8 @@ TEST_F(OldEntriesTest, ATimeIsAwaitedWhileTheCommitLiesBelowWhatIsInMemory) {
     EXPECT_EQ(std::count(lsns.begin(), lsns.end(), 10u), 1);
 }
 
-// `raftctl verify` takes an answer that says YES for the truth about the log.
-TEST_F(OldEntriesTest, TheChainIsToldFromTheBaseToTheCommit) {
+// `raftctl verify` trusts every response that is AVAILABLE.
+TEST_F(TailRequestsTest, ChainIsAvailableFromBaseToCommit) {
     lead_with_two_archives();
     const pb::Chain base =
         query_chain("index: " + std::to_string(raw(harness.node().snapshot()->archives[0].last())));
@@ -354,7 +356,7 @@ TEST_F(OldEntriesTest, TheChainIsToldFromTheBaseToTheCommit) {
     EXPECT_EQ(query_chain("lsn: 81").availability(), pb::Chain::NOT_COMMITTED);
 }
 
-TEST_F(OldEntriesTest, AnEntryThatOnlyTheOthersHaveWrittenIsInNoFile) {
+TEST_F(TailRequestsTest, ChainOfLocallyUnwrittenEntryHasNoFile) {
     start_as_leader();
     hang_disk(true);
     append(2);
@@ -363,7 +365,7 @@ TEST_F(OldEntriesTest, AnEntryThatOnlyTheOthersHaveWrittenIsInNoFile) {
     EXPECT_EQ(response.file(), "");
 }
 
-TEST_F(OldEntriesTest, TheQuestionsOfAClientThatHasGoneAreNobodyElses) {
+TEST_F(TailRequestsTest, QueriesOfDisconnectedClientDoNotAffectOthers) {
     start_as_leader();
     append(1);
     harness.run_for(milliseconds(20));
@@ -377,7 +379,7 @@ TEST_F(OldEntriesTest, TheQuestionsOfAClientThatHasGoneAreNobodyElses) {
     EXPECT_EQ(wait_for_response(stream).chain().availability(), pb::Chain::AVAILABLE);
 }
 
-TEST_F(OldEntriesTest, OneVerificationRunsAtATime) {
+TEST_F(TailRequestsTest, OneVerificationRunsAtATime) {
     start_as_leader();
     append(1);
     harness.run_for(milliseconds(20));
