@@ -1,8 +1,8 @@
-"""A cluster in a bad world, and witnesses of what it promises.
+"""Runs a cluster under random faults and checks its guarantees.
 
-Five members, each on a host of its own (namespaces.py), with certificates. They are killed, paused and cut off, their
-links and disks fail, their clocks jump, they come and go, while eight producers append, five readers follow the log,
-and a key-value server answers. chaos_test.py has a minute of it, scripts/soak chaos as many as you like."""
+Five members with TLS run on separate hosts (namespaces.py). Members are killed, paused, partitioned, added and removed,
+their links and disks fail, and their clocks jump. Meanwhile, eight producers append, five readers follow the log, and
+key-value servers handle requests. chaos_test.py runs this for a minute, and `scripts/soak chaos` for any duration."""
 
 import collections
 import contextlib
@@ -27,16 +27,16 @@ from small_disk import MIB, mount
 from workload import Job, Producer, Reader, Oracle, check_backup
 
 HOSTS = [f"n{number}" for number in range(1, 8)]
-SMALL = {"n1": 200, "n2": 200}  # members with a disk of their own, in MiB; they never leave
-LONG = 10  # seconds of silence whose reason somebody will want to know
-TROUBLE = {0, 3, 4, 5, 7, 8, 10}  # how a command may end beside a fault; the same command then finishes it
-BRIEFLY = ("--timeout", "2s")  # beside a fault, which lasts as long as the command: a majority may be paused
+SMALL = {"n1": 200, "n2": 200}  # disk sizes in MiB of members on a tmpfs; they are never removed
+LONG = 10  # seconds without an acknowledgment after which the logs are kept
+TROUBLE = {0, 3, 4, 5, 7, 8, 10}  # exit codes allowed during a fault; rerunning the command completes it
+BRIEFLY = ("--timeout", "2s")  # the fault lasts until the command exits, and a majority may be paused
 SHIM = BUILD / "libraftd_disk_shim.so"
 
 
 class World(Cluster):
-    """`with World(seed) as world:` is the cluster, its witnesses at work. `names` are its members. After a failure,
-    or if no append was acknowledged for LONG seconds, the directory `keep` has the members' logs and a timeline."""
+    """A context manager that runs the cluster and its workload. `names` lists the current members. After a failure, or
+    if no append was acknowledged for LONG seconds, the members' logs and a timeline are saved in directory `keep`."""
 
     def __init__(self, seed, keep=None):
         super().__init__(5, start=False)
@@ -93,7 +93,7 @@ class World(Cluster):
             self.hosts.__exit__(kind, error, trace)
 
     def prepare_member(self, name):
-        """Settings for a new member, in force from its next start; and its disk, if that is to be small."""
+        """Configures a new member for its next start, and mounts its disk if the member is in SMALL."""
         self.configure(name, "debug", faults=True)
         self.configure(name, "log", segment_bytes="4MiB", disk_free_min="12MiB", disk_free_reserve="6MiB")
         self.configure(name, "snapshot", wal_keep_bytes="4MiB")
@@ -106,7 +106,7 @@ class World(Cluster):
             os.chmod(data, 0o700)
 
     def on(self, name, *words, timeout=2 * TIMEOUT):
-        """raftctl on that host, whose clock may be wrong."""
+        """Runs raftctl on the host `name`, with that host's clock offset."""
         environment = ENVIRONMENT | {"LD_PRELOAD": str(SHIM), "RAFTD_SHIM_CLOCK": str(self.work / f"clock-{name}")}
         return subprocess.run([*self.hosts.inside(name), "raftctl", *map(str, words)], cwd=self.dir, text=True,
                               env=environment, stdin=subprocess.DEVNULL, capture_output=True, timeout=timeout,
@@ -150,18 +150,18 @@ class World(Cluster):
             witness.start()
 
     def diagnostics(self):
-        """What the cluster says of itself, for a failure."""
+        """Returns the output of `status`, `member list` and `why`, for a failure message."""
         said = [self.run(*words, check=False) for words in (("status",), ("member", "list"), ("why",))]
         return "\n".join(done.stdout + done.stderr for done in said)
 
     def command(self, *words, on=None, wanted=TROUBLE):
-        """To its end; beside faults it may have to give up. True when it has done what it should."""
+        """Runs raftctl and returns True if it succeeded. Raises if the exit code is not in `wanted`."""
         done = self.on(on, *words) if on else self.run(*words, check=False, timeout=2 * TIMEOUT)
         if done.returncode not in wanted:
             raise AssertionError(f"{' '.join(map(str, words))}: exit {done.returncode}\n{done.stdout}{done.stderr}")
         return done.returncode == 0
 
-    # --- faults: each is there for its `with` block
+    # Faults. Each begins when its `with` block is entered; heal() repairs those that outlast the block.
 
     def some(self, most=2):
         return self.random.sample(self.names, self.random.randint(1, most))
@@ -223,14 +223,14 @@ class World(Cluster):
         with contextlib.ExitStack() as stack:
             for name in self.some():
                 self.availability.add_fault("hung_disk", name)
-                with contextlib.suppress(OSError, ValueError, AssertionError):  # it runs no more
+                with contextlib.suppress(OSError, ValueError, AssertionError):  # the member has exited
                     stack.enter_context(stopped_thread.held(self.pid(name), "raftd-disk"))
             yield
         self.availability.end_faults("hung_disk")
 
     @contextlib.contextmanager
     def clock(self):
-        """It stays wrong, by less than an hour."""
+        """Shifts the clocks of some hosts by less than an hour. The offsets remain after the step."""
         for name in self.some():
             ahead = self.random.randint(-50 * 60, 50 * 60) * 10**9
             self.availability.note(f"clock of {name} is off by {ahead // 10**9} s")
@@ -248,12 +248,12 @@ class World(Cluster):
         yield
         self.restart_later.append(server)
 
-    # --- what operators do, beside whatever else happens
+    # Operator actions, which are combined with the faults.
 
     @contextlib.contextmanager
     def transfer(self):
         name = self.random.choice(self.names)
-        self.command("transfer-leader", name, *BRIEFLY, wanted=TROUBLE | {2})  # 2: it has no vote
+        self.command("transfer-leader", name, *BRIEFLY, wanted=TROUBLE | {2})  # 2: the member is not a voter
         yield
 
     @contextlib.contextmanager
@@ -271,7 +271,7 @@ class World(Cluster):
 
     @contextlib.contextmanager
     def change(self):
-        """Of the members, once the other faults are over: what it meets is trouble enough."""
+        """Schedules a membership change for after the other faults have healed. The change injects its own fault."""
         yield
         self.change_later = True
 
@@ -279,7 +279,7 @@ class World(Cluster):
              "transfer", "certificates", "backup", "change")
 
     def step(self, kinds):
-        """These at a time, for a moment; then all heals, and everybody has to get on."""
+        """Injects the faults `kinds` together for a short time, heals them, and waits for every worker to progress."""
         self.restart_later, self.restore_later, self.change_later = [], False, False
         self.availability.note("step: " + ", ".join(kinds))
         with contextlib.ExitStack() as stack:
@@ -320,7 +320,7 @@ class World(Cluster):
         while self.restart_later:
             self.restart_later.pop().start()
         if not self.command("wait", "healthy", "--timeout", f"{TIMEOUT}s"):
-            raise AssertionError(f"it doesn't heal\n{self.diagnostics()}")
+            raise AssertionError(f"the cluster did not become healthy\n{self.diagnostics()}")
 
     def progress(self):
         marks = [(witness, witness.done) for witness in self.witnesses if not isinstance(witness, Job)]
@@ -331,11 +331,11 @@ class World(Cluster):
                                       and all(client.counts["done"] > mark for client, mark in answers))
 
         try:
-            until(all_got_on, "something new for each witness")
+            until(all_got_on, "progress of every worker")
         except AssertionError as error:
             stuck = [witness.name_ for witness, mark in marks if witness.done <= mark]
             stuck += [f"client {client.number}" for client, mark in answers if client.counts["done"] <= mark]
-            raise AssertionError(f"{error}: not for {', '.join(stuck)}\n{self.diagnostics()}") from None
+            raise AssertionError(f"{error}: no progress by {', '.join(stuck)}\n{self.diagnostics()}") from None
         self.check()
 
     def failure(self):
@@ -347,7 +347,7 @@ class World(Cluster):
             raise AssertionError(f"{failure}\n{self.diagnostics()}")
 
     def change_members(self):
-        """One comes, goes or both; or loses its vote, or gets it back; or its disk is lost."""
+        """Adds, removes or swaps a member, promotes or demotes a member, or replaces a member's disk."""
         movable, spare = ([name for name in names if name not in SMALL] for names in (
             self.names, [name for name in HOSTS if name not in self.names]))
         one, other = self.random.choice(movable), self.random.choice(spare) if spare else None
@@ -374,13 +374,13 @@ class World(Cluster):
         self.heal()
 
     def edit(self, change, comes=None):
-        """cluster.toml, block by block; then a new member."""
+        """Applies `change` to each [[member]] block of cluster.toml, and adds a block for `comes` if it is given."""
         file, old_voters = self.dir / "cluster.toml", self.voters_in_file()
         head, *blocks = file.read_text().split("[[member]]")
         blocks = [block for block in map(change, blocks) if block]
         if comes:
             self.availability.add_fault("joining", comes)
-            shutil.rmtree(self.dir / comes, ignore_errors=True)  # it was a member before
+            shutil.rmtree(self.dir / comes, ignore_errors=True)  # left over from an earlier membership
             blocks.append(f'\nname = "{comes}"\npeer = "{self.hosts.address[comes]}:7101"\n'
                           f'client = "{self.hosts.address[comes]}:7201"\ndata = "{comes}"\n')
         new = file.with_suffix(".new")
@@ -389,7 +389,7 @@ class World(Cluster):
         self.availability.set_voters(old_voters, self.voters_in_file())
 
     def apply(self, on, leaves=None):
-        """On the host where a new member is to start. One may die meanwhile; the same command then goes on."""
+        """Runs `member apply` on the host `on` until it succeeds, and kills a random member in the meantime."""
         victim = threading.Timer(self.random.random(), self.kill_quietly, [self.random.choice(self.names)])
         victim.start()
         self.repeat(on, "member", "apply", "--yes", leaves=leaves)
@@ -402,7 +402,7 @@ class World(Cluster):
         self.repeat(name, "member", "replace", name, "--local", "--yes", leaves=name)
 
     def repeat(self, on, *words, leaves):
-        """Until it's done. All but `leaves` are kept running."""
+        """Reruns a command until it succeeds, and restarts every killed member except `leaves`."""
         said = [""]
 
         def done():
@@ -426,18 +426,18 @@ class World(Cluster):
             os.kill(self.pid(name), signal.SIGKILL)
 
     def check_run(self, older_than):
-        """The history of each key that no client uses any more, and forgets it."""
+        """Checks the histories of keys older than `older_than` seconds for linearizability, and discards them."""
         now, histories = time.monotonic(), {}
         for client in self.clients:
             for key in [key for key in list(client.history) if now - float(key.split(".")[1]) > older_than]:
                 histories.setdefault(key, []).extend(client.history.pop(key))
         for key, history in histories.items():
             if not linearizable(history):
-                raise AssertionError(f"key {key} isn't linearizable:\n{first_contradiction(history)}")
+                raise AssertionError(f"key {key} is not linearizable:\n{first_contradiction(history)}")
             self.judged += len(history)
 
     def finish(self):
-        """No more work; then every reader and every member has everything."""
+        """Stops the workload, and checks that every reader and every member has all acknowledged records."""
         for witness in self.witnesses:
             if not isinstance(witness, Reader):
                 witness.finish()
@@ -457,33 +457,34 @@ class World(Cluster):
         self.check()
         for name, count in self.jobs.items():
             if self.truth.last[name] != count:
-                raise AssertionError(f"{name} is through, and has {self.truth.last[name]} of {count} records")
+                raise AssertionError(f"{name} has finished, but the log has {self.truth.last[name]} of {count} records")
         self.run("wait", "healthy")
         for name in self.names:
             self.run("wait", "caught-up", name)
             stream = self.records(name)
             if [lsn for lsn, _ in stream] != list(range(stream[0][0], stream[-1][0] + 1)):
-                raise AssertionError(f"{name} has a gap or a repeat")
+                raise AssertionError(f"{name} has a missing or duplicate LSN")
             for lsn, text in stream:
                 if self.truth.records.get(lsn, text) != text:
-                    raise AssertionError(f"{name} has {text} at {lsn}, readers had {self.truth.records[lsn]}")
+                    raise AssertionError(f"{name} has {text} at LSN {lsn}, but readers got {self.truth.records[lsn]}")
             if stream[-1][0] < self.truth.newest_told:
-                raise AssertionError(f"{name} ends with {stream[-1][0]}, {self.truth.newest_told} was acknowledged")
+                raise AssertionError(f"{name} ends at {stream[-1][0]}, but {self.truth.newest_told} was acknowledged")
 
     def summary(self):
-        """One line of name=number pairs, to be added up."""
+        """Returns the results as one line of name=number pairs, for the ledger."""
         numbers = {"appends": self.truth.acknowledged, "commands": self.judged, "jobs": len(self.jobs), **self.counts}
         counts = " ".join(f"{name}={count}" for name, count in numbers.items())
         return f"{counts} silence_s={self.truth.silence:.1f} {self.availability.summary()}"
 
 
 def skip_reason():
-    """Why this machine can't have such a world; None when it can."""
+    """Returns the reason why this machine cannot run the test, or None if it can."""
     return namespaces.skip_reason() or stopped_thread.skip_reason() or None
 
 
 def run(seconds, seed, say, keep=None, enough=None):
-    """Its summary. Each kind of fault comes once before any comes again. The event `enough` ends it early."""
+    """Injects faults for `seconds`, or until the event `enough` is set, and returns the summary. The kinds of fault
+    are drawn in shuffled rounds, so they occur equally often."""
     with World(seed, keep) as world:
         end = time.monotonic() + seconds
         deck = []

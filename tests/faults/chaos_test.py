@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A minute in a bad world (chaos.py): whatever fails, everything acknowledged stands once, in order, on each member."""
+"""Runs chaos.py for a minute. Every acknowledged record must be on every member, exactly once and in order."""
 
 import os
 import pathlib
@@ -17,8 +17,8 @@ from small_disk import enter_own_mounts, mount_skip_reason
 SECONDS = float(os.environ.get("RAFTD_CHAOS_SECONDS", "60"))
 
 
-class Judge(unittest.TestCase):
-    """Oracle itself: what it must accept, and what it must not."""
+class OracleChecks(unittest.TestCase):
+    """Tests which histories the oracle accepts and rejects."""
 
     def judge(self, *steps):
         truth = workload.Oracle()
@@ -26,22 +26,22 @@ class Judge(unittest.TestCase):
             getattr(truth, step)(*values)
         return truth.failure
 
-    def test_what_may_happen(self):
+    def test_accepts_valid_histories(self):
         self.assertIsNone(self.judge(("sends", "a-1"), ("sends", "a-2"), ("read", 1, "a-1"), ("acknowledge", "a-2", 2),
                                      ("acknowledge", "a-1", 1), ("read", 2, "a-2"), ("read", 1, "a-1"),
                                      ("sends", "a-5"), ("read", 3, "a-5"), ("read", 4, '{"op": "set-1"}')))
 
-    def test_what_may_not(self):
+    def test_rejects_invalid_histories(self):
         for words, steps in (
                 ("comes after 1", [("read", 1, "a-1"), ("read", 3, "a-2")]),
                 ("comes after 1", [("read", 1, "a-1"), ("read", 2, "a-1")]),
                 ("comes after 2", [("read", 1, "a-2"), ("read", 2, "a-1")]),
                 ("comes after 1", [("read", 1, "j0.1-1"), ("read", 2, "j0.1-3")]),
                 ("two readers differ", [("read", 1, "a-1"), ("read", 1, "b-1")]),
-                ("was given to", [("acknowledge", "a-1", 5), ("acknowledge", "b-1", 5)]),
-                ("acknowledged to another", [("acknowledge", "a-1", 1), ("read", 1, "b-1")]),
-                ("was acknowledged at 1", [("read", 1, "b-1"), ("acknowledge", "a-1", 1)]),
-                ("before what was acknowledged", [("acknowledge", "a-1", 2), ("sends", "b-1"), ("read", 1, "b-1")])):
+                ("was assigned to both", [("acknowledge", "a-1", 5), ("acknowledge", "b-1", 5)]),
+                ("acknowledged for another record", [("acknowledge", "a-1", 1), ("read", 1, "b-1")]),
+                ("was acknowledged at LSN 1", [("read", 1, "b-1"), ("acknowledge", "a-1", 1)]),
+                ("precedes a record", [("acknowledge", "a-1", 2), ("sends", "b-1"), ("read", 1, "b-1")])):
             self.assertIn(words, self.judge(*steps) or "", steps)
 
 
@@ -99,7 +99,7 @@ class Stalls(unittest.TestCase):
 class Chaos(unittest.TestCase):
     def setUp(self):
         if why := chaos.skip_reason() or mount_skip_reason():
-            self.skipTest(f"NOT TESTED: a cluster in a bad world ({why})")
+            self.skipTest(f"NOT TESTED: a cluster under random faults ({why})")
 
     def test_an_outage_without_a_reported_fault_fails_the_run(self):
         with chaos.World(seed=0) as world:
@@ -108,7 +108,7 @@ class Chaos(unittest.TestCase):
             until(world.failure, "the availability check fails")
             self.assertIn("while a healthy majority was connected", world.failure())
 
-    def test_a_bad_minute(self):
+    def test_guarantees_hold_under_random_faults(self):
         seed = int(os.environ.get("RAFTD_CHAOS_SEED", int.from_bytes(os.urandom(4), "big")))
         print(f"seed {seed}", file=sys.stderr)
         print(chaos.run(SECONDS, seed, say=lambda line: print(line, file=sys.stderr)), file=sys.stderr)

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""A real member whose Nth disk call of a kind fails, hangs or is its last (tests/disk_calls/shim.cpp, preloaded). It
-ends with its documented exit code or goes on right, and whatever it acknowledged is there after the next start."""
+"""Makes a real member's Nth disk call of some kind fail, hang or kill the process (with tests/disk_calls/shim.cpp). The
+member must exit with a documented code or keep working, and must have every acknowledged record after a restart."""
 
 import collections
 import contextlib
@@ -16,8 +16,8 @@ from cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 SHIM = BUILD / "libraftd_disk_shim.so"
 SAME = {"fill": "write", "sync_dir": "sync", "resize": "write", "make_dir": "create"}
 KINDS = ["create", "write", "sync", "rename", "remove", "read"]
-# What a member may end with when these fail: 20 a sync, or any call of a start, 21 what a start can't read, 23 a
-# directory it can't use.
+# Each row has the call, the fault, its duration and the allowed exit codes. Exit code 20 means that a sync or any call
+# during startup failed, 21 that a file was unreadable at startup, and 23 that the data directory is unusable.
 FAULTS = [
     ("write", "EIO", "once", {0, 20}), ("write", "ENOSPC", "once", {0, 20}), ("write", "SHORT", "lasting", {0}),
     ("write", "KILL", "once", {-9}), ("sync", "EIO", "once", {0, 20}),
@@ -45,7 +45,7 @@ class DiskFaults(unittest.TestCase):
                                 stderr=subprocess.DEVNULL)
 
     def calls(self, cluster):
-        """How often each kind was called, and whether the fault was met."""
+        """Returns the number of traced calls of each kind. The key "fault" counts the injected faults."""
         counted = collections.Counter()
         with contextlib.suppress(FileNotFoundError):
             for line in (cluster.work / "calls").read_text().splitlines():
@@ -54,7 +54,7 @@ class DiskFaults(unittest.TestCase):
         return counted
 
     def append(self, cluster, process, count):
-        """Until all are acknowledged, or the member ends or takes nothing more."""
+        """Appends `count` records and remembers those that are acknowledged. Gives up if the member exits or stalls."""
         records = [f"r{self.sent + i}" for i in range(1, count + 1)]
         self.sent += count
         writer = subprocess.Popen(["raftctl", "append", "-q", "--timeout", "2s"], cwd=cluster.dir, env=ENVIRONMENT,
@@ -68,7 +68,7 @@ class DiskFaults(unittest.TestCase):
             writer.communicate()
 
     def use(self, cluster, process):
-        """Two snapshots with records before each, and a trim."""
+        """Appends and takes a snapshot, twice, and then stops the member. Returns its exit code, or "hangs"."""
         for _ in range(2):
             if process.poll() is None:
                 self.append(cluster, process, 4)
@@ -85,10 +85,10 @@ class DiskFaults(unittest.TestCase):
             return "hangs"
 
     def check(self, cluster):
-        """A clean start has all that was acknowledged, once, where it was said to be."""
+        """Starts the member without faults, and checks that each acknowledged record appears once, at its LSN."""
         process = self.start(cluster)
         until(lambda: cluster.leader() or process.poll() is not None, "a leader")
-        self.assertIsNone(process.poll(), "it doesn't start")
+        self.assertIsNone(process.poll(), "the member exited during startup")
         at = collections.defaultdict(list)
         for lsn, record in cluster.records("n1"):
             at[record].append(lsn)
@@ -96,7 +96,7 @@ class DiskFaults(unittest.TestCase):
             self.assertEqual(at[record], [lsn], record)
         return process
 
-    def test_what_a_member_makes_of_failing_calls(self):
+    def test_failing_disk_calls_lose_no_acknowledged_record(self):
         with Cluster(1, start=False) as cluster:
             cluster.configure("n1", "raft", election_timeout="200ms", heartbeat_interval="20ms")
             process = self.start(cluster)
@@ -104,7 +104,7 @@ class DiskFaults(unittest.TestCase):
             self.assertEqual(self.use(cluster, process), 0)
             clean = self.calls(cluster)
             for kind in KINDS:
-                self.assertGreater(clean[kind], 1, f"{kind}: the shim sees nothing of it")
+                self.assertGreater(clean[kind], 1, f"the shim traced too few {kind} calls")
             for number, (kind, what, how, ends) in enumerate(FAULTS):
                 nth = 1 + (number * 7 + 3) % max(1, clean[kind] * 6 // 10)
                 fault = f"{kind}:{nth}:{what}:{how}"
@@ -117,7 +117,7 @@ class DiskFaults(unittest.TestCase):
                 process = self.check(cluster)
                 process.send_signal(signal.SIGTERM)
                 self.assertEqual(process.wait(TIMEOUT), 0)
-            print(f"{len(self.acknowledged)} of {self.sent} records acknowledged, all there after each restart; "
+            print(f"{len(self.acknowledged)} of {self.sent} records acknowledged, none lost after each restart; "
                   + ", ".join(f"{outcome} x{count}" for outcome, count in sorted(self.outcomes.items())))
             self.assertGreater(len(self.outcomes), len(FAULTS) * 2 // 3)
 

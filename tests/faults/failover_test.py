@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""`raftctl bench failover` measures what it says, loses nothing, and leaves the cluster as it found it. How long it
-takes is a number for people, never a test."""
+"""Tests that `raftctl bench failover` reports consistent results, loses no records, and leaves the cluster healthy. The
+measured times are printed but never compared with a limit."""
 
 import json
 import pathlib
@@ -22,7 +22,7 @@ class Failover(unittest.TestCase):
         self.cluster.run("start")
         self.cluster.run("wait", "healthy")
 
-    def test_each_way_a_leader_goes(self):
+    def test_measures_silent_failure_kill_and_transfer(self):
         times = ("--silent", TIMES, "--kills", TIMES, "--transfers", TIMES)
         found = json.loads(self.cluster.run("bench", "failover", "--yes", *times, "--rate", 200, "-o", "json",
                                             timeout=180).stdout)
@@ -34,17 +34,17 @@ class Failover(unittest.TestCase):
             self.assertLessEqual(numbers["p90_t"], numbers["max_t"])
             self.assertAlmostEqual(max(one["ms"] for one in numbers["each_ms"]) / 300, numbers["max_t"], places=3)
         print({way: found[way]["p50_t"] for way in ("silent", "killed", "transfer")}, file=sys.stderr)
-        # Each append of the bench was acknowledged, and stands in the log; all members are there again.
+        # Every acknowledged append is in the log, and all members are running again.
         self.cluster.run("wait", "healthy")
         self.assertGreaterEqual(self.cluster.status()["commit_lsn"], found["committed"])
         for name in self.cluster.names:
             self.assertTrue(self.cluster.alive(name), name)
 
-    def test_what_it_needs_is_said(self):
+    def test_requires_all_members_valid_flags_and_confirmation(self):
         gone = next(name for name in self.cluster.names if name != self.cluster.wait_leader())
         self.cluster.run("stop", gone)
         done = self.cluster.run("bench", "failover", "--yes", "--timeout", "1s", check=10)
-        self.assertIn("needs all members", done.stderr)
+        self.assertIn("all members must be up and connected", done.stderr)
         self.cluster.run("start", gone)
         self.cluster.run("bench", "failover", "--rate", "0", check=2)
         before = self.cluster.run("tail").stdout

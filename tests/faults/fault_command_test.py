@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""`raftctl fault`: refused unless the settings say that this is a test cluster, and then each fault does what it says,
-is seen in status and events, and ends by itself."""
+"""Tests `raftctl fault`. It is refused unless debug.faults is set. Each fault has its documented effect, appears in
+`status` and `events`, and expires automatically."""
 
 import json
 import pathlib
@@ -11,29 +11,30 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "e2e/lib"))
 from cluster import Cluster, Load, main, until, verify
 
 
-class Refused(unittest.TestCase):
-    def test_without_the_setting_nothing_is_possible(self):
+class FaultsDisabled(unittest.TestCase):
+    def test_all_faults_are_denied_by_default(self):
         with Cluster(3) as cluster:
             leader = cluster.wait_leader()
             for words in (("disconnect", leader), ("drop", leader, 100), ("delay", leader, "1s"),
                           ("duplicate", leader, 100), ("timeout", leader), ("reconnect", leader), ("clear", leader),
                           ("show", leader)):
                 done = cluster.run("fault", *words, check=9)
-                self.assertIn("takes no faults", done.stderr)
+                self.assertIn("fault injection is disabled", done.stderr)
                 self.assertIn("faults = true under [debug]", done.stderr)
             error = json.loads(cluster.run("fault", "clear", leader, "-o", "json", check=9).stdout)["error"]
             self.assertEqual((error["code"], error["exit"]), ("denied", 9))
             self.assertEqual(cluster.leader(), leader)
-            # The hint, as it says.
+            # Follow the hint.
             cluster.configure(leader, "debug", faults=True)
             cluster.run("restart", leader)
             self.assertEqual(cluster.run("fault", "show", leader).stdout, f"{leader}: no faults\n")
 
-    def test_the_setting_is_a_flag(self):
+    def test_setting_must_be_a_boolean(self):
         with Cluster(1, start=False) as cluster:
             cluster.configure("n1", "debug", faults="yes")
             done = cluster.run("config", "check", check=2)
-            self.assertIn("debug.faults: needs true or false, without quotes, not a text", done.stdout + done.stderr)
+            self.assertIn("debug.faults: expected true or false, without quotes, not a string",
+                          done.stdout + done.stderr)
 
 
 class Faults(unittest.TestCase):
@@ -70,7 +71,7 @@ class Faults(unittest.TestCase):
         for kind in ("fault ", "fault_over "):
             self.assertIn(kind, events)
 
-    def test_one_way_and_of_one_peer(self):
+    def test_disconnect_can_select_direction_and_peer(self):
         one, other = self.others
         self.fault("disconnect", one, "--to", other, "--from", f"{self.leader},{other}")
         show = json.loads(self.fault("show", one, "-o", "json").stdout)
@@ -83,12 +84,12 @@ class Faults(unittest.TestCase):
         self.assertEqual(self.fault("show", one).stdout, f"{one}: no faults\n")
         self.cluster.run("wait", "healthy")
 
-    def test_it_ends_by_itself(self):
+    def test_fault_expires_automatically(self):
         self.fault("drop", self.leader, 100, "--for", "200ms")
-        until(lambda: not json.loads(self.fault("show", self.leader, "-o", "json").stdout)["faults"], "its end")
+        until(lambda: not json.loads(self.fault("show", self.leader, "-o", "json").stdout)["faults"], "fault expiry")
         self.cluster.run("append", "still works")
 
-    def test_bad_links_lose_and_double_nothing(self):
+    def test_unreliable_links_neither_lose_nor_duplicate_records(self):
         with Load(self.cluster) as load:
             load.progress()
             for name in self.cluster.names:
@@ -106,17 +107,17 @@ class Faults(unittest.TestCase):
         self.cluster.run("wait", "healthy")
         verify(self.cluster, load.writers)
 
-    def test_timeout_makes_it_campaign(self):
+    def test_timeout_starts_an_election(self):
         before = self.cluster.status()["term"]
         one = self.others[0]
         said = self.fault("timeout", one).stdout
-        self.assertEqual(said, f"{one} campaigns in term {before + 1}\n")
+        self.assertEqual(said, f"{one} started an election in term {before + 1}\n")
         self.assertEqual(self.cluster.wait_leader(other_than=self.leader), one)
         self.assertEqual(self.cluster.status()["term"], before + 1)
         done = self.fault("timeout", one, check=7)
-        self.assertIn("leads already", done.stderr)
+        self.assertIn("is already the leader", done.stderr)
 
-    def test_a_measurement_shows_whose_link_is_slow(self):
+    def test_bench_identifies_the_member_with_a_slow_link(self):
         late = self.others[0]
         self.fault("delay", late, "200ms", "--to", self.leader, "--for", "10m")
         said = self.cluster.run("bench", "append", "--rate", 100, "--duration", "2s", "--warm-up", "0s", "-o", "json")
@@ -125,16 +126,16 @@ class Faults(unittest.TestCase):
             self.assertGreaterEqual(members[late][f"{step}_p50_ms"], 199, members)
             self.assertIsNotNone(members[self.others[1]][f"{step}_p50_ms"], members)
 
-    def test_what_is_wrong_is_said(self):
+    def test_invalid_arguments_are_rejected(self):
         for words, code, says in ((("drop", self.leader), 2, "PERCENT"),
-                                  (("drop", self.leader, 0), 2, "at most 100"),
-                                  (("drop", self.leader, 101), 2, "at most 100"),
+                                  (("drop", self.leader, 0), 2, "between 0.0001 and 100"),
+                                  (("drop", self.leader, 101), 2, "between 0.0001 and 100"),
                                   (("delay", self.leader, "soon"), 2, "not a duration"),
-                                  (("delay", self.leader, "2m"), 2, "late by"),
-                                  (("disconnect", self.leader, "--for", "2h"), 2, "10ms to 1h"),
-                                  (("disconnect", self.leader, "--to", "n9"), 6, "no member is called `n9`"),
+                                  (("delay", self.leader, "2m"), 2, "delay must be between 1us and 1m"),
+                                  (("disconnect", self.leader, "--for", "2h"), 2, "between 10ms and 1h"),
+                                  (("disconnect", self.leader, "--to", "n9"), 6, "unknown member `n9`"),
                                   (("disconnect", self.leader, "--to", self.leader), 2, "no link to itself"),
-                                  (("disconnect", "n9"), 6, "no member is called `n9`"),
+                                  (("disconnect", "n9"), 6, "no member is named `n9`"),
                                   (("disconect", self.leader), 2, "did you mean disconnect?")):
             done = self.fault(*words, check=code)
             self.assertIn(says, done.stderr, words)

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Full disks (H19): what is refused and what goes on, who leads, what comes back by itself, kill -9 at any
-point of it, and starts without a byte to spare."""
+"""Tests full disks (H19): which requests are refused, leadership transfer, automatic recovery, kill -9 at any stage,
+and startup with no free space."""
 
 import base64
 import json
@@ -17,7 +17,7 @@ from small_disk import MIB, SmallDisks, enter_own_mounts, mount_skip_reason
 
 
 class SlowWriter(Writer):
-    """Small disks hold only so many groups of 4 KiB."""
+    """Writes slowly, because each group takes at least 4 KiB of a small disk."""
 
     def _acknowledge(self, record, lsn):
         super()._acknowledge(record, lsn)
@@ -31,7 +31,7 @@ class FullDisk(unittest.TestCase):
         cluster = SmallDisks(nodes, **options).__enter__()
         self.addCleanup(lambda: cluster.__exit__(None, None, None))
         if not cluster.possible:
-            self.skipTest(f"NOT TESTED: full disks on {cluster.kind} (no such file system can be mounted here)")
+            self.skipTest(f"NOT TESTED: full disks on {cluster.kind} (cannot mount this file system)")
         return cluster
 
     def heals(self, cluster):
@@ -44,12 +44,12 @@ class FullDisk(unittest.TestCase):
             return not any(alarms for alarms, _ in said.values())
 
         try:
-            until(quiet, "no alarm is left")
+            until(quiet, "all alarms are cleared")
         except AssertionError as error:
             raise AssertionError(f"{error}: {said}") from None
         cluster.run("wait", "healthy", "--timeout", "60s")
 
-    def test_a_full_leader_makes_way_and_appends_go_on(self):
+    def test_leader_with_a_full_disk_steps_down_and_appends_continue(self):
         cluster = self.cluster()
         full = cluster.wait_leader()
         with Load(cluster, writer_type=SlowWriter) as load:
@@ -64,7 +64,7 @@ class FullDisk(unittest.TestCase):
             self.assertFalse(mine[0]["blocks"])
             self.assertNotEqual(cluster.run("transfer-leader", full, "--timeout", "2s", check=False).returncode, 0)
             self.assertEqual(cluster.leader(), leader)
-            for _ in range(6):  # whichever member is asked first
+            for _ in range(6):  # must work whichever member is contacted first
                 cluster.run("tail", "-n", 1)
             self.heals(cluster)
             load.progress(100)
@@ -81,18 +81,19 @@ class FullDisk(unittest.TestCase):
         cluster.run("append", "--batch", 1, "--in-flight", 1, "-q", stdin=("x" * 100 + "\n") * 30_000)
         self.assertEqual(cluster.alarms("n1"), [])
 
-    def test_doctor_names_what_it_sees(self):
+    def test_doctor_reports_tmpfs_and_low_disk_space(self):
         cluster = self.cluster()
         done = cluster.run("doctor", check=False)
         self.assertIn("is on tmpfs, which is in memory", done.stdout)
         cluster.fill("n1", leave=1 << 20)
         done = cluster.run("doctor", check=1)
-        self.assertRegex(done.stdout, r"bad +n1: [\d.]+ \w+ of disk are free, less than log.disk_free_min \(12 MiB\)")
+        self.assertRegex(done.stdout,
+                         r"bad +n1: [\d.]+ \w+ of disk space free, less than log.disk_free_min \(12 MiB\)")
         cluster.fill("n1")
         done = cluster.run("doctor", check=1)
-        self.assertRegex(done.stdout, r"bad +n1: can't write and sync a file in \S+: No space left on device")
+        self.assertRegex(done.stdout, r"bad +n1: cannot write and sync a file in \S+: No space left on device")
 
-    def test_a_backup_comes_from_a_member_that_has_room(self):
+    def test_backup_uses_a_member_with_free_space(self):
         cluster = self.cluster()
         cluster.run("append", "one")
         cluster.fill("n1")
@@ -101,7 +102,7 @@ class FullDisk(unittest.TestCase):
         saved = json.loads(cluster.run("snapshot", "save", cluster.work / "backup.tar", "-o", "json").stdout)
         self.assertNotEqual(saved["member"], "n1")
 
-    def test_all_full(self):
+    def test_only_appends_are_refused_if_all_disks_are_full(self):
         cluster = self.cluster()
         lines = "".join(f"record {i}\n" for i in range(1, 201))
         cluster.run("append", "-q", stdin=lines)
@@ -110,7 +111,7 @@ class FullDisk(unittest.TestCase):
         until(lambda: all("disk_full" in cluster.alarms(name) for name in cluster.names), "the alarms")
         done = cluster.run("append", "refused", "--timeout", "1s", check=4)
         self.assertIn("disk space", done.stderr)
-        # Reads and an election, and all of it again behind a kill -9 of each, with no byte to spare.
+        # Reads, elections and restarts after kill -9 all work with no free space.
         for name in cluster.names:
             self.assertEqual(cluster.run("get", 200, "--timeout", "30s").stdout, "record 200")
             cluster.kill(name)
@@ -121,14 +122,14 @@ class FullDisk(unittest.TestCase):
             cluster.run("status", check=10)
         self.assertEqual(len(cluster.records(cluster.names[0])), 200)
         cluster.run("append", "still refused", "--timeout", "1s", check=4)
-        # A trim, which is what frees space, and membership.
+        # So do membership changes and trimming, which frees space.
         cluster.run("trim", "--yes", "--before", 101)
         first = cluster.run("tail", "--from", "first", "--count", 1, "-o", "jsonl").stdout
         self.assertEqual(json.loads(first)["lsn"], 101)
         follower = next(name for name in cluster.names if name != cluster.wait_leader())
         cluster.run("member", "demote", follower, "--timeout", "30s")
         cluster.run("member", "promote", follower, "--timeout", "30s")
-        # One that waits is taken by itself once there is room.
+        # A waiting append succeeds automatically once there is free space.
         waits = subprocess.Popen(["raftctl", "append", "waited", "--timeout", "60s"], cwd=cluster.dir,
                                  env=ENVIRONMENT, stdout=subprocess.PIPE, text=True)
         self.addCleanup(waits.communicate)
@@ -136,8 +137,8 @@ class FullDisk(unittest.TestCase):
         self.assertEqual(waits.wait(TIMEOUT), 0)
         self.assertEqual(waits.stdout.read(), "201\n")
 
-    def test_filled_by_appends(self):
-        """More is under way than a segment holds when the disks get full: all that was admitted has to fit."""
+    def test_recovers_after_appends_fill_the_disks(self):
+        """More than a segment of data is in flight when the disks fill up, and every admitted append must fit."""
         for reserve in ("6MiB", "1MiB"):
             with self.subTest(reserve=reserve):
                 cluster = self.cluster(size_mib=100, reserve=reserve)
@@ -160,7 +161,7 @@ class FullDisk(unittest.TestCase):
                 self.heals(cluster)
                 cluster.run("append", "-q", "--timeout", "30s", stdin=records)
 
-    def test_kill_9_at_any_point_of_it(self):
+    def test_kills_with_full_disks_lose_no_records(self):
         cluster = self.cluster()
         draw = random.Random(5)
         with Load(cluster, writer_type=SlowWriter) as load:
@@ -172,7 +173,7 @@ class FullDisk(unittest.TestCase):
                 dead = draw.sample(cluster.names, draw.choice((1, 2)))
                 cluster.kill(*dead)
                 cluster.run("start", *dead, "--wait", "none")
-                until(lambda dead=dead: all(cluster.alive(name) for name in dead), "they run")
+                until(lambda dead=dead: all(cluster.alive(name) for name in dead), "the restarted members run")
                 cluster.wait_leader()
                 for name in hit:
                     cluster.free_space(name)
@@ -183,7 +184,7 @@ class FullDisk(unittest.TestCase):
             cluster.run("wait", "caught-up", name)
         verify(cluster, load.writers)
 
-    def test_a_start_on_a_full_ext4(self):
+    def test_members_start_on_a_full_ext4(self):
         cluster = self.cluster(kind="ext4", size_mib=64)
         cluster.run("append", "-q", stdin="before\n" * 100)
         for name in cluster.names:

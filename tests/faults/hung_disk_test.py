@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Disks that hang (H20): a write that never comes back on a leader, a follower, a majority. The disk thread of a real
-member is stopped. Leadership moves, appends go on where a majority can write, memory stays within bounds, and log,
-events, status and why say so with the time."""
+"""Tests hung disks (H20) on the leader, a follower and a majority, by stopping the disk thread of real members.
+Leadership moves, appends continue while a majority can write, and memory use stays bounded. The log, `events`, `status`
+and `why` report the stall and its duration."""
 
 import contextlib
 import json
@@ -22,7 +22,7 @@ DISK = "raftd-disk"
 class HungDisk(unittest.TestCase):
     def setUp(self):
         if why := stopped_thread.skip_reason():
-            self.skipTest(f"NOT TESTED: disks that hang (no thread can be held: {why})")
+            self.skipTest(f"NOT TESTED: hung disks (cannot stop a thread: {why})")
         self.cluster = Cluster(3, start=False).__enter__()
         self.addCleanup(lambda: self.cluster.__exit__(None, None, None))
         for name in self.cluster.names:
@@ -41,7 +41,7 @@ class HungDisk(unittest.TestCase):
         return "disk_stalled" in self.member(name).get("alarms", [])
 
     def memory(self, name):
-        """The most that it ever had, in MiB."""
+        """Returns the member's peak resident memory in MiB."""
         status = pathlib.Path(f"/proc/{self.cluster.pid(name)}/status").read_text()
         return int(re.search(r"VmHWM:\s+(\d+)", status)[1]) // 1024
 
@@ -59,7 +59,7 @@ class HungDisk(unittest.TestCase):
             self.assertEqual((cluster.dir / "cluster.toml").read_text(), before)
             cluster.run("append", "still works")
 
-    def test_leadership_leaves_a_leader_whose_disk_hangs(self):
+    def test_leader_with_a_hung_disk_steps_down(self):
         cluster, old = self.cluster, self.leader
         with Load(cluster) as load:
             load.progress()
@@ -71,8 +71,8 @@ class HungDisk(unittest.TestCase):
                 why = json.loads(cluster.run("why", "-o", "json", check=False).stdout)["findings"]
                 mine = next(finding for finding in why if finding["cause"] == "disk_stalled")
                 self.assertEqual((mine["member"], mine["blocks"]), (old, False))
-                self.assertRegex(mine["what"], r"a write waits for its sync for [\d.]+ s")
-            until(lambda: not self.stalled(old), "the alarm's end")
+                self.assertRegex(mine["what"], r"a write has been waiting [\d.]+ s for fsync")
+            until(lambda: not self.stalled(old), "the alarm is cleared")
             load.progress(50)
             load.finish()
         cluster.run("wait", "healthy")
@@ -85,7 +85,7 @@ class HungDisk(unittest.TestCase):
         self.assertEqual(len(self.events_of(old, "disk_moves_again")), 1)
 
     @long_tier
-    def test_a_follower_hangs_under_a_flood(self):
+    def test_hung_follower_under_heavy_load_keeps_memory_bounded(self):
         cluster, hung = self.cluster, self.others[0]
         term = cluster.status()["term"]
         with self.hang(hung):
@@ -97,7 +97,7 @@ class HungDisk(unittest.TestCase):
         cluster.run("wait", "caught-up", hung, "--timeout", "60s")
         cluster.run("verify")
 
-    def test_a_majority_hangs(self):
+    def test_hung_majority_blocks_appends_and_keeps_memory_bounded(self):
         cluster = self.cluster
         with contextlib.ExitStack() as stack:
             for name in self.others:
@@ -115,12 +115,12 @@ class HungDisk(unittest.TestCase):
         cluster.run("append", "again", "--timeout", "30s")
         cluster.run("verify")
 
-    def test_a_member_that_hangs_can_be_killed(self):
+    def test_member_with_a_hung_disk_can_be_killed(self):
         cluster = self.cluster
         with Load(cluster) as load:
             load.progress()
             with self.hang(self.leader):
-                until(lambda: self.member(self.leader).get("unsynced_ms", 0) > 100, "a write waits")
+                until(lambda: self.member(self.leader).get("unsynced_ms", 0) > 100, "a stalled write")
                 cluster.kill(self.leader)
             cluster.run("start", self.leader)
             load.progress(50)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""kill -9 under load: of the leader, many times, and of all members at once. Nothing acknowledged is ever lost."""
+"""Tests that no acknowledged record is lost when the leader, or every member at once, is killed under load."""
 
 import pathlib
 import sys
@@ -16,7 +16,7 @@ class Kill(unittest.TestCase):
                 load.progress()
                 dead = cluster.wait_leader()
                 cluster.kill(dead)
-                load.progress()  # the others go on before it comes back
+                load.progress()  # appends must continue before the member restarts
                 cluster.run("start", dead)
             cluster.run("wait", "healthy")
             load.finish()

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Members on hosts of their own, in network namespaces: one way between two of them is cut, for each ordered pair;
-hosts in a chain, a ring and with a bridge; links that flap; the leader's host unplugged. Appends go on wherever a
-connected majority is, nothing that was acknowledged is lost, and terms hardly grow."""
+"""Tests network faults with each member in its own network namespace: one-way partitions between each ordered pair;
+chain, ring and bridge topologies; flapping links; and an unplugged leader. Appends must continue while a majority is
+connected, no acknowledged record may be lost, and the term may grow only slightly."""
 
 import itertools
 import json
@@ -15,9 +15,9 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "e2e/lib"))
 import namespaces
 from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, raftctl, until, verify
 
-TERMS_MAX = 3  # by which a cut and its healing may raise the term
-CUT_MS = 1500  # how long a cut lasts: three election timeouts
-LONG_CUT_MS = 6000  # and one after which connections are given up and dialed again
+TERMS_MAX = 3  # maximum growth of the term during one partition and its healing
+CUT_MS = 1500  # duration of a partition: three election timeouts
+LONG_CUT_MS = 6000  # long enough for connections to time out and be reopened
 WHY_NOT = namespaces.skip_reason()
 REQUIRED = "--require-net" in sys.argv or os.environ.get("RAFTD_REQUIRE_NET") == "1"
 if "--require-net" in sys.argv:
@@ -25,7 +25,7 @@ if "--require-net" in sys.argv:
 
 
 class NetCluster(Cluster):
-    """Each member on its own host; the test, and raftctl with it, on the switch."""
+    """A cluster with each member on its own host. The test and raftctl run in the switch's namespace."""
 
     def __init__(self, nodes):
         super().__init__(nodes)
@@ -38,7 +38,7 @@ class NetCluster(Cluster):
                        for part in ("--member", f"{name}={self.hosts.address[name]}:7101")]
             raftctl("init", "demo", "--no-http", *members, cwd=self.work)
             for name in self.names:
-                # Nobody but these hosts is on the switch: as an operator of a closed network would say it.
+                # The network is private to this test, so unencrypted traffic is safe.
                 self.configure(name, "listen", exposure="unencrypted")
                 self.configure(name, "raft", election_timeout="500ms", heartbeat_interval="50ms")
                 self.start(name)
@@ -65,7 +65,7 @@ class NetCluster(Cluster):
 @unittest.skipIf(WHY_NOT and not REQUIRED, f"NOT TESTED: members in network namespaces ({WHY_NOT})")
 class Net(unittest.TestCase):
     def setUp(self):
-        self.assertIsNone(WHY_NOT, "network namespaces are required and this machine has none")
+        self.assertIsNone(WHY_NOT, "network namespaces are required but not available on this machine")
 
     def newest_ms(self, cluster):
         leader = cluster.leader()
@@ -80,13 +80,14 @@ class Net(unittest.TestCase):
         load.progress()
 
     def bear(self, cluster, load, what, cuts, lasts=CUT_MS):
-        """Cuts the ways, and heals them: appends go on, and the term hardly grows."""
+        """Cuts the (sender, receiver) links in `cuts` for `lasts` ms, and then heals them. Checks that appends
+        continue, and returns the growth of the term."""
         before = cluster.term()
         for sender, receiver in cuts:
             cluster.hosts.cut(sender, receiver)
-        # Long enough for a member that hears nothing to campaign, again and again: by the stamps of what is appended.
+        # Wait long enough for an isolated member to campaign several times, measured by record timestamps.
         begin = until(lambda: self.newest_ms(cluster), f"a leader with {what}")
-        until(lambda: self.newest_ms(cluster) > begin + lasts, f"appends go on with {what}")
+        until(lambda: self.newest_ms(cluster) > begin + lasts, f"appends continue with {what}")
         self.heal(cluster, load)
         grown = cluster.term() - before
         self.assertLessEqual(grown, TERMS_MAX, f"{what}: the term grew by {grown}")
@@ -95,27 +96,27 @@ class Net(unittest.TestCase):
     def each_way(self, nodes):
         with NetCluster(nodes) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             load.progress()
-            grown = [self.bear(cluster, load, f"no way from {one} to {other}", [(one, other)])
+            grown = [self.bear(cluster, load, f"no link from {one} to {other}", [(one, other)])
                      for one, other in itertools.permutations(cluster.names, 2)]
             load.finish()
             count = verify(cluster, load.writers)
-            print(f"{nodes} members, each of {len(grown)} ways cut once: terms grew by at most {max(grown)}, "
-                  f"{sum(grown)} in all; {count} records, {load.unknown()} unknown", file=sys.stderr)
+            print(f"{nodes} members, each of {len(grown)} links cut once: terms grew by at most {max(grown)}, "
+                  f"{sum(grown)} in total; {count} records, {load.unknown()} unknown", file=sys.stderr)
 
-    def test_each_way_between_three(self):
+    def test_tolerates_each_one_way_partition_of_three(self):
         self.each_way(3)
 
-    def test_each_way_between_five(self):
+    def test_tolerates_each_one_way_partition_of_five(self):
         self.each_way(5)
 
     def shape(self, nodes, links, what):
-        """Only these pairs can talk."""
+        """Tests a topology in which only the pairs in `links` can communicate."""
         with NetCluster(nodes) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             load.progress()
             apart = [pair for pair in itertools.permutations(cluster.names, 2)
                      if pair not in links and pair[::-1] not in links]
             grown = []
-            for leader in cluster.names:  # wherever it stands when the links go
+            for leader in cluster.names:  # try the leader at every position
                 cluster.run("transfer-leader", leader)
                 lasts = CUT_MS if grown else LONG_CUT_MS
                 grown.append(self.bear(cluster, load, f"{what}, led by {leader}", apart, lasts))
@@ -123,17 +124,17 @@ class Net(unittest.TestCase):
             count = verify(cluster, load.writers)
             print(f"{what}: terms grew by {grown}; {count} records, {load.unknown()} unknown", file=sys.stderr)
 
-    def test_chain_of_three(self):
+    def test_tolerates_chain_of_three(self):
         self.shape(3, {("n1", "n2"), ("n2", "n3")}, "a chain of 3")
 
-    def test_chain_of_five(self):
+    def test_tolerates_chain_of_five(self):
         self.shape(5, {("n1", "n2"), ("n2", "n3"), ("n3", "n4"), ("n4", "n5")}, "a chain of 5")
 
-    def test_ring_of_five(self):
+    def test_tolerates_ring_of_five(self):
         self.shape(5, {("n1", "n2"), ("n2", "n3"), ("n3", "n4"), ("n4", "n5"), ("n5", "n1")}, "a ring of 5")
 
-    def test_links_that_flap(self):
-        """Each member's link to the leader comes and goes, faster than an election."""
+    def test_tolerates_flapping_links(self):
+        """Each follower's link to the leader goes down and up faster than the election timeout."""
         with NetCluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             load.progress()
             before = cluster.term()
@@ -143,7 +144,7 @@ class Net(unittest.TestCase):
                     if name == leader:
                         continue
                     cluster.hosts.partition(leader, name)
-                    load.progress(1)  # with the other one
+                    load.progress(1)  # commits with the other follower
                     cluster.hosts.repair_all()
             self.heal(cluster, load)
             grown = cluster.term() - before
@@ -152,11 +153,11 @@ class Net(unittest.TestCase):
             count = verify(cluster, load.writers)
             print(f"16 flaps: the term grew by {grown}; {count} records, {load.unknown()} unknown", file=sys.stderr)
 
-    def test_two_pairs_with_a_bridge(self):
+    def test_tolerates_two_pairs_with_a_bridge(self):
         self.shape(5, {("n1", "n2"), ("n4", "n5"), *((name, "n3") for name in ("n1", "n2", "n4", "n5"))},
                    "two pairs with a bridge")
 
-    def test_the_leaders_host_is_unplugged(self):
+    def test_fails_over_if_the_leader_is_unplugged(self):
         with NetCluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             for _ in range(3):
                 load.progress()
@@ -170,7 +171,7 @@ class Net(unittest.TestCase):
             load.finish()
             verify(cluster, load.writers)
 
-    def test_without_the_words_it_listens_on_loopback_only(self):
+    def test_remote_address_without_tls_requires_unencrypted_exposure(self):
         with NetCluster(1) as cluster:
             cluster.kill("n1")
             cluster.configure("n1", "listen", exposure="loopback")

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""SIGSTOP: a member that neither works nor dies. The others go on; awake again it does no harm and catches up."""
+"""Pauses members with SIGSTOP. The others must continue, and a resumed member must catch up without causing harm."""
 
 import pathlib
 import signal
@@ -18,7 +18,7 @@ class Pause(unittest.TestCase):
         finally:
             cluster.signal(name, signal.SIGCONT)
 
-    def test_leader_and_followers_of_three(self):
+    def test_appends_continue_while_one_of_three_is_paused(self):
         with Cluster(3) as cluster, Load(cluster) as load:
             for _ in range(3):
                 load.progress()
@@ -29,7 +29,7 @@ class Pause(unittest.TestCase):
             load.finish()
             verify(cluster, load.writers)
 
-    def test_two_followers_of_five(self):
+    def test_appends_continue_while_two_of_five_are_paused(self):
         with Cluster(5) as cluster, Load(cluster) as load:
             load.progress()
             leader = cluster.wait_leader()

@@ -242,10 +242,10 @@ class PowerLoss(unittest.TestCase):
             for what in ("recycled segments", "direct writes to recycled segments", "deleted archives"):
                 self.assertGreater(machine.counts[what], 0, what)
 
-    def test_with_a_journal(self):
+    def test_survives_power_loss_with_a_journal(self):
         self.survive_each_kill_point(has_journal=True)
 
-    def test_without_a_journal(self):
+    def test_survives_power_loss_without_a_journal(self):
         self.survive_each_kill_point(has_journal=False)
 
     def test_skipped_syncs_are_detected(self):

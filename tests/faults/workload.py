@@ -1,5 +1,5 @@
-"""Programs that use a cluster while everything fails, and what they know together: chaos.py has them at work. Each
-raftctl may end at any time, and is followed by another."""
+"""The producers and readers that chaos.py runs, and the oracle that checks their results. Any raftctl process may exit
+at any time, and is then replaced by a new one."""
 
 import collections
 import contextlib
@@ -15,20 +15,20 @@ from cluster import ENVIRONMENT, TIMEOUT, raftctl
 
 
 class Oracle:
-    """What is in the log, by all who read it and all who were told. It keeps the newest records only, since a run may
-    take hours."""
+    """Checks that the records seen by readers and the acknowledgments seen by producers describe one consistent log.
+    Only the newest WINDOW records are kept, because a run may take hours."""
 
     WINDOW = 200_000
 
     def __init__(self):
         self.lock = threading.Lock()
         self.records = {}  # LSN -> text
-        self.newest = 0  # that anybody has read
-        self.told = {}  # LSN -> text: acknowledged, and read by nobody yet
-        self.floors = {}  # text -> the highest LSN acknowledged before it was sent: it must stand behind that
+        self.newest = 0  # the highest LSN that has been read
+        self.told = {}  # LSN -> text, for records that are acknowledged but not read yet
+        self.floors = {}  # text -> the highest LSN acknowledged before it was sent; its own LSN must be higher
         self.last = collections.Counter()  # producer -> number of its newest record in the log
         self.acknowledged = self.newest_told = 0
-        self.answered_at, self.silence = time.monotonic(), 0.0  # seconds without any answer, at most
+        self.answered_at, self.silence = time.monotonic(), 0.0  # silence: the longest time without an acknowledgment
         self.failure = None
 
     def fail(self, what):
@@ -46,9 +46,9 @@ class Oracle:
             self.newest_told = max(self.newest_told, lsn)
             if lsn > self.newest:
                 if self.told.setdefault(lsn, text) != text:
-                    self.fail(f"LSN {lsn} was given to {text} and to {self.told[lsn]}")
+                    self.fail(f"LSN {lsn} was assigned to both {text} and {self.told[lsn]}")
             elif self.records.get(lsn) != text:
-                self.fail(f"{text} was acknowledged at {lsn}, where {self.records.get(lsn)} stands")
+                self.fail(f"{text} was acknowledged at LSN {lsn}, but the log has {self.records.get(lsn)}")
 
     def read(self, lsn, text):
         with self.lock:
@@ -62,21 +62,21 @@ class Oracle:
             self.records[lsn] = text
             self.records.pop(lsn - self.WINDOW, None)
             if self.told.pop(lsn, text) != text:
-                self.fail(f"{lsn} holds {text}, and was acknowledged to another")
+                self.fail(f"LSN {lsn} has {text}, but was acknowledged for another record")
             producer, _, number = text.rpartition("-")
             if not producer or text.startswith("{"):
-                return  # of the key-value server, which has a judge of its own
+                return  # a key-value command; these are checked for linearizability instead
             if lsn <= self.floors.pop(text, 0):
-                self.fail(f"{text} is at {lsn}, before what was acknowledged before it was sent")
+                self.fail(f"{text} at LSN {lsn} precedes a record that was acknowledged before {text} was sent")
             if int(number) <= self.last[producer] or (producer[0] == "j" and int(number) != self.last[producer] + 1):
                 self.fail(f"{producer}: {number} comes after {self.last[producer]}")
             self.last[producer] = int(number)
 
 
 class Worker(threading.Thread):
-    """Runs one raftctl after the other until it is stopped; a fault may end each of them at any time."""
+    """Runs raftctl processes one after another until it is stopped. A fault may terminate a process at any time."""
 
-    REST = 0.05  # seconds between two of them
+    REST = 0.05  # seconds between sessions
 
     def __init__(self, world, name):
         super().__init__(daemon=True)
@@ -89,7 +89,7 @@ class Worker(threading.Thread):
             while not self.stopping.is_set() and not self.truth.failure:
                 self.session()
                 self.stopping.wait(self.REST)
-        except Exception as error:  # shown by the test, in its own thread
+        except Exception as error:  # reported by the test's main thread
             self.truth.fail(f"{self.name_}: {error!r}")
 
     def open(self, *words):
@@ -105,7 +105,7 @@ class Worker(threading.Thread):
         self.process.stderr.close()
         code = self.process.wait(TIMEOUT)
         if code not in allowed | {-signal.SIGKILL, -signal.SIGINT}:
-            self.truth.fail(f"{self.name_} ended with {code}: {said[-500:]}")
+            self.truth.fail(f"{self.name_} exited with code {code}: {said[-500:]}")
         return code
 
     def kill_process(self):
@@ -116,11 +116,11 @@ class Worker(threading.Thread):
         self.stopping.set()
         self.join(2 * TIMEOUT)
         if self.is_alive():
-            raise AssertionError(f"{self.name_} doesn't end")
+            raise AssertionError(f"{self.name_} did not stop")
 
 
 class Producer(Worker):
-    """Appends `NAME-1`, `NAME-2` …; what has an unknown outcome is never sent again."""
+    """Appends `NAME-1`, `NAME-2` and so on. A record with an unknown outcome is never resent."""
 
     IN_FLIGHT_MAX = 4
     PAUSE = 0.1  # seconds per record, so that several worlds fit on one machine
@@ -155,14 +155,14 @@ class Producer(Worker):
         self.close({0, 3, 4, 5})
 
     def take(self, text, line):
-        if line.endswith("\n"):  # else it was killed while it wrote
+        if line.endswith("\n"):  # an incomplete line means that the process was killed
             self.truth.acknowledge(text, int(line))
             self.newest_acknowledged = int(text.rpartition("-")[2])
             self.done += 1
 
 
 class Job(Worker):
-    """The same input again and again, with `--producer NAME --resume`, until it is through: all of it stands once."""
+    """Reruns `append --producer NAME --resume` with the same input until it succeeds. Each record must appear once."""
 
     RECORDS = 200
     REST = 1
@@ -184,7 +184,7 @@ class Job(Worker):
 
 
 class Reader(Worker):
-    """Follows the log with a cursor, and goes on from there after each end."""
+    """Follows the log with a cursor, and resumes from the cursor whenever raftctl exits."""
 
     def __init__(self, world, name):
         super().__init__(world, name)
@@ -198,14 +198,14 @@ class Reader(Worker):
                 break
             record = json.loads(line)
             if "error" in record:
-                said = line  # its end, with an exit code
+                said = line  # raftctl exits after printing an error
                 continue
             if "lsn" not in record:
-                self.truth.fail(f"{self.name_} reads {line}")
+                self.truth.fail(f"{self.name_} read an unexpected line: {line}")
                 break
             lsn = record["lsn"]
             if lsn > self.next or (lsn < self.next and not first and lsn != before + 1):
-                self.truth.fail(f"{self.name_} reads {lsn}, not {self.next}")
+                self.truth.fail(f"{self.name_} read LSN {lsn}, expected {self.next}")
             first, before = False, lsn
             self.next = max(self.next, lsn + 1)
             self.truth.read(lsn, record["data"])
@@ -226,9 +226,9 @@ def check_backup(world):
         shown = raftctl("tail", "-n", 1000, "-o", "jsonl", cwd=copy).stdout.splitlines()
         for record in map(json.loads, shown):
             if world.truth.records.get(record["lsn"], record["data"]) != record["data"]:
-                raise AssertionError(f"the backup differs at {record['lsn']}")
+                raise AssertionError(f"the backup differs at LSN {record['lsn']}")
         if not shown or json.loads(shown[-1])["lsn"] < told:
-            raise AssertionError(f"the backup ends with {shown[-1:]}, and {told} was acknowledged before")
+            raise AssertionError(f"the backup ends with {shown[-1:]}, but LSN {told} was acknowledged earlier")
     finally:
         raftctl("stop", cwd=copy, check=False)
         shutil.rmtree(copy, ignore_errors=True)

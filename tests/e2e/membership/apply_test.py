@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""cluster.toml is how members are changed: edited as text and applied, while appends go on and leaders are killed."""
+"""Tests membership changes made by editing cluster.toml and running `raftctl member apply`, including changes under
+load and while the leader is killed."""
 
 import json
 import os
@@ -21,7 +22,7 @@ def members(cluster):
 
 
 class File:
-    """cluster.toml, as a person edits it."""
+    """Edits cluster.toml as text, as an operator would."""
 
     def __init__(self, cluster):
         self.cluster, self.path = cluster, cluster.dir / "cluster.toml"
@@ -30,7 +31,7 @@ class File:
         return self.path.read_text()
 
     def write(self, text):
-        """All at once, as editors do: an append that begins meanwhile reads it, too."""
+        """Replaces the file atomically, because a concurrent `raftctl append` may read it."""
         real = self.path.resolve()
         new = real.with_suffix(".new")
         new.write_text(text)
@@ -38,7 +39,7 @@ class File:
         new.replace(real)
 
     def add(self, name, number, *lines):
-        """A block with the least that a person has to write."""
+        """Appends a [[member]] block with only the required settings."""
         self.write(f'{self}\n[[member]]  # {name} joins\nname = "{name}"\npeer = "127.0.0.1:{BASE_PORT + number}"\n'
                    + "".join(f"{line}\n" for line in lines or (f'data = "{name}"',)))
 
@@ -50,22 +51,22 @@ class File:
 
 class Apply(unittest.TestCase):
     def apply(self, cluster, *flags, kill=False):
-        """Runs it to its end. With `kill`, the leader is killed meanwhile, and started again."""
+        """Runs `member apply` to completion. If `kill` is set, kills and restarts the leader in the meantime."""
         call = subprocess.Popen(["raftctl", "member", "apply", "--yes", *flags], cwd=cluster.dir, env=ENVIRONMENT,
                                 text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         killed = cluster.leader() if kill else None
         if killed:
             cluster.kill(killed)
-            cluster.run("start", killed, "--wait", "none", check=False)  # it may have left by now
+            cluster.run("start", killed, "--wait", "none", check=False)  # it may already have been removed
         said, _ = call.communicate(timeout=2 * TIMEOUT)
-        if call.returncode != 0 and killed:  # the same command finishes what was interrupted
+        if call.returncode != 0 and killed:  # rerunning the command completes the change
             said += self.apply(cluster, *flags)
             return said
         self.assertEqual(call.returncode, 0, said)
         return said
 
     @long_tier
-    def test_one_to_three_to_five_and_back_by_the_file_alone(self):
+    def test_grows_and_shrinks_by_editing_the_file(self):
         with Cluster(1) as cluster, Load(cluster) as load:
             file = File(cluster)
             load.progress()
@@ -101,7 +102,7 @@ class Apply(unittest.TestCase):
             print(f"1, 3, 5, 3, three others, 1: {verify(cluster, load.writers)} records")
             cluster.names = names
 
-    def test_what_a_person_wrote_stays(self):
+    def test_preserves_comments_symlink_and_mode_of_the_file(self):
         with Cluster(1) as cluster:
             file = File(cluster)
             file.write("# ours\n" + str(file))
@@ -116,7 +117,7 @@ class Apply(unittest.TestCase):
             self.assertIn("+ n2 (voter", plan)
             self.assertIn("survives the loss of any", plan)
             self.assertEqual(str(file), before)
-            self.assertFalse((cluster.dir / "n2").exists(), "only a plan")
+            self.assertFalse((cluster.dir / "n2").exists(), "a dry run must not create the directory")
             self.apply(cluster)
             self.assertTrue(file.path.is_symlink())
             self.assertEqual(real.stat().st_mode & 0o777, 0o640)
@@ -129,12 +130,12 @@ class Apply(unittest.TestCase):
             self.apply(cluster)
             self.assertEqual(str(file), after)
 
-    def test_addresses_roles_and_priorities_are_carried_out(self):
+    def test_applies_address_and_priority_changes(self):
         with Cluster(3) as cluster, Load(cluster) as load:
             file = File(cluster)
             ports = {name: int(member["peer"].rsplit(":", 1)[1]) for name, member in members(cluster).items()}
             text = str(file)
-            for name in cluster.names:  # all of them move, the leader too
+            for name in cluster.names:  # move every member, including the leader
                 text = text.replace(f":{ports[name]}\"", f":{ports[name] + 40}\"")
             file.write(text.replace("priority = 0", "priority = 3", 1))
             self.apply(cluster)
@@ -149,7 +150,7 @@ class Apply(unittest.TestCase):
             cluster.run("wait", "healthy")
             verify(cluster, load.writers)
 
-    def test_the_only_member_moves(self):
+    def test_moves_the_only_member(self):
         with Cluster(1) as cluster, Load(cluster) as load:
             load.progress()
             file, port = File(cluster), int(members(cluster)["n1"]["peer"].rsplit(":", 1)[1])
@@ -158,18 +159,19 @@ class Apply(unittest.TestCase):
             self.assertEqual(members(cluster)["n1"]["client"], f"127.0.0.1:{port + 140}")
             cluster.run("append", "there")
 
-    def test_a_file_that_cant_be_edited_changes_nothing(self):
+    def test_uneditable_file_prevents_the_change(self):
         with Cluster(1) as cluster:
             file, before = File(cluster), members(cluster)
             block = str(file).split("[[member]]\n")[1].strip().splitlines()
             inline = f"member = [{{ {', '.join(block)} }}]\n[cluster]"
             file.write(str(file).split("[[member]]")[0].replace("[cluster]", inline))
             self.assertEqual(cluster.run("member", "diff").stdout, "")
-            self.assertIn("can't be edited", cluster.run("member", "add", "n2", "--local", check=2).stderr)
+            done = cluster.run("member", "add", "n2", "--local", check=2)
+            self.assertIn("cannot be edited automatically", done.stderr)
             self.assertEqual(members(cluster), before)
             self.assertFalse((cluster.dir / "n2").exists())
 
-    def test_a_folder_that_isnt_a_members_own_is_refused(self):
+    def test_rejects_shared_or_invalid_data_directory(self):
         with Cluster(3) as cluster:
             file, old = File(cluster), str(File(cluster))
             for data in (".", "..", "n2/", "n2/data", "n2"):
@@ -178,10 +180,10 @@ class Apply(unittest.TestCase):
                 self.assertEqual(len(list(cluster.dir.iterdir())), 4)
                 file.write(old)
             file.write(old.replace('data = "n1"', 'data = "x"').replace('data = "n3"', 'data = "n1"'))
-            self.assertIn("the folder of n1", cluster.run("member", "apply", check=2).stderr)
+            self.assertIn("the directory of n1", cluster.run("member", "apply", check=2).stderr)
 
     @long_tier
-    def test_no_restart_takes_the_quorum_away(self):
+    def test_does_not_restart_a_member_needed_for_quorum(self):
         with Cluster(3) as cluster:
             file, before = File(cluster), members(cluster)
             leads = cluster.wait_leader()
@@ -196,23 +198,23 @@ class Apply(unittest.TestCase):
             self.assertEqual(members(cluster), before)
             cluster.run("append", "by two")
             cluster.run("start", down)
-            self.apply(cluster)  # the same command finishes
+            self.apply(cluster)  # rerunning the command completes the change
             self.assertNotEqual(cluster.pid(moved), pid)
             cluster.run("wait", "healthy")
 
-    def test_status_says_what_the_file_lacks(self):
+    def test_status_reports_unapplied_or_outdated_file(self):
         with Cluster(3) as cluster:
             file, old = File(cluster), str(File(cluster))
             self.assertNotIn("cluster.toml", cluster.run("status").stderr)
             file.write(old.replace("priority = 0", "priority = 5", 1))
-            self.assertIn("has changes that aren't applied: raftctl member apply", cluster.run("status").stderr)
+            self.assertIn("has unapplied changes: raftctl member apply", cluster.run("status").stderr)
             self.apply(cluster)
             self.assertNotIn("cluster.toml", cluster.run("status").stderr)
             file.write(old)
-            self.assertIn("is behind the cluster: raftctl member apply --rebase", cluster.run("status").stderr)
+            self.assertIn("is out of date: raftctl member apply --rebase", cluster.run("status").stderr)
 
     @long_tier
-    def test_interrupted_anywhere_the_same_command_finishes(self):
+    def test_rerun_completes_an_interrupted_apply(self):
         with Cluster(1) as cluster:
             file = File(cluster)
             file.add("n2", 20)
@@ -233,10 +235,10 @@ class Apply(unittest.TestCase):
             self.assertEqual(sorted(path.name for path in cluster.dir.iterdir() if path.is_dir()), cluster.names)
             cluster.run("wait", "healthy")
 
-    def test_a_member_of_another_machine_gets_a_folder_to_be_moved(self):
+    def test_creates_directory_for_a_remote_member(self):
         with Cluster(1) as cluster:
             file = File(cluster)
-            file.add("n2", 20, "")  # no `data`: elsewhere
+            file.add("n2", 20, "")  # a member without `data` is on another machine
             said = cluster.run("member", "apply", check=3).stderr
             self.assertIn("raftctl start", said)
             self.assertEqual(list(members(cluster)), ["n1"])
@@ -251,7 +253,7 @@ class Apply(unittest.TestCase):
             finally:
                 raftctl("stop", "--kill", cwd=there)
 
-    def test_a_file_that_is_behind_is_refused_and_rebased(self):
+    def test_outdated_file_is_rejected_until_rebased(self):
         with Cluster(3) as cluster:
             file = File(cluster)
             old = str(file)
@@ -284,8 +286,8 @@ class Apply(unittest.TestCase):
                 raftctl("--endpoint", before["n1"]["client"], "member", *words, foreign, cwd=cluster.work, check=7)
             self.assertEqual((members(cluster), foreign.read_text()), (before, text))
 
-    def test_another_machines_file_learns_of_a_replacement(self):
-        """The new member has another id, which no edit of that file could have meant."""
+    def test_rebase_picks_up_a_replaced_member(self):
+        """The new member has a different ID, so the old file cannot be mistaken for an intentional edit."""
         with Cluster(3) as cluster:
             there = cluster.work / "there"
             there.mkdir()
@@ -294,16 +296,16 @@ class Apply(unittest.TestCase):
             shutil.rmtree(cluster.dir / "n3" / "data")
             cluster.run("member", "replace", "n3")
             said = raftctl("member", "apply", cwd=there, check=2).stderr
-            self.assertIn("is behind the cluster", said)
+            self.assertIn("is out of date", said)
             self.assertIn("member apply --rebase", said)
             raftctl("member", "apply", "--rebase", cwd=there)
             self.assertEqual(raftctl("member", "diff", cwd=there).stdout, "")
 
-    def test_edits_that_wait_survive_another_change(self):
+    def test_unapplied_edits_survive_another_change(self):
         with Cluster(3) as cluster:
             file = File(cluster)
             file.add("n4", 20)
-            file.write(str(file).replace("priority = 0", "priority = 2", 1))  # of n1
+            file.write(str(file).replace("priority = 0", "priority = 2", 1))  # n1's priority
             cluster.run("member", "set", "n2", "--priority", "7")
             self.assertIn("# n4 joins", str(file))
             self.assertIn("priority = 2", str(file))
@@ -314,7 +316,7 @@ class Apply(unittest.TestCase):
             self.assertEqual(members(cluster)["n1"]["priority"], 2)
             self.assertIn("n4", members(cluster))
 
-    def test_what_cant_work_is_refused_before_anything_is_made(self):
+    def test_rejects_reused_id_and_rename_without_side_effects(self):
         with Cluster(3) as cluster:
             file, old = File(cluster), str(File(cluster))
             cluster.run("member", "remove", "n3", "--yes")
@@ -322,7 +324,7 @@ class Apply(unittest.TestCase):
             self.assertIn("former member", cluster.run("member", "apply", check=7).stderr)
             self.assertFalse((cluster.dir / "n9").exists())
             file.write(str(file).replace('name = "n2"', 'name = "x2"'))
-            self.assertIn("keeps its name", cluster.run("member", "apply", check=2).stderr)
+            self.assertIn("members cannot be renamed", cluster.run("member", "apply", check=2).stderr)
             self.assertEqual(len(members(cluster)), 2)
             self.assertIn("n3", old)
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""From one member to seven and back, by commands, without a failed append. For more of it: chaos_test.py."""
+"""Grows a cluster from one member to seven and back without a failed append. See also chaos_test.py."""
 
 import json
 import pathlib
@@ -23,7 +23,7 @@ class Members(unittest.TestCase):
         self.assertEqual(self.voters(cluster), sorted(cluster.names))
 
     def shrink(self, cluster, to):
-        """By one joint change; the leader is among those who go."""
+        """Removes the leader and enough other members to leave `to`, in one joint consensus change."""
         leads = cluster.wait_leader()
         others = [name for name in cluster.names if name != leads]
         gone = [leads, *others][:len(cluster.names) - to]
@@ -31,7 +31,7 @@ class Members(unittest.TestCase):
         cluster.names = [name for name in cluster.names if name not in gone]
         self.assertEqual(self.voters(cluster), sorted(cluster.names))
 
-    def test_from_one_to_seven_and_back_without_a_failed_append(self):
+    def test_grows_to_seven_and_shrinks_without_a_failed_append(self):
         with Cluster(1) as cluster, Load(cluster, writer_type=SteadyWriter) as load:
             for count in (3, 5, 7):
                 self.grow(cluster, count)

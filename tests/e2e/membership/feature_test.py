@@ -1,6 +1,6 @@
-"""Feature levels with two programs: build/newer holds raftd and raftctl as of the next level, from the same sources. A
-cluster of both works at the older one; it is raised once all are newer; an older program on such a log stops with 24,
-and says what to do."""
+"""Tests feature levels with two versions. build/newer has raftd and raftctl built from the same sources for the next
+level. A mixed cluster runs at the older level, which can be raised after all members are upgraded. The older raftd then
+exits with code 24 and a hint."""
 
 import json
 import os
@@ -15,11 +15,11 @@ from cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, until
 
 NEWER = BUILD / "newer"
 TOO_NEW = 24
-NEXT = 3  # as tests/CMakeLists.txt has it
+NEXT = 3  # must match tests/CMakeLists.txt
 
 
 class Mixed(Cluster):
-    """A cluster whose members are started by either program."""
+    """A cluster whose members can be started with either version."""
 
     def __init__(self, made_by_old):
         super().__init__(3, start=False)
@@ -58,11 +58,11 @@ class Mixed(Cluster):
 
 
 class Upgrade(unittest.TestCase):
-    def test_a_rolling_upgrade(self):
+    def test_level_can_be_raised_only_after_all_members_are_upgraded(self):
         with Mixed(made_by_old=True) as cluster:
             cluster.old("start")
             self.assertEqual(cluster.old("append", "by all old").stdout, "1\n")
-            self.assertIn("nothing to raise", cluster.old("feature", "raise").stderr)
+            self.assertIn("the feature level is unchanged", cluster.old("feature", "raise").stderr)
             cluster.upgrade("n1")
             cluster.upgrade("n2")
             cluster.all_linked()
@@ -74,13 +74,13 @@ class Upgrade(unittest.TestCase):
             self.assertEqual((features["level"], features["raisable_to"]), (NEXT - 1, NEXT - 1))
 
             refused = cluster.new("feature", "raise", check=7)
-            self.assertIn(f"n3 (older program, level {NEXT - 1})", refused.stderr)
+            self.assertIn(f"n3 (older version, level {NEXT - 1})", refused.stderr)
             self.assertNotIn("n1", refused.stderr)
             self.assertIn("hint:", refused.stderr)
             cluster.new("feature", "raise", "--to", NEXT, check=7)
             cluster.old("stop", "n3")
             until(lambda: cluster.new("feature", "raise", check=7).stderr.find("n3 (not connected)") >= 0,
-                  "a raise that names who isn't connected")
+                  "an error that names the disconnected member")
             self.assertEqual(cluster.features()["level"], NEXT - 1)
 
             cluster.new("start", "n3")
@@ -88,26 +88,26 @@ class Upgrade(unittest.TestCase):
             cluster.all_linked()
             self.assertIn(f"feature level {NEXT}", cluster.new("feature", "raise").stdout)
             again = cluster.new("feature", "raise")
-            self.assertIn("nothing to raise", again.stderr)
+            self.assertIn("the feature level is unchanged", again.stderr)
             self.assertEqual(cluster.features()["level"], NEXT)
             beyond = cluster.new("feature", "raise", "--to", NEXT + 1, check=7)
-            self.assertIn(f"older program, level {NEXT}", beyond.stderr)
+            self.assertIn(f"older version, level {NEXT}", beyond.stderr)
             self.assertEqual(cluster.new("append", "at the next level").stdout, "4\n")
             self.check_over_restarts(cluster)
 
     def check_over_restarts(self, cluster):
-        """The level outlives all members, and an old program doesn't go on from there."""
+        """Checks that the level survives a restart of all members, and that the old version refuses to start."""
         cluster.new("stop")
         cluster.new("start")
         self.assertEqual(cluster.features()["level"], NEXT)
         cluster.new("stop", "n3")
         self.stops_as_too_old(cluster, "n3")
-        shutil.rmtree(cluster.dir / "n3/data/state", ignore_errors=True)  # from the log alone, too
+        shutil.rmtree(cluster.dir / "n3/data/state", ignore_errors=True)  # the log alone must suffice
         self.stops_as_too_old(cluster, "n3")
         cluster.new("start", "n3")
         cluster.new("wait", "healthy", "--timeout", "30s")
         until(lambda: cluster.new("tail", "--local", "--node", "n3", "-n", "1").stdout == "at the next level\n",
-              "n3 shows what is committed")
+              "the last committed record on n3")
 
     def stops_as_too_old(self, cluster, name):
         done = subprocess.run([BUILD / "raftd", "--config", cluster.dir / name / "raftd.toml"], capture_output=True,
@@ -116,14 +116,14 @@ class Upgrade(unittest.TestCase):
         self.assertRegex(done.stderr, "feature level")
         self.assertRegex(done.stderr, "install the version that the other members run")
 
-    def test_a_cluster_of_the_new_program_begins_at_its_level(self):
+    def test_new_cluster_starts_at_the_highest_level(self):
         with Mixed(made_by_old=False) as cluster:
             self.stops_as_too_old(cluster, "n1")
             cluster.new("start")
             self.assertEqual(cluster.features()["level"], NEXT)
-            self.assertIn("nothing to raise", cluster.new("feature", "raise").stderr)
+            self.assertIn("the feature level is unchanged", cluster.new("feature", "raise").stderr)
 
-    def test_without_a_leader_nothing_is_claimed(self):
+    def test_feature_commands_fail_without_a_leader(self):
         with Mixed(made_by_old=True) as cluster:
             cluster.new("start", "n1", "--wait", "none")
             for command in ("raise", "show"):

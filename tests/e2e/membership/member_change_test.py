@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""Changes of the members that are interrupted, and the events of changes: `member apply` over the end of the leader,
-`events -f`."""
+"""Tests interrupted membership changes and `raftctl events -f`."""
 
 import json
 import pathlib
@@ -19,7 +18,7 @@ def voters(cluster):
 
 
 class Changes(unittest.TestCase):
-    def test_a_file_is_applied_though_the_leader_is_killed(self):
+    def test_apply_completes_when_the_leader_is_killed(self):
         with Cluster(5) as cluster, Load(cluster) as load:
             load.progress()
             leads = cluster.wait_leader()
@@ -44,9 +43,9 @@ class Changes(unittest.TestCase):
             for name in cluster.names:
                 cluster.run("wait", "caught-up", name)
             verify(cluster, load.writers)
-            cluster.names += others[:2]  # so that they are ended, too
+            cluster.names += others[:2]  # so that the cleanup stops them too
 
-    def test_a_replacement_that_is_interrupted_at_its_end_has_happened(self):
+    def test_replacement_completes_if_interrupted_after_it_is_logged(self):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:
                 cluster.configure(name, "debug", faults=True)
@@ -55,7 +54,7 @@ class Changes(unittest.TestCase):
             lost, late = (name for name in cluster.names if name != leads)
             cluster.names.append(f"{lost}-2")
             cluster.kill(lost)
-            cluster.run("fault", "delay", late, "400ms", "--to", leads, "--for", "10m")  # each entry takes that long
+            cluster.run("fault", "delay", late, "400ms", "--to", leads, "--for", "10m")  # delays each commit
             replace = subprocess.Popen(["raftctl", "member", "replace", lost, "--local", "--yes"], cwd=cluster.dir,
                                        env=ENVIRONMENT, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                                        stderr=subprocess.STDOUT)
@@ -68,7 +67,7 @@ class Changes(unittest.TestCase):
             cluster.run("restart", lost)
             cluster.run("wait", "healthy")
 
-    def test_events_are_followed(self):
+    def test_events_follow_prints_new_events(self):
         with Cluster(3) as cluster:
             leads = cluster.wait_leader()
             other = next(name for name in cluster.names if name != leads)
@@ -77,12 +76,12 @@ class Changes(unittest.TestCase):
                 follow = subprocess.Popen(["raftctl", "events", "-f", "-n", "0"], cwd=cluster.dir, env=ENVIRONMENT,
                                           stdin=subprocess.DEVNULL, stdout=out, stderr=subprocess.STDOUT)
             try:
-                # What happened before it looked isn't news: handed over until it tells of it.
+                # The command prints only events that occur after it has started, so transfer until one appears.
                 def told():
                     to = other if cluster.leader() != other else leads
                     cluster.run("transfer-leader", to, check=False)
                     return "became_leader" in news.read_text()
-                until(told, "a new leader among the events")
+                until(told, "a became_leader event")
                 self.assertIsNone(follow.poll())
             finally:
                 follow.send_signal(signal.SIGINT)

@@ -28,7 +28,7 @@ class Mistakes(unittest.TestCase):
         return cluster
 
     def slip(self, pattern, by):
-        """The file as it is meant, but for this."""
+        """Writes the correct cluster.toml with one mistake: `pattern` is replaced with `by`."""
         text, count = re.subn(pattern, by, self.good, flags=re.MULTILINE)
         self.assertEqual(count, 1, pattern)
         self.file.write_text(text)
@@ -36,11 +36,11 @@ class Mistakes(unittest.TestCase):
     def assert_all_run(self, cluster):
         self.assertEqual([name for name in cluster.names if not cluster.alive(name)], [])
 
-    def test_a_typing_mistake_in_a_block(self):
+    def test_typo_in_member_block_is_rejected(self):
         cluster = self.cluster()
-        for pattern, by, said in ((r'^data = "n3"', 'data = "nn3"', "the folder of n3 is n3"),
-                                  (r'^data = "n3"', 'data = "n3/data"', "the folder of n3 is n3"),
-                                  (r"^id = 3", "id = 7", "n3 has the id 3, not 7")):
+        for pattern, by, said in ((r'^data = "n3"', 'data = "nn3"', "the directory of n3 is n3"),
+                                  (r'^data = "n3"', 'data = "n3/data"', "the directory of n3 is n3"),
+                                  (r"^id = 3", "id = 7", "n3 has ID 3, not 7")):
             self.slip(pattern, by)
             for words in (("config", "check"), ("restart", "n3"), ("member", "apply", "--yes"),
                           ("member", "replace", "n3", "--yes")):
@@ -51,7 +51,7 @@ class Mistakes(unittest.TestCase):
         cluster.run("stop", "n3")
         self.assertFalse(cluster.alive("n3"))
 
-    def test_another_members_address(self):
+    def test_duplicate_address_is_rejected(self):
         cluster = self.cluster()
         self.slip(rf'^peer = "127.0.0.1:{BASE_PORT + 1}"', f'peer = "127.0.0.1:{BASE_PORT + 2}"')
         cluster.run("member", "apply", "--yes", check=2)
@@ -62,7 +62,7 @@ class Mistakes(unittest.TestCase):
         cluster.run("member", "apply", "--yes")
         cluster.run("wait", "healthy")
 
-    def test_a_copied_folder_is_no_second_cluster(self):
+    def test_copy_of_a_running_cluster_does_not_start(self):
         cluster = self.cluster(nodes=1)
         cluster.run("append", "one")
         copy = cluster.work / "copy"
@@ -70,25 +70,26 @@ class Mistakes(unittest.TestCase):
         for ports in (str(self.good), re.sub(r"127.0.0.1:(\d+)", lambda m: f"127.0.0.1:{int(m[1]) + 20}", self.good)):
             (copy / "cluster.toml").write_text(ports)
             done = raftctl("start", cwd=copy, check=7)
-            self.assertIn("is a copy: n1 of demo runs already", done.stderr)
+            self.assertIn("is a copy: member n1 of demo is already running", done.stderr)
             self.assertIn("raftctl snapshot save", done.stderr)
 
-    def test_a_folder_that_was_moved(self):
+    def test_moved_directory_is_reported_and_fixed_by_restart(self):
         cluster = self.cluster()
         cluster.dir = cluster.dir.rename(cluster.work / "elsewhere")
-        until(lambda: "folder was moved" in cluster.run("why", check=False).stdout, "somebody misses it")
+        until(lambda: "its directory was moved" in cluster.run("why", check=False).stdout, "a report of the move")
         why = cluster.run("why", check=False)
         self.assertNotIn("replace", why.stderr)
         leader = cluster.leader()
         follower = next(name for name in cluster.names if name != leader)
         cluster.run("stop", follower)
-        # The leader can't write down whom it meets, so that it lets nobody in. Nobody waits that long for it.
-        self.assertIn("the data directory is gone on", cluster.run("start", follower, "--timeout", f"{TIMEOUT}s",
-                                                                   check=4).stderr)
+        # The leader cannot record a peer's new boot number, so it accepts no peer. `start` fails without waiting for
+        # the timeout.
+        done = cluster.run("start", follower, "--timeout", f"{TIMEOUT}s", check=4)
+        self.assertIn("the data directory is missing on", done.stderr)
         cluster.run("restart")
         cluster.run("wait", "healthy")
 
-    def test_data_that_is_gone(self):
+    def test_why_suggests_recover_if_a_majority_lost_its_data(self):
         cluster = self.cluster()
         cluster.run("stop")
         for name in ("n2", "n3"):
@@ -98,14 +99,14 @@ class Mistakes(unittest.TestCase):
         self.assertIn("also over HTTP: ", started)
         for name in ("n2", "n3"):
             self.assertNotIn(f"{name} started", started)
-            self.assertIn(f"{name} ended at once", started)
-        self.assertIn("hint: raftctl why", cluster.run("status", check=False).stderr)  # they can't start again
+            self.assertIn(f"{name} exited during startup", started)
+        self.assertIn("hint: raftctl why", cluster.run("status", check=False).stderr)  # restarting them cannot help
         why = cluster.run("why", check=4).stderr
         self.assertIn(f"raftctl recover --force-new-cluster {cluster.dir}/n1/data", why)
         self.assertNotIn("raftctl start", why)
 
-    def test_a_whole_folder_that_is_gone(self):
-        """Its disk isn't mounted, for example."""
+    def test_missing_member_directory_suggests_replace(self):
+        """This happens if the member's disk is not mounted, for example."""
         cluster = self.cluster()
         cluster.kill("n3")
         away = (cluster.dir / "n3").rename(cluster.work / "away")
@@ -115,14 +116,14 @@ class Mistakes(unittest.TestCase):
         cluster.run("start", "n3")
         cluster.run("wait", "healthy")
 
-    def test_files_that_were_removed_under_a_member_are_no_good_copy(self):
+    def test_verify_reports_data_removed_from_a_running_member(self):
         cluster = self.cluster()
         cluster.run("append", "one")
         shutil.rmtree(cluster.dir / "n3" / "data")
-        until(lambda: "log_removed" in cluster.run("why", check=False).stdout, "n3 misses it")
-        self.assertIn("damage in n3", cluster.run("verify", "--deep", check=8).stderr)
+        until(lambda: "log_removed" in cluster.run("why", check=False).stdout, "the log_removed alarm")
+        self.assertIn("corruption in n3", cluster.run("verify", "--deep", check=8).stderr)
 
-    def test_an_older_copy_of_a_member(self):
+    def test_rolled_back_member_is_rejected(self):
         cluster = self.cluster()
         cluster.run("stop", "n3")
         shutil.copytree(cluster.dir / "n3", cluster.work / "old", symlinks=True)
@@ -131,16 +132,16 @@ class Mistakes(unittest.TestCase):
         shutil.rmtree(cluster.dir / "n3")
         (cluster.work / "old").rename(cluster.dir / "n3")
         cluster.run("start", "n3", check=False)
-        until(lambda: not cluster.alive("n3"), "it is refused")
+        until(lambda: not cluster.alive("n3"), "n3 is rejected and exits")
         self.assertIn("raftctl member replace n3 --local", cluster.run("why", check=10).stderr)
 
-    def test_a_replacement_that_was_interrupted(self):
+    def test_interrupted_replacement_can_be_rerun(self):
         cluster = self.cluster()
         cluster.kill("n3")
         shutil.rmtree(cluster.dir / "n3/data")
         call = subprocess.Popen(["raftctl", "member", "replace", "n3"], cwd=cluster.dir, env=ENVIRONMENT,
                                 stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        until((cluster.dir / "n3/data/identity.toml").exists, "the new folder")
+        until((cluster.dir / "n3/data/identity.toml").exists, "the new data directory")
         call.kill()
         self.assertEqual(call.wait(TIMEOUT), -signal.SIGKILL)
         self.assertIn("id = 3", self.file.read_text())
@@ -149,12 +150,12 @@ class Mistakes(unittest.TestCase):
         cluster.run("member", "replace", "n3")
         cluster.run("wait", "healthy")
 
-    def test_a_replacement_by_a_folder_to_be_moved(self):
-        """Also when the old one still runs, and once the new one does."""
+    def test_replaces_a_member_with_make_folder(self):
+        """The command is refused while the old member runs, and completes once the new member runs."""
         cluster = self.cluster()
         words = ("member", "replace", "n3", "--peer", f"127.0.0.1:{BASE_PORT + 2}", "--yes")
         done = cluster.run(*words, "--make-folder", "f", check=7)
-        self.assertIn("n3 runs at", done.stderr)
+        self.assertIn("n3 is already running at", done.stderr)
         self.assertFalse((cluster.dir / "f").exists())
         cluster.kill("n3")
         shutil.rmtree(cluster.dir / "n3")
@@ -167,10 +168,10 @@ class Mistakes(unittest.TestCase):
         finally:
             raftctl("stop", cwd=cluster.dir.parent / "moved")
 
-    def test_a_folder_to_be_moved_takes_the_place_of_none(self):
+    def test_make_folder_does_not_overwrite_existing_files(self):
         cluster = self.cluster(nodes=1)
         words = ("member", "add", "n4", "--peer", "127.0.0.1:9", "--make-folder")
-        self.assertIn("has a cluster.toml already", cluster.run(*words, ".", check=7).stderr)
+        self.assertIn("already contains a cluster.toml", cluster.run(*words, ".", check=7).stderr)
         self.assertEqual(self.file.read_text(), self.good)
         self.assertFalse((cluster.dir / "n4").exists())
         for _ in range(2):
@@ -178,9 +179,9 @@ class Mistakes(unittest.TestCase):
         shutil.rmtree(cluster.dir / "for-n4/n4")
         raftctl("init", "other", "--nodes", 1, cwd=cluster.work)
         shutil.move(cluster.work / "other/n1", cluster.dir / "for-n4/n4")
-        self.assertIn("made for another cluster", cluster.run(*words, "for-n4", check=7).stderr)
+        self.assertIn("created for another cluster", cluster.run(*words, "for-n4", check=7).stderr)
 
-    def test_a_member_that_starts_while_destroy_asks(self):
+    def test_destroy_fails_if_a_member_starts_during_the_prompt(self):
         cluster = self.cluster(nodes=1)
         cluster.run("append", "one")
         cluster.run("stop")
@@ -190,14 +191,14 @@ class Mistakes(unittest.TestCase):
                                        stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
             self.addCleanup(process.wait, TIMEOUT)
             self.addCleanup(process.terminate)
-            until(lambda: cluster.status()["leader"], "it leads")
+            until(lambda: cluster.status()["leader"], "a leader")
             return "demo"
 
         code, seen = run_on_tty(cluster.dir, start_and_agree, "destroy")
         self.assertEqual(code, 7, seen)
         self.assertEqual(cluster.records("n1"), [(1, "one")])
 
-    def test_a_file_that_is_behind(self):
+    def test_start_suggests_rebase_for_an_outdated_file(self):
         cluster = self.cluster()
         cluster.run("member", "add", "n4", "--local")
         cluster.names.append("n4")
@@ -207,22 +208,22 @@ class Mistakes(unittest.TestCase):
         cluster.run("member", "apply", "--rebase")
         cluster.run("start", "n4")
 
-    def test_leadership_for_a_member_that_hangs(self):
+    def test_transfer_to_a_paused_member_fails(self):
         cluster = self.cluster()
         hangs = next(name for name in cluster.names if name != cluster.leader())
         cluster.signal(hangs, signal.SIGSTOP)
-        self.assertIn(f"{hangs}  is paused by a signal".replace("  ", ": "), cluster.run("doctor", check=False).stdout)
-        cluster.run("transfer-leader", hangs, "--timeout", f"{TIMEOUT}s", check=4)  # nobody waits that long
+        self.assertIn(f"{hangs}: paused by a signal", cluster.run("doctor", check=False).stdout)
+        cluster.run("transfer-leader", hangs, "--timeout", f"{TIMEOUT}s", check=4)  # must fail before the timeout
 
-    def test_a_wrong_name_or_cluster(self):
+    def test_wrong_member_name_or_cluster_id_is_rejected(self):
         cluster = self.cluster()
         self.slip(r'^name = "n3"', 'name = "x3"')
         cluster.run("restart", "x3", check=2)
         self.assertTrue(cluster.alive("n3"))
         cluster.run("stop", "x3")
         done = cluster.run("start", check=2)
-        self.assertIn('data = "n3" of x3 is the folder of n3', done.stderr)
-        self.assertIn("a member keeps its name", done.stderr)
+        self.assertIn('data = "n3" of x3 is the directory of n3', done.stderr)
+        self.assertIn("members cannot be renamed", done.stderr)
         self.file.write_text(self.good)
         cluster.run("start", "--wait", "ready")
 
@@ -231,14 +232,14 @@ class Mistakes(unittest.TestCase):
         for exit_code, *words in ((2, "config", "check"), (2, "restart"), (7, "start")):
             self.assertIn("correct the id in cluster.toml", cluster.run(*words, check=exit_code).stderr)
         self.assert_all_run(cluster)
-        self.assertIn("another cluster answers at its addresses", cluster.run("status", check=7).stdout)
+        self.assertIn("its addresses belong to another cluster", cluster.run("status", check=7).stdout)
 
 
 class Add(unittest.TestCase):
-    def test_a_new_member_needs_a_place(self):
+    def test_add_requires_local_or_peer(self):
         with Cluster(1) as cluster:
-            
-            self.assertIn("--local for this machine", last_hint(cluster.run("member", "add", "n2", check=2)))
+            hint = last_hint(cluster.run("member", "add", "n2", check=2))
+            self.assertIn("use --local to run the member on this machine", hint)
 
 
 if __name__ == "__main__":

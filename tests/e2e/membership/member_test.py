@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Members join, leave, move and hand over while appends go on; no append fails, and nothing is lost."""
+"""Tests adding, removing, replacing and moving members and transferring leadership, without failed or lost appends."""
 
 import json
 import pathlib
@@ -63,7 +63,7 @@ class Members(unittest.TestCase):
             print(f"1 to 5 members and back: {verify(cluster, load.writers)} records")
 
     @long_tier
-    def test_the_leader_is_removed_again_and_again(self):
+    def test_leader_can_be_removed_repeatedly(self):
         with Cluster(3) as cluster, steady_load(cluster) as load:
             for number in range(4, 10):
                 leads = cluster.wait_leader()
@@ -74,7 +74,7 @@ class Members(unittest.TestCase):
             load.finish()
             verify(cluster, load.writers)
 
-    def test_leadership_is_handed_over_under_load(self):
+    def test_leadership_transfers_under_load(self):
         with Cluster(3) as cluster, steady_load(cluster) as load:
             for _ in range(10):
                 before = cluster.wait_leader()
@@ -104,13 +104,13 @@ class Members(unittest.TestCase):
             cluster.run("wait", "caught-up", lost)
             verify(cluster, load.writers)
 
-    def test_a_lost_learner_is_replaced_and_stays_one(self):
+    def test_replaced_learner_remains_a_learner(self):
         with Cluster(1) as cluster:
             cluster.names.append("n2")
             cluster.run("append", "one")
             cluster.run("member", "add", "n2", "--local", "--learner")
             before = members(cluster)["n2"]["id"]
-            shutil.rmtree(cluster.dir / "n2" / "data")  # its daemon runs on, and can't write
+            shutil.rmtree(cluster.dir / "n2" / "data")  # the daemon keeps running but cannot write
             cluster.run("member", "replace", "n2", "--local")
             after = members(cluster)
             self.assertGreater(after["n2"]["id"], before)
@@ -118,7 +118,7 @@ class Members(unittest.TestCase):
             cluster.run("wait", "healthy")
             verify(cluster, [])
 
-    def test_an_id_never_returns(self):
+    def test_member_id_is_never_reused(self):
         with Cluster(3) as cluster:
             self.add(cluster, "n4", "--learner")
             first = members(cluster)["n4"]["id"]
@@ -128,29 +128,30 @@ class Members(unittest.TestCase):
             self.add(cluster, "n5", "--learner")
             self.assertGreater(members(cluster)["n5"]["id"], first)
 
-    def test_who_was_removed_or_replaced_is_told_so_when_it_starts(self):
+    def test_removed_or_replaced_member_refuses_to_start(self):
         with Cluster(3) as cluster:
             self.add(cluster, "n4")
             self.remove(cluster, "n4")
             code, said = run_foreground(cluster, "n4")
             self.assertEqual(code, 23, said)
-            self.assertIn("n4 (id 4) is in no configuration of its log, and cluster.toml doesn't have it", said)
+            self.assertIn("n4 (id 4) is not in the configuration in its log, and cluster.toml does not list it", said)
             self.assertIn("raftctl member list", said)
 
             replaced = next(name for name in cluster.names if name != cluster.wait_leader())
             old = json.loads(cluster.run("member", "list", "-o", "json").stdout)
             old = next(member["id"] for member in old["members"] if member["name"] == replaced)
-            cluster.names.append(f"{replaced}-2")  # where the new one lies
+            cluster.names.append(f"{replaced}-2")  # the new member's directory
             asked = cluster.run("member", "replace", replaced, "--local", check=2)
-            self.assertIn(f"remove {replaced} for good", asked.stderr)
-            cluster.run("member", "replace", replaced, "--local", "--yes")  # the old one runs, so that it hears of it
-            self.assertFalse(cluster.alive(replaced))  # nothing leads to its daemon any more
+            self.assertIn(f"permanently remove {replaced}", asked.stderr)
+            # The old member is still running, so it learns of its removal.
+            cluster.run("member", "replace", replaced, "--local", "--yes")
+            self.assertFalse(cluster.alive(replaced))  # cluster.toml no longer refers to this process
             code, said = run_foreground(cluster, replaced)
             self.assertEqual(code, 23, said)
-            self.assertIn(f"{replaced} (id {old}) is in no configuration of its log", said)
-            self.assertIn(f"the {replaced} of cluster.toml is another", said)
+            self.assertIn(f"{replaced} (id {old}) is not in the configuration in its log", said)
+            self.assertIn(f"cluster.toml lists {replaced} with id ", said)
 
-    def test_a_replacement_that_fails_leaves_the_old_member_and_can_go_on(self):
+    def test_failed_replacement_keeps_the_old_member_and_can_be_retried(self):
         with Cluster(3) as cluster:
             leads = cluster.wait_leader()
             lost, other = (name for name in cluster.names if name != leads)
@@ -159,7 +160,7 @@ class Members(unittest.TestCase):
             cluster.kill(lost, other)
             cluster.run("member", "replace", lost, "--local", "--yes", "--timeout", "3s", check=4)
             self.assertEqual((cluster.dir / "cluster.toml").read_text(), text)
-            self.assertFalse(cluster.alive(f"{lost}-2"))  # `stop` wouldn't find it
+            self.assertFalse(cluster.alive(f"{lost}-2"))  # `stop` could not find it
             cluster.run("start", lost)
             cluster.run("append", "by two")
             cluster.run("member", "replace", lost, "--local", "--yes")
@@ -168,24 +169,24 @@ class Members(unittest.TestCase):
             cluster.run("start")
             cluster.run("wait", "healthy")
 
-    def test_the_last_member_that_may_fail_isnt_removed_unasked(self):
+    def test_removal_that_ends_fault_tolerance_requires_confirmation(self):
         with Cluster(3) as cluster:
             self.assertIn("no longer survives the loss of one", cluster.run("member", "remove", "n3", check=2).stderr)
             self.assertEqual(voters(cluster), cluster.names)
             cluster.run("member", "remove", "n3", "--yes")
-            cluster.run("member", "remove", "n2")  # two survived no loss either
+            cluster.run("member", "remove", "n2")  # no prompt: two voters already tolerate no failure
 
-    def test_a_dead_address_is_said_at_once_and_changes_nothing(self):
+    def test_adding_an_unreachable_member_changes_nothing(self):
         with Cluster(3) as cluster:
             before = members(cluster)
             text = (cluster.dir / "cluster.toml").read_text()
             done = cluster.run("member", "add", "n4", "--peer", "127.0.0.1:1", check=3)
-            self.assertIn("the members were not changed", done.stderr)
+            self.assertIn("the membership was not changed", done.stderr)
             self.assertEqual(members(cluster), before)
             self.assertEqual((cluster.dir / "cluster.toml").read_text(), text)
             cluster.run("append", "still works")
 
-    def test_a_member_of_another_machine_is_made_moved_started_and_added(self):
+    def test_adds_a_member_on_another_machine(self):
         with Cluster(3) as cluster:
             there = cluster.work / "elsewhere"
             peer = "127.0.0.1:" + str(int(members(cluster)["n3"]["peer"].rsplit(":", 1)[1]) + 7)
@@ -203,12 +204,12 @@ class Members(unittest.TestCase):
             cluster.run("append", "from here")
             until(lambda: cluster.records("n4") == [(1, "from here")], "the record on n4")
 
-    def test_a_member_whose_id_another_one_has(self):
+    def test_rejects_a_member_with_a_duplicate_id(self):
         with Cluster(1) as cluster:
             cluster.run("append", "x")
             cluster.run("snapshot", "save", "../save.tar")
             first, folders = int(members(cluster)["n1"]["peer"].rsplit(":", 1)[1]) + 10, []
-            for name in ("n1", "n2"):  # two clusters of one id, of one member each, with one id
+            for name in ("n1", "n2"):  # two single-member clusters with the same cluster ID and member ID
                 config, folder = cluster.work / f"{name}.toml", cluster.work / f"of-{name}"
                 config.write_text(f"""format = 1
 [cluster]
@@ -227,12 +228,12 @@ data = "{name}"
                 first += 1
             try:
                 done = raftctl("member", "add", "n2", "--peer", f"127.0.0.1:{first - 1}", cwd=folders[0], check=7)
-                self.assertIn("which n1 has", done.stderr)
+                self.assertIn("which now belongs to n1", done.stderr)
             finally:
                 for folder in folders:
                     raftctl("stop", "--kill", cwd=folder)
 
-    def test_several_are_added_at_once(self):
+    def test_concurrent_adds_all_succeed(self):
         with Cluster(1) as cluster:
             cluster.names += ["n2", "n3", "n4"]
             calls = [subprocess.Popen(["raftctl", "member", "add", name, "--local"], cwd=cluster.dir,
@@ -243,7 +244,7 @@ data = "{name}"
             self.assertEqual(voters(cluster), cluster.names)
             self.assertEqual(sorted(path.name for path in cluster.dir.iterdir()), ["cluster.toml", *cluster.names])
 
-    def test_demoted_promoted_and_listed(self):
+    def test_demote_and_promote_change_the_role(self):
         with Cluster(3) as cluster:
             leads = cluster.wait_leader()
             cluster.run("member", "demote", leads)
@@ -276,8 +277,8 @@ data = "{name}"
             leads = cluster.wait_leader()
             others = [name for name in cluster.names if name != leads]
             cluster.kill(others[0])
-            until(lambda: cluster.status().get("state") == "degraded", "n's absence is seen")
-            # Two voters of which one is dead could decide nothing.
+            until(lambda: cluster.status().get("state") == "degraded", "the cluster is degraded")
+            # With two voters, one of which is down, there would be no quorum.
             done = cluster.run("member", "remove", others[1], "--yes", check=7)
             self.assertIn("the cluster would stop", done.stderr)
             self.assertEqual(voters(cluster), cluster.names)
@@ -306,7 +307,7 @@ data = "{name}"
                 self.assertIn(f"raftctl member replace {broken}", message)
             self.assertEqual(voters(cluster), cluster.names)
             cluster.run("append", "still works")
-            self.assertIn(f"the data directory is gone on {broken}", cluster.run("stop", healthy).stderr)
+            self.assertIn(f"the data directory is missing on {broken}", cluster.run("stop", healthy).stderr)
             cluster.run("start", healthy)
             cluster.run("member", "remove", broken, "--yes")
             cluster.run("append", "works without it")
@@ -336,7 +337,7 @@ data = "{name}"
             self.assertEqual(voters(cluster), ["n1"])
             cluster.run("append", "still works")
 
-    def test_a_file_is_compared_planned_and_applied(self):
+    def test_diff_dry_run_and_apply_agree(self):
         with Cluster(3) as cluster:
             self.assertEqual(cluster.run("member", "diff", "cluster.toml").stdout, "")
             leads = cluster.wait_leader()
@@ -356,16 +357,16 @@ data = "{name}"
             self.assertEqual([step["kind"] for step in plan["steps"]], ["joint", "leave_joint"])
             self.assertEqual(plan["steps"][0]["needs"], ["2 of 3", "2 of 2"])
             self.assertEqual(voters(cluster), cluster.names)
-            cluster.run("member", "apply", "wanted.toml", check=2)  # nobody agreed
+            cluster.run("member", "apply", "wanted.toml", check=2)  # not confirmed
             cluster.run("member", "apply", "wanted.toml", "--yes")
             self.assertEqual(voters(cluster), [name for name in cluster.names if name != leads])
             self.assertEqual((cluster.dir / "cluster.toml").read_text().count("[[member]]"), 2)
             self.assertFalse(cluster.alive(leads))
             cluster.run("member", "add", "n4", "--local")
             cluster.names.append("n4")
-            cluster.run("member", "apply", "wanted.toml", "--yes", check=7)  # it is older now
+            cluster.run("member", "apply", "wanted.toml", "--yes", check=7)  # the file is now out of date
 
-    def test_a_plan_without_a_quorum_names_its_step(self):
+    def test_plan_without_a_quorum_reports_the_failing_step(self):
         with Cluster(3) as cluster:
             leads = cluster.wait_leader()
             others = [name for name in cluster.names if name != leads]
@@ -373,7 +374,7 @@ data = "{name}"
             text = (cluster.dir / "cluster.toml").read_text()
             self.write_file_without(cluster, others[1])
             done = cluster.run("member", "apply", "wanted.toml", "--yes", check=7)
-            self.assertIn("step 1 can't be taken", done.stderr)
+            self.assertIn("cannot perform step 1", done.stderr)
             self.assertIn(others[0], done.stderr)
             self.assertEqual((cluster.dir / "cluster.toml").read_text(), text)
             cluster.run("append", "still works")

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Members move: another address in cluster.toml counts at the next start, and `member apply` tells the cluster."""
+"""Tests address changes. A new address in cluster.toml takes effect at the next start, and `member apply` stores it in
+the cluster's configuration."""
 
 import contextlib
 import json
@@ -13,7 +14,7 @@ from cluster import Cluster, main
 
 
 def take(address):
-    """Somebody else's listener at a member's address."""
+    """Returns a listening socket that occupies `address`."""
     host, port = address.rsplit(":", 1)
     taken = socket.socket()
     taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -39,7 +40,7 @@ def members(cluster):
 
 
 def move(cluster, before, **to):
-    """Edits addresses in cluster.toml, as a person would."""
+    """Changes peer addresses in cluster.toml, as an operator would."""
     file = cluster.dir / "cluster.toml"
     text = file.read_text()
     for name, address in to.items():
@@ -48,29 +49,29 @@ def move(cluster, before, **to):
 
 
 class Readdress(unittest.TestCase):
-    def test_one_of_three_moves_and_the_others_hear_of_it(self):
+    def test_moved_member_rejoins_and_apply_stores_its_address(self):
         with Cluster(3) as cluster:
             cluster.run("append", "before")
             before = members(cluster)
             cluster.run("stop")
             with take(before["n2"]["peer"]):
                 done = cluster.run("start", check=7)
-                self.assertIn("set another peer for n2", done.stderr)
+                self.assertIn("set a different peer address for n2", done.stderr)
                 fresh = shifted(before["n2"]["peer"], 30)
                 move(cluster, before, n2=fresh)
                 cluster.run("start")
                 cluster.run("wait", "healthy")
-                self.assertEqual(members(cluster)["n2"]["peer"], before["n2"]["peer"])  # the cluster's own word
+                self.assertEqual(members(cluster)["n2"]["peer"], before["n2"]["peer"])  # not applied yet
                 pid = cluster.pid("n2")
                 cluster.run("member", "apply")
                 after = members(cluster)
                 self.assertEqual(after["n2"]["peer"], fresh)
                 self.assertEqual(after["n2"]["id"], before["n2"]["id"])
-                self.assertEqual(cluster.pid("n2"), pid, "it listens there already")
+                self.assertEqual(cluster.pid("n2"), pid, "n2 already listens there, so it needs no restart")
                 cluster.run("restart", "--rolling")
                 self.assertEqual([lsn for lsn, _ in cluster.records("n2")], [1])
 
-    def test_all_move_and_find_each_other(self):
+    def test_all_members_can_move_at_once(self):
         with Cluster(3) as cluster:
             before = members(cluster)
             cluster.run("stop")
@@ -81,26 +82,26 @@ class Readdress(unittest.TestCase):
                 cluster.run("member", "apply")
                 cluster.run("wait", "healthy")
 
-    def test_a_file_that_is_behind_moves_nobody(self):
+    def test_outdated_file_does_not_revert_an_address(self):
         with Cluster(3) as cluster:
             old = (cluster.dir / "cluster.toml").read_text()
             fresh = shifted(members(cluster)["n2"]["peer"], 30)
             cluster.run("member", "set", "n2", "--peer", fresh)
-            cluster.run("wait", "caught-up", "n2")  # else it can't know where it is to be
+            cluster.run("wait", "caught-up", "n2")  # n2 must learn its new address
             (cluster.dir / "cluster.toml").write_text(old)
             cluster.run("stop")
             cluster.run("start")
             cluster.run("wait", "healthy")
             self.assertTrue(listens(fresh))
 
-    def test_an_address_where_it_couldnt_start_is_refused(self):
+    def test_unusable_address_is_rejected(self):
         with Cluster(3) as cluster:
             before = members(cluster)
             with take(shifted(before["n2"]["peer"], 30)):
                 done = cluster.run("member", "set", "n2", "--peer", shifted(before["n2"]["peer"], 30), check=7)
                 self.assertIn("in use", done.stderr)
             done = cluster.run("member", "set", "n2", "--peer", "192.0.2.1:7101", check=2)
-            self.assertIn("isn't loopback", done.stderr)
+            self.assertIn("is not a loopback address", done.stderr)
             cluster.run("member", "set", "n2", "--peer", "nowhere", check=2)
             self.assertEqual(members(cluster), before)
 

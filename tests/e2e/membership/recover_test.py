@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The quorum is lost for good: a new cluster from what one member has, and back to three."""
+"""Tests recovery from a permanent loss of quorum: creating a new cluster from one member's data."""
 
 import json
 import pathlib
@@ -16,16 +16,16 @@ class Recover(unittest.TestCase):
         return json.loads(cluster.run("recover", "--force-new-cluster", f"{name}/data", "--dry-run", "-o",
                                       "json").stdout)
 
-    def test_a_new_cluster_goes_on_behind_all_that_the_survivor_had(self):
+    def test_new_cluster_keeps_all_records_of_the_survivor(self):
         with Cluster(3) as cluster:
             with Load(cluster, writer_type=PacedWriter) as load:
                 load.progress(200)
-                cluster.run("member", "set", "n1", "--priority", "3")  # a configuration in the log
+                cluster.run("member", "set", "n1", "--priority", "3")  # adds a configuration entry to the log
                 load.progress()
                 load.finish()
             cluster.run("append", "--producer", "job", stdin="one\ntwo\n")
             cluster.kill(*cluster.names)
-            # As an operator would: of those that can be read, the one that has most.
+            # Choose the survivor with the most recent log, as an operator would.
             survivor = max(cluster.names, key=lambda name: (self.facts(cluster, name)["term"],
                                                             self.facts(cluster, name)["last_index"]))
             acknowledged = {}
@@ -41,7 +41,7 @@ class Recover(unittest.TestCase):
                                           BASE_PORT, "--yes", "-o", "json").stdout)
             self.assertEqual(made["new_id"], 4)
             self.assertNotEqual(made["new_cluster_id"], facts["cluster_id"])
-            cluster.run("recover", "--force-new-cluster", data, "--yes", check=7)  # it is there already
+            cluster.run("recover", "--force-new-cluster", data, "--yes", check=7)  # the target already exists
 
             old_folder, cluster.dir = cluster.dir, cluster.work / "demo-recovered"
             cluster.run("start")
@@ -51,12 +51,12 @@ class Recover(unittest.TestCase):
             for record, lsn in acknowledged.items():
                 self.assertEqual(at.get(record), lsn, record)
             self.assertEqual(int(cluster.run("append", "behind").stdout), facts["last_lsn"] + 1)
-            # The producer's place was kept; who comes with the old cluster's name is told so.
+            # The producer's position is preserved, and a client that uses the old cluster ID is rejected.
             done = cluster.run("append", "--producer", "job", "--resume", stdin="one\ntwo\nthree\n")
             self.assertEqual(int(done.stdout), facts["last_lsn"] + 2)
             done = raftctl("append", "stray", cwd=old_folder, check=False)
             self.assertEqual(done.returncode, 7, done.stderr)
-            self.assertIn("of another cluster", done.stderr)
+            self.assertIn("is in another cluster", done.stderr)
 
             load = Load(cluster, writer_type=PacedWriter)
             for writer in load.writers:
@@ -73,13 +73,13 @@ class Recover(unittest.TestCase):
             self.assertGreater(verify(cluster, load.writers), facts["last_lsn"] + 2)
 
     def recovered(self, cluster, folder, into):
-        """The cluster in `folder`, whose only member n1 is stopped, made again in `into` and started there."""
+        """Recovers the stopped member n1 of the cluster in `folder` into `into`, and starts the new cluster."""
         cluster.run("recover", "--force-new-cluster", folder / "n1" / "data", "--into", into, "--yes")
         cluster.dir = into
         cluster.run("start")
 
     @long_tier
-    def test_archives_are_taken_over_again_and_again(self):
+    def test_archives_survive_repeated_recovery_and_restore(self):
         with Cluster(3) as cluster:
             for begin in (0, 100):
                 cluster.run("append", "--producer", "job", *(["--resume"] if begin else []),
@@ -95,13 +95,13 @@ class Recover(unittest.TestCase):
             facts = self.facts(cluster, "n1")
             self.assertEqual((facts["first_lsn"], facts["last_lsn"]), (101, 230))
             done = cluster.run("recover", "--force-new-cluster", "n1/data", "--to", 220, "--dry-run", check=7)
-            self.assertIn("a trim since its last snapshot removed archives", done.stderr)
+            self.assertIn("a trim after the last snapshot removed archives", done.stderr)
             archives = sorted((cluster.dir / "n1" / "data" / "snapshot").glob("*.zst"))
             self.recovered(cluster, cluster.dir, cluster.work / "second")
             self.assertEqual(cluster.records("n1"), wanted)
             taken = sorted((cluster.dir / "n1" / "data" / "snapshot").glob("*.zst"))
             self.assertEqual([path.name for path in taken], [path.name for path in archives])
-            # Producers and cursors came along, those of the snapshot and those behind it.
+            # Producers and cursors are preserved, whether they are in the snapshot or in the log after it.
             done = cluster.run("append", "--producer", "job", "--resume", stdin="".join(f"{n}\n" for n in range(201)))
             self.assertEqual(done.stdout.split()[-1], "231")
             self.assertIn("audit", cluster.run("cursor", "list").stdout)
@@ -114,7 +114,7 @@ class Recover(unittest.TestCase):
             cluster.run("snapshot", "save", file)
             cluster.run("stop")
 
-            # What a restore made, and has gone on since.
+            # Recover a cluster that was restored from a backup and has accepted appends since.
             cluster.run("snapshot", "restore", file, cluster.work / "third", "--nodes", 1)
             cluster.dir = cluster.work / "third"
             cluster.run("start")
@@ -134,7 +134,7 @@ class Recover(unittest.TestCase):
             self.assertIn(f"{archive.name} at byte", done.stderr)
             self.assertFalse((cluster.work / "fifth").exists())
 
-    def test_what_leaves_a_doubt_is_refused(self):
+    def test_rejects_running_corrupt_or_invalid_source(self):
         with Cluster(3) as cluster:
             cluster.run("append", "a record to be hurt")
             cluster.run("append", "and one behind it")
@@ -146,7 +146,7 @@ class Recover(unittest.TestCase):
             self.assertIn("is in use by process", done.stderr)
             cluster.run("recover", "--force-new-cluster", "n9/data", check=6)
             for command in (("recover", "--force-new-cluster", ".", "--dry-run"), ("snapshot", "restore", ".", "../y")):
-                done = cluster.run(*command, check=6)  # the whole cluster: no hint may say to remove it
+                done = cluster.run(*command, check=6)  # no hint may suggest removing the cluster directory
                 self.assertIn("is not a data directory", done.stderr)
             cluster.kill(*cluster.names)
             segment = min((cluster.dir / "n1" / "data" / "wal").glob("*01.wal"))
@@ -157,10 +157,10 @@ class Recover(unittest.TestCase):
             self.assertIn(f"{segment.name} at byte", done.stderr)
             (cluster.dir / "n2" / "data" / "identity.toml").unlink()
             done = cluster.run("recover", "--force-new-cluster", "n2/data", "--yes", check=7)
-            self.assertIn("half-made or emptied", done.stderr)
+            self.assertIn("incomplete or was emptied", done.stderr)
             self.assertFalse((cluster.work / "demo-recovered").exists())
 
-    def test_a_cluster_that_lives_is_not_lost(self):
+    def test_refuses_while_the_original_cluster_is_available(self):
         with Cluster(3) as cluster:
             cluster.run("append", "one")
             cluster.run("stop", "n1")
@@ -168,20 +168,20 @@ class Recover(unittest.TestCase):
             for command in (("recover", "--force-new-cluster", "n1/data"), ("snapshot", "restore", "n1", "../new")):
                 for flag in ("--dry-run", "--yes"):
                     done = cluster.run(*command, flag, check=7)
-                    self.assertIn("the cluster isn't lost: demo is degraded: ", done.stderr)
-                    self.assertIn("hint: raftctl start n1 ", done.stderr)
-            cluster.kill("n2")  # n3 alone can't go on, whatever it still believes
+                    self.assertIn("the original cluster is still available: demo is degraded: ", done.stderr)
+                    self.assertIn("hint: restart this member with raftctl start n1,", done.stderr)
+            cluster.kill("n2")  # n3 alone has no quorum, even if it still reports a leader
             cluster.run("snapshot", "restore", "n1", "../new", "--nodes", 0, "--yes", check=2)
             self.assertIn("n1 of demo: term ", cluster.run("snapshot", "restore", "n1", "../new", "--dry-run").stdout)
             self.assertEqual([path.name for path in cluster.work.iterdir()], ["demo"])
             cluster.run("recover", "--force-new-cluster", "n1", "--yes")
 
-    def test_two_survivors_make_two_clusters(self):
+    def test_each_recovery_gets_a_new_cluster_id(self):
         with Cluster(1) as cluster:
             cluster.run("append", "one")
             cluster.run("stop")
             ids = set()
-            for into in ("first", "second"):  # whatever cluster.toml is named
+            for into in ("first", "second"):  # --cluster must not determine the new cluster ID
                 made = json.loads(cluster.run("--cluster", cluster.dir, "recover", "--force-new-cluster", "n1/data",
                                               "--yes", "--into", cluster.work / into, "-o", "json").stdout)
                 ids |= {made["new_cluster_id"], made["cluster_id"]}
@@ -207,8 +207,8 @@ class Recover(unittest.TestCase):
             cluster.run("start")
             self.assertEqual(cluster.records("n1"), [(1, "secret")])
 
-    def test_a_cluster_with_tls_is_not_opened(self):
-        """It once listened in the clear, which says nothing any more since it has certificates."""
+    def test_recovered_tls_cluster_does_not_start_without_tls(self):
+        """An old `exposure = "unencrypted"` is irrelevant once the member has certificates, and must not be copied."""
         with Cluster(1, start=False) as cluster:
             cluster.configure("n1", "listen", exposure="unencrypted")
             cluster.run("tls", "init")
@@ -217,7 +217,7 @@ class Recover(unittest.TestCase):
             cluster.run("recover", "--force-new-cluster", "n1/data", "--yes")
             made = (cluster.work / "demo-recovered" / "n1" / "raftd.toml").read_text()
             self.assertNotIn('exposure = "unencrypted"', made)
-            # Not even on loopback, where others may be at home, it is there without certificates.
+            # Without certificates, the member must not start even on loopback, which other local users can reach.
             cluster.dir = cluster.work / "demo-recovered"
             self.assertIn("tls init", cluster.run("start", check=False).stderr)
             cluster.run("tls", "init")

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""A cluster saved to one file while it runs, and new clusters from it: of other sizes, on several machines alike, up to
-a record or a time; and files that are no saves."""
+"""Tests backups of a running cluster and restores: with a different number of members, on several machines, up to a
+record or a time, and from invalid files."""
 
 import hashlib
 import io
@@ -19,15 +19,15 @@ import unittest.mock
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from cluster import BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, long_tier, main, raftctl, run_foreground, until
 
-PORTS = BASE_PORT + 40  # of restored clusters, beside the first one's
+PORTS = BASE_PORT + 40  # base port of restored clusters
 
 
 class Restored(Cluster):
-    """A cluster in a folder that a restore made; its processes are ended like those of any other."""
+    """A cluster in a directory that was created by a restore. Its processes are stopped on exit."""
 
     def __init__(self, work, folder, names, first=()):
         super().__init__(0)
-        self.names, self.dir, self.first = names, folder, first  # to be started; none: all
+        self.names, self.dir, self.first = names, folder, first  # members to start; empty means all
 
     def __enter__(self):
         self.run("start", *self.first)
@@ -42,7 +42,7 @@ def files_of(folder):
     return {str(path.relative_to(folder)): path.read_bytes() for path in sorted(folder.rglob("*")) if path.is_file()}
 
 
-class Save(unittest.TestCase):
+class Backup(unittest.TestCase):
     def save(self, cluster, name="save.tar", *flags):
         file = cluster.work / name
         said = json.loads(cluster.run("snapshot", "save", file, "-o", "json", *flags).stdout)
@@ -55,7 +55,7 @@ class Save(unittest.TestCase):
         self.assertEqual([lsn for lsn, _ in records], list(range(1, len(records) + 1)))
         return records if upto is None else records[:upto]
 
-    def test_a_disk_that_is_full_when_it_syncs(self):
+    def test_save_leaves_no_file_if_sync_fails_with_enospc(self):
         shim = BUILD / "libraftd_disk_shim.so"
         with Cluster(1) as cluster:
             cluster.run("append", "one")
@@ -67,7 +67,7 @@ class Save(unittest.TestCase):
             self.assertIn("No space left", json.loads(done.stdout)["error"]["message"])
             self.assertEqual(list(there.iterdir()), [])
 
-    def test_what_came_behind_the_last_record_is_in_it_too(self):
+    def test_backup_includes_checkpoint_and_cursor_after_the_last_record(self):
         with Cluster(1) as cluster:
             for begin in (0, 100, 200):
                 cluster.run("append", stdin="".join(f"{n}\n" for n in range(begin, begin + 100)))
@@ -87,7 +87,7 @@ class Save(unittest.TestCase):
                 self.assertEqual(new.run("append", "next").stdout.split()[-1], "301")
 
     @long_tier
-    def test_under_load_from_a_follower_and_restored_to_one_and_back_to_three(self):
+    def test_follower_backup_under_load_restores_to_one_and_three_members(self):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:
                 cluster.configure(name, "log", segment_bytes="1MiB", buffer_bytes="2MiB")
@@ -104,7 +104,7 @@ class Save(unittest.TestCase):
                 load.progress(100)
                 load.finish()
             self.assertEqual(said["member"], follower)
-            cluster.run("snapshot", "save", file, check=7)  # it exists
+            cluster.run("snapshot", "save", file, check=7)  # the file exists
             cluster.run("snapshot", "save", file, "--force")
             self.assertEqual([], list(cluster.work.glob("*.unfinished")))
             self.look_into(cluster, file)
@@ -117,7 +117,7 @@ class Save(unittest.TestCase):
                                       "-o", "json").stdout)
             self.assertEqual([m["id"] for m in made["members"]], [4])
             self.assertGreaterEqual(made["lsn"], said["lsn"])
-            restore(cluster, file, folder, check=7)  # never over what exists
+            restore(cluster, file, folder, check=7)  # a restore never overwrites
             with Restored(cluster.work, folder, ["n1"]) as alone:
                 records = self.records(alone, "n1")
                 self.assertEqual(records, saved[:len(records)])
@@ -127,12 +127,12 @@ class Save(unittest.TestCase):
                         self.assertEqual(at.get(record), lsn)
                 end = len(records)
                 self.assertEqual(int(alone.run("append", "behind").stdout), end + 1)
-                # P3, relative to what was saved: the producer goes on, its cursor stands.
+                # P3 holds for the restored data: the producer resumes, and the cursor keeps its position.
                 self.assertEqual(alone.run("append", "--producer", "job", "--resume",
                                            stdin="".join(f"job-{n}\n" for n in range(4))).stdout, f"{end + 2}\n")
                 self.assertEqual(json.loads(alone.run("cursor", "get", "audit", "-o", "json").stdout)["lsn"], 2)
                 self.former_clients_are_told(cluster, alone)
-                # Members that come later get what was saved.
+                # Members that are added later receive the restored records.
                 alone.run("member", "add", "n2", "--local")
                 alone.run("member", "add", "n3", "--local")
                 alone.names += ["n2", "n3"]
@@ -143,7 +143,7 @@ class Save(unittest.TestCase):
                 self.assertEqual(alone.run("verify").returncode, 0)
                 self.assertTrue(old_endpoint)
                 alone.run("snapshot", "verify")
-                # And again: a backup of a restored cluster, from a member that was added.
+                # Back up the restored cluster from one of the added members, and restore that backup too.
                 second, _ = self.save(alone, cluster.work / "second.tar", "--node", "n3")
                 whole = self.records(alone, "n1")
             restore(cluster, second, cluster.work / "again", "--nodes", 3, "--base-port", PORTS)
@@ -156,7 +156,7 @@ class Save(unittest.TestCase):
         return [dict(re.findall(r'^(\w+) = "([^"]*)"', block, re.M)) for block in text.split("[[member]]")[1:]]
 
     def look_into(self, cluster, file):
-        """With ordinary tools, and with ours."""
+        """Checks the backup with tar and zstd, and with `snapshot inspect` and `snapshot verify`."""
         names = subprocess.run(["tar", "tf", file], capture_output=True, text=True, check=True).stdout.split()
         self.assertEqual(names[0], "CURRENT")
         unpacked = cluster.work / "unpacked"
@@ -177,7 +177,7 @@ class Save(unittest.TestCase):
             self.assertEqual(tar.getnames()[0], "CURRENT")
 
     def former_clients_are_told(self, cluster, restored):
-        """H24: who names the old cluster is refused by the new one, whatever it wants."""
+        """Checks that the new cluster rejects every request from a client that uses the old cluster ID (H24)."""
         text = (cluster.dir / "cluster.toml").read_text()
         address = next(m["client"] for m in self.members(restored))
         stale = cluster.work / "stale"
@@ -191,8 +191,8 @@ class Save(unittest.TestCase):
             self.assertIn("another cluster", done.stderr, command)
 
     def restore_apart(self, cluster, saves, joined):
-        """Three "machines" with one member each, {number: backup}, restored apart and brought together in `joined`.
-        Gives what each restore said, and the files that it made."""
+        """Restores each backup of `saves` (member number -> file) separately, as if on its own machine, and moves the
+        members into `joined`. Returns the JSON output and the snapshot files of each restore."""
         joined.mkdir(exist_ok=True)
         seen = []
         for i, file in saves.items():
@@ -214,7 +214,7 @@ class Save(unittest.TestCase):
             (joined / "cluster.toml").write_text(text)
         return seen
 
-    def test_several_machines_restore_alike(self):
+    def test_restores_on_several_machines_are_identical(self):
         with Cluster(3) as cluster:
             cluster.run("append", stdin="".join(f"{n}\n" for n in range(100)))
             file, _ = self.save(cluster)
@@ -228,12 +228,12 @@ class Save(unittest.TestCase):
                 self.assertEqual(fresh.records("m3"), [(n + 1, str(n)) for n in range(100)])
                 self.assertEqual(fresh.run("append", "on").stdout, "101\n")
                 until(lambda: fresh.status()["state"] == "healthy", "three members")
-            # The old cluster's own file is refused: the same id would mean two histories.
+            # The old cluster.toml is rejected, because one cluster ID would then have two histories.
             done = restore(cluster, file, cluster.work / "same", "--config", cluster.dir / "cluster.toml", check=7)
-            self.assertIn("has the id of the cluster that was saved", done.stderr)
+            self.assertIn("has the same ID as the original cluster", done.stderr)
 
-    def test_the_new_members_can_be_changed_by_their_file(self):
-        """It names the configuration in force, or `member apply` takes it for an old one."""
+    def test_restored_cluster_file_can_be_applied(self):
+        """The new cluster.toml must have the current config_index, or `member apply` rejects it as out of date."""
         with Cluster(1) as cluster:
             cluster.run("append", stdin="".join(f"{n}\n" for n in range(100)))
             file, _ = self.save(cluster)
@@ -241,7 +241,7 @@ class Save(unittest.TestCase):
             cluster.run("stop")
             self.assertIn("nothing would be lost", restore(cluster, file, cluster.work / "unasked", "--dry-run").stdout)
             done = restore(cluster, "n1/data", cluster.work / "unasked", check=2)
-            self.assertIn("without what only the other members have; nothing was done", done.stderr)
+            self.assertIn("without any records that only other members have; nothing was done", done.stderr)
             self.assertFalse((cluster.work / "unasked").exists())
             for source, last in ((file, 100), (cluster.dir / "n1" / "data", 101)):
                 folder = cluster.work / f"of-{source.name}"
@@ -260,8 +260,8 @@ class Save(unittest.TestCase):
         cluster.run("stop")
         return older, newer
 
-    def test_a_machine_restored_from_another_save_is_let_in_by_nobody(self):
-        """Else it acknowledges what it doesn't hold, and one lost disk takes the records."""
+    def test_member_restored_from_a_different_backup_is_rejected(self):
+        """Otherwise the member would acknowledge records that it lacks, and a single disk failure could lose them."""
         with Cluster(1) as cluster:
             older, newer = self.two_saves(cluster)
             joined = cluster.work / "joined"
@@ -269,10 +269,11 @@ class Save(unittest.TestCase):
             with Restored(cluster.work, joined, ["m1", "m2", "m3"], ["m1", "m3"]) as fresh:
                 code, said = run_foreground(fresh, "m2")
                 self.assertEqual(code, 23, said)
-                self.assertIn("under one cluster id", said)
-                self.assertIn("from the same backup", said)
+                self.assertIn("have the same cluster id", said)
+                self.assertIn("with the same backup", said)
                 self.assertEqual(fresh.run("append", "on").stdout, "11\n")
-                # Of two that differ nobody can say which one is wrong: both stay, and neither counts.
+                # If only two members are up and they differ, neither is known to be wrong. Both keep running, but they
+                # do not form a quorum.
                 fresh.kill("m3")
                 fresh.run("start", "m2", "--wait", "none")
                 until(lambda: "refused_by_peer" in (joined / "m2" / "raftd.log").read_text(), "a refusal")
@@ -280,14 +281,14 @@ class Save(unittest.TestCase):
                 self.assertNotEqual(done.returncode, 0, done.stdout)
                 self.assertTrue(fresh.alive("m1") and fresh.alive("m2"))
 
-    def test_a_machine_left_over_from_an_earlier_restore_ends_nobody(self):
+    def test_member_from_an_earlier_restore_does_not_stop_the_others(self):
         with Cluster(1) as cluster:
             older, newer = self.two_saves(cluster)
             joined = cluster.work / "joined"
             self.restore_apart(cluster, {1: older, 2: older, 3: older}, joined)
             with Restored(cluster.work, joined, ["m1", "m2", "m3"]) as fresh:
                 fresh.run("append", "of the first restore")
-                for save in (older, newer):  # the same once more, then another one
+                for save in (older, newer):  # first the same backup again, then a different one
                     fresh.kill("m1", "m2")
                     for name in ("m1", "m2"):
                         shutil.rmtree(joined / name)
@@ -299,17 +300,17 @@ class Save(unittest.TestCase):
                         self.assertTrue(fresh.alive(name))
                         self.assertEqual(fresh.records(name)[-1], (lsn, "of the next one"))
                     if save == older:
-                        until(lambda: "make it again on all machines" in
-                              fresh.run("why", "-o", "json", check=False).stdout, "what to do with m3")
+                        until(lambda: "recreate it on every machine" in
+                              fresh.run("why", "-o", "json", check=False).stdout, "a hint about m3")
 
-    def test_a_time_for_several_machines_has_a_zone(self):
+    def test_restore_with_config_requires_a_time_zone(self):
         with Cluster(1) as cluster:
             older, _ = self.two_saves(cluster)
             done = restore(cluster, older, cluster.work / "new", "--config", cluster.work / "cluster.toml",
                            "--to", "@2026-12-20T10:57", check=2)
             self.assertIn("has no time zone", done.stderr)
 
-    def test_up_to_a_record_or_a_time(self):
+    def test_restores_up_to_an_lsn_or_a_time(self):
         with Cluster(1) as cluster:
             for n in range(30):
                 cluster.run("append", f"record {n + 1}", "--producer", "job")
@@ -326,9 +327,9 @@ class Save(unittest.TestCase):
                 self.assertEqual(short.records("n1"), [(n, f"record {n}") for n in range(1, 18)])
                 self.assertEqual(short.run("append", "another 18").stdout, "18\n")
                 self.assertEqual(short.run("get", "18").stdout, "another 18")
-                # No producer came along, and how much each had appended by then isn't known.
+                # The restore drops the producers, so their record counts are unknown.
                 refused = short.run("append", "--producer", "job", "--resume", stdin="first\n", check=7)
-                self.assertIn("no longer knows how much job", refused.stderr)
+                self.assertIn("no longer knows how many records job", refused.stderr)
                 self.assertEqual(short.run("append", "--producer", "job", stdin="first\n").stdout, "19\n")
                 resumed = short.run("append", "--producer", "job", "--resume", stdin="first\nsecond\n")
                 self.assertEqual(resumed.stdout, "20\n")
@@ -340,7 +341,7 @@ class Save(unittest.TestCase):
                 wanted = sum(stamp <= stamps[11] for stamp in stamps)
                 self.assertEqual(len(short.records("n1")), wanted)
 
-    def test_of_several_restores_at_once_one_wins(self):
+    def test_only_one_concurrent_restore_succeeds(self):
         with Cluster(1) as cluster:
             cluster.run("append", stdin="".join(f"{n}\n" for n in range(50)))
             file, _ = self.save(cluster)
@@ -356,7 +357,7 @@ class Save(unittest.TestCase):
             with Restored(cluster.work, folder, ["n1"]) as new:
                 self.assertEqual(len(self.records(new, "n1")), 50)
 
-    def test_only_a_file_is_replaced(self):
+    def test_force_replaces_only_a_regular_backup_file(self):
         with Cluster(1) as cluster:
             cluster.run("append", "x")
             device, pipe, link = (cluster.work / name for name in ("null", "pipe", "link"))
@@ -376,7 +377,7 @@ class Save(unittest.TestCase):
                 cluster.run("snapshot", "verify", cluster.work / "real.tar")
             settings = cluster.dir / "cluster.toml"
             before = settings.read_bytes()
-            self.assertIn("isn't a backup", cluster.run("snapshot", "save", settings, "--force", check=7).stderr)
+            self.assertIn("is not a backup", cluster.run("snapshot", "save", settings, "--force", check=7).stderr)
             self.assertEqual(settings.read_bytes(), before)
             state = cluster.work / "state"
             state.write_text("state")
@@ -384,14 +385,14 @@ class Save(unittest.TestCase):
             self.assertIn("not a regular file", cluster.run("checkpoint", "get", device, check=2).stderr)
 
     @long_tier
-    def test_files_that_are_no_saves_are_refused(self):
+    def test_invalid_backup_files_are_rejected(self):
         with Cluster(1) as cluster:
             cluster.run("append", stdin="".join(f"{n}\n" for n in range(50)))
             file, _ = self.save(cluster)
             cluster.run("stop")
             with tarfile.open(file) as tar:
                 good = [(member, tar.extractfile(member).read()) for member in tar.getmembers()]
-            self.expect_refused(cluster, good, None, 0)  # packed again, by another tool: still a backup
+            self.expect_refused(cluster, good, None, 0)  # a backup that another tool repacked is still valid
             for what, change, code in self.hostile(good):
                 with self.subTest(what):
                     self.expect_refused(cluster, good, change, code)
@@ -441,21 +442,21 @@ class Save(unittest.TestCase):
             info.size = len(packed) + len(content)
             entries[-1] = (info, packed + content)
 
-        yield "a path upward", named("../escaped"), 8
+        yield "a path with ..", named("../escaped"), 8
         yield "an absolute path", named("/tmp/raftd-escaped"), 8
-        yield "a folder's file", named("wal/0000000000000001.wal"), 8
-        yield "another file of a member", named("identity.toml"), 8
+        yield "a file in a subdirectory", named("wal/0000000000000001.wal"), 8
+        yield "a member file that is not part of a backup", named("identity.toml"), 8
         yield "a symbolic link", named("state-1", tarfile.SYMTYPE, "/etc/passwd"), 8
         yield "a hard link", named("state-1", tarfile.LNKTYPE, "CURRENT"), 8
         yield "a device", named("state-1", tarfile.CHRTYPE), 8
         yield "a pipe", named("state-1", tarfile.FIFOTYPE), 8
-        yield "a folder", named("state-1", tarfile.DIRTYPE), 8
-        yield "a file that nobody names", named("state-1"), 8
-        yield "twice the same", lambda entries: entries.append(entries[0]), 8
-        yield "one less", lambda entries: entries.pop(), 8
+        yield "a directory", named("state-1", tarfile.DIRTYPE), 8
+        yield "a file that is not in the manifest", named("state-1"), 8
+        yield "a duplicate file", lambda entries: entries.append(entries[0]), 8
+        yield "a missing file", lambda entries: entries.pop(), 8
         yield "a flipped bit in an archive", flipped, 8
-        yield "a bomb before an archive", bomb, 8
-        yield "nothing at all", lambda entries: entries.clear(), 2
+        yield "a decompression bomb before an archive", bomb, 8
+        yield "no files", lambda entries: entries.clear(), 2
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""A member that was away for longer than the others keep their log catches up by a snapshot, even if it and the member
-that serves it are killed in the middle."""
+"""Tests that a member catches up from a snapshot when the others no longer have the log entries that it needs, even if
+the receiver and the source are killed during the transfer."""
 
 import base64
 import os
@@ -17,7 +17,7 @@ LINE_BYTES = 64 << 10
 
 
 def fill(cluster):
-    """Records that can't be compressed much: some 190 MiB, more than two archives."""
+    """Appends about 190 MiB of poorly compressible records, which is more than two archives."""
     writer = subprocess.Popen(["raftctl", "append", "-q", "--batch", "8"], cwd=cluster.dir, env=ENVIRONMENT,
                               stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True)
     for _ in range(LINES):
@@ -31,7 +31,7 @@ def archives(cluster, name):
 
 
 def fetched(cluster, name):
-    """Bytes of the snapshot's files that lie there, whole or in parts."""
+    """Returns the total size of the member's complete and partial archives, in bytes."""
     folder = cluster.dir / name / "data" / "snapshot"
     return sum(file.stat().st_size for file in folder.glob("*.part")) + sum(
         file.stat().st_size for file in folder.glob("*.zst"))
@@ -45,7 +45,7 @@ def hash_of(cluster, name):
 
 
 class CatchUp(unittest.TestCase):
-    def test_killed_in_the_middle(self):
+    def test_snapshot_transfer_survives_kills_of_receiver_and_source(self):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:
                 cluster.configure(name, "log", buffer_bytes="4MiB")
@@ -61,7 +61,7 @@ class CatchUp(unittest.TestCase):
             kills = 0
             for victim in (away, leader, away):
                 before = fetched(cluster, away)
-                until(lambda before=before: fetched(cluster, away) > before + (8 << 20), "some of the snapshot")
+                until(lambda before=before: fetched(cluster, away) > before + (8 << 20), "8 MiB of progress")
                 cluster.kill(victim)
                 kills += 1
                 cluster.run("start", victim, "--wait", "none")
@@ -72,7 +72,7 @@ class CatchUp(unittest.TestCase):
             self.assertEqual(kills, 3)
             self.assertEqual(len({hash_of(cluster, name) for name in cluster.names}), 1)
 
-            # What it installed is what it starts from, and it takes part as any other.
+            # The member restarts from the installed snapshot and counts toward the quorum.
             cluster.run("restart", away)
             cluster.kill(other)
             cluster.run("append", "after")

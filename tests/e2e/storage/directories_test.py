@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Data directories that are not what they seem: wiped, copied, put back from an image, foreign, in use. Each is refused
-with its own message, and the cluster isn't harmed."""
+"""Tests data directories that are wiped, copied, rolled back, in use, or from another member or cluster. Each is
+rejected with a specific message, and the cluster is unaffected."""
 
 import os
 import pathlib
@@ -17,19 +17,20 @@ from cluster import (BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, 
 
 
 def copy(source, target):
-    """A data directory as it lies there, but for its socket."""
+    """Copies a directory, except for the admin socket."""
     shutil.copytree(source, target, ignore=shutil.ignore_patterns("admin.sock"))
 
 
 def content(folder):
-    """All that lies there."""
+    """Returns the contents of all files under `folder` by relative path. Directories map to None."""
     return {str(path.relative_to(folder)): path.read_bytes() if path.is_file() else None
             for path in folder.rglob("*") if path.name != "admin.sock"}
 
 
 class Directories(unittest.TestCase):
     def refused(self, cluster, name, *codes, but="-"):
-        """A start that is refused leaves the directory as it was, `but` for one folder. What it said."""
+        """Checks that the member fails to start and modifies no path except those that begin with `but`. Returns its
+        output."""
         data = cluster.dir / name / "data"
         before = content(data)
         code, said = run_foreground(cluster, name)
@@ -44,7 +45,7 @@ class Directories(unittest.TestCase):
         follower = next(name for name in cluster.names if name != cluster.wait_leader())
         return follower, cluster.dir / follower / "data"
 
-    def test_wiped(self):
+    def test_wiped_directory_is_rejected(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)
             cluster.kill(follower)
@@ -55,7 +56,7 @@ class Directories(unittest.TestCase):
             load.progress()
             load.finish()
 
-    def test_the_end_of_the_log_is_corrupt(self):
+    def test_corrupt_end_of_log_is_detected(self):
         with Cluster(3) as cluster:
             cluster.run("stop", "n3")
             cluster.run("append", "--no-producer", "paid")
@@ -73,7 +74,7 @@ class Directories(unittest.TestCase):
             cluster.run("append", "other")
             self.assertEqual([text for _, text in cluster.records("n3")], ["paid", "other"])
 
-    def test_only_the_log_is_put_back(self):
+    def test_rolled_back_log_is_detected(self):
         with Cluster(1) as cluster:
             data = cluster.dir / "n1" / "data"
             cluster.run("append", "a", "b", "c")
@@ -115,7 +116,7 @@ class Directories(unittest.TestCase):
             self.assertIn("--to 2 ", cluster.run("recover", "--force-new-cluster", "n1", "--yes", check=8).stderr)
             self.assertEqual(self.recovered_records(cluster, "--to", 2), 2)
 
-    def test_log_removed(self):
+    def test_missing_log_is_rejected(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)
             cluster.kill(follower)
@@ -124,8 +125,8 @@ class Directories(unittest.TestCase):
             load.progress()
             load.finish()
 
-    def test_removed_under_a_running_leader(self):
-        """What it would write goes with the process: it acknowledges nothing, and another one leads."""
+    def test_leader_steps_down_if_its_directory_is_removed(self):
+        """Further writes would be lost when the process exits, so the leader must stop acknowledging and step down."""
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             load.progress()
             leader = cluster.wait_leader()
@@ -139,7 +140,7 @@ class Directories(unittest.TestCase):
             cluster.kill(leader)
             self.end_without(cluster, load, leader)
 
-    def test_of_another_member(self):
+    def test_directory_of_another_member_is_rejected(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)
             other = next(n for n in cluster.names if n not in (follower, cluster.wait_leader()))
@@ -151,14 +152,14 @@ class Directories(unittest.TestCase):
             load.progress()
             load.finish()
 
-    def test_of_another_cluster(self):
+    def test_directory_of_another_cluster_is_rejected(self):
         with Cluster(3) as cluster, Cluster(3, start=False) as foreign:
             cluster.kill("n1")
             shutil.rmtree(cluster.dir / "n1" / "data")
             copy(foreign.dir / "n1" / "data", cluster.dir / "n1" / "data")
             self.assertIn("cluster", self.refused(cluster, "n1", 23))
 
-    def test_files_that_no_guarantee_needs_are_unusable(self):
+    def test_starts_although_nonessential_files_are_unusable(self):
         with Cluster(1, start=False) as cluster:
             folder = cluster.dir / "n1"
             (folder / "data" / "state").write_text("not a directory")
@@ -177,7 +178,7 @@ class Directories(unittest.TestCase):
                 finally:
                     member.kill()
 
-    def test_startup_syncs_what_it_reads_and_the_path_to_it(self):
+    def test_startup_syncs_files_and_parent_directories_before_reading(self):
         with Cluster(1, start=False) as cluster:
             trace, work = cluster.work / "calls", cluster.work.resolve()
             shim = {"LD_PRELOAD": str(BUILD / "libraftd_disk_shim.so"), "RAFTD_SHIM_DIR": str(work),
@@ -191,28 +192,28 @@ class Directories(unittest.TestCase):
             for directory in (data / "snapshot", data, data.parent, work / "demo", work):
                 self.assertIn(["sync_dir", str(directory)], before)
 
-    def test_refused_for_other_reasons(self):
-        """A port that somebody has, a directory that is half-made or empty, a damaged log."""
+    def test_failed_start_leaves_the_directory_unchanged(self):
+        """Covers a port that is in use, an incomplete or empty data directory, and a corrupt log."""
         with Cluster(1) as cluster:
             cluster.run("append", "one")
             cluster.run("stop")
             data, kept = cluster.dir / "n1" / "data", cluster.work / "kept"
             copy(data, kept)
             with socket.create_server(("127.0.0.1", BASE_PORT + 100)):
-                said = self.refused(cluster, "n1", 2, but="state/")  # a cache, opened by then
-                self.assertIn("can't listen", said)
+                said = self.refused(cluster, "n1", 2, but="state/")  # the state store is a cache and is already open
+                self.assertIn("cannot listen", said)
             (data / "identity.toml").unlink()
             self.refused(cluster, "n1", 23)
             shutil.rmtree(data)
             data.mkdir()
-            self.refused(cluster, "n1", 23)  # as where a disk isn't mounted
+            self.refused(cluster, "n1", 23)  # as if the disk were not mounted
             data.rmdir()
             copy(kept, data)
             segment = min((data / "wal").iterdir())
             os.truncate(segment, 8192)
             self.refused(cluster, "n1", 21)
 
-    def test_in_use(self):
+    def test_directory_in_use_is_rejected(self):
         with Cluster(1) as cluster:
             code, said = run_foreground(cluster, "n1")
             self.assertEqual(code, 23, said)
@@ -220,19 +221,19 @@ class Directories(unittest.TestCase):
             self.assertTrue(cluster.alive("n1"))
 
     def end_without(self, cluster, load, member):
-        """The others go on, and hold every acknowledged record."""
+        """Checks that the other members accept appends and have every acknowledged record."""
         load.progress()
         load.finish()
         cluster.names.remove(member)
         verify(cluster, load.writers)
 
-    def test_put_back_from_an_image(self):
+    def test_rolled_back_directory_is_rejected(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)
             cluster.kill(follower)
             image = cluster.work / "image"
             copy(data, image)
-            for _ in range(2):  # two starts that the others see
+            for _ in range(2):  # two boots that the other members record
                 cluster.run("start", follower)
                 cluster.run("wait", "healthy")
                 load.progress()
@@ -244,7 +245,7 @@ class Directories(unittest.TestCase):
             self.assertIn("rolled back", said)
             self.end_without(cluster, load, follower)
 
-    def test_copied_and_started_twice(self):
+    def test_copy_is_rejected_after_the_original_has_restarted(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)
             cluster.kill(follower)
@@ -261,19 +262,19 @@ class Directories(unittest.TestCase):
             self.assertIn("copied", said)
             self.end_without(cluster, load, follower)
 
-    def test_a_copy_of_a_running_cluster_gets_no_place_in_it(self):
+    def test_copy_of_a_running_cluster_cannot_join_it(self):
         with Cluster(3) as cluster:
             cluster.run("append", "one")
             original, cluster.dir = cluster.dir, cluster.work / "twin"
             copy(original, cluster.dir)
-            for number, name in enumerate(cluster.names):  # as it is said where their ports are in use
+            for number, name in enumerate(cluster.names):  # as the hint for ports in use suggests
                 cluster.configure(name, "listen", peer=f"127.0.0.1:{BASE_PORT + 50 + number}",
                                   client=f"127.0.0.1:{BASE_PORT + 60 + number}")
             processes = []
             try:
                 self.assertIn("is a copy", cluster.run("start", check=7).stderr)
                 logs = [cluster.dir / name / "raftd.log" for name in cluster.names]
-                for log in logs:  # as a service manager does it, which compares nothing
+                for log in logs:  # like a service manager, bypass raftctl's checks
                     with log.open("ab") as output:
                         processes.append(subprocess.Popen(["raftd", "--config", log.with_name("raftd.toml")],
                                                           env=ENVIRONMENT, stderr=output))
@@ -285,11 +286,11 @@ class Directories(unittest.TestCase):
                 cluster.dir = original
             cluster.run("append", "two")
             self.assertEqual(cluster.status()["state"], "healthy")
-            cluster.run("restart")  # and nobody has taken note of the copies
+            cluster.run("restart")  # no member may have recorded the copies' boots
             cluster.run("append", "three")
             cluster.run("wait", "healthy")
 
-    def test_init_refuses_a_used_folder(self):
+    def test_init_rejects_an_existing_cluster_directory(self):
         with Cluster(1) as cluster:
             done = raftctl("init", "demo", cwd=cluster.work, check=7)
             self.assertIn("hint:", done.stderr)

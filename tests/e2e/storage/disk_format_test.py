@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""What version 0.1.0 left on a disk, every later one reads: a cluster's folder as it was, with archives, log files, a
-cursor, a checkpoint and a producer, started by today's programs.
+"""Tests that the current version reads the on-disk format of every release since 0.1.0. Each golden file is a cluster
+directory with archives, log segments, a cursor, a checkpoint and a producer.
 
-Run with RAFTD_FREEZE=VERSION in the environment, it makes the folder of a new version instead."""
+If RAFTD_FREEZE=VERSION is set in the environment, the script creates the golden file for that version instead."""
 
 import json
 import os
@@ -24,7 +24,7 @@ STATE = "what 30 records came to"
 
 
 def freeze(version):
-    """Archives first, then more in the log files."""
+    """Creates the golden file for `version`, with some records in archives and later ones in log segments."""
     with Cluster(1, start=False) as cluster:
         cluster.configure("n1", "log", segment_bytes="1MiB")
         cluster.run("start")
@@ -42,8 +42,8 @@ def freeze(version):
                         FROZEN / f"cluster-{version}.tar.zst", "."], check=True)
 
 
-class Frozen(unittest.TestCase):
-    def test_each_versions_folder(self):
+class DiskFormat(unittest.TestCase):
+    def test_reads_the_data_of_every_released_version(self):
         folders = sorted(FROZEN.glob("cluster-*.tar.zst"))
         self.assertTrue(folders)
         for folder in folders:
@@ -56,7 +56,7 @@ class Frozen(unittest.TestCase):
         subprocess.run(["tar", "-C", cluster.dir, "--zstd", "-xf", folder], check=True)
         self.assertEqual(cluster.run("fsck", "n1", "-o", "json", check=False).returncode, 0)
         toml = cluster.dir / "cluster.toml"
-        ports = iter(range(BASE_PORT, BASE_PORT + 9))  # free ones: the member moves, as running.md says
+        ports = iter(range(BASE_PORT, BASE_PORT + 9))  # move the member to free ports (see running.md)
         toml.write_text(re.sub(r"(?<=127.0.0.1:)\d+", lambda _: str(next(ports)), toml.read_text()))
         cluster.run("start")
         cluster.run("member", "apply")

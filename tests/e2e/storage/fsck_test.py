@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""`raftctl fsck`: refused while a member runs, good on healthy files, names real damage by file and offset, repairs
-what it can make again from the directory, and leaves the rest to the other members."""
+"""Tests `raftctl fsck`: it refuses a running member, accepts intact files, reports corruption by file and offset, and
+repairs only what can be rebuilt from local data."""
 
 import json
 import os
@@ -19,7 +19,7 @@ class Fsck(unittest.TestCase):
         self.cluster = Cluster(3).__enter__()
         self.addCleanup(lambda: self.cluster.__exit__(None, None, None))
         self.data = self.cluster.dir / "n1" / "data"
-        # Beyond the first segment's 4 MiB, so that one is sealed and has a footer.
+        # Exceed the first segment's 4 MiB, so that the segment is sealed and has a footer.
         self.records = 6000
         lines = "".join(f"{i:08}" + "x" * 1000 + "\n" for i in range(self.records))
         self.cluster.run("append", "-q", stdin=lines)
@@ -44,7 +44,7 @@ class Fsck(unittest.TestCase):
         self.assertIn("not a data directory", done.stderr)
         self.assertFalse((self.cluster.work / "LOCK").exists())
 
-    def test_what_is_repaired_here(self):
+    def test_repairs_footer_state_and_leftover_files(self):
         self.cluster.run("snapshot", "take")
         self.stop()
         self.assertIn("result    good", self.cluster.run("fsck").stdout)
@@ -82,7 +82,7 @@ class Fsck(unittest.TestCase):
         self.assertIn("state_rebuilt", (self.cluster.dir / "n1" / "raftd.log").read_text())
         self.cluster.run("append", "goes on")
 
-    def test_what_only_the_others_have(self):
+    def test_reports_corruption_that_cannot_be_repaired_locally(self):
         self.cluster.run("snapshot", "take")
         self.stop()
         segment = self.data / "wal" / f"{1:016}.wal"
@@ -95,11 +95,11 @@ class Fsck(unittest.TestCase):
         flip(archive, 100)
         for flags in ((), ("--repair",)):
             done = self.cluster.run("fsck", "n1/data", *flags, check=8)
-            self.assertIn(f"wal/{segment.name} at byte {entry}: entry: ", done.stdout)
+            self.assertIn(f"wal/{segment.name} at byte {entry}: corrupt entry: ", done.stdout)
             self.assertIn(f"snapshot/{archive.name} at byte 0: ", done.stdout)
-            self.assertIn("result    2 damages", done.stdout)
+            self.assertIn("result    2 problems", done.stdout)
             self.assertIn("raftctl member replace n1", done.stderr)
-        # Of its identity there is no copy: nothing is touched then.
+        # If identity.toml is corrupt beyond repair, fsck must not modify anything.
         (self.data / "boots.tmp").write_text("torn")
         flip(self.data / "identity.toml", 150)
         found = self.fsck("n1", "--repair", check=8)

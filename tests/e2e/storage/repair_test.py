@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Bytes that change on the disk of a stopped member: it starts, repairs itself from the others while the cluster
-works, and all is as it was. If no member has the bytes any more, the members end with 21 and say what is lost."""
+"""Tests repair of on-disk corruption. A member with corrupt files starts and repairs them from the other members while
+the cluster keeps working. If no member has an intact copy, the member exits with code 21 and reports what is lost."""
 import pathlib
 import random
 import signal
@@ -18,7 +18,7 @@ def events(cluster):
 
 
 class Repair(unittest.TestCase):
-    def test_a_segment_and_an_archive_under_load(self):
+    def test_repairs_a_segment_and_an_archive_under_load(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster, keep="64MiB")
             cluster.run("start")
@@ -34,9 +34,9 @@ class Repair(unittest.TestCase):
             with Load(cluster, writer_type=PacedWriter) as load:
                 load.progress(1)
                 cluster.run("start", victim)
-                until(lambda: f"repaired file=wal/{active.name}" in events(cluster), "the segment is whole again")
-                cluster.run("verify", "--deep", check=8)  # names the archive, which it reads
-                until(lambda: f"repaired file=snapshot/{archive.name}" in events(cluster), "the archive too")
+                until(lambda: f"repaired file=wal/{active.name}" in events(cluster), "the repair of the segment")
+                cluster.run("verify", "--deep", check=8)  # reads the archive and finds the corruption
+                until(lambda: f"repaired file=snapshot/{archive.name}" in events(cluster), "the archive's repair")
                 load.progress()
             self.assertIn("identical on 3 of 3 members", cluster.run("verify", "--deep").stdout)
             self.assertEqual([alarm for m in cluster.status()["members"] for alarm in m["alarms"]], [])
@@ -44,8 +44,8 @@ class Repair(unittest.TestCase):
             cluster.run("start", victim)
             self.assertIn("identical on 3 of 3 members", cluster.run("verify", "--deep").stdout)
 
-    def test_an_archive_that_the_others_packed_otherwise(self):
-        """Its file has another size then than the manifest says; nobody may take that for damage."""
+    def test_repairs_an_archive_from_a_differently_compressed_copy(self):
+        """The repaired file's size then differs from the manifest, which must not be reported as corruption."""
         with Cluster(3, start=False) as cluster:
             small_log(cluster)
             for name in cluster.names:
@@ -59,7 +59,7 @@ class Repair(unittest.TestCase):
             before = archive.stat().st_size
             flip(archive, 100)
             cluster.run("verify", "--deep", check=8)
-            until(lambda: f"repaired file=snapshot/{archive.name}" in events(cluster), "the archive is whole again")
+            until(lambda: f"repaired file=snapshot/{archive.name}" in events(cluster), "the repair of the archive")
             self.assertNotEqual(archive.stat().st_size, before)
             save = cluster.work / "save.tar"
             for start_again in (False, True):
@@ -73,11 +73,11 @@ class Repair(unittest.TestCase):
             cluster.run("snapshot", "verify", "n1/data")
             cluster.run("recover", "--force-new-cluster", "n1/data", "--dry-run")
 
-    def test_a_reader_that_meets_damage_waits_or_reads_elsewhere(self):
+    def test_reader_gets_correct_records_despite_corruption(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster, keep="64MiB")
             cluster.run("start")
-            # More than the members keep in memory, and in no archive yet.
+            # More data than the members cache in memory, but none of it is archived yet.
             cluster.run("append", stdin="".join(f"0-{n}-{'z' * 3000}\n" for n in range(2000)))
             whole = cluster.run("tail", "-n", "all").stdout
             for name, record in (("n1", 100), ("n2", 100), ("n3", 300)):
@@ -85,12 +85,12 @@ class Repair(unittest.TestCase):
                 segment = next(path for path in data_files(cluster, name, "wal/*.wal") if start in path.read_bytes())
                 flip_in_record(segment, start)
             for name in ("n2", "n3"):
-                cluster.signal(name, signal.SIGSTOP)  # nobody can repair n1
+                cluster.signal(name, signal.SIGSTOP)  # so that n1 cannot be repaired yet
             with open(cluster.work / "seen", "w+") as seen, \
                  subprocess.Popen(["raftctl", "tail", "-n", "all", "--local", "--node", "n1"], cwd=cluster.dir,
                                   env=ENVIRONMENT, stdout=seen) as tail:
                 log = cluster.dir / "n1" / "raftd.log"
-                until(lambda: tail.poll() is not None or log.read_text().count("log_read_failed") > 5, "several tries")
+                until(lambda: tail.poll() is not None or log.read_text().count("log_read_failed") > 5, "read retries")
                 for name in ("n2", "n3"):
                     cluster.signal(name, signal.SIGCONT)
                 self.assertEqual(tail.wait(TIMEOUT), 0)
@@ -98,7 +98,7 @@ class Repair(unittest.TestCase):
             cluster.wait_leader()
             self.assertEqual(cluster.run("tail", "-n", "all").stdout, whole)
 
-    def test_what_nobody_has_is_named(self):
+    def test_reports_entries_that_no_member_has(self):
         with Cluster(1) as cluster:
             cluster.run("append", stdin="".join(f"first-{n}-{'y' * 200}\n" for n in range(50)))
             cluster.run("append", stdin="".join(f"second-{n}\n" for n in range(50)))
@@ -107,7 +107,7 @@ class Repair(unittest.TestCase):
             flip_in_record(segment, b"first-25-")
             started = cluster.run("start", check=False)
             said = started.stdout + started.stderr + cluster.run("logs", "n1", check=False).stdout
-            self.assertIn("are lost here and no other member has them", said)
+            self.assertIn("are lost on this member and no other member has them", said)
             self.assertIn(segment.name, said)
 
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Archives and snapshots of real members: the same on all, plain zstd files, made while appends go on and members are
-killed; the log's segments go, and everything reads back from the first record."""
+"""Tests archives and snapshots on real members. Archives are plain zstd files and identical on all members, even under
+load and kill -9. Archived log segments are removed, and all records remain readable."""
 
 import hashlib
 import json
@@ -28,7 +28,7 @@ class Snapshot(unittest.TestCase):
         verified = json.loads(cluster.run("snapshot", "verify", "-o", "json").stdout)
         self.assertTrue(verified["good"], verified)
         self.assertGreaterEqual(len(verified["files"]), len(cluster.names))
-        # With ordinary tools: the content is what the name says, and nothing but entries.
+        # The zstd tool can decompress each archive, and the content matches the hash in the file name.
         for file in archives(cluster, cluster.names[0]):
             content = subprocess.run(["zstd", "-dcq", file], capture_output=True, check=True).stdout
             self.assertTrue(file.stem.endswith(hashlib.sha256(content).hexdigest()[:32]), file)
@@ -40,7 +40,7 @@ class Snapshot(unittest.TestCase):
         return taken["members"]
 
     @long_tier
-    def test_taken_compared_and_read_back(self):
+    def test_snapshots_are_identical_and_records_remain_readable(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster)
             cluster.run("start")
@@ -53,27 +53,27 @@ class Snapshot(unittest.TestCase):
                 members = self.take(cluster)
                 self.assertEqual(len(members), 3)
                 self.assertEqual(members[0]["lsn"], len(wanted))
-            again = self.take(cluster)  # nothing came since: the same one
+            again = self.take(cluster)  # no new entries, so the snapshot is the same
             self.assertEqual([m["hash"] for m in again], [m["hash"] for m in members])
             text = cluster.run("snapshot", "take").stdout
             self.assertIn("identical on all members", text)
             self.expect_good(cluster)
             for name in cluster.names:
                 self.assertEqual(len(archives(cluster, name)), 4)
-                until(lambda name=name: len(segments(cluster, name)) <= SMALL_LOG_FILES, "the segments below went")
+                until(lambda name=name: len(segments(cluster, name)) <= SMALL_LOG_FILES, "removal of old segments")
                 self.assertEqual(member(cluster, name)["snapshot_lsn"], len(wanted))
                 self.assertGreater(member(cluster, name)["archive_bytes"], 0)
                 self.assertEqual(cluster.records(name), list(enumerate(wanted, 1)))
             listed = json.loads(cluster.run("snapshot", "list", "--node", "n2", "-o", "json").stdout)
             self.assertEqual([a["records"] for a in listed["archives"]], [1500] * 4)
-            # A restart of all: state and log are there, and the log goes on.
+            # The state and the log survive a restart of all members.
             cluster.run("stop")
             cluster.run("start")
             self.assertEqual(cluster.run("append", "behind").stdout.strip(), str(len(wanted) + 1))
             self.assertEqual(cluster.records("n3")[-1], (len(wanted) + 1, "behind"))
             self.assertEqual(cluster.run("get", "1").stdout, wanted[0])
 
-    def test_killed_under_load(self):
+    def test_snapshots_survive_kills_under_load(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster, keep="256MiB")
             cluster.run("start")
@@ -105,14 +105,14 @@ class Snapshot(unittest.TestCase):
                 self.assertEqual(left, [])
 
     @long_tier
-    def test_damage_is_named_never_delivered_and_repaired(self):
+    def test_corrupt_archive_is_reported_and_repaired(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster)
             cluster.run("start")
             for part in range(3):
                 cluster.run("append", stdin="".join(f"{part}-{n}-{'y' * 3000}\n" for n in range(1500)))
                 self.take(cluster)
-            until(lambda: len(segments(cluster, "n2")) <= SMALL_LOG_FILES, "the segments below went")
+            until(lambda: len(segments(cluster, "n2")) <= SMALL_LOG_FILES, "the removal of archived segments")
             file = archives(cluster, "n2")[0]
             content = bytearray(file.read_bytes())
             content[100] ^= 0x10
@@ -121,7 +121,7 @@ class Snapshot(unittest.TestCase):
             self.assertIn(f"{file.name} at byte 0", bad.stderr)
             records = cluster.records("n1")
             self.assertEqual(len(records), 4500)
-            # A reader meets the damage; what it gets is right, and ends before it or behind the repair.
+            # A reader that reaches the corruption either fails or, after the repair, gets the correct records.
             read = cluster.run("tail", "-n", "all", "--node", "n2", check=False)
             if read.returncode == 0:
                 self.assertEqual(cluster.records("n2"), records)

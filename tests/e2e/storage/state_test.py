@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The replicated state's store is a cache: deleted, old, another member's, damaged or ahead of the log, the member
-starts all the same, makes the state again from the log, and has the same as the others."""
+"""Tests that the state store is only a cache. If the store is missing, outdated, corrupt or another member's, the
+member still starts, rebuilds the state from the log, and ends up with the same state as the others."""
 
 import json
 import os
@@ -15,20 +15,20 @@ from cluster import Cluster, Load, main, raftctl, until
 
 
 def dumped(cluster, name):
-    """`debug dump` as a dictionary."""
+    """Returns the output of `debug dump` as a dictionary."""
     lines = cluster.run("debug", "dump", name).stdout.splitlines()
     return dict(line.split("=", 1) for line in lines if "=" in line and " " not in line.split("=", 1)[0])
 
 
 def logged(cluster, name, event):
-    """Lines of the member's log since its last start that tell of `event`."""
+    """Returns the member's log lines for `event` since its last start."""
     lines = (cluster.dir / name / "raftd.log").read_text().splitlines()
     starts = [i for i, line in enumerate(lines) if " wal_recovered " in line]
     return [line for line in lines[starts[-1] if starts else 0:] if f" {event} " in line]
 
 
 def damage(state, seed):
-    """Changes bytes in the middle of each of LevelDB's files."""
+    """Corrupts random bytes in each of LevelDB's files."""
     chosen = random.Random(seed)
     for file in sorted(state.iterdir()):
         content = bytearray(file.read_bytes())
@@ -40,14 +40,14 @@ def damage(state, seed):
 
 class State(unittest.TestCase):
     def expect_equal(self, cluster):
-        """All members have applied everything, and what they have is the same."""
+        """Waits until all members have applied every committed entry, and checks that their states are equal."""
         def equal():
             dumps = [dumped(cluster, name) for name in cluster.names]
             applied = {d["state_applied"] for d in dumps}
             if len(applied) != 1 or any(d["state_applied"] != d["commit"] for d in dumps):
                 return None
             return dumps
-        dumps = until(equal, "everything applied everywhere")
+        dumps = until(equal, "all members have applied all entries")
         self.assertEqual(len({d["state_digest"] for d in dumps}), 1, dumps)
         self.assertGreater(int(dumps[0]["state_applied"]), 20)
 
@@ -56,7 +56,7 @@ class State(unittest.TestCase):
             load.progress(200)
             load.finish()
 
-    def test_store_gone_old_foreign_or_damaged(self):
+    def test_recovers_from_a_missing_outdated_foreign_or_corrupt_store(self):
         with Cluster(3) as cluster:
             states = {name: cluster.dir / name / "data" / "state" for name in cluster.names}
             self.write(cluster)
@@ -67,7 +67,7 @@ class State(unittest.TestCase):
             self.write(cluster)
             cluster.run("stop")
 
-            # n1: gone, n2: an old one put back, n3: damaged.
+            # Delete the store of n1, roll back the store of n2, and corrupt the store of n3.
             shutil.rmtree(states["n1"])
             shutil.rmtree(states["n2"])
             shutil.copytree(old["n2"], states["n2"])
@@ -78,7 +78,7 @@ class State(unittest.TestCase):
             self.assertTrue(logged(cluster, "n2", "state_loaded"))
             self.assertTrue(logged(cluster, "n3", "state_rebuilt"))
 
-            # n1 and n2: each other's, while n3 has its own.
+            # Swap the stores of n1 and n2.
             self.write(cluster)
             cluster.run("stop")
             shutil.move(states["n1"], cluster.work / "moved")
@@ -91,7 +91,7 @@ class State(unittest.TestCase):
             self.write(cluster)
             self.expect_equal(cluster)
 
-    def test_killed_members_take_it_up_again(self):
+    def test_states_are_equal_after_members_are_killed(self):
         with Cluster(3) as cluster, Load(cluster) as load:
             for _ in range(3):
                 load.progress(100)
@@ -114,7 +114,7 @@ class State(unittest.TestCase):
             cluster.run("start")
             self.assertEqual(other.read_bytes(), b"another file")
 
-    def test_debug_state(self):
+    def test_debug_state_reads_the_store_of_a_stopped_member(self):
         with Cluster(1) as cluster:
             data = cluster.dir / "n1" / "data"
             self.write(cluster)
@@ -127,7 +127,7 @@ class State(unittest.TestCase):
             self.assertGreaterEqual(found["mark"]["index"], int(live["state_applied"]))
             self.assertEqual(found["used_ids"], [{"id": 1}])
             self.assertEqual(str(found["feature_level"]), live["state_feature_level"])
-            self.assertIn("applied to entry", raftctl("debug", "state", data).stdout)
+            self.assertIn("applied through entry", raftctl("debug", "state", data).stdout)
 
             damage(data / "state", 2)
             self.assertIn("start the member", raftctl("debug", "state", data, check=8).stderr)

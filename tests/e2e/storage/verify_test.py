@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""`raftctl verify` on real members: all is well under load and over leader changes, a member that is down is reported,
-and bytes that change on disk are found and named, in an archive as in the write-ahead log."""
+"""Tests `raftctl verify` on real members. It finds no differences under load or across leader changes, reports a member
+that is down, and locates corruption in archives and in the write-ahead log."""
 
 import json
 import pathlib
@@ -30,7 +30,7 @@ class Verify(unittest.TestCase):
                     self.assertEqual(found["differences"], [])
                     self.assertGreater(found["lsn"], 4500)
                     self.assertEqual([m["archives"] for m in found["members"]], [3, 3, 3])
-                # A member that is away is missing, and no member differs because of it.
+                # A member that is down is reported as not compared, and causes no differences.
                 for _ in range(3):
                     victim = cluster.wait_leader()
                     cluster.kill(victim)
@@ -46,12 +46,12 @@ class Verify(unittest.TestCase):
             self.assertIn("identical on 3 of 3 members", text)
             self.assertEqual([alarm for m in cluster.status()["members"] for alarm in m["alarms"]], [])
 
-    def test_damage_is_found_and_named(self):
+    def test_deep_verify_locates_corruption(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster)
             cluster.run("start")
             fill(cluster)
-            until(lambda: len(data_files(cluster, "n2", "wal/*.wal")) <= SMALL_LOG_FILES, "the segments below went")
+            until(lambda: len(data_files(cluster, "n2", "wal/*.wal")) <= SMALL_LOG_FILES, "segment removal")
             self.assertTrue(verify(cluster, "--deep")["identical"])
             cluster.run("stop")
             archive = archives(cluster, "n2")[0]
@@ -59,7 +59,7 @@ class Verify(unittest.TestCase):
             segment = data_files(cluster, "n3", "wal/*.wal")[-3]
             flip(segment, 500_000)
             cluster.run("start")
-            # By what it says of itself nothing is wrong: it must be read.
+            # Without --deep, the files are not read, so the corruption goes unnoticed.
             self.assertTrue(verify(cluster)["identical"])
             found = verify(cluster, "--deep", code=8)
             by_file = {d["file"]: d for d in found["differences"]}
@@ -73,13 +73,13 @@ class Verify(unittest.TestCase):
             self.assertGreater(in_segment["lsn"], 1500)
             self.assertEqual({m["name"]: m["alarms"] for m in cluster.status()["members"]}["n1"], [])
             self.assertIn("verify_damage", cluster.run("events").stdout)
-            # A member that reads damage has it repaired from the others.
+            # A member that finds corruption repairs it from the other members.
             for file in (f"wal/{segment.name}", f"snapshot/{archive.name}"):
-                until(lambda file=file: f"repaired file={file}" in cluster.run("events").stdout, f"{file} is whole")
+                until(lambda file=file: f"repaired file={file}" in cluster.run("events").stdout, f"repair of {file}")
             self.assertTrue(verify(cluster, "--deep")["identical"])
             self.assertEqual([alarm for m in cluster.status()["members"] for alarm in m["alarms"]], [])
 
-    def test_one_member_and_none(self):
+    def test_single_member_has_nothing_to_compare(self):
         with Cluster(1) as cluster:
             cluster.run("append", "alone")
             self.assertIn("nothing to compare", cluster.run("verify", "--deep").stdout)
