@@ -1,5 +1,5 @@
-"""Bounded (P7): with a standing policy a member's disk, memory, descriptors and restarts don't grow with what was ever
-written. A short cut of `scripts/soak cluster bounded`."""
+"""Tests P7 (bounded resources): with a retention policy, a member's disk usage, memory, file descriptors and restart
+cost do not grow with the total amount written. This is a short version of `scripts/soak cluster bounded`."""
 
 import pathlib
 import sys
@@ -11,11 +11,11 @@ from bounded import MIB
 from cluster import Cluster, main, until
 
 
-class Bounded(unittest.TestCase):
+class BoundedResources(unittest.TestCase):
     SETTINGS = bounded.Settings(retention=96 * MIB, segment=4 * MIB, wal_keep=8 * MIB, transfer_keep=32 * MIB)
-    PARTS, PART = 9, 128 * MIB  # a part may come before the policy is looked at
+    PARTS, PART = 9, 128 * MIB  # a complete part can be written before the policy is enforced
 
-    def test_nothing_grows_with_what_was_ever_written(self):
+    def test_resource_use_is_independent_of_total_written(self):
         with Cluster(3, start=False) as cluster:
             bounded.set_up(cluster, self.SETTINGS)
             watch, pour = bounded.ResourceMonitor(cluster), bounded.BulkWriter(cluster, 16 << 10)
@@ -28,30 +28,31 @@ class Bounded(unittest.TestCase):
                     leader = cluster.wait_leader()
                     follower = next(name for name in cluster.names if name != leader)
                     restarts.append(bounded.restart(cluster, leader if part == 2 else follower))
-                until(lambda: bounded.retained(cluster)["kept_bytes"] <= self.SETTINGS.kept_max(), "the policy's look")
+                until(lambda: bounded.retained(cluster)["kept_bytes"] <= self.SETTINGS.kept_max(), "a trim")
             pour.end()
             reader.end()
-            until(lambda: cluster.status()["state"] == "healthy", "all members again")
+            until(lambda: cluster.status()["state"] == "healthy", "a healthy cluster")
             watch.stop()
-            self.judge(cluster, watch, restarts)
+            self.check_results(cluster, watch, restarts)
 
-    def judge(self, cluster, watch, restarts):
+    def check_results(self, cluster, watch, restarts):
         bound = self.SETTINGS.disk_max() + self.PART
         self.assertGreater(self.PARTS * self.PART, 1.5 * bound)
-        print(f"\n{watch.looks} looks; most of a member: disk {watch.largest('disk') / MIB:.0f} MiB of "
+        print(f"\n{watch.looks} samples; peak per member: disk {watch.largest('disk') / MIB:.0f} MiB of "
               f"{bound / MIB:.0f} MiB, write-ahead log {watch.largest('wal') / MIB:.0f} MiB, RSS "
               f"{watch.largest('rss') / MIB:.0f} MiB, {watch.largest('descriptors')} descriptors")
         for one in restarts:
             print(f"restart of {one.member}: {one.bytes_read / MIB:.1f} MiB read, {one.replayed} entries replayed, "
-                  f"{one.lag} that came meanwhile, {one.seconds:.2f} s")
+                  f"{one.lag} appended meanwhile, {one.seconds:.2f} s")
         self.assertGreater(watch.looks, 20)
         self.assertLessEqual(watch.largest("disk"), bound)
         self.assertLessEqual(watch.largest("rss"), bounded.RSS_MAX)
         self.assertLessEqual(watch.largest("descriptors"), bounded.DESCRIPTORS_MAX)
         for one in restarts:
-            # At most the open segment, one whose roll was cut short before its footer, the one made ahead; and footers.
+            # A restart reads the footers and at most three segments: the open one, one whose roll was interrupted
+            # before its footer was written, and the preallocated one.
             self.assertLessEqual(one.bytes_read, 3 * self.SETTINGS.segment + 4 * MIB)
-            # Two archives that no snapshot has yet, and the open one.
+            # It replays at most the open archive and two archives that are not in a snapshot yet.
             self.assertLessEqual(one.replayed, 3 * bounded.ARCHIVE_ENTRIES)
         kept = bounded.retained(cluster)
         self.assertGreater(kept["first_lsn"], 1)

@@ -16,11 +16,11 @@ import urllib.request
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
 
-# A process with a hosts file of its own: this machine's stays as it is.
+# Runs a command with a private /etc/hosts, leaving the machine's file unchanged.
 PREFIX = ["unshare", "--mount", "--map-root-user", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"']
 FIRST = "import socket; print(socket.getaddrinfo('member.test', 1)[0][4][0])"
 
-# Each asks members; in this order.
+# Commands that connect to members. Later commands depend on earlier ones.
 COMMANDS = ["append one two", "tail", "get 1", "status", "wait healthy", "why", "member list", "events", "doctor",
             "retention show", "cursor list", "checkpoint list", "feature show", "verify", "snapshot list",
             "snapshot save saved.tar", "debug metrics", "debug dump n1", "debug bundle report.tar",
@@ -39,7 +39,7 @@ class Names(unittest.TestCase):
                                       capture_output=True, timeout=TIMEOUT, check=False)
             first = ctl(sys.executable, "-c", FIRST)
             if first.stdout.strip() != "::1":
-                self.skipTest(f"NOT TESTED: a name that leads to ::1 first ({first.stdout}{first.stderr})")
+                self.skipTest(f"NOT TESTED: a name that resolves to ::1 first ({first.stdout}{first.stderr})")
             toml = cluster.dir / "cluster.toml"
             for command in COMMANDS:
                 toml.write_text(toml.read_text().replace('client = "127.0.0.1:', 'client = "member.test:'))
@@ -47,7 +47,7 @@ class Names(unittest.TestCase):
                     done = ctl("raftctl", *command.split())
                     self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
 
-    def test_a_name_that_leads_nowhere(self):
+    def test_unresolvable_name_is_reported(self):
         with Cluster(1) as cluster:
             for command in ("status", "append x", "member list"):
                 done = cluster.run("--endpoint", "nobody.invalid:7201", "--timeout", "5s", *command.split(), check=3)
@@ -182,7 +182,7 @@ class Boot(unittest.TestCase):
                 cluster.resolve("gate", "127.0.0.1")
                 until(lambda: " started " in log.read_text(), "the start")
 
-    def test_an_own_name_that_resolves_to_loopback(self):
+    def test_own_name_resolving_to_loopback_is_reported(self):
         with NamedCluster(2) as cluster:
             cluster.resolve("n1", "127.0.1.1")
             # n2 seems to be on another machine. Connections to a multicast address fail without sending a packet.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A client that takes a member's memory and connections doesn't harm the others."""
+"""Tests that a client cannot starve other clients by exhausting a member's memory or connections."""
 
 import pathlib
 import re
@@ -21,8 +21,8 @@ def client_address(cluster):
     return host, int(port)
 
 
-def pour(connections, data, most):
-    """Sends `data` over and over on each, at most so many bytes, until no connection takes any more."""
+def flood(connections, data, most):
+    """Sends `data` repeatedly, up to `most` bytes per connection, until no connection accepts more."""
     sent = dict.fromkeys(connections, 0)
     for connection in connections:
         connection.setblocking(False)
@@ -43,13 +43,13 @@ def pour(connections, data, most):
 
 
 class Memory(unittest.TestCase):
-    def greeted(self, where, count):
+    def connect(self, where, count):
         connections = [wire.greet(where) for _ in range(count)]
         for connection in connections:
             self.addCleanup(connection.close)
         return connections
 
-    def test_no_client_takes_a_members_memory(self):
+    def test_clients_cannot_exhaust_member_memory(self):
         with Cluster(1) as cluster:
             process = pathlib.Path("/proc") / str(cluster.pid("n1"))
             sanitized = b"__asan_init" in (process / "exe").read_bytes()
@@ -60,42 +60,42 @@ class Memory(unittest.TestCase):
 
             at_first = resident()
             where = client_address(cluster)
-            # Questions whose answers nobody reads; each block ends with a whole one.
-            requesters = self.greeted(where, 4)
-            pour(requesters, wire.status(1) * 3000, 3000 * 22 * 200)
+            # Send requests and never read the responses. Each block ends on a request boundary.
+            requesters = self.connect(where, 4)
+            flood(requesters, wire.status(1) * 3000, 3000 * 22 * 200)
             self.assertLess(resident(), at_first + 160 * MIB)
             self.assertEqual(cluster.run("append", "answered").stdout, "1\n")
-            # Most of a large frame, and never the rest.
-            halves = self.greeted(where, 24)
+            # Send most of a large frame, but never the rest.
+            halves = self.connect(where, 24)
             for half in halves:
                 half.sendall(struct.pack("<IHHII", 17 * MIB, 32, 0, 1, 0))
-            pour(halves, b"x" * MIB, 17 * MIB - 1024)
+            flood(halves, b"x" * MIB, 17 * MIB - 1024)
             self.assertLess(resident(), at_first + 200 * MIB)
             self.assertEqual(cluster.run("append", "and").stdout, "2\n")
-            until(lambda: cluster.run("append", stdin="y" * MIB, check=False).returncode == 0, "room for a large one")
+            until(lambda: cluster.run("append", stdin="y" * MIB, check=False).returncode == 0, "a large append")
             for connection in requesters + halves:
                 connection.close()
             if sanitized:
-                self.skipTest("NOT TESTED: memory given back to the system (a sanitizer keeps what is freed)")
-            until(lambda: resident() < at_first + 64 * MIB, "memory given back to the system")
+                self.skipTest("NOT TESTED: releasing memory to the system (a sanitizer retains freed memory)")
+            until(lambda: resident() < at_first + 64 * MIB, "memory to be released")
 
 
-class Places(unittest.TestCase):
-    def test_silent_clients_make_way_and_an_operator_always_gets_in(self):
+class Connections(unittest.TestCase):
+    def test_idle_clients_are_evicted_and_admin_socket_stays_available(self):
         with Cluster(1, start=False) as cluster:
             cluster.configure("n1", "limits", connections_max=8)
             file = cluster.dir / "cluster.toml"
-            file.write_text(re.sub(r"http = .*\n", "", file.read_text()))  # a gate is a client, too
+            file.write_text(re.sub(r"http = .*\n", "", file.read_text()))  # a gateway would use connections too
             cluster.run("start", "--wait", "none")
             until(lambda: cluster.run("status", "--endpoint", "unix:n1/data/admin.sock", check=False).returncode == 0,
                   "a leader")
             silent = [wire.greet(client_address(cluster)) for _ in range(8)]
             cluster.run("status", "--endpoint", "unix:n1/data/admin.sock")
-            until(lambda: cluster.run("append", "x", check=False).returncode == 0, "a place for somebody who appends")
+            until(lambda: cluster.run("append", "x", check=False).returncode == 0, "a connection slot for an append")
             for connection in silent:
                 connection.close()
 
-    def test_one_client_does_not_take_all_tails(self):
+    def test_one_client_cannot_use_all_tail_slots(self):
         with Cluster(1) as cluster:
             cluster.run("append", "x")
             greedy = wire.greet(client_address(cluster))

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""/metrics as Prometheus sees it, and the alerts and the dashboard that are made from it: they may not name what isn't
-there, or an alert stays silent for good."""
+"""Tests /metrics with Prometheus's tools, and that the alerts and the Grafana dashboard refer only to existing metrics.
+An alert on a missing metric would never fire."""
 
 import json
 import pathlib
@@ -26,7 +26,7 @@ def promtool(*arguments, stdin=""):
 
 
 def dashboard_expressions():
-    """As Grafana sends them, with its variables filled in."""
+    """Returns the dashboard's queries with the Grafana variables substituted."""
     dashboard = json.loads((DOCS / "grafana.json").read_text())
     found = [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]
     return [one.replace("$__rate_interval", "1m").replace("$cluster", "demo") for one in found]
@@ -39,7 +39,7 @@ class Metrics(unittest.TestCase):
         with urllib.request.urlopen(cluster.url() + "/metrics", timeout=TIMEOUT) as answer:
             cls.type, cls.text = answer.headers["Content-Type"], answer.read().decode()
 
-    def test_alerts_and_dashboard_name_what_exists(self):
+    def test_alerts_and_dashboard_use_existing_metrics(self):
         there = set(re.findall(r"^# TYPE (\S+)", self.text, re.MULTILINE))
         for file, expressions in (("alerts.yml", re.findall(r"expr: (.*)", (DOCS / "alerts.yml").read_text())),
                                   ("grafana.json", dashboard_expressions())):
@@ -48,8 +48,8 @@ class Metrics(unittest.TestCase):
             self.assertEqual(named - there, set(), file)
 
     @long_tier
-    @unittest.skipUnless(shutil.which("promtool"), "NOT TESTED: metrics and alerts by promtool (package prometheus)")
-    def test_prometheus_takes_them(self):
+    @unittest.skipUnless(shutil.which("promtool"), "NOT TESTED: metrics and alerts with promtool (package prometheus)")
+    def test_promtool_accepts_metrics_and_rules(self):
         self.assertTrue(self.type.startswith("text/plain; version=0.0.4"), self.type)
         self.assertEqual(promtool("check", "metrics", stdin=self.text), (0, ""))
         code, said = promtool("check", "rules", str(DOCS / "alerts.yml"))

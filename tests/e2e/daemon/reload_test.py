@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""SIGHUP: what a running member takes over, and what it leaves as it is; and the socket in its data directory."""
+"""Tests reloading on SIGHUP, service manager notifications, log output and the admin socket."""
 
 import contextlib
 import os
@@ -19,18 +19,18 @@ class Reload(unittest.TestCase):
         return (cluster.dir / "n1" / "raftd.log").read_text().splitlines()
 
     def reload(self, cluster, event):
-        """Sends SIGHUP and returns the line that answers it."""
+        """Sends SIGHUP and returns the first new log line that contains `event`."""
         seen = len(self.log(cluster))
         cluster.signal("n1", signal.SIGHUP)
         return until(lambda: [line for line in self.log(cluster)[seen:] if event in line], event)[0]
 
-    def test_settings(self):
+    def test_sighup_applies_reloadable_settings(self):
         with Cluster(1) as cluster:
             cluster.run("append", "one")
             self.assertIn("taken=none at_next_start=none", self.reload(cluster, "reloaded"))
             cluster.configure("n1", "logging", level="error")
             cluster.configure("n1", "log", disk_free_min="1TiB", buffer_bytes="2MiB")
-            # At this level it doesn't even say that it has reloaded: what it does afterwards shows it.
+            # This level suppresses the `reloaded` line, so observe the effect of the new settings instead.
             cluster.signal("n1", signal.SIGHUP)
             done = until(lambda: cluster.run("append", "two", "--timeout", "300ms", check=False).returncode == 4,
                          "an append is refused: less than 1 TiB is free")
@@ -47,8 +47,8 @@ class Reload(unittest.TestCase):
             self.assertEqual(cluster.records("n1")[0], (1, "one"))
             cluster.run("append", "three")
 
-    def test_the_service_manager_is_told_who_leads(self):
-        """Without these notes its watchdog would end the member."""
+    def test_service_manager_is_notified_of_leader(self):
+        """Without these notifications, the watchdog would kill the member."""
         with Cluster(3, start=False) as cluster, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
             manager.bind(str(cluster.work / "notify"))
             manager.settimeout(TIMEOUT)
@@ -57,15 +57,15 @@ class Reload(unittest.TestCase):
             with subprocess.Popen(["raftd", "--config", "n1/raftd.toml"], cwd=cluster.dir, stderr=subprocess.DEVNULL,
                                   env=dict(ENVIRONMENT, NOTIFY_SOCKET=manager.getsockname())) as member:
                 try:
-                    hears(b"knows no leader in term ")
+                    hears(b"no known leader (term ")
                     cluster.run("start", "n2", "n3")
-                    for name, status in (("n2", b"follows n2 in term "), ("n1", b"leads term ")):
+                    for name, status in (("n2", b"following n2 (term "), ("n1", b"leader (term ")):
                         until(lambda name=name: cluster.run("transfer-leader", name, check=False).returncode == 0, name)
                         hears(status)
                 finally:
                     member.kill()
 
-    def test_log_file_is_opened_again(self):
+    def test_sighup_reopens_log_file(self):
         with Cluster(1) as cluster:
             log = cluster.dir / "n1" / "raftd.log"
             moved = log.rename(log.with_suffix(".moved"))
@@ -74,10 +74,10 @@ class Reload(unittest.TestCase):
             self.assertNotIn(" reloaded ", moved.read_text())
             descriptors = pathlib.Path(f"/proc/{cluster.pid('n1')}/fd")
             held = [one.name for one in descriptors.iterdir() if one.is_symlink() and os.readlink(one) == str(moved)]
-            self.assertEqual(held, [], "a removed file would take disk space as long as the member runs")
+            self.assertEqual(held, [], "a deleted file would use disk space until the member exits")
 
-    def test_a_log_reader_that_stands_still(self):
-        """Its pipe is full before the member's first line: the member starts, serves and stops all the same."""
+    def test_blocked_log_pipe_does_not_block_member(self):
+        """The stderr pipe is full from the beginning, but the member still starts, serves and stops."""
         with Cluster(1, start=False) as cluster:
             reader, writer = os.pipe()
             os.set_blocking(reader, False)
@@ -97,7 +97,7 @@ class Reload(unittest.TestCase):
                         with contextlib.suppress(BlockingIOError):
                             seen.append(os.read(reader, 1 << 20))
                         return b"log_lines_lost count=" in b"".join(seen)
-                    until(lost, "it says how many lines were lost")
+                    until(lost, "the count of lost lines")
                     self.assertEqual(cluster.run("append", "two").stdout, "2\n")
                     member.terminate()
                     self.assertEqual(member.wait(TIMEOUT), 0)
@@ -105,7 +105,7 @@ class Reload(unittest.TestCase):
                     member.kill()
                     os.close(reader)
 
-    def test_endpoint_by_unix_socket(self):
+    def test_unix_socket_works_as_endpoint(self):
         with Cluster(3) as cluster:
             where = f"unix:{cluster.dir}/n2/data/admin.sock"
             self.assertEqual(cluster.run("append", "x", "--endpoint", where).stdout, "1\n")

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""raftctl and a service manager know of each other. Without this an operator ends a member and it comes back a second
-later, or starts one beside its unit, so that nothing starts it again after a crash."""
+"""Tests that raftctl cooperates with systemd. Otherwise systemd would restart a member that an operator stopped, or a
+member would run outside its unit and not be restarted after a crash."""
 
 import os
 import pathlib
@@ -33,17 +33,17 @@ class Service(unittest.TestCase):
         self.systemd.unit(self.member).enabled = True
 
     def runs(self, name):
-        """Whether it is the unit's process that holds the member's lock."""
+        """Returns true if n1 is the process of the unit `name`."""
         process = self.systemd.unit(name).process
         return process is not None and process.pid == self.cluster.pid("n1")
 
-    def test_start_stop_and_restart_are_the_units(self):
+    def test_start_stop_and_restart_use_systemctl(self):
         self.enable()
         started = self.cluster.run("start").stderr
         self.assertIn(f"systemctl start {self.member}\n", started)
         self.assertIn(f"n1 started (pid {self.cluster.pid('n1')})", started)
         self.assertTrue(self.runs(self.member))
-        self.assertNotIn(("start", self.gate), self.systemd.calls)  # it comes with its member
+        self.assertNotIn(("start", self.gate), self.systemd.calls)  # the member's unit starts it as a dependency
         self.assertIsNotNone(self.systemd.unit(self.gate).process)
         self.cluster.run("append", "hello")
         before = self.systemd.unit(self.member).process
@@ -51,28 +51,28 @@ class Service(unittest.TestCase):
         self.assertTrue(self.runs(self.member))
         self.assertIsNot(self.systemd.unit(self.member).process, before)
         self.assertIn(f"systemctl stop {self.member}\n", self.cluster.run("stop").stderr)
-        until(lambda: self.systemd.unit(self.member).state == "inactive", "the manager to see its end")
+        until(lambda: self.systemd.unit(self.member).state == "inactive", "the unit to become inactive")
         self.assertIsNone(self.systemd.unit(self.gate).process)
         self.assertIn("raftctl start", self.cluster.run("status", check=False).stderr)
 
-    def test_stopped_at_once_it_stays_down(self):
+    def test_stop_with_kill_prevents_restart(self):
         self.enable()
         self.cluster.run("start")
         self.cluster.run("stop", "--kill")
-        until(lambda: not self.systemd.unit(self.member).thread.is_alive(), "nothing starts it again")
+        until(lambda: not self.systemd.unit(self.member).thread.is_alive(), "the unit to stop without a restart")
         self.assertIsNone(self.systemd.unit(self.member).process)
 
-    def test_stopped_just_after_a_crash_it_stays_down(self):
+    def test_stop_after_crash_cancels_pending_restart(self):
         self.systemd.add("orders.service", f"{OWN_UNIT}RestartSec=20\n")
         unit = self.systemd.unit("orders.service")
         self.cluster.run("start")
         unit.signal(signal.SIGKILL)
-        until(lambda: unit.state == "auto-restart", "it waits to be started again")
+        until(lambda: unit.state == "auto-restart", "a pending restart")
         self.assertIn("systemctl stop orders.service\n", self.cluster.run("stop").stderr)
-        until(lambda: not unit.thread.is_alive(), "the end of that wait")
+        until(lambda: not unit.thread.is_alive(), "the pending restart to be canceled")
         self.assertIsNone(unit.process)
 
-    def test_a_folder_with_a_space(self):
+    def test_finds_unit_when_path_contains_space(self):
         spaced = self.cluster.dir.with_name("my logs")
         self.cluster.dir.rename(spaced)
         self.cluster.dir = spaced
@@ -82,37 +82,37 @@ class Service(unittest.TestCase):
         self.assertTrue(self.runs("orders.service"))
         self.cluster.run("stop")
 
-    def test_a_unit_that_gave_up_may_try_again(self):
+    def test_start_resets_start_limit(self):
         self.enable()
         self.cluster.run("start")
         self.systemd.crash_to_start_limit(self.member)
         self.cluster.run("start")
         self.assertTrue(self.runs(self.member))
 
-    def test_one_that_cant_start_says_why(self):
+    def test_failed_start_reports_cause(self):
         self.enable()
         (self.cluster.dir / "n1" / "data" / "identity.toml").write_text("nonsense")
         said = self.cluster.run("start", check=1).stderr
-        self.assertIn("n1 ended at once with exit code 2", said)
+        self.assertIn("n1 exited during startup with exit code 2", said)
         self.assertIn("identity.toml", said)
 
-    def test_started_by_hand_it_is_no_service(self):
+    def test_disabled_unit_is_not_used(self):
         self.cluster.run("start")
         self.cluster.run("stop")
         self.cluster.run("start")
         self.assertEqual(self.systemd.calls, [])
         self.enable()
-        self.cluster.run("restart")  # from now on it is
+        self.cluster.run("restart")  # moves the member into its unit
         self.assertNotIn(("stop", self.member), self.systemd.calls)
         self.assertTrue(self.runs(self.member))
 
-    def test_a_restart_keeps_a_unit_that_isnt_enabled(self):
+    def test_restart_keeps_using_active_disabled_unit(self):
         self.systemd.systemctl(["start", self.member])
         self.cluster.run("wait", "healthy")
         self.cluster.run("restart")
         self.assertTrue(self.runs(self.member))
 
-    def test_a_daemon_isnt_the_service_that_raftctl_runs_in(self):
+    def test_daemon_does_not_inherit_systemd_environment(self):
         service = dict(ENVIRONMENT, NOTIFY_SOCKET="/run/somebody", INVOCATION_ID="0" * 32)
         subprocess.run(["raftctl", "start"], cwd=self.cluster.dir, env=service, timeout=TIMEOUT, check=True,
                        capture_output=True)
@@ -120,7 +120,7 @@ class Service(unittest.TestCase):
         self.assertNotIn(b"NOTIFY_SOCKET", variables)
         self.assertNotIn(b"INVOCATION_ID", variables)
 
-    def test_what_a_script_of_another_service_runs_is_ended_by_a_signal(self):
+    def test_daemon_of_unrelated_service_is_stopped_by_signal(self):
         self.enable()
         config = self.cluster.dir / "n1" / "raftd.toml"
         daemon = subprocess.Popen(["raftd", "--config", config], env=dict(ENVIRONMENT, INVOCATION_ID="0" * 32),
@@ -132,7 +132,7 @@ class Service(unittest.TestCase):
         self.assertEqual(daemon.wait(TIMEOUT), 0)
         self.assertEqual(self.systemd.calls, [])
 
-    def test_a_unit_of_another_name_and_its_journal(self):
+    def test_finds_custom_unit_and_reads_its_journal(self):
         self.systemd.add("log-of-orders.service", OWN_UNIT)
         self.cluster.run("start")
         self.assertTrue(self.runs("log-of-orders.service"))
@@ -144,9 +144,9 @@ class Service(unittest.TestCase):
         self.cluster.run("stop")
         self.assertEqual(self.systemd.units["log-of-orders.service"].state, "inactive")
 
-    def test_a_refusal_names_the_way(self):
+    def test_access_denied_suggests_sudo(self):
         if os.geteuid() != 0:
-            self.skipTest("NOT TESTED: a user without rights at systemd (this isn't root)")
+            self.skipTest("NOT TESTED: a user whom systemd denies access (requires root)")
         user = pwd.getpwnam("nobody")
         for path in (self.cluster.work, *self.cluster.work.rglob("*")):
             os.chown(path, user.pw_uid, user.pw_gid)
@@ -162,13 +162,13 @@ class Service(unittest.TestCase):
             "hint: sudo raftctl stop n1"])
         self.assertTrue(self.runs("orders.service"))
 
-    def test_a_manager_that_hangs_is_named(self):
+    def test_systemctl_timeout_is_reported(self):
         self.enable()
         self.cluster.run("start")
         self.systemd.answering.clear()
-        self.assertIn("systemctl didn't end within", self.cluster.run("stop", check=4).stderr)
+        self.assertIn("systemctl timed out after", self.cluster.run("stop", check=4).stderr)
 
-    def test_who_goes_is_named_to_the_manager(self):
+    def test_membership_changes_suggest_enable_and_disable(self):
         self.enable()
         self.cluster.names.append("n2")
         self.cluster.run("start")
@@ -183,12 +183,12 @@ class Service(unittest.TestCase):
 
 @long_tier
 class Upgrade(unittest.TestCase):
-    """As a package does it: the programs are replaced under members that run, and the operator restarts them.
-    RAFTD_OLDER=FOLDER begins with the programs of an older build."""
+    """Replaces the programs while the members run, as a package upgrade does, and then restarts the members. Set
+    RAFTD_OLDER=DIR to start with the programs of an older build."""
 
     def install(self, programs):
         for name in ("raftd", "raftctl", "raftgate"):
-            there = programs / name if (programs / name).exists() else BUILD / name  # the gate is the same in both
+            there = programs / name if (programs / name).exists() else BUILD / name  # both versions share the gateway
             (self.installed / "new").symlink_to(there)
             (self.installed / "new").rename(self.installed / name)
 
@@ -196,10 +196,10 @@ class Upgrade(unittest.TestCase):
         return subprocess.run([self.installed / "raftctl", *words], cwd=self.cluster.dir, env=ENVIRONMENT, text=True,
                               timeout=TIMEOUT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
 
-    def test_no_append_fails_and_there_is_no_way_back(self):
+    def test_upgrade_fails_no_append_and_raise_prevents_downgrade(self):
         self.cluster = self.enterContext(Cluster(3, start=False))
         file = self.cluster.dir / "cluster.toml"
-        file.write_text(re.sub(r"^http = .*\n", "", file.read_text(), flags=re.M))  # an older version has no gate
+        file.write_text(re.sub(r"^http = .*\n", "", file.read_text(), flags=re.M))  # older versions have no gateway
         self.installed = self.cluster.work / "bin"
         self.installed.mkdir()
         self.install(OLDER)
@@ -220,10 +220,10 @@ class Upgrade(unittest.TestCase):
         verify(self.cluster, load.writers)
         self.assertIn("feature level 3", self.raftctl("feature", "raise").stdout)
 
-        self.install(OLDER)  # the package of before
+        self.install(OLDER)  # downgrade
         units[2].starts = []
-        self.cluster.run("restart", "n3", check=False)  # it may answer before it meets the entry
-        until(lambda: not units[2].thread.is_alive(), "n3 gives up")
+        self.cluster.run("restart", "n3", check=False)  # n3 may respond before it applies the new feature level
+        until(lambda: not units[2].thread.is_alive(), "n3 to fail")
         self.assertEqual((units[2].state, units[2].status, len(units[2].starts)), ("failed", 24, 1))
         self.cluster.run("append", "without it")
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The page at `GET /`, as somebody sees it who was told that a member is missing: in a real browser, through kills of
-the leader and of the gate, with records that look like markup, on a narrow screen and without a mouse."""
+"""Tests the dashboard at `GET /` in a real browser: while the leader or the gateway is killed, with records that look
+like markup, on a narrow screen, and without a mouse."""
 
 import json
 import os
@@ -21,8 +21,8 @@ RECORDS = "[...document.querySelectorAll('#records tbody tr')].map((row) => row.
 MARKUP = "<img src=x onerror=\"document.title='owned'\">"
 
 
-@unittest.skipUnless(PROGRAM, "NOT TESTED: the page of raftgate in a browser (chromium-headless-shell isn't installed)")
-class Page(unittest.TestCase):
+@unittest.skipUnless(PROGRAM, "NOT TESTED: the dashboard in a browser (chromium-headless-shell is not installed)")
+class Dashboard(unittest.TestCase):
     def setUp(self):
         self.cluster = self.enterContext(Cluster(3))
         self.url = self.cluster.url()
@@ -34,7 +34,7 @@ class Page(unittest.TestCase):
     def leader_shown(self):
         return self.browser.run("document.querySelector('#members .leads')?.parentNode.firstChild.textContent")
 
-    def test_it_shows_a_missing_member_and_what_to_do(self):
+    def test_shows_failed_member_and_recovery_command(self):
         browser, leader = self.browser, self.cluster.leader()
         self.assertEqual(self.leader_shown(), leader)
         self.assertTrue(browser.run(FOUND + ".hidden"))
@@ -51,15 +51,15 @@ class Page(unittest.TestCase):
 
         self.cluster.run(*command.split()[1:])
         browser.wait(f"{STATE} === 'demo is healthy' && {FOUND}.hidden", "a healthy cluster on the page")
-        self.assertTrue(browser.run("window.stays"))  # it was never loaded again
+        self.assertTrue(browser.run("window.stays"))  # the page was never reloaded
 
-    def test_records_are_text_and_nobody_else_is_asked(self):
+    def test_escapes_records_and_makes_no_third_party_requests(self):
         browser = self.browser
         self.cluster.run("append", MARKUP, "a\u202eb\x1b[31m")
         browser.wait(f"{RECORDS}.length === 2", "two records on the page")
         self.assertEqual(browser.run(RECORDS), ["a\\u202eb\\x1b[31m", MARKUP])
         browser.run("document.querySelector('[aria-label=\"Record 1\"]').click()")
-        browser.wait("document.getElementById('record').open", "the whole record")
+        browser.wait("document.getElementById('record').open", "the record dialog")
         self.assertEqual(browser.run("document.querySelector('#record pre').textContent"), MARKUP)
         browser.run("document.getElementById('as').click()")
         self.assertIn("3c 69 6d 67", browser.run("document.querySelector('#record pre').textContent"))
@@ -68,7 +68,7 @@ class Page(unittest.TestCase):
         asked = {one["request"]["url"] for one in browser.events_of("Network.requestWillBeSent")}
         self.assertIn(self.url + "/v1/watch", asked)
         self.assertEqual([url for url in asked if not url.startswith((self.url + "/", "data:"))], [])
-        # The policy holds, and the page keeps it: nothing was blocked until somebody tries.
+        # The page complies with its Content Security Policy, and the browser enforces the policy.
         entries = browser.events_of("Log.entryAdded")
         self.assertEqual([one for one in entries if one["entry"]["source"] == "security"], [])
         blocked = browser.run("""new Promise((done) => {
@@ -77,32 +77,32 @@ class Page(unittest.TestCase):
         })""")
         self.assertEqual((blocked, browser.run("window.owned")), ("script-src-elem", None))
 
-    def test_it_says_when_news_stop(self):
+    def test_warns_when_updates_stop(self):
         browser = self.browser
         os.kill(int((self.cluster.dir / "n1" / "raftgate.pid").read_text()), signal.SIGKILL)
-        browser.wait(f"{STATE}.startsWith('No news for ')", "word that the news stopped")
-        self.assertIn("doesn't answer", browser.run("document.getElementById('sentence').textContent"))
+        browser.wait(f"{STATE}.startsWith('No updates for ')", "a warning that updates have stopped")
+        self.assertIn("is not responding", browser.run("document.getElementById('sentence').textContent"))
         self.assertEqual(browser.run(f"{FOUND}.querySelector('code').textContent"), "raftctl start")
         self.cluster.run("start")
-        browser.wait(f"{STATE} === 'demo is healthy'", "news again")
+        browser.wait(f"{STATE} === 'demo is healthy'", "updates to resume")
 
-    def test_a_silent_cluster_is_no_silent_gate(self):
+    def test_distinguishes_unreachable_cluster_from_unreachable_gateway(self):
         self.cluster.kill(*self.cluster.names)
-        self.browser.wait(f"{STATE} === 'demo is unknown'", "a cluster of which nobody answers")
-        time.sleep(5)  # nothing changes now, so the stream says nothing
+        self.browser.wait(f"{STATE} === 'demo is unknown'", "an unknown cluster state on the page")
+        time.sleep(5)  # the status does not change, so the stream sends no events
         self.assertEqual(self.browser.run(STATE), "demo is unknown")
 
-    def test_a_dead_stream_is_left(self):
-        """The gate answers on other connections, so an old look at the cluster passed for news."""
+    def test_reconnects_when_stream_stalls(self):
+        """The gateway still responds on other connections, which must not make a stale status look current."""
         with LossyProxy(self.url) as lossy:
             self.browser.open(lossy.url + "/")
             self.browser.wait(f"{STATE} === 'demo is healthy'", "the state on the page")
             lossy.loses = "stream"
-            until(lambda: not lossy.loses, "silence")
+            until(lambda: not lossy.loses, "the stream to stall")
             self.cluster.kill(next(name for name in self.cluster.names if name != self.cluster.leader()))
-            self.browser.wait(f"{STATE} === 'demo is degraded'", "news by another stream")
+            self.browser.wait(f"{STATE} === 'demo is degraded'", "an update on a new stream")
 
-    def test_another_cluster_has_other_records(self):
+    def test_discards_records_when_cluster_changes(self):
         self.cluster.run("append", "old")
         self.browser.wait(f"{RECORDS}[0] === 'old'", "the record on the page")
         self.cluster.run("stop")
@@ -110,7 +110,7 @@ class Page(unittest.TestCase):
         other.run("append", "new")
         self.browser.wait(f"{RECORDS}.join() === 'new'", "the other record on the page")
 
-    def test_it_is_narrow_and_needs_no_mouse(self):
+    def test_works_on_narrow_screen_and_with_keyboard(self):
         browser = self.browser
         self.cluster.run("append", *range(1, 101))
         browser.wait(f"{RECORDS}[0] === '100'", "the records on the page")
@@ -124,20 +124,20 @@ class Page(unittest.TestCase):
                 browser.press("Tab", 9)
                 if browser.run(f"document.activeElement.matches({json.dumps(what)})"):
                     return
-            self.fail(f"the Tab key doesn't reach {what}")
+            self.fail(f"the Tab key does not reach {what}")
 
         reach("#pause")
         browser.press("Enter", 13, "\r")
-        browser.wait("document.getElementById('which').textContent === 'Records, paused'", "a pause")
+        browser.wait("document.getElementById('which').textContent === 'Records (paused)'", "a pause")
         reach("#place")
         browser.call("Input.insertText", text="30")
         browser.press("Enter", 13, "\r")
         browser.wait("document.querySelector('#records [aria-current]')?.lastChild.textContent === '30'", "record 30")
         reach(".lsn")
         browser.press("Enter", 13, "\r")
-        browser.wait("document.getElementById('record').open", "a whole record")
+        browser.wait("document.getElementById('record').open", "the record dialog")
         browser.press("Escape", 27)
-        browser.wait("!document.getElementById('record').open", "its end")
+        browser.wait("!document.getElementById('record').open", "the dialog to close")
         self.assertTrue(browser.run("document.activeElement.matches('.lsn')"))
 
 

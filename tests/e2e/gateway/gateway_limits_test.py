@@ -75,12 +75,12 @@ class Settings(GatewayCase):
         with Cluster(1, start=False) as cluster:
             file = cluster.work / "gateway.toml"
             for text, message in (('host = ["a"]', "2:1: host: unknown setting; did you mean hosts?"),
-                                  ('origins = ["*"]', "2:11: origins: needs a list"),
+                                  ('origins = ["*"]', "2:11: origins: expected a list"),
                                   ('memory_bytes_max = "1MiB"', 'from "96MiB"'),
                                   ("connections_max = 4096", "memory_bytes_max of at least 512MiB"),
-                                  ("body_timeout = 5", "needs a duration"),
+                                  ("body_timeout = 5", "expected a duration"),
                                   ('key = "a"', "certificate: missing"),
-                                  ('key = "a"\ncertificate = "b"', "needs a cluster with TLS")):
+                                  ('key = "a"\ncertificate = "b"', "requires a cluster with TLS")):
                 file.write_text(f"format = 1\n{text}\n")
                 done = subprocess.run(["raftgate", "--cluster", cluster.dir, "--listen", "127.0.0.1:0", "--settings",
                                        file], env=ENVIRONMENT, text=True, capture_output=True, timeout=TIMEOUT)
@@ -105,7 +105,7 @@ class Settings(GatewayCase):
 
     @long_tier
     @unittest.skipUnless(shutil.which("openssl"), "NOT TESTED: a certificate from another CA (openssl is missing)")
-    def test_certificate_from_another_ca(self):
+    def test_serves_and_reloads_certificate_from_another_ca(self):
         self.start(tls=True)
         token = self.token("alice")
 
@@ -202,7 +202,7 @@ class HostileClients(GatewayCase):
         self.assertEqual(self.request("POST", "/v1/records", "new connection", token)[0], 200)
         self.assertEqual(self.request("POST", "/v1/records", "old connection", token, idle)[0], 200)
 
-    def test_unfinished_tls_handshakes(self):
+    def test_unfinished_tls_handshakes_stay_within_memory_limit(self):
         self.start(tls=True)
         token, hello = self.token("alice"), ssl.MemoryBIO()
         with contextlib.suppress(ssl.SSLWantReadError):
@@ -222,7 +222,7 @@ class HostileClients(GatewayCase):
         self.assertEqual(self.request("GET", "/healthz")[0], 200)
         self.assertEqual(self.request("POST", "/v1/records", "x")[0], 200)
 
-    def test_readers_that_never_read(self):
+    def test_stalled_readers_stay_within_memory_limit(self):
         self.start()
         record = b"\x01" * MIB  # six times as large in JSON
         followers = [self.send(f"GET /v1/records?from=1&follow{form} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
@@ -232,14 +232,14 @@ class HostileClients(GatewayCase):
         self.assertEqual(self.request("POST", "/v1/records", record)[0], 200)
         for _ in range(30):
             self.send(b"GET /v1/records?from=1 HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        until(lambda: self.request("GET", "/v1/records/1") == (200, record), "a read beside the stalled readers")
+        until(lambda: self.request("GET", "/v1/records/1") == (200, record), "a read despite the stalled readers")
         followers[0].setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, MIB)
         resumed = http.client.HTTPResponse(followers[0])
         resumed.begin()
         self.assertTrue(json.loads(resumed.readline())["data"].encode() == record)
         self.assert_peak_memory_below(256 * MIB)
 
-    def test_uploads_that_never_finish(self):
+    def test_stalled_uploads_stay_within_memory_limit(self):
         self.start('memory_bytes_max = "96MiB"\n')
         for _ in range(100):  # an empty line needs more memory than its one byte
             upload = self.send(b"POST /v1/records?format=lines HTTP/1.1\r\nHost: localhost\r\n"
@@ -251,7 +251,7 @@ class HostileClients(GatewayCase):
             self.assertEqual(self.request("POST", "/v1/records", "small")[0], 200)
         self.assert_peak_memory_below(96 * MIB)
 
-    def test_all_pools_saturated_at_once(self):
+    def test_saturating_all_pools_stays_within_memory_limit(self):
         limit_mib = 96  # the lowest allowed limit leaves the least room for fixed costs
         self.start(f'memory_bytes_max = "{limit_mib}MiB"\n', tls=True)
         credentials = [self.token(f"caller{i}") for i in range(16)]

@@ -109,7 +109,7 @@ class Defaults(unittest.TestCase):
 
 
 class Changes(unittest.TestCase):
-    def test_set_and_diff(self):
+    def test_member_set_and_diff_handle_http_address(self):
         with Cluster(1) as cluster:
             original = addresses(cluster.dir)["n1"]
             cluster.run("member", "set", "n1", "--http", SPARE_ADDRESS)
@@ -169,7 +169,7 @@ class Changes(unittest.TestCase):
             with raftd.Log(url, producer="job", timeout=TIMEOUT / 2) as log:
                 self.assertEqual(log.append("numbered").last_lsn, 1)
 
-    def test_a_privileged_port_is_named(self):
+    def test_privileged_port_is_reported(self):
         if os.getuid() != 0 or pathlib.Path("/proc/sys/net/ipv4/ip_unprivileged_port_start").read_text() == "0\n":
             self.skipTest("NOT TESTED: the error for a privileged port (requires root and privileged ports)")
 
@@ -181,10 +181,10 @@ class Changes(unittest.TestCase):
 
         with Cluster(1) as cluster:
             replace_in_file(cluster.dir / "cluster.toml", f":{BASE_PORT}\"", ":81\"")
-            self.assertIn("127.0.0.1:81 is a privileged port", run_unprivileged("member", "apply"))
+            self.assertIn("127.0.0.1:81 uses a privileged port", run_unprivileged("member", "apply"))
             cluster.run("stop")
             for command in ("start", "doctor"):
-                self.assertIn("127.0.0.1:81 is a privileged port", run_unprivileged(command))
+                self.assertIn("127.0.0.1:81 uses a privileged port", run_unprivileged(command))
 
 
 class Monitoring(unittest.TestCase):
@@ -198,7 +198,8 @@ class Monitoring(unittest.TestCase):
                              "gateway of n2 at http://.*: down, connection refused\ndemo is degraded: ")
             self.assertIn("gateway_down: the gateway of n2", cluster.run("why", check=10).stdout)
             self.assertRegex(cluster.run("doctor", check=1).stdout, "bad +n2: the gateway at .* is down")
-            self.assertIn("still waiting", cluster.run("wait", "healthy", "--timeout", "200ms", check=False).stderr)
+            waited = cluster.run("wait", "healthy", "--timeout", "200ms", check=False)
+            self.assertIn("timed out after", waited.stderr)
             self.assertIn(down, cluster.run("debug", "metrics").stdout)
             until(lambda: down in request(cluster.url() + "/metrics")[1], "the other gateway reports the failure")
             self.assertEqual(request(cluster.url() + "/readyz")[0], 200)
@@ -209,11 +210,11 @@ class Monitoring(unittest.TestCase):
                 self.assertIn("report/n2.gateway.toml", report.getnames())
             self.assertIn("started the gateway of n2\n", cluster.run("start", "n2").stderr)
             cluster.run("wait", "healthy")
-            self.assertIn("n2/gateway.toml: good", cluster.run("config", "check").stderr)
+            self.assertIn("n2/gateway.toml: ok", cluster.run("config", "check").stderr)
             for file in ("n2/gateway.toml", "edge.toml"):
                 (cluster.dir / file).write_text("format = 1\nhosts = 1\norigins = 2\n")
             for files in ([], ["n2"], ["n2/gateway.toml"], ["edge.toml"]):
-                self.assertEqual(cluster.run("config", "check", *files, check=2).stderr.count("needs a list"), 2)
+                self.assertEqual(cluster.run("config", "check", *files, check=2).stderr.count("expected a list"), 2)
 
     @long_tier
     def test_start_replaces_a_gateway_that_hangs(self):
@@ -268,7 +269,7 @@ class Security(unittest.TestCase):
             self.assertEqual(status, 403)
             cluster.run(*json.loads(body)["error"]["hint"].split()[1:])
             until(lambda: request(*hold)[0] == 204, "the gateway and the members use the new certificate")
-            self.assertIn("rights: admin", cluster.run("tls", "gate", "n1", "--host", "127.0.0.1").stderr)
+            self.assertIn("permissions: admin", cluster.run("tls", "gate", "n1", "--host", "127.0.0.1").stderr)
 
     def test_gateways_share_a_secret_that_signs_producer_keys(self):
         with Cluster(2, gateways=2, flags=["--tls"]) as cluster:
@@ -371,7 +372,7 @@ class Security(unittest.TestCase):
                                           "n1/tls/gate.pem", "n1/tls/gate.key", "n1/tls/members-ca.pem",
                                           "n1/tls/clients-ca.pem"})
             self.assertEqual(find("-w"), set())
-            self.assertNotIn("may read the key", cluster.run("doctor", check=False).stdout)
+            self.assertNotIn("is readable by other users", cluster.run("doctor", check=False).stdout)
             cluster.run("stop")
             self.assertEqual(gateway.wait(TIMEOUT), 0)
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The log over HTTP, as a program without our library uses it: through kills of the leader and of the gate itself,
-with requests that are wrong in each way that docs/http.md lists, and with plain sockets where a library is too good."""
+"""Tests the HTTP API without the client library: while the leader and the gateway are killed, with each invalid request
+that docs/http.md lists, and with raw sockets for requests that an HTTP library refuses to send."""
 
 import contextlib
 import http.client
@@ -21,16 +21,16 @@ from cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, running, until
 BATCHES = 150
 
 
-class Gate:
-    """The gate beside n1."""
+class Gateway:
+    """A minimal HTTP client for the gateway of n1."""
 
     def __init__(self, cluster):
         self.cluster = cluster
         self.address = next(line.split('"')[1] for line in (cluster.dir / "cluster.toml").read_text().splitlines()
                             if line.startswith("http = "))
 
-    def ask(self, method, path, body=None, headers=None):
-        """(status, headers, body) of one request on a connection of its own."""
+    def request(self, method, path, body=None, headers=None):
+        """Sends one request on a new connection and returns (status, headers, body)."""
         host, port = self.address.split(":")
         connection = http.client.HTTPConnection(host, int(port), timeout=TIMEOUT)
         try:
@@ -41,11 +41,11 @@ class Gate:
             connection.close()
 
     def json(self, method, path, body=None, headers=None):
-        status, _, text = self.ask(method, path, body, headers)
+        status, _, text = self.request(method, path, body, headers)
         return status, json.loads(text)
 
     def raw(self, data):
-        """What comes back for these very bytes until the gate ends the connection, which it must."""
+        """Sends `data` verbatim and returns all bytes received until the gateway closes the connection."""
         host, port = self.address.split(":")
         with socket.create_connection((host, int(port)), timeout=TIMEOUT) as connection:
             connection.sendall(data)
@@ -60,11 +60,11 @@ class Gate:
     def kill(self):
         pid = self.pid()
         os.kill(pid, signal.SIGKILL)
-        until(lambda: not running(pid), "the end of the gate")
+        until(lambda: not running(pid), "the gateway to exit")
 
 
 class Follower(threading.Thread):
-    """Reads the stream of all records, and connects again with the id of the last event, as a browser does."""
+    """Reads the event stream of all records. Reconnects with the ID of the last event, as a browser does."""
 
     def __init__(self, gate, wanted):
         super().__init__(daemon=True)
@@ -85,9 +85,9 @@ class Follower(threading.Thread):
         with contextlib.closing(http.client.HTTPConnection(host, int(port), timeout=TIMEOUT)) as connection:
             connection.request("GET", "/v1/records?from=first", headers=headers)
             with connection.getresponse() as answer:
-                self._take(answer)
+                self._read_events(answer)
 
-    def _take(self, answer):
+    def _read_events(self, answer):
         self.connections += answer.status == 200
         last_id = None
         for line in answer:
@@ -102,10 +102,10 @@ class Follower(threading.Thread):
 
 
 class ExactlyOnce(unittest.TestCase):
-    def test_batches_land_once_through_kills(self):
-        """Each numbered batch is sent again until it is answered; the gate and the leader are killed in turn."""
+    def test_batches_commit_once_despite_kills(self):
+        """Retries each numbered batch until it is acknowledged, and alternately kills the gateway and the leader."""
         with Cluster(3) as cluster:
-            gate = Gate(cluster)
+            gate = Gateway(cluster)
             follower = Follower(gate, BATCHES)
             follower.start()
             _, producer = gate.json("POST", "/v1/producers?name=job")
@@ -128,10 +128,10 @@ class ExactlyOnce(unittest.TestCase):
                             return answer
                         self.assertIn(status, (429, 503, 504), answer)
                         return None
-                    cluster.run("start", check=False)  # what is down
+                    cluster.run("start", check=False)  # restarts the killed processes
                     return None
 
-                repeated += until(sent, f"an answer to batch {sequence}").get("repeated", False)
+                repeated += until(sent, f"a response to batch {sequence}").get("repeated", False)
             cluster.run("start")
             cluster.run("wait", "healthy")
             wanted = [(lsn, f"record {lsn}") for lsn in range(1, BATCHES + 1)]
@@ -152,8 +152,8 @@ class BadInput(unittest.TestCase):
     def setUpClass(cls):
         cls.cluster = Cluster(1)
         cls.cluster.__enter__()
-        cls.gate = Gate(cls.cluster)
-        cls.gate.ask("POST", "/v1/records", "one")
+        cls.gate = Gateway(cls.cluster)
+        cls.gate.request("POST", "/v1/records", "one")
 
     @classmethod
     def tearDownClass(cls):
@@ -164,7 +164,7 @@ class BadInput(unittest.TestCase):
         self.assertEqual((status, answer["error"]["code"]), (wanted, code), answer)
         return answer["error"]
 
-    def test_each_mistake_has_its_status(self):
+    def test_invalid_requests_return_documented_status(self):
         self.assertIn("/v1/records", self.refused(404, "not_found", "GET", "/v1/recrods")["hint"])
         self.refused(400, "bad_input", "GET", "/v1/records?from=abc")
         self.refused(405, "bad_input", "DELETE", "/v1/records")
@@ -172,7 +172,7 @@ class BadInput(unittest.TestCase):
         self.assertEqual(self.refused(416, "beyond_end", "GET", "/v1/records/9")["last_lsn"], 1)
         _, producer = self.gate.json("POST", "/v1/producers")
         key = f"epoch=1&key={producer['key']}"
-        self.assertEqual(self.gate.ask("DELETE", f"/v1/producers/{producer['id']}?{key}")[0], 204)
+        self.assertEqual(self.gate.request("DELETE", f"/v1/producers/{producer['id']}?{key}")[0], 204)
         self.refused(409, "expired", "POST", f"/v1/records?producer={producer['id']}&{key}&sequence=1", "x")
         self.refused(415, "unsupported_header", "POST", "/v1/records", "x", {"Content-Encoding": "gzip"})
         self.refused(409, "wrong_cluster", "GET", "/v1/records",
@@ -185,7 +185,7 @@ class BadInput(unittest.TestCase):
         self.assertEqual(self.refused(413, "too_large", "POST", "/v1/records?format=lines", lines)["record"], 17)
         self.assertEqual(self.cluster.records("n1"), [(1, "one")])
 
-    def test_what_is_no_http_ends_the_connection(self):
+    def test_malformed_http_closes_connection(self):
         head = b"POST /v1/records HTTP/1.1\r\nHost: localhost\r\n"
         for status, data in ((431, head + b"X: " + b"x" * 9000 + b"\r\n\r\n"),
                              (400, head + b"Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
@@ -202,29 +202,29 @@ class BadInput(unittest.TestCase):
         self.assertEqual(response.count(b"HTTP/1.1 "), 1, response)
         self.assertIn(b"Connection: close", response)
 
-    def test_trimmed_records_are_gone(self):
+    def test_trimmed_record_returns_410(self):
         with Cluster(1) as cluster:
-            gate = Gate(cluster)
+            gate = Gateway(cluster)
             for _ in range(3):
-                gate.ask("POST", "/v1/records", "x")
+                gate.request("POST", "/v1/records", "x")
             cluster.run("trim", "--before", 3, "--yes")
             status, answer = gate.json("GET", "/v1/records/1")
             self.assertEqual((status, answer["error"]["first_lsn"]), (410, 3))
 
 
-class Life(unittest.TestCase):
-    def test_it_comes_and_goes_with_the_cluster(self):
+class Lifecycle(unittest.TestCase):
+    def test_starts_and_stops_with_cluster(self):
         with Cluster(1, start=False) as cluster:
-            gate = Gate(cluster)
+            gate = Gateway(cluster)
             self.assertIn(f"also over HTTP: http://{gate.address}\n", cluster.run("start").stderr)
             self.assertIn(f"gateways up: http://{gate.address}\n", cluster.run("status").stdout)
             first = gate.pid()
             cluster.run("restart")
             self.assertNotEqual(gate.pid(), first)
-            self.assertEqual(gate.ask("GET", "/readyz")[0], 200)
+            self.assertEqual(gate.request("GET", "/readyz")[0], 200)
             cluster.kill("n1")
-            until(lambda: gate.ask("GET", "/readyz")[0] == 503, "word that no appends are taken")
-            self.assertEqual(gate.ask("GET", "/healthz")[0], 200)
+            until(lambda: gate.request("GET", "/readyz")[0] == 503, "a failed readiness check")
+            self.assertEqual(gate.request("GET", "/healthz")[0], 200)
             second = gate.pid()
             cluster.run("stop")
             self.assertFalse(running(second))
@@ -235,68 +235,68 @@ class Life(unittest.TestCase):
             self.assertFalse(running(third))
             self.assertFalse(cluster.dir.exists())
 
-    @unittest.skipUnless(shutil.which("curl"), "NOT TESTED: curl (it isn't installed)")
-    def test_curl_waits_for_no_second(self):
-        """curl sends a large body only once it was told to go on, or after a second."""
+    @unittest.skipUnless(shutil.which("curl"), "NOT TESTED: curl (it is not installed)")
+    def test_sends_100_continue_to_curl(self):
+        """Without a 100 Continue response, curl waits one second before it sends a large body."""
         with Cluster(1) as cluster:
-            url = f"http://{Gate(cluster).address}/v1/records?format=lines"
+            url = f"http://{Gateway(cluster).address}/v1/records?format=lines"
             done = subprocess.run(["curl", "-sv", "--data-binary", "@-", url],
                                   input="\n" * (2 << 20), text=True, capture_output=True, timeout=TIMEOUT, check=True)
         self.assertIn("100 Continue", done.stderr)
         self.assertEqual(json.loads(done.stdout)["count"], 2 << 20)
 
-    def test_a_taken_port_is_a_warning(self):
+    def test_port_in_use_is_a_warning(self):
         with Cluster(1, start=False) as cluster:
-            host, port = Gate(cluster).address.split(":")
+            host, port = Gateway(cluster).address.split(":")
             with socket.create_server((host, int(port))):
                 started = cluster.run("start").stderr
             self.assertIn("Address already in use", started)
             self.assertRegex(started, "degraded: .*the gateway of n1 is down")
 
-    def test_start_moves_it_to_its_new_address(self):
+    def test_start_moves_gateway_to_new_address(self):
         with Cluster(1) as cluster:
-            gate = Gate(cluster)
+            gate = Gateway(cluster)
             host, port = gate.address.split(":")
             file = cluster.dir / "cluster.toml"
             file.write_text(file.read_text().replace(gate.address, f"{host}:{int(port) + 1}"))
             self.assertIn(": down, ", cluster.run("status").stdout)
             cluster.run("start")
-            self.assertEqual(Gate(cluster).ask("GET", "/readyz")[0], 200)
+            self.assertEqual(Gateway(cluster).request("GET", "/readyz")[0], 200)
             with self.assertRaises(ConnectionRefusedError):
-                gate.ask("GET", "/readyz")
+                gate.request("GET", "/readyz")
 
-    def test_apply_makes_gates_as_the_file_has_them(self):
+    def test_apply_moves_and_stops_gateways_to_match_file(self):
         with Cluster(3) as cluster:
-            gate = Gate(cluster)
+            gate = Gateway(cluster)
             host, port = gate.address.split(":")
             file = cluster.dir / "cluster.toml"
             text = file.read_text()
             cluster.run("stop", "n2")
             file.write_text(text.replace(gate.address, f"{host}:{int(port) + 1}"))
             self.assertIn("also over HTTP", cluster.run("member", "apply").stderr)
-            self.assertEqual(Gate(cluster).ask("GET", "/healthz")[0], 200)
+            self.assertEqual(Gateway(cluster).request("GET", "/healthz")[0], 200)
             self.assertFalse(cluster.alive("n2"))
-            pid = Gate(cluster).pid()
+            pid = Gateway(cluster).pid()
             file.write_text(text.replace(f'http = "{gate.address}"\n', ""))
             cluster.run("member", "apply")
-            until(lambda: not running(pid), "the end of a gate that cluster.toml has no more")
+            until(lambda: not running(pid), "the gateway that was removed from cluster.toml to exit")
 
-    def test_it_ends_with_its_folder(self):
+    def test_exits_when_directory_is_removed(self):
         with Cluster(1) as cluster:
-            pid = Gate(cluster).pid()
+            pid = Gateway(cluster).pid()
             cluster.kill("n1")
             shutil.rmtree(cluster.dir)
-            until(lambda: not running(pid), "the end of a gate whose folder was removed")
+            until(lambda: not running(pid), "the gateway to exit after its directory was removed")
 
-    def test_members_that_change_keep_its_address(self):
+    def test_membership_change_keeps_gateway_address(self):
         with Cluster(2) as cluster:
-            gate = Gate(cluster)
+            gate = Gateway(cluster)
             cluster.run("member", "add", "n3", "--local")
-            self.assertEqual(Gate(cluster).address, gate.address)
+            self.assertEqual(Gateway(cluster).address, gate.address)
             self.assertIn(f'http = "{gate.address}"', cluster.run("member", "list", "--toml").stdout)
-            cluster.names.append("n3")  # which is to end, too
+            cluster.names.append("n3")
 
-    def test_its_command_line(self):
+    def test_validates_command_line(self):
         def gate(*arguments):
             done = subprocess.run(["raftgate", *arguments], env=ENVIRONMENT, text=True, capture_output=True,
                                   timeout=TIMEOUT, check=False)
@@ -307,7 +307,7 @@ class Life(unittest.TestCase):
                                       (2, "--listen needs a value", ["--listen"]),
                                       (2, "one of --config, --cluster and --endpoint", ["--listen", "127.0.0.1:0"]),
                                       (2, "is not HOST:PORT", ["--endpoint", "a:1", "--listen", "7301"]),
-                                      (9, "can be reached from other machines",
+                                      (9, "is reachable from other machines",
                                        ["--endpoint", "a:1", "--listen", "0.0.0.0:1"]),
                                       (6, "/nowhere", ["--cluster", "/nowhere", "--listen", "127.0.0.1:0"])):
             got = gate(*arguments)

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The log over HTTPS: who gets in by a certificate or a token, and who doesn't, while certificates are renewed, tokens
-are revoked, and leaders and gates are killed."""
+"""Tests authentication and authorization over HTTPS with certificates and tokens, while certificates are renewed,
+tokens are revoked, and leaders and gateways are killed."""
 
 import json
 import os
@@ -23,7 +23,7 @@ RECORDS = 90
 
 
 class Site:
-    """The gate beside n1, as curl sees it."""
+    """Accesses the gateway of n1 with curl."""
 
     def __init__(self, cluster):
         self.cluster = cluster
@@ -32,7 +32,7 @@ class Site:
         self.url = f"https://{self.address}"
 
     def curl(self, path, *flags):
-        """(status, body); status 0: there was no answer, and why."""
+        """Returns (status, body), or (0, curl's error message) if there is no response."""
         done = subprocess.run(["curl", "-sS", "--max-time", str(TIMEOUT), "--cacert", self.ca, "-w", "\n%{http_code}",
                                *flags, path if "://" in path else self.url + path],
                               capture_output=True, text=True, check=False)
@@ -51,7 +51,7 @@ class Site:
         return int((self.cluster.dir / "n1/raftgate.pid").read_text())
 
     def shown(self):
-        """The certificate that new connections see."""
+        """Returns the certificate that the gateway presents to new connections."""
         host, port = self.address.split(":")
         return ssl.get_server_certificate((host, int(port)), timeout=TIMEOUT)
 
@@ -60,8 +60,8 @@ def bearer(token):
     return ["-H", f"Authorization: Bearer {token}"]
 
 
-@unittest.skipUnless(shutil.which("curl"), "NOT TESTED: HTTPS by curl (it isn't installed)")
-class Visitors(unittest.TestCase):
+@unittest.skipUnless(shutil.which("curl"), "NOT TESTED: HTTPS with curl (it is not installed)")
+class Authentication(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.cluster = cls.enterClassContext(Cluster(1, start=False, flags=["--tls"]))
@@ -71,14 +71,14 @@ class Visitors(unittest.TestCase):
     def status(self, path, *flags):
         return self.site.curl(path, *flags)[0]
 
-    def test_rights_are_those_of_the_certificate(self):
+    def test_certificate_determines_permissions(self):
         self.assertIn(f"also over HTTP: {self.site.url}\n", self.started)
         reader, writer = self.site.certificate("reader", "read"), self.site.certificate("writer", "append")
         self.assertEqual(self.status("/v1/records", "--data-binary", "hello", *writer), 200)
         self.assertEqual(self.site.curl("/v1/records/1", *reader), (200, "hello"))
         status, body = self.site.curl("/v1/records", "--data-binary", "no", *reader)
         self.assertEqual(status, 403)
-        self.assertIn("client reader may only read: this needs the right append", body)
+        self.assertIn("client reader lacks the append permission (granted: read)", body)
         self.assertEqual(self.status("/v1/records/1", *writer), 403)
         self.assertEqual(self.status("/v1/status", *writer), 200)
         self.assertEqual(self.status("/v1/records/1", *reader, "-H", "Origin: https://example.org"), 403)
@@ -92,7 +92,7 @@ class Visitors(unittest.TestCase):
             owner, other = bearer(site.token("audit", "read")), bearer(site.token("other", "read"))
             status, body = site.curl("/v1/cursors/audit?lsn=3&advance", "-X", "PUT", *other)
             self.assertEqual(status, 403)
-            self.assertIn("client other may only read", body)
+            self.assertIn("client other lacks the admin permission (granted: read)", body)
             self.assertEqual(site.curl("/v1/cursors/audit?lsn=2&advance", "-X", "PUT", *owner)[0], 204)
             self.assertEqual(site.curl("/v1/cursors/audit?lsn=1", "-X", "PUT", *owner)[0], 403)
             self.assertEqual(site.curl("/v1/cursors/audit", "-X", "DELETE", *owner)[0], 403)
@@ -117,8 +117,8 @@ class Visitors(unittest.TestCase):
         self.assertNotEqual(stream.wait(TIMEOUT), 0)
         self.cluster.run("tls", "token", "alice", "--revoke", check=6)
 
-    def test_a_stolen_certificate_ends_with_its_authority(self):
-        """Also where it is in use: a stream, and raftctl."""
+    def test_replacing_ca_invalidates_stolen_certificate(self):
+        """Also closes the connections that already use the certificate: an HTTP stream and a raftctl tail."""
         with Cluster(1, start=False, flags=["--tls"]) as cluster:
             cluster.run("start")
             site = Site(cluster)
@@ -143,17 +143,17 @@ class Visitors(unittest.TestCase):
                 reader.stdout.close()
                 reader.wait(TIMEOUT)
 
-    def test_half_a_file_of_tokens_lets_in_nobody_new(self):
+    def test_incomplete_token_file_rejects_new_requests(self):
         token = self.site.token("bob", "read")
         file = self.cluster.dir / "tls/tokens"
         whole = file.read_text()
         file.write_text(whole[:-5])
         self.assertEqual(self.status("/metrics", *bearer(token)), 503)
-        self.assertIn("isn't whole", (self.cluster.dir / "n1/raftgate.log").read_text())
+        self.assertIn("is incomplete", (self.cluster.dir / "n1/raftgate.log").read_text())
         file.write_text(whole)
         self.assertEqual(self.status("/metrics", *bearer(token)), 200)
 
-    def test_strangers_learn_how_to_get_in(self):
+    def test_unauthenticated_callers_get_helpful_errors(self):
         self.assertEqual([self.status(path) for path in ("/", "/healthz", "/readyz")], [200, 200, 200])
         status, body = self.site.curl("/v1/records")
         self.assertEqual(status, 401)
@@ -161,8 +161,9 @@ class Visitors(unittest.TestCase):
         self.assertEqual(self.status("/v1/records", *bearer("raftd_wrong")), 401)
         status, body = self.site.curl(f"http://{self.site.address}/v1/records")
         self.assertEqual((status, body.count("\n")), (400, 1))
-        self.assertIn("this port speaks TLS", body)
-        for url, wanted in ((self.site.url.replace("https:", "http:"), "speaks TLS"), (self.site.url, "isn't trusted")):
+        self.assertIn("this port requires TLS", body)
+        for url, wanted in ((self.site.url.replace("https:", "http:"), "requires TLS"),
+                            (self.site.url, "is not trusted")):
             with self.assertRaisesRegex(raftd.Refused, wanted):
                 raftd.Log(url).append("x")
         with Cluster(1, flags=["--tls"]) as other:
@@ -177,7 +178,7 @@ class Visitors(unittest.TestCase):
         self.assertEqual(self.status("/healthz"), 200)
         self.assertEqual(self.site.pid(), pid)
 
-    def test_its_end_is_an_alarm_of_the_member(self):
+    def test_expiring_gateway_certificate_raises_member_alarm(self):
         def alarms():
             self.cluster.signal("n1", signal.SIGHUP)
             return [alarm for member in self.cluster.status()["members"] for alarm in member["alarms"]]
@@ -187,12 +188,12 @@ class Visitors(unittest.TestCase):
         self.assertIn("n1/tls/gate.pem expires", self.cluster.run("tls", "show").stderr)
         self.assertIn("n1/tls/gate.pem expires", self.cluster.run("doctor", check=False).stdout)
         self.cluster.run("tls", "renew")
-        until(lambda: not alarms(), "its end")
+        until(lambda: not alarms(), "the alarm to clear")
         self.assertEqual(self.status("/healthz"), 200)
 
 
-class BeyondLoopback(unittest.TestCase):
-    def test_only_with_a_certificate(self):
+class RemoteAccess(unittest.TestCase):
+    def test_non_loopback_address_requires_certificate(self):
         def open_to_all(cluster):
             file, address = cluster.dir / "cluster.toml", cluster.url().removeprefix("http://")
             file.write_text(file.read_text().replace(address, address.replace("127.0.0.1", "0.0.0.0")))
@@ -214,12 +215,12 @@ class BeyondLoopback(unittest.TestCase):
 
 @long_tier
 class ExactlyOnce(unittest.TestCase):
-    def test_python_through_kills(self):
+    def test_python_client_commits_once_despite_kills(self):
         with Cluster(3, flags=["--tls"]) as cluster:
             site = Site(cluster)
             token = site.token("job", "append+read")
             with self.assertRaises(raftd.Refused) as refused:
-                raftd.Log(site.url, token=token).append("x")  # without `ca`, it isn't trusted
+                raftd.Log(site.url, token=token).append("x")  # without `ca`, the gateway is not trusted
             self.assertEqual(refused.exception.code, "untrusted")
             with raftd.Log(site.url, producer="job", token=token, ca=site.ca, timeout=TIMEOUT) as log:
                 for i in range(1, RECORDS + 1):
@@ -234,30 +235,31 @@ class ExactlyOnce(unittest.TestCase):
 
 
 @long_tier
-@unittest.skipUnless(PROGRAM, "NOT TESTED: the page over HTTPS (chromium-headless-shell isn't installed)")
-class Page(unittest.TestCase):
-    def test_it_asks_for_a_token_once(self):
+@unittest.skipUnless(PROGRAM, "NOT TESTED: the dashboard over HTTPS (chromium-headless-shell is not installed)")
+class Dashboard(unittest.TestCase):
+    def test_token_is_remembered_across_reloads(self):
         with Cluster(1, flags=["--tls"]) as cluster, Browser() as browser:
             site = Site(cluster)
-            browser.ask("Security.setIgnoreCertificateErrors", ignore=True)
-            browser.look(1280, 800, "light")
+            browser.call("Security.setIgnoreCertificateErrors", ignore=True)
+            browser.set_viewport(1280, 800, "light")
             browser.open(site.url + "/")
             state = "document.getElementById('state')?.textContent"
 
             def enter(token):
-                browser.wait("!document.getElementById('who').hidden", "the question who asks")
+                browser.wait("!document.getElementById('who').hidden", "the token prompt")
                 browser.run("document.getElementById('token').focus()")
-                browser.ask("Input.insertText", text=token)
+                browser.call("Input.insertText", text=token)
                 browser.press("Enter", 13, "\r")
 
             enter("raftd_wrong")
-            browser.wait("document.getElementById('who-why').textContent.includes('revoked')", "a refusal")
+            browser.wait("document.getElementById('who-why').textContent.includes('revoked')", "the rejection")
             enter(site.token("alice", "read"))
-            browser.wait(f"{state} === 'demo is healthy'", "the cluster")
-            browser.wait("document.getElementById('foot').textContent.includes('the first expires on')", "an end")
+            browser.wait(f"{state} === 'demo is healthy'", "the cluster state")
+            browser.wait("document.getElementById('foot').textContent.includes('the first expires on')",
+                         "the expiry date")
             browser.run("window.old = true")
-            browser.ask("Page.reload")
-            browser.wait(f"!window.old && {state} === 'demo is healthy'", "the cluster once more")
+            browser.call("Dashboard.reload")
+            browser.wait(f"!window.old && {state} === 'demo is healthy'", "the cluster state after the reload")
 
 
 if __name__ == "__main__":

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""One Log of client/python/raftd.py that is used from several threads, processes or signal handlers, or is interrupted."""
+"""Tests a Log of client/python/raftd.py that is interrupted or shared by threads, processes or signal handlers."""
 
 import concurrent.futures
 import itertools
@@ -27,7 +27,7 @@ class Sharing(OneMember):
                 os._exit(1)
         return lambda: self.assertEqual(os.waitpid(pid, 0)[1], 0)
 
-    def test_threads(self):
+    def test_threads_can_append_concurrently(self):
         log = self.log()
         log.append("first")
         texts = [f"thread {i}" for i in range(100)] + ["thread same"] * 20
@@ -37,7 +37,7 @@ class Sharing(OneMember):
         self.assertEqual([stored[lsn] for lsn in results], texts)
         self.assertEqual(len(set(results)), len(texts))
 
-    def test_fork(self):
+    def test_forked_child_does_not_share_producer(self):
         log, named = self.log(), self.log(producer="parent")
         first = log.append("fork before").first_lsn
         named.append("x")
@@ -74,7 +74,7 @@ class Sharing(OneMember):
         return next(lines) > line
 
     @long_tier
-    def test_an_interrupt_at_any_line(self):
+    def test_append_recovers_from_interrupt_at_any_line(self):
         def interrupt():
             raise KeyboardInterrupt
 

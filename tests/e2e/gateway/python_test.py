@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""client/python/raftd.py as a program uses it: each record once and in order while leaders and gates are killed, and the three
-outcomes of an append, with a connection that loses answers or requests."""
+"""Tests client/python/raftd.py: exactly-once, ordered delivery while leaders and gateways are killed, and the three
+outcomes of an append on a connection that loses requests or responses."""
 
 import concurrent.futures
 import json
@@ -27,8 +27,8 @@ import raftd  # noqa: E402
 WRITERS = 8
 
 
-def started_with_gates(cluster):
-    """Their URLs: one beside each member, though Cluster keeps only that of n1."""
+def start_with_gateways(cluster):
+    """Starts the cluster with a gateway for each of its three members and returns their URLs."""
     first = cluster.url()
     address, port = first.rsplit(":", 1)
     urls = [first] + [f"{address}:{int(port) + i}" for i in (1, 2)]
@@ -65,12 +65,12 @@ class Lookups(unittest.TestCase):
             self.assertEqual(lookups.count("b.test"), 2)
 
 
-class Kills(unittest.TestCase):
+class Failover(unittest.TestCase):
     @long_tier
-    def test_each_record_once_and_in_order(self):
-        """Eight writers of numbered batches and a reader, through three gates, while gates and leaders are killed."""
+    def test_records_commit_once_and_in_order(self):
+        """Runs eight writers and a reader through three gateways while gateways and leaders are killed."""
         with Cluster(3, start=False) as cluster:
-            urls = started_with_gates(cluster)
+            urls = start_with_gateways(cluster)
             written = [[] for _ in range(WRITERS)]
             finished = threading.Event()
 
@@ -91,7 +91,7 @@ class Kills(unittest.TestCase):
                         if texts[-1] == "end":
                             return texts
 
-            def kill_gate(name):
+            def kill_gateway(name):
                 os.kill(int((cluster.dir / name / "raftgate.pid").read_text()), signal.SIGKILL)
 
             with concurrent.futures.ThreadPoolExecutor(WRITERS + 1) as threads:
@@ -99,7 +99,7 @@ class Kills(unittest.TestCase):
                 writers = [threads.submit(write, number) for number in range(WRITERS)]
                 try:
                     for name in cluster.names:
-                        for kill in (lambda: kill_gate(name), lambda: cluster.kill(cluster.wait_leader())):
+                        for kill in (lambda: kill_gateway(name), lambda: cluster.kill(cluster.wait_leader())):
                             before = [len(texts) for texts in written]
                             until(lambda: all(len(texts) > old for texts, old in zip(written, before)),
                                   "a batch of each writer")
@@ -108,7 +108,7 @@ class Kills(unittest.TestCase):
                 finally:
                     finished.set()
                     concurrent.futures.wait(writers, TIMEOUT)
-                    cluster.run("append", "end")  # the reader waits for it, whatever failed
+                    cluster.run("append", "end")  # stops the reader, even after a failure
                 for writer in writers:
                     writer.result(TIMEOUT)
                 texts = reader.result(TIMEOUT)
@@ -119,7 +119,7 @@ class Kills(unittest.TestCase):
             print(f"{len(texts)} records")
 
     def test_another_cluster_at_the_address_is_refused(self):
-        """As after a restore from a backup: going on by the number alone would skip its records, or mix them."""
+        """After a restore from a backup, resuming by LSN alone would skip records or mix two logs."""
         with Cluster(1) as cluster:
             log = self.enterContext(raftd.Log(cluster.url()))
             log.append("one", "two")
@@ -140,9 +140,9 @@ class OneMember(unittest.TestCase):
 
     def setUp(self):
         def give_up(*_):
-            raise AssertionError(f"no end after {TIMEOUT} s")
+            raise AssertionError(f"timed out after {TIMEOUT} s")
 
-        signal.signal(signal.SIGALRM, give_up)  # a tail waits forever for a gate
+        signal.signal(signal.SIGALRM, give_up)  # a tail would wait forever for a gateway
         signal.alarm(TIMEOUT)
         self.addCleanup(signal.alarm, 0)
 
@@ -156,7 +156,7 @@ class OneMember(unittest.TestCase):
 
 
 class Outcomes(OneMember):
-    def test_committed(self):
+    def test_committed_append_returns_lsns(self):
         log = self.log()
         records = [b"", "Gr\u00fc\u00dfe", b"\xff\x00\n"]
         first = log.append(*records)
@@ -165,21 +165,21 @@ class Outcomes(OneMember):
         found = [one.data for one in log.tail(first.first_lsn, follow=False)]
         self.assertEqual(found, [b"", "Gr\u00fc\u00dfe".encode(), b"\xff\x00\n", b"one"])
 
-    def test_refused(self):
+    def test_refused_append_raises_with_code(self):
         log = self.log()
         for code, records, options in (("condition_failed", ["x"], {"expect_lsn": 1 << 40}),
                                        ("too_large", [b"x" * ((1 << 20) + 1)], {})):
             with self.assertRaises(raftd.Refused) as caught:
                 log.append(*records, **options)
             self.assertEqual(caught.exception.code, code)
-        with self.assertRaises(TypeError):  # and not 17 zeros
+        with self.assertRaises(TypeError):  # bytes(17) would be 17 zero bytes
             log.append(17)
         log.append("its number was still free")
         with self.assertRaises(raftd.Refused) as caught:
             raftd.Log("http://127.0.0.1:1", timeout=0.2).append("x")
         self.assertEqual(caught.exception.code, "unavailable")
 
-    def test_unknown_is_settled(self):
+    def test_unknown_outcome_can_be_resolved(self):
         with LossyProxy(self.url) as lossy:
             log = self.log(lossy.url, producer="settled", timeout=1)
             log.append("before")
@@ -187,21 +187,21 @@ class Outcomes(OneMember):
                 lossy.loses = loses
                 with self.assertRaises(raftd.Unknown) as caught:
                     log.append("lost " + loses)
-                with self.assertRaises(raftd.Unknown):  # while nobody can say, it may still land
+                with self.assertRaises(raftd.Unknown):  # the batch can still be committed
                     log.resolve(caught.exception)
                 lossy.loses = ""
                 if loses == "answer":
                     lsn = log.resolve(caught.exception).first_lsn
                     self.assertEqual(self.cluster.run("get", lsn).stdout, "lost answer")
                 else:
-                    log.append("after")  # settles it, too
+                    log.append("after")  # also resolves the lost batch
                     with self.assertRaises(raftd.Refused):
                         log.resolve(caught.exception)
             self.assertEqual(log.landed(), 3)
         texts = [one.data for one in self.log().tail("first", follow=False)]
         self.assertEqual([texts.count(b"lost answer"), texts.count(b"lost request")], [1, 0])
 
-    def test_a_name_belongs_to_who_opened_it_last(self):
+    def test_opening_producer_fences_previous_owner(self):
         old, new = self.log(producer="taken"), self.log(producer="taken")
         old.append("one", "two")
         self.assertEqual(new.landed(), 2)
@@ -211,8 +211,8 @@ class Outcomes(OneMember):
             self.assertEqual(caught.exception.code, "fenced")
         new.append("three")
 
-    def test_what_a_successor_appends_is_its_own(self):
-        """A log that comes back said "committed" of its successor's batch, and took the name from it."""
+    def test_fenced_log_does_not_claim_successors_batch(self):
+        """A Log that reconnects must not report its successor's batch as its own, or take the name back."""
         for name, appends in (("idle", False), ("busy", True)):
             with LossyProxy(self.url) as lossy:
                 old, new = self.log(lossy.url, producer=name, timeout=1), self.log(producer=name)
@@ -221,7 +221,7 @@ class Outcomes(OneMember):
                 with self.assertRaises(raftd.Unknown) as caught:
                     old.append("lost")
                 if appends:
-                    with self.assertRaises(raftd.Unknown):  # its openings are lost, too, and raise no epoch
+                    with self.assertRaises(raftd.Unknown):  # its open requests are lost too, so the epoch stays
                         old.resolve(caught.exception)
                 self.assertEqual(new.landed(), 1)
                 if appends:
@@ -229,24 +229,24 @@ class Outcomes(OneMember):
                 lossy.loses = ""
                 with self.assertRaises(raftd.Unknown if appends else raftd.Refused):
                     old.resolve(caught.exception)
-                for lossy.loses in ("", "request", ""):  # and no lost opening changes that
+                for lossy.loses in ("", "request", ""):  # a lost open request does not lift the fence
                     with self.assertRaises(raftd.Refused) as caught:
                         old.append("late")
                     self.assertEqual(caught.exception.code, "fenced")
                 new.append("more")
 
-    def test_a_late_opening_fences_nobody(self):
-        """A gate that was paused carries out what another one has done meanwhile."""
+    def test_delayed_open_does_not_fence_producer(self):
+        """A paused gateway executes an open request that another gateway has already completed."""
         for name in (None, "late"):
             with LossyProxy(self.url) as lossy, unittest.mock.patch.object(raftd, "_ATTEMPT_S", 0.5):
                 lossy.loses = "time"
                 log = self.log(lossy.url, self.url, producer=name)
                 lsn = log.append("one").last_lsn
                 lossy.goes_on.set()
-                until(lambda: lossy.late, "the late opening")
+                until(lambda: lossy.late, "the delayed open request")
                 self.assertEqual(log.append("two").last_lsn, lsn + 1)
 
-    def test_another_gate_does_what_one_cannot(self):
+    def test_fails_over_to_another_gateway(self):
         self.log().append("x")
         with LossyProxy(self.url) as lossy:
             lossy.loses = "patience"
@@ -254,7 +254,7 @@ class Outcomes(OneMember):
                 self.assertEqual(next(self.log(bad, self.url).tail(1)).lsn, 1)
                 self.log(bad, self.url, timeout=5).append("x")
 
-    def test_a_change_without_answer_is_not_refused(self):
+    def test_cursor_change_with_lost_response_is_not_refused(self):
         with LossyProxy(self.url) as lossy:
             log = self.log(lossy.url, timeout=1)
             log.set_cursor("lossy", 1)
@@ -268,7 +268,7 @@ class Outcomes(OneMember):
             self.assertEqual((type(caught.exception), caught.exception.code), (raftd.Error, "unknown_outcome"))
             self.assertEqual(self.log().cursor("lossy"), 1)
 
-    def test_cursors_and_places(self):
+    def test_cursors_and_positions_select_start_of_tail(self):
         log = self.log()
         lsn = log.append("a", "b", "c").first_lsn
         self.assertIsNone(log.cursor("reader"))
@@ -402,7 +402,7 @@ class Outcomes(OneMember):
 
 
 class Restores(unittest.TestCase):
-    def test_a_writer_does_not_continue_blindly(self):
+    def test_clients_refuse_to_continue_after_restore(self):
         with Cluster(1) as cluster:
             running = self.enterContext(raftd.Log(cluster.url(), producer="job"))
             for text in "abc":

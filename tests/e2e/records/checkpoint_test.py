@@ -1,4 +1,4 @@
-"""Checkpoints: the application's own state in place of a prefix, up and down, over kills and beside appends."""
+"""Tests uploading and downloading checkpoints, including during leader failures and concurrent appends."""
 
 import hashlib
 import json
@@ -32,7 +32,7 @@ class Checkpoints(unittest.TestCase):
     def listed(self):
         return json.loads(self.run_("checkpoint", "list", "-o", "json").stdout)["checkpoints"]
 
-    def test_put_get_and_a_new_reader(self):
+    def test_reader_continues_from_downloaded_checkpoint(self):
         self.run_("append", stdin="".join(f"{n}\n" for n in range(1, 31)))
         self.run_("checkpoint", "get", check=6)
         data = self.make("state.bin", 3_000_001)
@@ -47,13 +47,13 @@ class Checkpoints(unittest.TestCase):
                              capture_output=True, timeout=60, check=True)
         self.assertEqual(out.stdout, data)
         self.assertIn("--from 21", out.stderr.decode())
-        self.run_("checkpoint", "get", "back.bin", check=7)  # it may be somebody's only copy of something
+        self.run_("checkpoint", "get", "back.bin", check=7)  # an existing file is not overwritten
         got = json.loads(self.run_("checkpoint", "get", "new.bin", "-o", "json").stdout)
         self.assertEqual(self.run_("tail", "--from", got["upto"] + 1, "--strict").stdout,
                          "".join(f"{n}\n" for n in range(21, 31)))
         self.assertEqual(self.run_("tail", "-n", "all").stdout.split()[0], "21")
-        # Only a later one takes its place.
-        self.run_("checkpoint", "put", "state.bin", "--upto", 20)  # asked again: it is there
+        # Only a checkpoint at a later LSN can supersede it.
+        self.run_("checkpoint", "put", "state.bin", "--upto", 20)  # repeating an upload is idempotent
         other = self.make("other.bin", 0)
         self.run_("checkpoint", "put", "other.bin", "--upto", 20, check=7)
         self.run_("checkpoint", "put", "state.bin", "--upto", 15, check=6)
@@ -88,7 +88,7 @@ class Checkpoints(unittest.TestCase):
             self.assertEqual(self.listed()[-1]["received"], stored)
             self.assertEqual(self.run_("tail", "-n", "all").stdout, "one\ntwo\n")
 
-    def test_a_dash_is_a_pipe(self):
+    def test_dash_means_stdin_or_stdout(self):
         self.run_("append", stdin="one\ntwo\nthree\n")
         (self.cluster.dir / "-").write_text("an old file")
         self.run_("checkpoint", "put", "-", "--upto", 3, "--trim", "--yes", stdin="state2\n")
@@ -96,20 +96,20 @@ class Checkpoints(unittest.TestCase):
         self.run_("checkpoint", "get", "-", "-o", "json", check=2)
         self.assertEqual((self.cluster.dir / "-").read_text(), "an old file")
         self.run_("append", "four")
-        full = "trap '' XFSZ; ulimit -f 100; exec raftctl checkpoint put - --upto 4"  # as on a full disk
+        full = "trap '' XFSZ; ulimit -f 100; exec raftctl checkpoint put - --upto 4"  # simulates a full disk
         done = subprocess.run(["sh", "-c", full], cwd=self.cluster.dir, env=ENVIRONMENT, input=bytes(3_000_001),
                               capture_output=True, timeout=60, check=False)
         self.assertEqual(done.returncode, 1, done.stderr)
-        self.assertIn(b"hint: TMPDIR names another folder", done.stderr)
+        self.assertIn(b"hint: set TMPDIR to another directory", done.stderr)
         self.assertEqual([c["upto"] for c in self.listed()], [3])
 
-    def test_an_interrupted_upload_is_nobodys_checkpoint(self):
+    def test_interrupted_upload_is_not_served(self):
         self.run_("append", "one")
         self.make("state.bin", 64 << 20)
         upload = subprocess.Popen(["raftctl", "checkpoint", "put", "state.bin", "--upto", "1"],
                                   cwd=self.cluster.dir, env=ENVIRONMENT, stdout=subprocess.DEVNULL,
                                   stderr=subprocess.DEVNULL)
-        until(lambda: any(c["received"] > 0 for c in self.listed()), "an upload under way")
+        until(lambda: any(c["received"] > 0 for c in self.listed()), "an upload in progress")
         upload.kill()
         upload.wait(60)
         self.run_("checkpoint", "get", check=6)
@@ -122,21 +122,21 @@ class Checkpoints(unittest.TestCase):
         self.run_("trim", "--yes", "--before", 3)
         self.assertEqual(self.listed(), [])
 
-    def test_parts_of_a_file_that_was_overwritten_are_in_no_checkpoint(self):
-        """The same file is put again later, and its upload goes on after the parts that are there."""
+    def test_file_modified_during_upload_stores_no_wrong_chunks(self):
+        """A later upload of the original file resumes after the stored chunks, so those must be correct."""
         self.run_("append", "one")
         data = self.make("state.bin", 64 << 20)
         with subprocess.Popen(["raftctl", "checkpoint", "put", "state.bin", "--upto", "1"], cwd=self.cluster.dir,
                               env=ENVIRONMENT, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as upload:
-            until(lambda: any(c["received"] > 0 for c in self.listed()), "an upload under way")
+            until(lambda: any(c["received"] > 0 for c in self.listed()), "an upload in progress")
             with open(self.cluster.dir / "state.bin", "r+b") as file:
                 file.write(bytes(len(data)))
-            self.assertIn("changed while it was read", upload.communicate(timeout=60)[1])
+            self.assertIn("changed while it was being read", upload.communicate(timeout=60)[1])
         (self.cluster.dir / "state.bin").write_bytes(data)
         self.run_("checkpoint", "put", "state.bin", "--upto", 1)
         self.assertEqual(self.fetched(), data)
 
-    def test_over_a_killed_leader_and_beside_appends(self):
+    def test_upload_survives_leader_failure_under_load(self):
         data = self.make("state.bin", 16 << 20)
         with Load(self.cluster, writer_type=PacedWriter) as load:
             load.progress(20)
@@ -144,7 +144,7 @@ class Checkpoints(unittest.TestCase):
                                       cwd=self.cluster.dir, env=ENVIRONMENT, stdout=subprocess.PIPE,
                                       stderr=subprocess.PIPE, text=True)
             until(lambda: any(c["received"] > 1 << 20 for c in self.listed()) or upload.poll() is not None,
-                  "an upload under way")
+                  "an upload in progress")
             self.cluster.kill(self.cluster.wait_leader())
             load.progress(20)
             _, told = upload.communicate(timeout=60)

@@ -1,5 +1,5 @@
-"""Append, tail and get against real members: exact bytes in every framing, the documented exit codes, and what happens
-when the reader, the user or a member goes away in the middle."""
+"""Tests append, tail and get: exact bytes in every framing, the documented exit codes, and the behavior when a pipe
+closes, the user interrupts, or a member fails."""
 
 import base64
 import json
@@ -42,7 +42,7 @@ class Data(unittest.TestCase):
         return process
 
     def end(self):
-        """The LSN after the last record."""
+        """Returns the LSN after the last record."""
         lines = self.ctl("tail", "-n", 1, "-o", "jsonl").stdout.splitlines()
         return json.loads(lines[0])["lsn"] + 1 if lines else 1
 
@@ -68,7 +68,7 @@ class Data(unittest.TestCase):
                 ended = encode(records) + (b"\n" if framing == "lines" else b"")
                 self.assertEqual(back, ended)
 
-    def test_a_log_is_cloned_by_its_own_output(self):
+    def test_a_log_can_be_cloned_from_tail_output(self):
         whole = self.ctl("tail", "-n", "all", "--format", "length").stdout
         with Cluster(1) as other:
             done = subprocess.run(["raftctl", "append", "-q", "--format", "length"], cwd=other.dir, input=whole,
@@ -78,7 +78,7 @@ class Data(unittest.TestCase):
                                   env=ENVIRONMENT, capture_output=True, timeout=TIMEOUT, check=True).stdout
         self.assertEqual(copy, whole)
 
-    def test_many_records_in_order(self):
+    def test_many_records_keep_their_order(self):
         first = self.end()
         lines = [f"{i} {self.random.random()}" for i in range(50_000)]
         done = self.ctl("append", stdin="\n".join(lines).encode())
@@ -90,7 +90,7 @@ class Data(unittest.TestCase):
         self.assertEqual(self.ctl("tail", "--from", first, "--count", 3).stdout.decode().splitlines(), lines[:3])
         self.assertEqual(self.ctl("tail", "-n", 3).stdout.decode().splitlines(), lines[-3:])
 
-    def test_arguments_files_and_json(self):
+    def test_append_accepts_arguments_and_files_and_prints_json(self):
         first = self.end()
         self.assertEqual(self.lsns(self.ctl("append", "a", "", "ä")), [first, first + 1, first + 2])
         path = self.cluster.work / "input"
@@ -110,13 +110,13 @@ class Data(unittest.TestCase):
         first = self.end()
         done = self.ctl("append", stdin=b"fits\n" + b"y" * ((1 << 20) + 1) + b"\nnever\n", wanted=2)
         self.assertEqual(self.lsns(done), [first])
-        self.assertIn(b"line 2 is over the limit", done.stderr)
+        self.assertIn(b"line 2 is too large", done.stderr)
         self.assertIn(b"1 record was appended", done.stderr)
         self.assertEqual(self.end(), first + 1)
         self.ctl("append", "--format", "length", stdin=b"\0\0\0\5abc", wanted=2)
         self.assertEqual(self.end(), first + 1)
 
-    def test_exit_codes(self):
+    def test_errors_have_documented_exit_codes(self):
         self.ctl("append", "there")
         self.ctl("get", 0, wanted=2)
         self.ctl("get", "-1", wanted=2)
@@ -124,9 +124,9 @@ class Data(unittest.TestCase):
         self.ctl("tail", "--from", self.end(), wanted=6)
         self.ctl("tail", "--node", "n9", wanted=6)
         self.ctl("tail", "-n", "x", wanted=2)
-        self.ctl("tail", "--cursor", "c", wanted=6)  # nobody set one
-        self.ctl("tail", "--max-lag", "1s", wanted=2)  # not built yet: absent
-        self.ctl("append", "x", "--resume", wanted=2)  # of what, without a name?
+        self.ctl("tail", "--cursor", "c", wanted=6)  # the cursor does not exist
+        self.ctl("tail", "--max-lag", "1s", wanted=2)  # requires --local
+        self.ctl("append", "x", "--resume", wanted=2)  # requires --producer
         self.ctl("append", "--endpoint", "127.0.0.1:1", "x", wanted=3)
         error = json.loads(self.ctl("get", self.end(), "-o", "json", wanted=6).stdout)["error"]
         self.assertEqual((error["code"], error["exit"]), ("not_found", 6))
@@ -140,7 +140,7 @@ class Data(unittest.TestCase):
         self.assertEqual(tail.wait(TIMEOUT), 0)
         follow = self.start("tail", "-n", "1", "-f")
         follow.stdout.readline()
-        follow.stdout.close()  # nothing more is written, and it ends all the same
+        follow.stdout.close()  # tail must notice this without writing
         self.assertEqual(follow.wait(TIMEOUT), 0)
 
     def test_a_terminal_gets_no_control_bytes(self):
@@ -155,9 +155,9 @@ class Data(unittest.TestCase):
         self.assertEqual(shown.strip(), b"\\x1b[31mred\\xff")
         self.assertEqual(self.ctl("get", lsn).stdout, b"\x1b[31mred\xff")
 
-    def test_each_line_goes_when_it_is_there(self):
+    def test_each_line_is_appended_immediately(self):
         append = self.start("append", stdin=subprocess.PIPE)
-        for _ in range(3):  # no end of input, no full buffer: the answer comes all the same
+        for _ in range(3):  # acknowledged without end of input or a full buffer
             append.stdin.write(b"typed\n")
             append.stdin.flush()
             self.assertTrue(select.select([append.stdout], [], [], TIMEOUT)[0])
@@ -165,12 +165,12 @@ class Data(unittest.TestCase):
         append.stdin.close()
         self.assertEqual(append.wait(TIMEOUT), 0)
 
-    def test_interrupted(self):
+    def test_interrupt_stops_append_and_tail(self):
         append = self.start("append", stdin=subprocess.PIPE)
         append.stdin.write(b"typed\n")
         append.stdin.flush()
         append.stdout.readline()
-        append.send_signal(signal.SIGINT)  # all that was sent is answered
+        append.send_signal(signal.SIGINT)  # no append is in flight
         self.assertEqual(append.wait(TIMEOUT), -signal.SIGINT)
         self.assertIn(b"1 record was appended", append.stderr.read())
         follow = self.start("tail", "-f")
@@ -178,7 +178,7 @@ class Data(unittest.TestCase):
         follow.send_signal(signal.SIGINT)
         self.assertEqual(follow.wait(TIMEOUT), -signal.SIGINT)
 
-    def test_following_over_a_killed_leader(self):
+    def test_follow_survives_leader_failure(self):
         start = self.end()
         follow = self.start("tail", "-f", "--from", start, "--count", 300, "--with-lsn")
         appended = {}
@@ -193,7 +193,7 @@ class Data(unittest.TestCase):
         self.assertEqual({int(lsn): text for lsn, text in got.items()}, appended)
         self.assertEqual(sorted(appended), list(range(start, start + 300)))
 
-    def test_interrupted_with_an_append_under_way(self):
+    def test_interrupt_with_append_in_flight_reports_unknown(self):
         with Cluster(3) as cluster:
             leader = cluster.wait_leader()
             others = [name for name in cluster.names if name != leader]
@@ -222,13 +222,13 @@ class Data(unittest.TestCase):
             cluster.wait_leader()
             self.assertIn(cluster.run("tail", "-n", "all").stdout, ("first\n", "first\nmaybe\n"))
 
-    def test_without_a_quorum_nothing_is_claimed(self):
+    def test_without_a_quorum_append_and_tail_fail(self):
         with Cluster(3) as cluster:
             cluster.run("append", "before")
             leader = cluster.wait_leader()
             others = [name for name in cluster.names if name != leader]
             cluster.kill(*others)
-            # The leader takes it and can't commit it. Then it steps down, or the client gives up: never a success.
+            # The leader accepts the record but cannot commit it. Either the leader steps down or the client times out.
             done = cluster.run("append", "lost?", "--timeout", "3s", check=False)
             self.assertIn(done.returncode, (4, 5))
             self.assertEqual(done.stdout, "")
@@ -236,7 +236,7 @@ class Data(unittest.TestCase):
             self.assertEqual(read.stdout, "")
             self.assertEqual(cluster.run("tail", "--local", "--node", leader).stdout, "before\n")
             cluster.run("start")
-            after = until(lambda: cluster.run("append", "after", check=False).stdout, "an append after the return")
+            after = until(lambda: cluster.run("append", "after", check=False).stdout, "an append after the restart")
             texts = cluster.run("tail", "-n", "all").stdout.split()
             self.assertEqual(texts[0], "before")
             self.assertEqual(texts[int(after) - 1], "after")

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Exactly once, end to end: automatic retries, leaders that die under deep pipelines, an input that is resumed after
-kill -9 of the appender itself, and the way out when even that can't tell."""
+"""Tests exactly-once appends end to end: automatic retries, leader failures under deep pipelines, resuming an input
+after the appending process is killed, and resolving unknown outcomes."""
 
 import json
 import pathlib
@@ -21,14 +21,14 @@ def popen(cluster, *arguments, **options):
 
 
 class Producer(threading.Thread):
-    """Feeds `NAME-1`, `NAME-2` ... to one raftctl until it is told to stop: while `flood` is set as fast as that takes
-    them, so that its pipeline is full, else in trickles, so that the test stays small. When raftctl ends before its
-    input does, the outcomes in doubt are resolved, and another goes on behind what is in."""
+    """Feeds `NAME-1`, `NAME-2`, ... to `raftctl append` until stopped: at full speed while `flood` is set, to fill the
+    pipeline, and slowly otherwise, to keep the log small. If raftctl exits early, resolves the unknown outcomes and
+    starts another raftctl after the last committed record."""
 
     def __init__(self, cluster, name, flood):
         super().__init__(daemon=True)
         self.cluster, self.name_, self.flood = cluster, name, flood
-        self.acknowledged = 0  # records, since they come in order
+        self.acknowledged = 0  # a count suffices, because acknowledgments arrive in order
         self.restarts = self.doubted = 0
         self.failure = None
         self.stopping = threading.Event()
@@ -38,7 +38,7 @@ class Producer(threading.Thread):
             begin = 1
             while begin is not None:
                 begin = self._session(begin)
-        except Exception as error:  # shown by the test, in its own thread
+        except Exception as error:  # reported by the test's main thread
             self.failure = repr(error)
 
     def _feed(self, stdin, begin):
@@ -55,7 +55,7 @@ class Producer(threading.Thread):
             pass
 
     def _session(self, begin):
-        """The record to go on with, or None when all was appended."""
+        """Runs one raftctl. Returns the number of the next record to send, or None when finished."""
         process = popen(self.cluster, "append", "-q", "--batch", 3, "--in-flight", 256, "--timeout", "30s")
         feeder = threading.Thread(target=self._feed, args=(process.stdin, begin), daemon=True)
         feeder.start()
@@ -71,7 +71,7 @@ class Producer(threading.Thread):
         if code == 0:
             return None
         if code not in (3, 4, 5):
-            raise AssertionError(f"{self.name_}: append ended with {code}: {errors}")
+            raise AssertionError(f"{self.name_}: append exited with code {code}: {errors}")
         self.restarts += 1
         if code == 5:
             self._resolve(errors)
@@ -80,20 +80,20 @@ class Producer(threading.Thread):
         return None if self.stopping.is_set() else len(mine) + 1
 
     def _resolve(self, errors):
-        """Every sequence in doubt is found out: in the log, or never."""
+        """Resolves each unknown sequence number in `errors` as either committed or never committed."""
         found = re.search(r"producer (\d+), sequences? (\d+)(?: to (\d+))?", errors)
         if not found:
-            raise AssertionError(f"{self.name_}: an unknown outcome that names no sequence: {errors}")
+            raise AssertionError(f"{self.name_}: an unknown outcome without a sequence number: {errors}")
         producer, first, last = found[1], int(found[2]), int(found[3] or found[2])
         for sequence in range(first, last + 1):
             self.doubted += 1
             done = self.cluster.run("append", "--resolve", f"{producer}:{sequence}", "--timeout", "30s", check=False)
             if done.returncode not in (0, 6):
-                raise AssertionError(f"{self.name_}: {producer}:{sequence} stays unknown: {done.stdout}{done.stderr}")
+                raise AssertionError(f"{self.name_}: {producer}:{sequence} is unresolved: {done.stdout}{done.stderr}")
 
 
 class Repeated:
-    """How many retries found that they had landed, over all starts of the members."""
+    """Counts the deduplicated retries on all members, across restarts."""
 
     def __init__(self, cluster):
         self.cluster, self.count = cluster, 0
@@ -106,16 +106,16 @@ class Repeated:
             self.seen[name] = now
 
     def forget(self, name):
-        """It was killed, and counts from 0 again."""
+        """Records that the member was killed, which resets its counter."""
         self.seen[name] = 0
 
 
 class ExactlyOnce(unittest.TestCase):
-    def test_three_leaders_die_under_two_deep_pipelines(self):
+    def test_two_pipelines_survive_three_leader_failures(self):
         self.kill_leaders(kills=3, pipelines=2)
 
     @long_tier
-    def test_twenty_leaders_die_under_eight_deep_pipelines(self):
+    def test_eight_pipelines_survive_twenty_leader_failures(self):
         repeated = self.kill_leaders(kills=20, pipelines=8)
         self.assertGreater(repeated, 0, "no retry was a duplicate, so deduplication was not tested")
 
@@ -138,11 +138,11 @@ class ExactlyOnce(unittest.TestCase):
                 dead = cluster.wait_leader()
                 repeated.look()
                 flood.set()
-                progress(300)  # the pipelines are full by then
+                progress(300)  # fills the pipelines
                 cluster.kill(dead)
                 flood.clear()
                 repeated.forget(dead)
-                progress(20)  # the others go on before it comes back
+                progress(20)  # the cluster must make progress without the killed member
                 cluster.run("start", dead)
             repeated.look()
             cluster.run("wait", "healthy")
@@ -160,12 +160,12 @@ class ExactlyOnce(unittest.TestCase):
                 self.assertEqual(mine, [f"{producer.name_}-{i}" for i in range(1, len(mine) + 1)])
                 self.assertEqual(len(mine), producer.acknowledged)
             print(f"{kills} leaders killed under {pipelines} producers: {len(streams[0])} records, each once; "
-                  f"{sum(p.restarts for p in producers)} appenders ended early, "
-                  f"{sum(p.doubted for p in producers)} outcomes in doubt, all resolved; "
-                  f"{repeated.count} retries met what had landed")
+                  f"{sum(p.restarts for p in producers)} appenders exited early, "
+                  f"{sum(p.doubted for p in producers)} unknown outcomes, all resolved; "
+                  f"{repeated.count} retries deduplicated")
             return repeated.count
 
-    def test_of_two_processes_with_one_name_the_older_is_fenced(self):
+    def test_newer_producer_fences_older_with_same_name(self):
         with Cluster(3) as cluster:
             older = popen(cluster, "append", "--producer", "job")
             older.stdin.write("old-1\nold-2\n")
@@ -174,7 +174,7 @@ class ExactlyOnce(unittest.TestCase):
             self.assertEqual(older.stdout.readline(), "2\n")
             newer = cluster.run("append", "--producer", "job", stdin="new-1\n")
             self.assertEqual(newer.stdout, "3\n")
-            self.assertIn("has appended 2 records before", newer.stderr)
+            self.assertIn("has already appended 2 records", newer.stderr)
             out, errors = older.communicate("old-3\n", TIMEOUT)
             self.assertEqual((older.returncode, out), (7, ""), errors)
             self.assertIn("fenced", errors)
@@ -201,10 +201,10 @@ class ExactlyOnce(unittest.TestCase):
             begin = int(re.search(r"line (\d+)", last.stderr)[1])
             self.assertEqual(len(last.stdout.split()), len(lines) - begin + 1)
             self.assertEqual([r for _, r in cluster.records("n2")], lines)
-            self.assertEqual(cluster.run(*command).stdout, "")  # all of it is in
-            print(f"{len(lines)} lines, the appender killed {kills} times: each once; the last one began at {begin}")
+            self.assertEqual(cluster.run(*command).stdout, "")  # the entire input is already appended
+            print(f"{len(lines)} lines, the appender killed {kills} times, no duplicates; last resumed at line {begin}")
 
-    def test_another_input_is_not_resumed(self):
+    def test_resume_rejects_different_input(self):
         def lines(day, count):
             return "".join(f"{day} {i}\n" for i in range(1, count + 1))
 
@@ -212,7 +212,7 @@ class ExactlyOnce(unittest.TestCase):
             command = ("append", "--producer", "nightly", "--resume")
             cluster.run(*command, stdin=lines("monday", 1000))
             short = cluster.run(*command, stdin=lines("tuesday", 900), check=2)
-            self.assertIn("ends after 900 records, and nightly has appended 1000", short.stderr)
+            self.assertIn("ends after 900 records, but nightly has already appended 1000", short.stderr)
             other = cluster.run(*command, stdin=lines("tuesday", 1200), check=2)
             self.assertIn("nothing was appended", other.stderr)
             self.assertEqual(cluster.run(*command, stdin=lines("monday", 1000)).stdout, "")
@@ -228,15 +228,15 @@ class ExactlyOnce(unittest.TestCase):
                 watchdog.start()
                 self.addCleanup(watchdog.cancel)
                 self.assertIn("resuming job", slow.stderr.readline())
-                self.assertIn("the input has only 0 records, and job has appended 3", slow.stderr.readline())
+                self.assertIn("the input has only 0 records, but job has already appended 3", slow.stderr.readline())
                 self.assertEqual(slow.communicate("a\nb\nc\nd\n")[0], "4\n")
             with popen(cluster, *command, "-q", "--timeout", "3s") as rotated:
                 print("first line of the new file", file=rotated.stdin, flush=True)
                 self.assertEqual(rotated.wait(TIMEOUT), 2)
-                self.assertIn("after 1 record, and job has appended 4", rotated.stderr.read())
+                self.assertIn("after 1 record, but job has already appended 4", rotated.stderr.read())
             self.assertEqual(len(cluster.records("n1")), 4)
 
-    def test_a_number_is_an_id_whatever_names_there_are(self):
+    def test_resolve_treats_number_as_producer_id(self):
         with Cluster(1) as cluster:
             process = popen(cluster, "append", "-o", "jsonl")
             process.stdin.write("one\n")
@@ -251,12 +251,12 @@ class ExactlyOnce(unittest.TestCase):
             hint = re.search(r"hint: raftctl (append --resolve \S+)", named.stderr)[1].split()
             self.assertEqual(cluster.run(*hint).stdout, "committed at LSN 5\n")
 
-    def test_what_is_unknown_can_be_resolved(self):
+    def test_unknown_outcome_can_be_resolved(self):
         with Cluster(3) as cluster:
             cluster.run("append", "before")
             leader = cluster.wait_leader()
             others = [name for name in cluster.names if name != leader]
-            # The leader has it, and no majority does; the client's patience ends before the leader's.
+            # The entry reaches only the leader, and the client times out before the leader steps down.
             for name in others:
                 cluster.signal(name, signal.SIGSTOP)
             try:
@@ -265,10 +265,10 @@ class ExactlyOnce(unittest.TestCase):
             finally:
                 for name in others:
                     cluster.signal(name, signal.SIGCONT)
-            # A producer that couldn't even be registered has sent nothing.
+            # The producer could not be registered, so no record was sent.
             self.assertIn(done.returncode, (3, 4), done.stderr)
             self.assertIn(plain.returncode, (3, 4), plain.stderr)
-            cluster.run("append", "between")  # somebody leads again
+            cluster.run("append", "between")  # waits for a leader
             process = popen(cluster, "append", "--timeout", "700ms")
             process.stdin.write("first\n")
             process.stdin.flush()
@@ -292,7 +292,7 @@ class ExactlyOnce(unittest.TestCase):
             self.assertTrue(again.stdout.startswith("committed at LSN" if there else "never"), again.stdout)
             self.assertEqual(there, "second" in [r for _, r in cluster.records("n1")])
 
-    def test_questions_about_producers(self):
+    def test_resolve_reports_each_outcome(self):
         with Cluster(3) as cluster:
             cluster.run("append", "--producer", "job", "a", "b")
             self.assertEqual(cluster.run("append", "--resolve", "job:1").stdout, "committed at LSNs 1 to 2\n")
@@ -301,13 +301,13 @@ class ExactlyOnce(unittest.TestCase):
             cluster.run("append", "--resolve", "nonsense", check=2)
             line = json.loads(cluster.run("append", "-o", "jsonl", "c").stdout)
             self.assertEqual((line["lsn"], line["sequence"], line["repeated"]), (3, 1, False))
-            # It ended cleanly, so its producer is closed: nobody keeps what nobody will ask for.
+            # A clean exit closes the anonymous producer, so the cluster forgets its batches.
             gone = cluster.run("append", "--resolve", f"{line['producer']}:1", check=5)
             self.assertIn("forgotten", gone.stdout)
             cluster.run("append", "--resume", check=2)
             self.assertNotIn("producer", json.loads(cluster.run("append", "--no-producer", "-o", "jsonl", "d").stdout))
 
-    def test_conditions(self):
+    def test_expect_lsn_rejects_mismatch(self):
         with Cluster(3) as cluster:
             self.assertEqual(cluster.run("append", "--expect-lsn", 1, "a", "b").stdout, "1\n2\n")
             done = cluster.run("append", "--expect-lsn", 2, "c", check=7)
@@ -316,14 +316,14 @@ class ExactlyOnce(unittest.TestCase):
             self.assertEqual(cluster.run(*hint, "c").stdout, "3\n")
             error = json.loads(cluster.run("append", "--expect-lsn", 9, "-o", "json", "d", check=7).stdout)
             self.assertEqual(error["error"]["exit"], 7)
-            # Of many batches the condition is the first one's, and nothing behind a failed one lands.
+            # The condition applies to the first batch. If it fails, no later batch is committed.
             many = "".join(f"{i}\n" for i in range(500))
             cluster.run("append", "--expect-lsn", 77, "--batch", 1, stdin=many, check=7)
             self.assertEqual(len(cluster.records("n1")), 3)
             cluster.run("append", "--expect-lsn", 4, "--batch", 1, "--no-producer", stdin=many)
             self.assertEqual(len(cluster.records("n1")), 503)
 
-    def test_racing_conditions_have_one_winner_each(self):
+    def test_racing_conditional_appends_have_one_winner_per_lsn(self):
         with Cluster(3) as cluster:
             won = []
 

@@ -1,5 +1,5 @@
-"""examples/kv: a key-value server on the log is linearizable while leaders and servers are killed; it starts from the
-newest checkpoint, also when the log before it is gone; and how it answers rubbish."""
+"""Tests examples/kv: linearizability while leaders and servers are killed, starting from the newest checkpoint after a
+trim, and the responses to invalid input."""
 
 import collections
 import copy
@@ -22,15 +22,15 @@ FAULT_SECONDS = float(os.environ.get("RAFTD_KV_SECONDS", "12"))
 
 
 class Checker(unittest.TestCase):
-    """The judge itself: what it must accept, and what it must not."""
+    """Tests the linearizability checker itself."""
 
     GOOD = {
         "nothing": [],
-        "one after the other": [Op("set", 0, 1, 5, result=True), Op("get", 2, 3, result=5)],
-        "a read beside a write sees either": [Op("set", 0, 9, 5, result=True), Op("get", 1, 2, result=None),
-                                              Op("get", 3, 4, result=5)],
+        "sequential": [Op("set", 0, 1, 5, result=True), Op("get", 2, 3, result=5)],
+        "a concurrent read sees either": [Op("set", 0, 9, 5, result=True), Op("get", 1, 2, result=None),
+                                          Op("get", 3, 4, result=5)],
         "unknown and seen much later": [Op("set", 0, value=5), Op("get", 8, 9, result=5)],
-        "unknown and never": [Op("set", 0, value=5), Op("get", 8, 9, result=None)],
+        "unknown and not applied": [Op("set", 0, value=5), Op("get", 8, 9, result=None)],
         "an unknown cas that matched": [Op("set", 0, 1, 1, result=True), Op("cas", 2, value=2, old=1),
                                         Op("get", 8, 9, result=2)],
         "a cas that fails after another": [Op("set", 0, 1, 1, result=True), Op("cas", 2, 5, 2, old=1, result=True),
@@ -42,28 +42,28 @@ class Checker(unittest.TestCase):
         "a lost write": [Op("set", 0, 1, 5, result=True), Op("get", 2, 3, result=None)],
         "a value from nowhere": [Op("get", 0, 1, result=7)],
         "back in time": [Op("set", 0, 9, 1, result=True), Op("get", 1, 2, result=1), Op("get", 3, 4, result=None)],
-        "two who won": [Op("set", 0, 1, 1, result=True), Op("cas", 2, 5, 2, old=1, result=True),
-                        Op("cas", 2, 5, 3, old=1, result=True)],
+        "two cas succeed": [Op("set", 0, 1, 1, result=True), Op("cas", 2, 5, 2, old=1, result=True),
+                            Op("cas", 2, 5, 3, old=1, result=True)],
         "a cas that should have matched": [Op("set", 0, 1, 1, result=True), Op("cas", 2, 3, 2, old=1, result=False)],
         "applied twice": [Op("set", 0, 1, 1, result=True), Op("set", 2, 3, 2, result=True),
                           Op("get", 4, 5, result=2), Op("get", 6, 7, result=1)],
-        "an unknown one that came and went": [Op("set", 0, value=5), Op("get", 1, 2, result=5),
-                                              Op("get", 3, 4, result=None)],
+        "an unknown write that disappears": [Op("set", 0, value=5), Op("get", 1, 2, result=5),
+                                             Op("get", 3, 4, result=None)],
         "seen before it was sent": [Op("get", 0, 1, result=5), Op("set", 2, value=5)],
-        "a cas that can't have matched": [Op("set", 0, 1, 1, result=True), Op("cas", 2, value=2, old=7),
-                                          Op("get", 8, 9, result=2)],
+        "a cas that cannot have matched": [Op("set", 0, 1, 1, result=True), Op("cas", 2, value=2, old=7),
+                                           Op("get", 8, 9, result=2)],
     }
 
     def test_good_histories_are_accepted(self):
         for name, history in self.GOOD.items():
             self.assertTrue(linearizable(history), name)
 
-    def test_bad_histories_are_found(self):
+    def test_bad_histories_are_rejected(self):
         for name, history in self.BAD.items():
             self.assertFalse(linearizable(history), name)
             self.assertTrue(first_contradiction(history), name)
 
-    def test_a_simulated_register_and_the_same_with_a_stale_read(self):
+    def test_simulated_history_is_rejected_only_with_stale_read(self):
         for seed in range(40):
             history = simulated(random.Random(seed))
             self.assertTrue(linearizable(history), f"seed {seed}")
@@ -71,8 +71,8 @@ class Checker(unittest.TestCase):
 
 
 def simulated(draw, clients=5, count=120):
-    """What clients of a register see that is linearizable by making: each command takes effect at a moment of its
-    interval; one in twelve has an unknown outcome, and takes effect later or never."""
+    """Returns a register history that is linearizable by construction: each command takes effect within its interval.
+    One write in twelve has an unknown outcome and takes effect later or never."""
     moments, at = [], [0.0] * clients
     for number in range(count):
         who = draw.randrange(clients)
@@ -87,7 +87,7 @@ def simulated(draw, clients=5, count=120):
         moments.append((NEVER if effect is None else effect, op))
     value = None
     for effect, op in sorted(moments, key=lambda moment: moment[0]):
-        op.old = value if draw.random() < 0.7 else "other"  # nobody has that
+        op.old = value if draw.random() < 0.7 else "other"  # "other" never matches
         matches = op.kind != "cas" or op.old == value
         if op.ended != NEVER:
             op.result = value if op.kind == "get" else matches
@@ -97,8 +97,8 @@ def simulated(draw, clients=5, count=120):
 
 
 def with_a_stale_read(history, draw):
-    """The same with one more read, of a value that was surely gone: two sets were acknowledged one after the other,
-    another value was read by then, and the value of the first is unique."""
+    """Returns a copy of `history` with an added stale read: it returns the unique value of a set after a later set was
+    acknowledged."""
     history = copy.deepcopy(history)
     sets = [op for op in history if op.kind == "set" and op.ended != NEVER]
     pairs = [(a, b) for a in sets for b in sets if a.ended < b.began]
@@ -107,27 +107,27 @@ def with_a_stale_read(history, draw):
 
 
 class Linearizable(unittest.TestCase):
-    def test_leaders_and_servers_are_killed_under_load(self):
+    def test_history_is_linearizable_despite_kills(self):
         with Cluster(5) as cluster:
             servers = [Kvd(cluster, n, "--checkpoint-every", 700).start() for n in range(3)]
             clients = [Client(n, servers) for n in range(6)]
             try:
                 for client in clients:
                     client.start()
-                faults = self.hurt(cluster, servers, clients)
+                faults = self.inject_faults(cluster, servers, clients)
                 for client in clients:
                     client.stopping.set()
                 for client in clients:
                     client.join(60)
-                self.judge(cluster, servers, clients, faults)
+                self.check_results(cluster, servers, clients, faults)
             finally:
                 for server in servers:
                     server.process.kill()
                     server.process.wait()
                     server.process.stdout.close()
 
-    def hurt(self, cluster, servers, clients):
-        """Kills in turn a leader, a kvd, and a leader with a kvd; each comes back, and all goes on between."""
+    def inject_faults(self, cluster, servers, clients):
+        """Kills a leader, a kvd, or both, in rotation. Waits for client progress before and after each restart."""
         faults, end = collections.Counter(), time.monotonic() + FAULT_SECONDS
         while time.monotonic() < end or faults["leader"] < 3 or faults["kvd"] < 2:
             self.progress(clients)
@@ -151,12 +151,12 @@ class Linearizable(unittest.TestCase):
     def progress(self, clients, count=40):
         marks = [client.counts["done"] + count for client in clients]
         until(lambda: any(client.failure for client in clients) or
-              all(client.counts["done"] >= mark for client, mark in zip(clients, marks)), "answers for each client")
+              all(client.counts["done"] >= mark for client, mark in zip(clients, marks)), "progress of all clients")
 
-    def judge(self, cluster, servers, clients, faults):
+    def check_results(self, cluster, servers, clients, faults):
         histories = merged(clients)
         counts = sum((collections.Counter(client.counts) for client in clients), collections.Counter())
-        # Each server must say the same at the end; these reads belong to the history.
+        # Read every key from every server and add the reads to the history, to check that the servers agree.
         for server in servers:
             link = Link(server.address)
             for key, history in histories.items():
@@ -166,20 +166,20 @@ class Linearizable(unittest.TestCase):
             link.close()
         for key, history in histories.items():
             if not linearizable(history):
-                self.fail(f"key {key} isn't linearizable:\n{first_contradiction(history)}")
+                self.fail(f"key {key} is not linearizable:\n{first_contradiction(history)}")
         long = [history for history in histories.values() if len(history) > 100]
         self.assertTrue(long)
         for history in long:
-            self.assertFalse(linearizable(with_a_stale_read(history, random.Random(1))), "a stale read isn't found")
+            self.assertFalse(linearizable(with_a_stale_read(history, random.Random(1))), "a stale read was missed")
         records = [json.loads(line)["id"] for _, line in cluster.records(cluster.wait_leader())]
-        self.assertEqual(len(records), len(set(records)), "a command stands in the log twice")
+        self.assertEqual(len(records), len(set(records)), "a command is in the log twice")
         checkpoints = json.loads(cluster.run("checkpoint", "list", "-o", "json").stdout)["checkpoints"]
         print(f"\n{dict(faults)} killed; {dict(counts)}; {len(histories)} keys, "
-              f"{max(map(len, histories.values()))} commands at most for one; "
+              f"{max(map(len, histories.values()))} commands on the busiest key; "
               f"stale reads planted in {len(long)}, all found; "
               f"checkpoint at LSN {checkpoints[-1]['upto'] if checkpoints else 0}")
         self.assertTrue(any(one["whole"] for one in checkpoints))
-        self.assertGreater(max(server.begins_at for server in servers), 1, "no kvd began from a checkpoint")
+        self.assertGreater(max(server.begins_at for server in servers), 1, "no kvd started from a checkpoint")
 
 
 class Server(unittest.TestCase):
@@ -203,7 +203,7 @@ class Server(unittest.TestCase):
     def first_lsn(self):
         return json.loads(self.cluster.run("retention", "show", "-o", "json").stdout)["first_lsn"]
 
-    def test_commands_by_hand(self):
+    def test_command_line_client_runs_each_operation(self):
         one, two = self.start().address, self.start().address
         self.assertEqual(kv(one, "set", "colour", "green").stdout, "green\n")
         self.assertEqual(kv(two, "get", "colour").stdout, "green\n")
@@ -223,13 +223,13 @@ class Server(unittest.TestCase):
             told = subprocess.run([EXAMPLES / program, "--help"], capture_output=True, text=True, check=True)
             self.assertIn(f"{program} --", told.stdout)
 
-    def test_rubbish_gets_words(self):
+    def test_invalid_input_gets_descriptive_error(self):
         link = Link(self.start().address)
-        for line, words in ((b"rubbish", "isn't JSON"), (b"[]", "JSON object"), (b'{"op":"get"}', '"key"'),
+        for line, words in ((b"rubbish", "not valid UTF-8 JSON"), (b"[]", "JSON object"), (b'{"op":"get"}', '"key"'),
                             (b'{"op":"sit","key":"a"}', '"op"'), (b'{"op":"set","key":"a"}', '"value"'),
                             (b'{"op":"set","key":"a","value":null}', "delete"), (b'{"op":"get","key":"\xff"}', "UTF-8"),
                             (b'{"op":"cas","key":"a","new":1}', '"old"'), (b"[" * 60000, "deeper"),
-                            (b'{"op":"set","key":"a","value":1e999}', "isn't JSON")):
+                            (b'{"op":"set","key":"a","value":1e999}', "not valid UTF-8 JSON")):
             link.socket.sendall(line + b"\n")
             self.assertIn(words, link.answer()["error"], line[:60])
         self.assertEqual(link.ask(op="set", key="a", value=1), {"ok": True, "value": 1})
@@ -240,7 +240,7 @@ class Server(unittest.TestCase):
             link.answer()
         link.close()
 
-    def test_without_a_quorum_nothing_is_promised(self):
+    def test_reads_and_writes_fail_without_quorum(self):
         server = self.start("--timeout", "0.5")
         link = Link(server.address)
         link.ask(op="set", key="a", value=1)
@@ -253,25 +253,25 @@ class Server(unittest.TestCase):
         self.assertEqual(link.ask(op="get", key="a")["value"], 3)
         link.close()
 
-    def test_a_reader_that_was_overtaken_begins_with_the_newest_checkpoint(self):
+    def test_lagging_server_loads_newest_checkpoint_after_trim(self):
         writer, sleeper = self.start("--checkpoint-every", 50), self.start("--checkpoint-every", 0)
         link = Link(writer.address)
         link.ask(op="set", key="a", value="old")
         self.assertEqual(kv(sleeper.address, "get", "a").stdout, "old\n")
         sleeper.process.send_signal(signal.SIGSTOP)
-        for number in range(300):  # more than the connections of one that doesn't read can hold
+        for number in range(300):  # more data than the stopped server's socket buffers hold
             link.ask(op="set", key="b", value="x" * 60000)
             link.ask(op="set", key="a", value=number)
             if number % 100 == 50:
-                self.cluster.run("snapshot", "take")  # an archive ends there, so that what is below can go
-        until(lambda: self.first_lsn() > 400, "a checkpoint in place of the log's beginning")
-        # Their connections end, so that it must ask again where it stood.
+                self.cluster.run("snapshot", "take")  # closes the archive so that it can be trimmed
+        until(lambda: self.first_lsn() > 400, "a checkpoint and a trim")
+        # Close the stopped server's connections, so that it must request its trimmed position again.
         for name in self.cluster.names:
             self.cluster.run("restart", name)
         sleeper.process.send_signal(signal.SIGCONT)
-        until(lambda: kv(sleeper.address, "get", "a").stdout == "299\n", "the overtaken one")
+        until(lambda: kv(sleeper.address, "get", "a").stdout == "299\n", "the lagging server to catch up")
         self.assertIn("starting from the newest checkpoint", sleeper.log.read_text())
-        # And one that is new needs nothing of what is gone.
+        # A new server does not need the trimmed records either.
         new = self.start()
         self.assertGreater(new.begins_at, 400)
         self.assertEqual(kv(new.address, "get", "a").stdout, "299\n")

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A member that is behind: who waits for it, and what it refuses to be read for."""
+"""Tests `wait caught-up` and `--max-lag` with a lagging member."""
 
 import pathlib
 import signal
@@ -11,7 +11,7 @@ from cluster import Cluster, main, until
 
 
 class CaughtUp(unittest.TestCase):
-    def test_one_record_too_few_is_too_few(self):
+    def test_member_one_record_behind_is_not_caught_up(self):
         with Cluster(3) as cluster:
             follower = next(name for name in cluster.names if name != cluster.wait_leader())
             cluster.signal(follower, signal.SIGSTOP)
@@ -24,7 +24,7 @@ class CaughtUp(unittest.TestCase):
 
 
 class MaxLag(unittest.TestCase):
-    def test_a_member_without_a_quorum_refuses(self):
+    def test_member_without_quorum_rejects_read(self):
         with Cluster(3) as cluster:
             cluster.run("append", "one")
             follower = next(name for name in cluster.names if name != cluster.wait_leader())
@@ -37,20 +37,20 @@ class MaxLag(unittest.TestCase):
                     cluster.signal(name, signal.SIGSTOP)
             try:
                 flags = (*local, "--max-lag", "200ms", "--timeout", "3s")
-                # What the reads above confirmed stands for 200 ms more.
+                # The reads above confirmed that the member is current, which remains valid for 200 ms.
                 done = until(lambda: (done := cluster.run("tail", *flags, check=False)).returncode == 4 and done,
-                             "a refusal")
-                self.assertIn("can't show that it is at most 200 ms behind", done.stderr)
+                             "a rejected read")
+                self.assertIn("cannot prove that it is at most 200 ms behind", done.stderr)
                 self.assertEqual(done.stdout, "")
                 cluster.run("get", "1", *flags, check=4)
-                self.assertEqual(cluster.run("tail", *local).stdout, "one\n")  # whatever it has
+                self.assertEqual(cluster.run("tail", *local).stdout, "one\n")  # without --max-lag, stale reads succeed
             finally:
                 for name in cluster.names:
                     cluster.signal(name, signal.SIGCONT)
             cluster.wait_leader()
             self.assertEqual(cluster.run("tail", *local, "--max-lag", "5s").stdout, "one\n")
 
-    def test_flags_that_contradict_each_other(self):
+    def test_invalid_flags_are_rejected(self):
         with Cluster(1) as cluster:
             self.assertIn("--local", cluster.run("tail", "--max-lag", "1s", check=2).stderr)
             cluster.run("tail", "-f", "--local", "--max-lag", "1s", check=2)

@@ -1,4 +1,4 @@
-"""What of the log stays: trims, the standing policy, cursors with holds; over restarts and leader changes."""
+"""Tests trims, the retention policy, and cursors with holds, across restarts and leader changes."""
 
 import fcntl
 import json
@@ -35,10 +35,10 @@ class Retention(unittest.TestCase):
         until(lambda: all(self.dump(name)["state_first_lsn"] == str(first) for name in self.cluster.names),
               f"first LSN {first} on each member")
 
-    def test_a_trim_and_its_readers(self):
+    def test_readers_start_at_first_record_after_trim(self):
         self.run_("append", stdin=numbers(1, 20))
-        self.assertEqual(self.run_("trim", "--yes", "--before", 11).stdout, "the first record is 11\n")
-        self.assertEqual(self.document("trim", "--yes", "--before", 5)["first_lsn"], 11)  # never back
+        self.assertEqual(self.run_("trim", "--yes", "--before", 11).stdout, "the first record is LSN 11\n")
+        self.assertEqual(self.document("trim", "--yes", "--before", 5)["first_lsn"], 11)  # never decreases
         self.first_everywhere(11)
         self.assertEqual(self.run_("tail", "-n", "all").stdout, numbers(11, 20))
         self.assertEqual(self.run_("tail", "-n", 15).stdout, numbers(11, 20))
@@ -54,7 +54,7 @@ class Retention(unittest.TestCase):
             self.run_("restart", name)
         self.run_("wait", "healthy")
         self.first_everywhere(11)
-        self.assertEqual(self.run_("trim", "--yes", "--before", 21).stdout, "the first record is 21\n")
+        self.assertEqual(self.run_("trim", "--yes", "--before", 21).stdout, "the first record is LSN 21\n")
         self.assertEqual(self.run_("tail", "-n", "all").stdout, "")
         self.assertEqual(self.run_("append", "x").stdout, "21\n")
         self.assertEqual(self.run_("tail", "-n", "all").stdout, "x\n")
@@ -63,7 +63,7 @@ class Retention(unittest.TestCase):
         policy = json.loads(self.cluster.run("retention", "set", "--age", "1y", "--bytes", "10GB", "-o", "json").stdout)
         self.assertEqual((policy["age_ms"], policy["bytes"]), (365 * 86_400_000, 10**10))
 
-    def test_holds_and_cursors(self):
+    def test_cursor_hold_limits_trim(self):
         self.run_("append", stdin=numbers(1, 20))
         self.assertEqual(self.document("cursor", "list")["cursors"], [])
         self.run_("cursor", "get", "audit", check=6)
@@ -107,9 +107,9 @@ class Retention(unittest.TestCase):
         self.assertEqual(done.stdout, numbers(10, 25))
         self.assertIn("warning", done.stderr)
 
-    def test_a_cursor_waits_for_who_reads(self):
-        """What was only written into a pipe, nobody has seen."""
-        self.run_("append", stdin=numbers(1, 1000))  # a pipe takes them all
+    def test_cursor_advances_only_after_pipe_is_read(self):
+        """Records that are still in the pipe buffer have not been consumed."""
+        self.run_("append", stdin=numbers(1, 1000))  # all of them fit in a pipe buffer
         tail = "raftctl tail --cursor slow --commit"
 
         def shell(line):
@@ -122,8 +122,8 @@ class Retention(unittest.TestCase):
         shell(f"{tail} | (sleep 0.5; cat >all)")
         self.assertEqual(self.run_("cursor", "get", "slow").stdout, "1001\n")
 
-    def test_a_reader_behind_its_cursor_reads_on(self):
-        """Its predecessor was killed, and the last that this said of the cursor came late."""
+    def test_reader_continues_when_cursor_moves_ahead(self):
+        """Simulates a killed predecessor whose last cursor update arrives late."""
         self.run_("cursor", "set", "audit", 1, "--hold")
         self.run_("append", stdin=numbers(1, 1000))
         leader = self.cluster.wait_leader()
@@ -138,14 +138,14 @@ class Retention(unittest.TestCase):
             self.run_("trim", "--yes", "--before", 1900)
             before = int(self.dump(leader)["state_applied"])
             first = reader.stdout.read(len(numbers(1, 1000)))
-            until(lambda: int(self.dump(leader)["state_applied"]) > before, "what the reader says of its cursor")
+            until(lambda: int(self.dump(leader)["state_applied"]) > before, "the reader's cursor update")
             self.assertEqual((first + reader.stdout.read(1 << 16)).decode(), numbers(1, 2000))
-            until(lambda: self.run_("cursor", "get", "audit").stdout == "2001\n", "the cursor behind all")
+            until(lambda: self.run_("cursor", "get", "audit").stdout == "2001\n", "the cursor to reach the end")
             reader.send_signal(signal.SIGINT)
             self.assertEqual((reader.wait(), reader.stderr.read()), (-signal.SIGINT, b""))
 
-    def test_a_trim_of_what_is_in_the_pipe_ends_no_reader(self):
-        """Its cursor holds nothing, and what it says of it next was trimmed."""
+    def test_trimming_buffered_records_does_not_stop_reader(self):
+        """The cursor has no hold, so the reader's next cursor update refers to a trimmed LSN."""
         self.run_("append", stdin=numbers(1, 2000))
         self.run_("cursor", "set", "plain", 1)
         with subprocess.Popen(["raftctl", "tail", "-f", "--cursor", "plain", "--commit"], cwd=self.cluster.dir,
@@ -156,11 +156,11 @@ class Retention(unittest.TestCase):
             while len(got) < len(numbers(1, 2000)):
                 got += reader.stdout.read(1 << 16)
             self.assertEqual(got.decode(), numbers(1, 2000))
-            until(lambda: self.run_("cursor", "get", "plain").stdout == "2001\n", "the cursor behind all")
+            until(lambda: self.run_("cursor", "get", "plain").stdout == "2001\n", "the cursor to reach the end")
             reader.send_signal(signal.SIGINT)
 
-    def test_a_trim_gives_room_back_at_once(self):
-        # Nothing is appended any more, as on a full disk, so no later snapshot would let the files go.
+    def test_trim_frees_disk_space_immediately(self):
+        # As on a full disk, no appends follow the trim, so no later snapshot would release the files.
         for part in range(3):
             self.run_("append", stdin=numbers(part * 1000 + 1, part * 1000 + 1000))
             self.run_("snapshot", "take")
@@ -170,10 +170,10 @@ class Retention(unittest.TestCase):
                     for name in self.cluster.names]
         self.assertEqual(archives(), [3, 3, 3])
         self.run_("trim", "--yes", "--before", 1500)
-        until(lambda: archives() == [2, 2, 2], "the first archive goes")
+        until(lambda: archives() == [2, 2, 2], "the removal of the first archive")
         self.assertEqual(self.run_("tail", "-n", "all").stdout, numbers(1500, 3000))
         self.run_("trim", "--yes", "--before", 3001)
-        until(lambda: archives() == [1, 1, 1], "all go but the one that the snapshot ends with")
+        until(lambda: archives() == [1, 1, 1], "the removal of all archives but the snapshot's last")
         for name in self.cluster.names:
             self.run_("restart", name)
         self.run_("wait", "healthy")
@@ -182,7 +182,7 @@ class Retention(unittest.TestCase):
         self.assertEqual(json.loads(self.run_("snapshot", "take", "-o", "json").stdout)["identical"], True)
         self.assertTrue(json.loads(self.run_("snapshot", "verify", "-o", "json").stdout)["good"])
 
-    def test_the_policy_trims_by_itself(self):
+    def test_policy_trims_automatically(self):
         shown = self.document("retention", "show")
         self.assertEqual([shown[name] for name in ("bytes", "age_ms", "records")], [None, None, None])
         self.run_("retention", "set", check=2)
@@ -193,11 +193,11 @@ class Retention(unittest.TestCase):
         self.first_everywhere(31)
         alarm = "retention_held cursor=slow"
         until(lambda: alarm in json.dumps(self.cluster.status()), "the alarm that names the cursor")
-        asked = self.run_("cursor", "delete", "slow", check=2)  # the policy would take at once what it keeps
+        asked = self.run_("cursor", "delete", "slow", check=2)  # deleting the hold would trim records immediately
         self.assertIn("LSN 31 to 40", asked.stderr)
         self.run_("cursor", "delete", "slow", "--yes")
         self.first_everywhere(41)
-        until(lambda: alarm not in json.dumps(self.cluster.status()), "the end of the alarm")
+        until(lambda: alarm not in json.dumps(self.cluster.status()), "the alarm to clear")
         self.run_("append", stdin=numbers(51, 55))
         self.first_everywhere(46)
         self.run_("retention", "set", "--yes", "--records", "off", "--age", "500ms")
@@ -205,7 +205,7 @@ class Retention(unittest.TestCase):
         self.run_("retention", "set", "--yes", "--age", "off")
         self.assertEqual(self.run_("append", "y").stdout, "56\n")
 
-    def test_trims_under_load_and_kills(self):
+    def test_members_agree_after_trims_under_load_and_kills(self):
         with Load(self.cluster, writer_type=PacedWriter) as load:
             load.progress(100)
             self.run_("retention", "set", "--yes", "--records", 50)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tails from files while appends go on, and what status says of a quiet cluster."""
+"""Tests tails that read from disk during appends or start in the future, and the commit LSN of an idle cluster."""
 
 import pathlib
 import re
@@ -12,7 +12,7 @@ from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until
 
 
 class Tail(unittest.TestCase):
-    def test_last_n_from_files_under_appends_are_n(self):
+    def test_last_n_from_disk_returns_exactly_n_during_appends(self):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:
                 cluster.configure(name, "log", buffer_bytes="1MiB", record_bytes_max="64KiB")
@@ -41,7 +41,7 @@ class Tail(unittest.TestCase):
                 return tail
 
             by_lsn, _ = follow("103"), follow("@2200-01-01T00:00Z")
-            self.assertIn("waiting for record 103", by_lsn.stderr.readline())
+            self.assertIn("waiting for LSN 103", by_lsn.stderr.readline())
             until(lambda: read_metric("tails") == 2, "both tails")
             cluster.run("append", "--batch", 1, stdin="early\n" * 100)
             self.assertEqual(read_metric("tail_bytes_total"), 0)
@@ -52,13 +52,13 @@ class Tail(unittest.TestCase):
             cluster.run("append", "a", "b", "wanted", "d")
             self.assertEqual(by_lsn.communicate(timeout=TIMEOUT)[0], "103\twanted\n")
 
-    def test_commit_is_equal_in_a_quiet_cluster(self):
+    def test_idle_members_report_same_commit_lsn(self):
         with Cluster(3) as cluster:
             cluster.run("append", "one", "two")
 
             def equal():
                 return {member["commit_lsn"] for member in cluster.status()["members"]} == {2}
-            until(equal, "all members know the commit")
+            until(equal, "the same commit LSN on all members")
             for _ in range(20):
                 self.assertTrue(equal())
 

@@ -1,5 +1,5 @@
-"""Tails by time: `tail --from @TIME` begins with the first record stamped then or later, --to ends with the last one
-stamped then or earlier, wherever the records lie: in memory, in the newest segment, in sealed ones, on any member."""
+"""Tests tailing by time. `--from @TIME` starts at the first record with that timestamp or later, and `--to @TIME` ends
+at the last record with that timestamp or earlier: in memory, in open and sealed segments, and on every member."""
 
 import bisect
 import datetime
@@ -24,7 +24,7 @@ class TailByTime(unittest.TestCase):
         for name in cls.cluster.names:  # so that the records fill several segments
             cls.cluster.configure(name, "log", segment_bytes="1MiB")
         cls.cluster.run("start")
-        # Small batches of one stamp, and large ones, each a command of its own so that stamps differ.
+        # The records of a batch share a timestamp. Each batch uses a separate command so that timestamps differ.
         for i in range(ROUNDS):
             cls.cluster.run("append", "-q", f"{i}a", f"{i}b", stdin="")
             cls.cluster.run("append", "-q", "--format", "raw", stdin="x" * RECORD_BYTES)
@@ -64,18 +64,18 @@ class TailByTime(unittest.TestCase):
                 found = self.tail("--to", self.at(ms), *more)
                 self.assertEqual(self.lsns(found), self.lsns(self.wanted_to(ms)), f"--to {ms} {more}")
 
-    def test_stamps_rise_and_records_of_a_batch_share_one(self):
+    def test_timestamps_are_monotonic_and_shared_within_batch(self):
         self.assertEqual(self.stamps, sorted(self.stamps))
         self.assertEqual(self.stamps[0], self.stamps[1])
         self.assertGreater(len(set(self.stamps)), ROUNDS)
 
     @long_tier
-    def test_1_from_memory(self):
+    def test_1_finds_times_in_memory(self):
         self.check_all()
         self.check_all("--local", "--node", "n2")
 
     @long_tier
-    def test_2_from_files(self):
+    def test_2_finds_times_on_disk(self):
         self.assertGreater(len(list((self.cluster.dir / "n1/data/wal").glob("*.wal"))), 2)
         self.cluster.run("stop")
         self.cluster.run("start")
@@ -83,7 +83,7 @@ class TailByTime(unittest.TestCase):
         for name in self.cluster.names:
             self.check_all("--local", "--node", name)
 
-    def test_both_ends_and_the_ends_of_the_log(self):
+    def test_time_ranges_are_inclusive_and_clamped_to_log(self):
         low, high = self.stamps[7], self.stamps[-9]
         wanted = [record["lsn"] for record in self.records if low <= record["timestamp_ms"] <= high]
         self.assertEqual(self.lsns(self.tail("--from", self.at(low), "--to", self.at(high))), wanted)
@@ -93,7 +93,7 @@ class TailByTime(unittest.TestCase):
         self.assertEqual(self.tail("--to", "-7d"), [])
         self.assertEqual(self.tail("--from", "@4000000000", "--count", "3"), [])
 
-    def test_forms_of_a_time(self):
+    def test_all_time_formats_are_equivalent(self):
         stamp = self.stamps[len(self.stamps) // 2] // 1000
         wanted = self.lsns(self.wanted_from(stamp * 1000))
         at = datetime.datetime.fromtimestamp(stamp, datetime.timezone.utc)
@@ -105,16 +105,15 @@ class TailByTime(unittest.TestCase):
                                check=True).stdout
         self.assertEqual([json.loads(line)["lsn"] for line in local.splitlines()], wanted)
 
-    def test_what_is_no_time(self):
-        for form, why in (("@2026-02-30", "no day"), ("@1732100000000", "milliseconds"), ("-2", "-2h"),
-                          ("@yesterday", "not a time"), ("2026-11-20", "not a position")):
+    def test_invalid_times_are_rejected(self):
+        for form, why in (("@2026-02-30", "invalid date"), ("@1732100000000", "milliseconds"), ("-2", "-2h"),
+                          ("@yesterday", "invalid time"), ("2026-11-20", "not a position")):
             done = self.cluster.run("tail", "--from", form, check=2)
             self.assertIn(why, done.stderr)
             self.assertIn("hint:", done.stderr)
         self.cluster.run("tail", "--from", "-1h", "--to", "-2h", check=2)
 
-    def test_following_from_a_time_to_come_waits_for_it(self):
-        """The first record at or after it is shown, those before it are not."""
+    def test_follow_from_future_time_skips_earlier_records(self):
         with Cluster(1) as one:
             one.run("append", "before")
             stamp = json.loads(one.run("tail", "-o", "jsonl").stdout)["timestamp_ms"]

@@ -14,16 +14,15 @@ from cluster import Cluster, TIMEOUT, main
 
 
 def address(cluster, key, name="n1"):
-    """The host and port of a member, out of cluster.toml."""
+    """Returns the host and port of a member from cluster.toml."""
     block = (cluster.dir / "cluster.toml").read_text().split(f'name = "{name}"')[1]
     host, port = block.split(f'{key} = "')[1].split('"')[0].split(":")
     return host, int(port)
 
 
 class MalformedInput(unittest.TestCase):
-    """Whatever is said to its ports, a member closes the connection and goes on."""
 
-    def say(self, where, data):
+    def send(self, where, data):
         with socket.create_connection(where, timeout=TIMEOUT) as connection:
             try:
                 connection.sendall(data)
@@ -34,11 +33,11 @@ class MalformedInput(unittest.TestCase):
                 pass
 
     def resident(self, process):
-        """KiB; a sanitizer's own share is there from the beginning."""
+        """Returns the resident memory of the process in KiB."""
         status = pathlib.Path(f"/proc/{process}/status").read_text()
         return next(int(line.split()[1]) for line in status.splitlines() if line.startswith("VmRSS"))
 
-    def test_garbage(self):
+    def test_garbage_closes_connection_and_member_survives(self):
         with Cluster(1) as cluster:
             before = cluster.pid("n1")
             at_first = self.resident(before)
@@ -47,13 +46,13 @@ class MalformedInput(unittest.TestCase):
                 for data in (b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", os.urandom(4096), b"\0" * 4096, b"\xff" * 64,
                              struct.pack("<IHHII", 0xFFFFFFFF, 32, 0, 1, 0) + b"x" * 1024,
                              struct.pack("<IHHII", 16, 1, 0, 0, 0), b""):
-                    self.say(where, data)
+                    self.send(where, data)
             self.assertEqual(cluster.run("append", "still here").stdout, "1\n")
             self.assertEqual(cluster.pid("n1"), before)
-            self.assertLess(self.resident(before) - at_first, 256 * 1024, "KiB; a claim of 4 GiB was given memory")
+            self.assertLess(self.resident(before) - at_first, 256 * 1024, "KiB; a 4 GiB frame was allocated")
 
-    def test_a_body_whose_count_lies(self):
-        """Frames and checksums are right, and the number of records isn't: refused, connection and log unharmed."""
+    def test_batch_with_wrong_record_count_is_rejected(self):
+        """The frames and checksums are valid. The member rejects each batch but keeps the connection open."""
         body = struct.pack("<II", 2, 3) + b"abcde"  # two records
         lies = {"one record": (1, body), "three": (3, body), "none": (0, b""), "4 billion": (0xFFFFFFFF, body),
                 "no room for the lengths": (2, b"abc"), "too long": (1, struct.pack("<I", 6) + b"abcde"),
@@ -70,7 +69,7 @@ class MalformedInput(unittest.TestCase):
             self.assertEqual(wire.append_done(member), [(90, wire.BAD_BATCH, 0)])
             member.sendall(wire.append(91, 2, body))
             self.assertEqual(wire.append_done(member), [(91, wire.COMMITTED, 1)])
-            # A body of another size than it says can't be told from the frame behind it.
+            # If the body size is wrong, the start of the next frame is unknown, so the member closes the connection.
             member.sendall(wire.append(92, 2, body, body_bytes=12))
             self.assertEqual(member.recv(1), b"")
             self.assertEqual(cluster.records("n1"), [(1, "ab"), (2, "cde")])

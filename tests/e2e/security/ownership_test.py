@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Root works in a folder of another user, who puts links in its way; and who owns what afterwards. Without this a
-service's user could make root write anywhere, or an administrator could lock them out of their own cluster."""
+"""Tests root running raftctl in a directory of another user, who may plant symbolic links. The service user must not be
+able to make root write elsewhere, and root must not lock the service user out of the cluster."""
 
 import contextlib
 import os
@@ -21,7 +21,7 @@ OWNER = "nobody"
 
 
 def as_owner(*arguments, cwd):
-    """raftctl, run by the folder's owner."""
+    """Runs raftctl as the owner of the directory."""
     entry = pwd.getpwnam(OWNER)
     return subprocess.run(["raftctl", *map(str, arguments)], cwd=cwd, env=ENVIRONMENT, user=entry.pw_uid,
                           group=entry.pw_gid, extra_groups=[], text=True, capture_output=True, timeout=TIMEOUT,
@@ -33,22 +33,22 @@ def access_of(path):
     return found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode)
 
 
-def all_in(folder):
+def contents_of(folder):
     return {str(path.relative_to(folder)): (access_of(path), path.read_bytes() if path.is_file() else b"")
             for path in folder.rglob("*")}
 
 
-class ForeignFolder(unittest.TestCase):
+class OtherUsersDirectory(unittest.TestCase):
     def setUp(self):
         if os.geteuid() != 0:
-            self.skipTest("NOT TESTED: root in the folder of somebody else (this isn't root)")
+            self.skipTest("NOT TESTED: root in another user's directory (requires root)")
         self.work = pathlib.Path(tempfile.mkdtemp(prefix="raftd-e2e-"))
         self.addCleanup(shutil.rmtree, self.work, ignore_errors=True)
         self.addCleanup(self.kill)
         self.work.chmod(0o755)
         self.dir = self.work / "demo"
         self.own = self.dir / "n1"
-        self.victim = self.work / "victim"  # only root may write there; that others may read it shows what is changed
+        self.victim = self.work / "victim"  # writable only by root; world-readable so that a chmod is detected
         self.victim.mkdir()
         self.victim.chmod(0o755)
         self.user = pwd.getpwnam(OWNER).pw_uid
@@ -69,8 +69,8 @@ class ForeignFolder(unittest.TestCase):
             with contextlib.suppress(OSError, ValueError):
                 os.kill(int(file.read_text()), signal.SIGKILL)
 
-    def lead_astray(self, name, *files):
-        """A link in place of `name`, to a folder of root's that has these files."""
+    def plant_symlink(self, name, *files):
+        """Replaces `name` with a symbolic link to root's directory, creates `files` there, and returns its contents."""
         for file in files:
             (self.victim / file).parent.mkdir(parents=True, exist_ok=True)
             (self.victim / file).write_text("root's")
@@ -80,38 +80,38 @@ class ForeignFolder(unittest.TestCase):
             path.rename(self.work / "aside")
         path.unlink(missing_ok=True)
         path.symlink_to(self.victim)
-        return all_in(self.victim)
+        return contents_of(self.victim)
 
-    def test_certificates_are_written_to_no_link(self):
+    def test_renew_does_not_follow_symlink(self):
         self.make("--tls")
-        before = self.lead_astray("tls", "member.pem", "member.key")
+        before = self.plant_symlink("tls", "member.pem", "member.key")
         self.run_("tls", "renew", "n1", check=9)
-        self.assertEqual(all_in(self.victim), before)
+        self.assertEqual(contents_of(self.victim), before)
 
-    def test_a_folder_that_its_owner_reaches_elsewhere(self):
-        # As a container's volume is, seen from the machine.
+    def test_works_when_owner_cannot_access_parent_directory(self):
+        # A container's volume looks like this from the host.
         self.make("--tls")
         self.work.chmod(0o700)
         self.run_("tls", "renew", "n1")
         self.run_("fsck")
         self.assertEqual({path for path in self.own.rglob("*") if path.lstat().st_uid != self.user}, set())
-        self.assertIn("can't reach", self.run_("start", check=False).stderr)
-        before = self.lead_astray("tls", "member.pem", "member.key")
+        self.assertIn("nobody cannot access", self.run_("start", check=False).stderr)
+        before = self.plant_symlink("tls", "member.pem", "member.key")
         self.run_("tls", "renew", "n1", check=9)
-        self.assertEqual(all_in(self.victim), before)
+        self.assertEqual(contents_of(self.victim), before)
 
-    def test_nothing_is_removed_behind_a_link(self):
+    def test_destroy_does_not_follow_symlink(self):
         self.make()
-        before = self.lead_astray("data", "wal/one", "snapshot/two", "identity.toml")
+        before = self.plant_symlink("data", "wal/one", "snapshot/two", "identity.toml")
         self.run_("destroy", "--yes", check=False)
-        self.assertEqual(all_in(self.victim), before)
+        self.assertEqual(contents_of(self.victim), before)
 
-    def test_no_setting_hands_over_another_cluster(self):
+    def test_settings_cannot_redirect_root_to_another_cluster(self):
         self.make()
         raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT + 10, cwd=self.work)
         other = self.work / "other"
         other.chmod(0o755)
-        before = all_in(other)
+        before = contents_of(other)
         settings, cluster = self.own / "raftd.toml", self.dir / "cluster.toml"
         for file, old, new in ((settings, 'data_dir = "data"', f'data_dir = "{other}/n1/data"'),
                                (cluster, 'data = "n1"', 'data = "../other/n1"')):
@@ -119,7 +119,7 @@ class ForeignFolder(unittest.TestCase):
             self.assertIn(old, text)
             file.write_text(text.replace(old, new))
             self.assertIn("belongs to another user", self.run_("destroy", "--yes", check=9).stderr)
-            self.assertEqual(all_in(other), before)
+            self.assertEqual(contents_of(other), before)
             file.write_text(text)
         raftctl("start", cwd=other)
         (self.own / "data").rename(self.work / "aside")
@@ -128,20 +128,20 @@ class ForeignFolder(unittest.TestCase):
         raftctl("status", "--check", cwd=other)
         raftctl("stop", "--kill", cwd=other)
 
-    def test_a_start_writes_to_no_link(self):
+    def test_start_does_not_follow_symlinks(self):
         self.make()
         secret = self.victim / "secret"
         secret.write_text("root's")
         for name, target in (("raftd.pid", secret), ("raftd.log", self.victim / "new")):
             (self.own / name).unlink(missing_ok=True)
             (self.own / name).symlink_to(target)
-            before = all_in(self.victim)
+            before = contents_of(self.victim)
             self.run_("start", "--wait", "none", check=False)
-            self.assertEqual(all_in(self.victim), before, name)
+            self.assertEqual(contents_of(self.victim), before, name)
             self.run_("stop", "--kill", check=False)
             (self.own / name).unlink(missing_ok=True)
 
-    def test_a_pipe_holds_no_command_up(self):
+    def test_fifo_does_not_block_commands(self):
         self.make()
         for name in ("raftd.pid", "raftd.log", "data/LOCK"):
             (self.own / name).unlink(missing_ok=True)
@@ -151,7 +151,7 @@ class ForeignFolder(unittest.TestCase):
             self.kill()
             (self.own / name).unlink(missing_ok=True)
 
-    def test_an_administrator_shuts_nobody_out(self):
+    def test_root_commands_preserve_ownership(self):
         self.make()
         file = self.dir / "cluster.toml"
         file.rename(self.dir / "real.toml")
@@ -174,7 +174,7 @@ class ForeignFolder(unittest.TestCase):
             done = as_owner(*command, cwd=self.dir)
             self.assertEqual(done.returncode, 7 if command == ["destroy", "--yes"] else 0, done.stderr)
 
-    def test_who_may_not_look_is_told_so(self):
+    def test_user_without_access_gets_permission_error(self):
         raftctl("init", "demo", "--nodes", 1, "--base-port", BASE_PORT, cwd=self.work)
         for path, mode in ((self.dir, 0o755), (self.own, 0o755), (self.dir / "cluster.toml", 0o644)):
             path.chmod(mode)
@@ -182,10 +182,10 @@ class ForeignFolder(unittest.TestCase):
         for command in (["stop"], ["start"], ["restart"], ["destroy", "--yes"]):
             done = as_owner(*command, cwd=self.dir)
             self.assertEqual(done.returncode, 9, done.stderr)
-            self.assertIn("Permission denied\nhint: run it as", done.stderr)
+            self.assertIn("Permission denied\nhint: run the command as", done.stderr)
         self.run_("status", "--check")
 
-    def test_who_signs_stays_root(self):
+    def test_ca_stays_owned_by_root(self):
         self.make()
         self.run_("tls", "init")
         authority = self.dir / "tls" / "authority"
@@ -193,8 +193,8 @@ class ForeignFolder(unittest.TestCase):
         self.assertEqual(roots, {authority, *authority.iterdir()})
         self.assertEqual(len(roots), 5)
         self.run_("tls", "renew")
-        self.assertIn("isn't readable", as_owner("tls", "renew", cwd=self.dir).stderr)
-        # Another cluster's authority in its place must not sign.
+        self.assertIn("is not readable", as_owner("tls", "renew", cwd=self.dir).stderr)
+        # A link to another cluster's certificate authority must not be used for signing.
         raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT, "--tls", cwd=self.work)
         authority.rename(self.dir / "aside")
         authority.symlink_to(self.work / "other" / "tls" / "authority")

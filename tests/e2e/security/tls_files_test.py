@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Certificates as the commands leave them: who gets which, who a handshake says they are for, and what an administrator
-does with them over the years. raftd's own TLS isn't used: Python's judges them."""
+"""Tests the certificates that raftctl issues, renews and replaces, and the identities that they carry. The handshakes
+use Python's ssl module as an independent check of raftd's TLS code."""
 
 import contextlib
 import fcntl
@@ -23,8 +23,8 @@ from cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 SHIM = BUILD / "libraftd_disk_shim.so"
 
 
-def shake_hands(first, second):
-    """In memory, until both know each other. An error is that of who refuses."""
+def run_handshake(first, second):
+    """Runs a TLS handshake in memory. Raises the error of the side that rejects its peer."""
     todo = [first, second]
     for _ in range(10):
         for end, other in ((first, second), (second, first)):
@@ -34,7 +34,7 @@ def shake_hands(first, second):
             other.received.write(end.sent.read())
         if not todo:
             return
-    raise AssertionError("the handshake doesn't end")
+    raise AssertionError("the handshake did not complete")
 
 
 class End:
@@ -43,14 +43,14 @@ class End:
         self.tls = context.wrap_bio(self.received, self.sent, server_side=is_server)
 
     def other(self):
-        """Who the other one is, by the one name in its certificate."""
+        """Returns the peer's identity from the only subject alternative name in its certificate."""
         (kind, uri), = self.tls.getpeercert()["subjectAltName"]
         assert kind == "URI", kind
         return uri.split("/", 3)[3]
 
 
 def meet(member, dials, kind, trusts):
-    """Who the member in a folder takes the other one for, and the other way round, by URI."""
+    """Connects `dials` to `member` (both directories) and returns the verified identities as (client, server)."""
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(member / "member.pem", member / "member.key")
     server.load_verify_locations(member / trusts)
@@ -60,7 +60,7 @@ def meet(member, dials, kind, trusts):
     client.load_cert_chain(dials / f"{kind}.pem", dials / f"{kind}.key")
     client.load_verify_locations(dials / "members-ca.pem")
     at_client, at_server = End(client, False), End(server, True)
-    shake_hands(at_client, at_server)
+    run_handshake(at_client, at_server)
     return at_server.other(), at_client.other()
 
 
@@ -84,13 +84,13 @@ class Certificates(unittest.TestCase):
         files = [path for path in self.dir.rglob("*") if path.is_file()]
         return {str(path.relative_to(self.dir)): path.read_bytes() for path in files}
 
-    def test_a_cluster_begins_with_them(self):
+    def test_init_with_tls_issues_certificates(self):
         self.make("--tls")
         self.assertEqual(meet(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem"),
                          ("client/admin/admin", "member/1"))
         self.assertEqual(meet(self.dir / "n1/tls", self.dir / "n3/tls", "member", "members-ca.pem"),
                          ("member/3", "member/1"))
-        with self.assertRaises(ssl.SSLError):  # no client passes for a member
+        with self.assertRaises(ssl.SSLError):  # a client cannot impersonate a member
             meet(self.dir / "n1/tls", self.dir / "tls", "client", "members-ca.pem")
         self.run_("config", "check")
         self.run_("fsck")
@@ -99,7 +99,7 @@ class Certificates(unittest.TestCase):
         self.run_("destroy", "--yes")
         self.assertFalse(self.dir.exists())
 
-    def test_a_cluster_gets_them_later(self):
+    def test_tls_init_enables_tls_and_is_idempotent(self):
         self.make()
         own = self.dir / "n2" / "raftd.toml"
         own.write_text(own.read_text() + "\n# mine\n")
@@ -110,33 +110,33 @@ class Certificates(unittest.TestCase):
         for name, text in before.items():
             wanted = text.replace(b"\n[tls]\n", b'\n[tls]\nfolder = "tls"\n') if name.endswith("raftd.toml") else text
             self.assertEqual(after[name], wanted, name)
-        self.assertIn("nothing is missing", self.run_("tls", "init").stderr)
+        self.assertIn("TLS is already set up", self.run_("tls", "init").stderr)
         self.assertEqual(self.files(), after)
 
-    def test_renewal(self):
+    def test_renew_replaces_certificates_and_keeps_keys(self):
         self.make("--tls")
         before = self.files()
         self.run_("tls", "renew", "n2", "--days", 20)
         changed = {name for name, text in self.files().items() if text != before[name]}
         renewed = {"n2/tls/member.pem", "n2/tls/gate.pem"}
-        self.assertEqual(changed, renewed, "the key stays, so that the pair fits at any moment")
+        self.assertEqual(changed, renewed, "the key must not change, so that it always matches the certificate")
         self.assertEqual({name for name, one in self.shown().items() if one["ends_soon"]}, renewed)
         self.assertIn("hint: raftctl tls renew", self.run_("tls", "show").stderr)
         self.run_("tls", "renew")
         self.assertFalse(any(one["ends_soon"] for one in self.shown().values()))
         self.assertEqual(self.files()["tls/authority/members-ca.pem"], before["tls/authority/members-ca.pem"])
 
-    def test_a_member_elsewhere(self):
+    def test_renew_into_serves_remote_member(self):
         self.make("--tls")
         shutil.move(self.dir / "n3", self.work / "n3")
         self.assertIn("--into DIR", self.run_("tls", "renew", "n3", check=6).stderr)
         self.run_("tls", "renew", "n3", "--into", "for-n3")
         self.assertEqual(meet(self.dir / "n1/tls", self.dir / "for-n3", "member", "members-ca.pem"),
                          ("member/3", "member/1"))
-        self.run_("destroy", "--yes")  # n3 goes on, and needs somebody who signs
+        self.run_("destroy", "--yes")  # n3 still exists and needs the certificate authority
         self.assertTrue((self.dir / "tls/authority/members-ca.key").exists())
 
-    def test_users(self):
+    def test_client_certificates_carry_name_and_permissions(self):
         self.make("--tls")
         self.run_("tls", "client", "ingest", "--rights", "append")
         self.run_("tls", "client", "alice", "--rights", "read+append", "--into", "../a")
@@ -151,7 +151,7 @@ class Certificates(unittest.TestCase):
         self.run_("destroy", "--yes")
         self.assertFalse(self.dir.exists())
 
-    def test_a_stolen_key_of_a_client(self):
+    def test_replacing_client_ca_invalidates_stolen_key(self):
         self.make("--tls")
         shutil.copytree(self.dir / "tls", self.work / "stolen")
         for file in self.dir.glob("tls/authority/clients-ca.*"):
@@ -163,8 +163,8 @@ class Certificates(unittest.TestCase):
         self.assertEqual(meet(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem")[0],
                          "client/admin/admin")
 
-    def test_a_member_that_takes_the_place_of_another(self):
-        """Until it has caught up, its id isn't the one in cluster.toml."""
+    def test_renew_uses_id_from_data_directory(self):
+        """Until a replacement member has caught up, its ID differs from the one in cluster.toml."""
         self.make("--tls")
         file = self.dir / "cluster.toml"
         file.write_text(file.read_text().replace("id = 1\n", "id = 4\n"))
@@ -172,7 +172,7 @@ class Certificates(unittest.TestCase):
         who, _ = meet(self.dir / "n2/tls", self.dir / "n1/tls", "member", "members-ca.pem")
         self.assertEqual(who, "member/1")
 
-    def test_a_renewal_that_waited_signs_by_the_new_authority(self):
+    def test_renew_reads_ca_after_acquiring_lock(self):
         self.make("--tls")
         shutil.copytree(self.dir, self.work / "copy")
         for file in (self.work / "copy/tls/authority").glob("clients-ca.*"):
@@ -183,7 +183,7 @@ class Certificates(unittest.TestCase):
         with subprocess.Popen(["raftctl", "tls", "renew"], cwd=self.dir, env=ENVIRONMENT,
                               stderr=subprocess.DEVNULL) as renewal:
             files = pathlib.Path(f"/proc/{renewal.pid}/fd")
-            until(lambda: any(os.path.realpath(file) == str(self.dir) for file in files.iterdir()), "it waits")
+            until(lambda: any(os.path.realpath(file) == str(self.dir) for file in files.iterdir()), "the lock wait")
             for file in (self.work / "copy/tls/authority").iterdir():
                 shutil.copy(file, self.dir / "tls/authority")
             os.close(folder)
@@ -191,17 +191,17 @@ class Certificates(unittest.TestCase):
         self.assertEqual((self.dir / "n1/tls/clients-ca.pem").read_bytes(),
                          (self.work / "copy/tls/authority/clients-ca.pem").read_bytes())
 
-    def test_a_new_authority_of_members_needs_a_restart_also_after_an_interruption(self):
+    def test_new_member_ca_requires_restart_even_after_interruption(self):
         self.make("--tls")
         old = (self.dir / "n2/tls/members-ca.pem").read_bytes()
         for file in (self.dir / "tls/authority").glob("members-ca.*"):
             file.unlink()
         restart = [json.loads(self.run_("tls", "init", "-o", "json").stdout)["restart_all"]]
-        (self.dir / "n2/tls/members-ca.pem").write_bytes(old)  # as if the call had ended before n2
+        (self.dir / "n2/tls/members-ca.pem").write_bytes(old)  # simulates an interruption before n2 was updated
         restart += [json.loads(self.run_("tls", "init", "-o", "json").stdout)["restart_all"] for _ in range(2)]
         self.assertEqual(restart, [True, True, False])
 
-    def test_a_clock_that_is_behind_signs_nothing(self):
+    def test_refuses_to_sign_when_clock_is_behind(self):
         self.make("--tls")
         before = self.files()
         (self.work / "clock").write_bytes(struct.pack("=q", -400 * 86_400 * 1_000_000_000))
@@ -211,7 +211,7 @@ class Certificates(unittest.TestCase):
                 self.assertIn("clock is behind", self.run_("tls", command, check=1).stderr)
         self.assertEqual(self.files(), before)
 
-    def test_where_nothing_signs(self):
+    def test_commands_fail_without_ca(self):
         self.make()
         for command in (["renew"], ["client", "x", "--rights", "read"], ["show"]):
             self.assertIn("hint: raftctl tls init", self.run_("tls", *command, check=6).stderr)
@@ -223,29 +223,30 @@ class Certificates(unittest.TestCase):
             self.assertIn("signed on another machine", self.run_(*command, check=7).stderr, command)
         self.assertEqual(self.files(), before)
 
-    def test_the_doctor_looks_at_them(self):
+    def test_doctor_reports_expiry_and_readable_keys(self):
         raftctl("init", "demo", "--nodes", 1, "--tls", cwd=self.work)
         self.assertRegex(self.run_("doctor", check=False).stdout, "(?m)^good +tls: 5 certificates")
         self.run_("tls", "renew", "n1", "--days", 3)
         (self.dir / "n1/tls/member.key").chmod(0o644)
         said = self.run_("doctor", check=False).stdout
         self.assertRegex(said, "(?m)^warning +tls: .*/n1/tls/member.pem expires on .*: raftctl tls renew")
-        self.assertRegex(said, "(?m)^warning +tls: others may read the key of .*/n1/tls/member.pem: chmod 600 ")
+        self.assertRegex(said, "(?m)^warning +tls: the key of .*/n1/tls/member.pem is readable by other users: "
+                               "chmod 600 ")
 
 
 class Reloading(unittest.TestCase):
-    def test_settings_with_an_error_do_not_hold_up_a_new_certificate(self):
+    def test_invalid_settings_do_not_block_certificate_reload(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             log = cluster.dir / "n1" / "raftd.log"
             cluster.run("tls", "renew", "n1")
             cluster.configure("n1", "limits", tails_max=0)
             seen = len(log.read_text())
             cluster.signal("n1", signal.SIGHUP)
-            until(lambda: "taken=certificate" in log.read_text()[seen:], "the certificate is taken")
+            until(lambda: "taken=certificate" in log.read_text()[seen:], "the certificate reload")
 
 
 class Joining(unittest.TestCase):
-    def test_a_new_member_brings_its_own(self):
+    def test_new_member_gets_certificate(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             cluster.names.append("n2")
             cluster.run("member", "add", "n2", "--local")

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""A cluster with TLS: everything works as without it, each client may do what its certificate says, and no one else
-gets in or learns anything."""
+"""Tests a cluster with TLS: normal operation, the permissions in client certificates, and the rejection of
+unauthenticated clients."""
 
 import json
 import pathlib
@@ -16,7 +16,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from cluster import BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl, run_foreground, until, verify
 
 
-class Secured(unittest.TestCase):
+class TlsCluster(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.cluster = Cluster(3, flags=["--tls"]).__enter__()
@@ -36,7 +36,7 @@ class Secured(unittest.TestCase):
         return lambda *words, **options: raftctl("--credentials", folder, "--endpoint", self.endpoints(), *words,
                                                  cwd=self.cluster.work, **options)
 
-    def test_1_leaders_die_and_nothing_is_lost(self):
+    def test_1_leader_failure_loses_no_records(self):
         with Load(self.cluster, writer_type=PacedWriter) as load:
             load.progress()
             dead = self.cluster.wait_leader()
@@ -53,57 +53,57 @@ class Secured(unittest.TestCase):
         self.assertEqual(self.cluster.records("n4"), self.cluster.records("n1"))
         self.cluster.run("member", "remove", "n4")
 
-    def test_3_a_machine_with_a_wrong_clock_joins_once_that_is_right(self):
+    def test_3_member_joins_after_clock_is_corrected(self):
         shim, clock = BUILD / "libraftd_disk_shim.so", self.cluster.work / "clock"
         clock.write_bytes(struct.pack("<q", 3 * 86400 * 10**9))
         with unittest.mock.patch.dict(ENVIRONMENT, {"LD_PRELOAD": str(shim), "RAFTD_SHIM_CLOCK": str(clock)}):
-            said = self.cluster.run("member", "add", "n5", "--local", check=3).stderr
-        self.assertIn("certificate is not yet valid; the members were not changed", said)
-        self.assertIn("raftctl tls renew", said)
+            output = self.cluster.run("member", "add", "n5", "--local", check=3).stderr
+        self.assertIn("certificate is not yet valid; the membership was not changed", output)
+        self.assertIn("raftctl tls renew", output)
         clock.write_bytes(bytes(8))
         self.cluster.run("tls", "renew", "n5")
         self.cluster.signal("n5", signal.SIGHUP)
         self.cluster.run("member", "add", "n5", "--local")
         self.cluster.run("member", "remove", "n5")
 
-    def test_each_client_may_do_what_its_certificate_says(self):
+    def test_certificate_determines_permissions(self):
         reader, writer = self.client("reader", "read"), self.client("writer", "append")
         self.assertTrue(int(writer("append", "by writer").stdout) > 0)
         self.assertIn("by writer", reader("tail").stdout)
-        self.assertIn("append", reader("append", "x", check=9).stderr)
-        self.assertIn("read", writer("tail", check=9).stderr)
-        self.assertIn("admin", reader("transfer-leader", check=9).stderr)
+        self.assertIn("the append permission", reader("append", "x", check=9).stderr)
+        self.assertIn("the read permission", writer("tail", check=9).stderr)
+        self.assertIn("the admin permission", reader("transfer-leader", check=9).stderr)
         reader("status")
         self.assertNotIn("\nx\n", reader("tail", "-n", "all").stdout)
 
-    def test_without_a_certificate_nobody_gets_in(self):
+    def test_unauthenticated_clients_are_denied(self):
         for words in (["append", "x"], ["tail"], ["status"]):
             done = raftctl("--endpoint", self.endpoints(), *words, cwd="/", check=9)
             self.assertIn("certificate", done.stderr, words)
             self.assertIn("--credentials", done.stderr, words)
 
-    def test_each_command_says_that_it_was_denied(self):
+    def test_each_command_reports_access_denied(self):
         reader, writer = self.client("reader", "read"), self.client("writer", "append")
         for client, words in ((writer, ["member", "list"]), (writer, ["events"]), (writer, ["verify"]),
                               (writer, ["snapshot", "list"]), (reader, ["debug", "dump", "n1"]),
                               (reader, ["member", "remove", "n1", "--yes"]), (reader, ["verify", "--deep"]),
                               (reader, ["bench", "append", "--duration", "1s"])):
             done = client(*words, "--timeout", "1h", check=9)
-            self.assertIn("needs the right", done.stderr, words)
+            self.assertRegex(done.stderr, r"lacks the \w+ permission", words)
         add = ("--credentials", self.cluster.work / "reader", "member", "add", "n9", "--local")
-        self.assertIn("needs the right", self.cluster.run(*add, check=9).stderr)
-        self.assertFalse((self.cluster.dir / "n9").exists())  # nothing is made before
+        self.assertIn("lacks the admin permission", self.cluster.run(*add, check=9).stderr)
+        self.assertFalse((self.cluster.dir / "n9").exists())  # the permission check comes first
         for words in (["events"], ["member", "list"]):
             done = raftctl("--endpoint", self.endpoints(), *words, cwd="/", check=9)
             self.assertIn("--credentials", done.stderr, words)
 
-    def test_a_renewal_that_was_cut_off_is_finished(self):
+    def test_an_interrupted_renewal_is_repaired_by_tls_init(self):
         key = self.cluster.dir / "tls/client.key"
         before = key.read_bytes()
         try:
             key.write_bytes((self.cluster.dir / "n1/tls/member.key").read_bytes())
             self.assertIn("raftctl tls init", self.cluster.run("status", check=2).stderr)
-            self.assertIn("another certificate", self.cluster.run("tls", "show").stdout)
+            self.assertIn("the key does not match the certificate", self.cluster.run("tls", "show").stdout)
             self.assertIn("warning", self.cluster.run("stop", "n3").stderr)
             self.cluster.run("tls", "init")
             self.cluster.run("start", "n3")
@@ -111,23 +111,23 @@ class Secured(unittest.TestCase):
             if self.cluster.run("status", check=False).returncode == 2:
                 key.write_bytes(before)
 
-    def test_a_bug_report_has_no_key(self):
+    def test_a_debug_bundle_contains_no_private_key(self):
         self.cluster.run("debug", "bundle", "report.tar")
         report = (self.cluster.dir / "report.tar").read_bytes()
-        self.assertIn(b"leads term", report)
+        self.assertRegex(report, rb"leader n\d \(term ")
         self.assertNotIn(b"PRIVATE KEY", report)
 
-    def test_nothing_is_said_in_the_clear(self):
+    def test_plaintext_connection_reveals_no_cluster_name(self):
         host, port = self.endpoints().split(",")[0].split(":")
         with socket.create_connection((host, int(port))) as stranger:
             stranger.sendall(b"GET / HTTP/1.1\r\n\r\n")
-            said = b""
+            output = b""
             while part := stranger.recv(4096):
-                said += part
-        self.assertNotIn(b"demo", said)
-        self.assertLess(len(said), 300)
+                output += part
+        self.assertNotIn(b"demo", output)
+        self.assertLess(len(output), 300)
 
-    def test_new_certificates_are_taken_over_by_members_that_run(self):
+    def test_new_certificates_are_loaded_without_restart(self):
         def serial():
             return json.loads(self.cluster.run("tls", "show", "-o", "json").stdout)
         before, boots = serial(), self.cluster.pid("n2")
@@ -140,23 +140,23 @@ class Secured(unittest.TestCase):
             self.cluster.signal(name, signal.SIGHUP)
         until(lambda: len(taken()) > seen, "a line about the reload")
         self.cluster.signal("n2", signal.SIGHUP)
-        until(lambda: len(taken()) > seen + 1, "another one")
+        until(lambda: len(taken()) > seen + 1, "a second reload")
         self.assertEqual(taken()[seen:], ["certificate", "none"])
         self.cluster.run("append", "renewed")
         self.assertEqual(self.cluster.pid("n2"), boots)
 
-    def test_another_members_certificate_is_not_taken(self):
+    def test_another_members_certificate_is_rejected(self):
         mine, other = (self.cluster.dir / name / "tls" for name in ("n1", "n2"))
         log = self.cluster.dir / "n1" / "raftd.log"
-        whose = "the certificate is that of the member with id 2, and this is n1 with id 1"
+        whose = "the certificate belongs to the member with id 2, but this member is n1 with id 1"
         kept = {name: (mine / name).read_bytes() for name in ("member.pem", "member.key")}
         try:
             for name in kept:
                 (mine / name).write_bytes((other / name).read_bytes())
             self.cluster.signal("n1", signal.SIGHUP)
-            until(lambda: "reload_failed" in log.read_text(), "a refusal")
+            until(lambda: "reload_failed" in log.read_text(), "the failed reload")
             self.assertIn(whose, log.read_text())
-            # The old one is still shown: n1 is there for who comes now.
+            # n1 still presents its old certificate, so new connections succeed.
             until(lambda: self.cluster.status().get("state") == "healthy", "all members up")
             self.cluster.run("stop", "n1")
             self.assertIn(whose, run_foreground(self.cluster, "n1")[1])
@@ -165,8 +165,8 @@ class Secured(unittest.TestCase):
                 (mine / name).write_bytes(content)
             self.cluster.run("start", "n1")
 
-    def test_files_that_cant_be_loaded_are_an_alarm_until_they_can(self):
-        """Else the old certificate goes on until it ends, and only the log knew. The gate's is here, too."""
+    def test_failed_reload_raises_alarm_until_fixed(self):
+        """Otherwise the old certificate would expire with only a log line as a warning. Includes the gateway's."""
         def alarms():
             self.cluster.signal("n1", signal.SIGHUP)
             members = self.cluster.status().get("members", [])
@@ -177,14 +177,14 @@ class Secured(unittest.TestCase):
             try:
                 (folder / name).write_bytes((self.cluster.dir / "n2/tls/member.key").read_bytes())
                 until(lambda: any(one.startswith("reload_failed ") for one in alarms()), f"the alarm about {name}")
-                said = self.cluster.run("why")
-                self.assertRegex(said.stdout, rf"reload_failed: n1 .*{name}")
-                self.assertIn("kill -HUP $(cat n1/raftd.pid)", said.stderr)
+                output = self.cluster.run("why")
+                self.assertRegex(output.stdout, rf"reload_failed: n1 .*{name}")
+                self.assertIn("kill -HUP $(cat n1/raftd.pid)", output.stderr)
             finally:
                 (folder / name).write_bytes(kept)
-            until(lambda: not alarms(), "its end")
+            until(lambda: not alarms(), "the alarm to clear")
 
-    def test_a_member_says_when_its_certificate_ends_soon(self):
+    def test_an_expiring_member_certificate_raises_alarm(self):
         def alarms():
             members = self.cluster.status().get("members", [])
             return next(one["alarms"] for one in members if one["name"] == "n2")
@@ -193,8 +193,8 @@ class Secured(unittest.TestCase):
             self.cluster.signal("n2", signal.SIGHUP)
             until(lambda: ("certificate_ends_soon" in alarms()) == raised, f"the alarm: {raised}")
 
-    def test_a_client_whose_certificate_ends_soon_is_named(self):
-        """Who runs it may be elsewhere, and it fails from one second to the next."""
+    def test_an_expiring_client_certificate_raises_alarm(self):
+        """The client's operator may never see a warning, and the client fails abruptly at expiry."""
         def alarms():
             return {alarm for one in self.cluster.status().get("members", []) for alarm in one["alarms"]}
         named = "client_certificate_ends client=ingest"
