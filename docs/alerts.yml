@@ -1,4 +1,4 @@
-# Alerts for Prometheus, over the metrics of raftgate or `raftctl debug metrics`. Each names the command that helps.
+# Prometheus alerting rules for the metrics from raftgate or `raftctl debug metrics`.
 groups:
   - name: raftd
     rules:
@@ -7,66 +7,66 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.cluster }} has no leader, so appends wait"
-          description: "raftctl why"
+          summary: "{{ $labels.cluster }} has no leader and cannot commit appends"
+          description: "Run `raftctl why` to find out why no leader is elected."
       - alert: RaftdNobodyAnswers
         expr: max by (cluster) (raftd_up) == 0
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "no member of {{ $labels.cluster }} answers"
-          description: "raftctl why"
+          summary: "No member of {{ $labels.cluster }} is responding"
+          description: "Run `raftctl why` to diagnose the cluster."
       - alert: RaftdNoMetrics
         expr: absent(raftd_up)
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "nobody says how any cluster is"
-          description: "raftctl start runs raftgate again"
+          summary: "No raftd metrics are being collected"
+          description: "Check the gateway or cron job that exports the metrics. `raftctl start` restarts a gateway."
       - alert: RaftdMemberMissing
         expr: raftd_up == 0 or raftd_connected == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.member }} of {{ $labels.cluster }} is missing; one more may be one too many"
-          description: "raftctl why"
+          summary: "{{ $labels.member }} of {{ $labels.cluster }} is down or disconnected"
+          description: "Another failure could cause quorum loss. Run `raftctl why` to diagnose the member."
       - alert: RaftdGatewayDown
         expr: raftd_gateway_up == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "the HTTP gateway of {{ $labels.member }} of {{ $labels.cluster }} is down"
-          description: "raftctl start {{ $labels.member }}, on its machine"
+          summary: "The HTTP gateway of {{ $labels.member }} of {{ $labels.cluster }} is down"
+          description: "Run `raftctl start {{ $labels.member }}` on the member's machine."
       - alert: RaftdAlarm
         expr: raftd_alarm > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.member }} of {{ $labels.cluster }} reports {{ $labels.name }}"
-          description: "raftctl why"
+          summary: "{{ $labels.member }} of {{ $labels.cluster }} has the alarm {{ $labels.name }}"
+          description: "Run `raftctl why` for an explanation and a suggested fix."
       - alert: RaftdMemberBehind
         expr: raftd_lag_records > 100000
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} of {{ $labels.cluster }} is {{ $value }} records behind"
-          description: "raftctl wait caught-up {{ $labels.member }}"
+          description: "Run `raftctl wait caught-up {{ $labels.member }}` to wait until the member has caught up."
       - alert: RaftdSlowDisk
-        expr: raftd_sync_p99_seconds > 0.1  # for an election_timeout of 1 s
+        expr: raftd_sync_p99_seconds > 0.1  # assumes an election_timeout of 1 s
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the disk of {{ $labels.member }} of {{ $labels.cluster }} takes {{ $value }} s for a sync"
-          description: "raftctl doctor, on its machine"
+          summary: "The p99 disk sync latency of {{ $labels.member }} of {{ $labels.cluster }} is {{ $value }} s"
+          description: "Run `raftctl doctor` on the member's machine to measure the disk."
       - alert: RaftdRestarts
         expr: increase(raftd_starts_total[1h]) > 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} of {{ $labels.cluster }} keeps restarting"
-          description: "raftctl logs {{ $labels.member }}"
+          description: "Run `raftctl logs {{ $labels.member }}` to find out why the member exits."
       - alert: RaftdUnitFailed
-        expr: node_systemd_unit_state{name=~"raft(d|gate).*", state="failed"} == 1  # of node_exporter
+        expr: node_systemd_unit_state{name=~"raft(d|gate).*", state="failed"} == 1  # from node_exporter
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} failed on {{ $labels.instance }}"
-          description: "systemctl status {{ $labels.name }}, on its machine"
+          description: "Run `systemctl status {{ $labels.name }}` on that machine."

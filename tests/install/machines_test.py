@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Runs each command block of docs/three-machines.md on its host, from empty hosts to a cluster of five members.
+The test also runs the blocks of docs/running.md that are marked `on=`, which use the same hosts.
 
 Each host has its own network namespace, file system and processes. stand_ins.py replaces the programs that the hosts
 cannot run. The test also checks that the firewall allows exactly the documented ports.
@@ -25,7 +26,7 @@ TREE = pathlib.Path(sys.argv[1]).resolve()
 sys.path.insert(0, str(TREE / "tests" / "e2e" / "lib"))
 import namespaces  # noqa: E402
 
-PAGE = (TREE / "docs" / "three-machines.md").read_text(encoding="utf-8")
+PAGES = "".join((TREE / "docs" / name).read_text(encoding="utf-8") for name in ("three-machines.md", "running.md"))
 HOME = "/var/lib/raftd/demo"
 PORTS = 65536
 AT_ONCE = 512  # The number of ports that are probed concurrently.
@@ -33,7 +34,7 @@ AT_ONCE = 512  # The number of ports that are probed concurrently.
 
 def blocks_of(heading):
     """Returns (host, commands) for each command block in a section."""
-    text = re.search(rf"^## {heading}\n(.*?)(?=^## |\Z)", PAGE, re.M | re.S).group(1)
+    text = re.search(rf"^##+ {heading}\n(.*?)(?=^##+ |\Z)", PAGES, re.M | re.S).group(1)
     return re.findall(r"^```sh on=(\w+)\n(.*?)^```", text, re.M | re.S)
 
 
@@ -78,7 +79,7 @@ class Machines:
         for name in names:
             self.all[name] = Machine(self.hosts, name).__enter__()
             self.all[name].run("cp", *self.packages, "/root")
-        self.follow("What you need", names)
+        self.follow("Prerequisites", names)
         self.follow("Firewall", names)
 
     def follow(self, heading, each=(), **put):
@@ -181,10 +182,10 @@ def check_backup(machines):
 
 def follow_page(machines, hosts):
     machines.add("n1", "n2", "n3")
-    machines.follow("The first machine")
+    machines.follow("Create the cluster")
     machines.raftctl("n1", "append", "first")
-    machines.follow("Each further machine", ["n1", "n2"])
-    machines.follow("Each further machine", ["n1", "n2", "n3"], n2="n3")
+    machines.follow("Add a machine", ["n1", "n2"])
+    machines.follow("Add a machine", ["n1", "n2", "n3"], n2="n3")
     # The operator stores the CA keys offline.
     keys = pathlib.Path(f"/proc/{machines.all['n1'].manager}/root/root/authority.tar").read_bytes()
     check_firewall(hosts)
@@ -194,7 +195,7 @@ def follow_page(machines, hosts):
     for name in ("n1", "n2", "n3"):
         machines.follow("Monitoring", n1=name)
         check_metrics(machines, name)
-    machines.follow("Backups")
+    machines.follow("Schedule nightly backups")
     check_backup(machines)
 
     appending = Appending(machines, "n3")
@@ -202,29 +203,29 @@ def follow_page(machines, hosts):
     files = "sha256sum", f"{HOME}/n2/tls/member.pem", f"{HOME}/n2/tls/member.key", f"{HOME}/tls/client.pem"
     files += (f"{HOME}/n2/tls/gate.pem",)
     before = machines.all["n2"].run(*files).stdout.split()
-    machines.follow("New certificates, each year")
-    machines.follow("New certificates, each year", n2="n3")
+    machines.follow("Renew certificates on several machines")
+    machines.follow("Renew certificates on several machines", n2="n3")
     after = machines.all["n2"].run(*files).stdout.split()
     assert all(old != new for old, new in zip(before[::2], after[::2])), after
     until(lambda: re.search(r" reloaded .*certificate", machines.all["n3"].run("cat", f"{HOME}/n3/raftd.log").stdout),
           "n3 has loaded its new certificate")
-    machines.follow("Upgrade", ["n1", "n2", "n3"])
+    machines.follow("Upgrade the members", ["n1", "n2", "n3"])
     appending.check()
     machines.destroy("n1")
     appending.check()
     machines.add("n1")
     pathlib.Path(f"/proc/{machines.all['n2'].manager}/root/root/authority.tar").write_bytes(keys)
-    machines.follow("A machine burnt down")
+    machines.follow("Replace a failed machine")
     machines.add("n4", "n5")
-    machines.follow("Grow to five", ["n1", "n2", "n3", "n4", "n5"])
-    machines.follow("Each further machine", ["n1", "n2", "n3", "n4"], n1="n2", n2="n4")
-    machines.follow("Each further machine", ["n1", "n2", "n3", "n4", "n5"], n1="n2", n2="n5")
+    machines.follow("Grow to five members", ["n1", "n2", "n3", "n4", "n5"])
+    machines.follow("Add a machine", ["n1", "n2", "n3", "n4"], n1="n2", n2="n4")
+    machines.follow("Add a machine", ["n1", "n2", "n3", "n4", "n5"], n1="n2", n2="n5")
     appending.finish()
     machines.raftctl("n5", "status", "--check")
     check_gateways(machines, "n5", 5)
     machines.raftctl("n5", "verify")
     assert machines.raftctl("n5", "tail", "-n", "all").startswith("first\n")
-    there = {heading for heading in re.findall("^## (.*)", PAGE, re.M) if blocks_of(heading)}
+    there = {heading for heading in re.findall("^##+ (.*)", PAGES, re.M) if blocks_of(heading)}
     assert machines.followed == there, machines.followed ^ there
 
 
