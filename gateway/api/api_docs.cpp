@@ -33,7 +33,7 @@ A gateway without a certificate listens only on loopback and does not authentica
 write unless you allow their origin. [Configuring the gateway](gateway.md) describes these settings, as well as quotas,
 upload timeouts and proxies.
 
-A gateway [with a certificate](running.md#use-it-over-http) serves HTTPS and can listen on any address. Callers must
+A gateway [with a certificate](running.md#http-access) serves HTTPS and can listen on any address. Callers must
 authenticate with a bearer token or a client certificate, each of which grants a set of permissions:
 
 ```
