@@ -1,5 +1,5 @@
-// Backups of members that run: whole and as new as was asked for, under load, over kills and newer snapshots,
-// and bounded in number and time. What is saved is what the cluster committed, and a restore begins with it.
+// Tests online backups: consistency under load, across kills and across newer snapshots, and the limits on
+// their number and duration. A backup must contain the committed state and must be restorable.
 #include <gtest/gtest.h>
 
 #include "daemon/clients/backup_requests.h"
@@ -11,8 +11,8 @@
 namespace raftd::sim {
 namespace {
 
-struct SaveTest : SimFixture, testing::Test {
-    SaveTest() : SimFixture(41, small_archives()) {}
+struct OnlineBackupTest : SimFixture, testing::Test {
+    OnlineBackupTest() : SimFixture(41, small_archives()) {}
     std::vector<std::unique_ptr<RawClient>> raw_clients;
 
     void SetUp() override { start_loaded(seconds(5)); }
@@ -22,7 +22,7 @@ struct SaveTest : SimFixture, testing::Test {
         raw_clients.back()->connect_to(Cluster::name_of(member));
         return *raw_clients.back();
     }
-    /// Nothing: the member was killed meanwhile.
+    /// Sends `request` and waits for the response. Returns std::nullopt if the member is killed first.
     std::optional<pb::Response> rpc(RawClient& raw_client, uint32_t member, const pb::Request& request) {
         const uint32_t stream = raw_client.send_request(request);
         run_until([&] { return raw_client.responses.control.contains(stream) || !cluster.is_up(member); });
@@ -40,10 +40,11 @@ struct SaveTest : SimFixture, testing::Test {
                 << response->error().message();
             run_for(milliseconds(50));
         }
-        ADD_FAILURE() << "no backup begins";
+        ADD_FAILURE() << "the member never started a backup";
         return std::nullopt;
     }
-    /// The backup as bytes; nothing: the member was killed meanwhile. `meanwhile` runs before each question.
+    /// Downloads the backup and returns the tar file, or std::nullopt if the member is killed first. Calls
+    /// `before_request` before each request.
     std::optional<std::string> fetch_backup(
         RawClient& raw_client, uint32_t member, const pb::BackupStarted& backup,
         const std::function<void()>& before_request = [] {}) {
@@ -63,7 +64,7 @@ struct SaveTest : SimFixture, testing::Test {
         EXPECT_TRUE(tar.tar.finish());
         return tar.bytes;
     }
-    /// What was saved is what the members committed, and a restore takes all of it over.
+    /// Verifies that the backup matches the committed state and that a restore preserves all of that state.
     void expect_valid_backup(const std::string& tar, uint32_t member, Index upto) {
         SimStorage storage;
         SimFiles files(storage);
@@ -107,9 +108,9 @@ struct SaveTest : SimFixture, testing::Test {
     }
 };
 
-// The number of the try once passed for that of a trim, after which there is no backup until the next
-// snapshot.
-TEST_F(SaveTest, ASnapshotOfASecondTryIsSavedAfterARestart) {
+// Regression test: the retry counter of a snapshot was mistaken for a trim counter, and a trim prevents
+// backups until the next snapshot.
+TEST_F(OnlineBackupTest, RetriedSnapshotCanBeBackedUpAfterRestart) {
     const uint32_t member = follower();
     writer->set_appending(false);
     run_until([&] { return writer->outstanding() == 0; });
@@ -136,8 +137,8 @@ TEST_F(SaveTest, ASnapshotOfASecondTryIsSavedAfterARestart) {
     EXPECT_EQ(Index{backup->index()}, snapshot_index);
 }
 
-// After a start the replicated state is beyond the end of that archive, where a snapshot is taken.
-TEST_F(SaveTest, ASnapshotThatAStopCutShortIsTakenAfterTheStart) {
+// After the restart, the replicated state is already past the archive boundary at which the snapshot is due.
+TEST_F(OnlineBackupTest, InterruptedSnapshotIsTakenAfterRestart) {
     const uint32_t member = follower();
     const Index before = cluster.node(member)->snapshot()->at.index;
     cluster.storage(member).fault_hook = [](uint64_t, const DiskCall& call) {
@@ -157,8 +158,9 @@ TEST_F(SaveTest, ASnapshotThatAStopCutShortIsTakenAfterTheStart) {
     run_until([&] { return cluster.node(member)->snapshot()->at.index == end; });
 }
 
-// The same, but the state of the snapshot before has rotted: what is in the store is whole, and enough.
-TEST_F(SaveTest, ADamagedSnapshotKeepsNobodyFromStarting) {
+// A stop interrupts a snapshot, and the state file of the previous snapshot is corrupt. The state store is
+// intact, which is enough to start.
+TEST_F(OnlineBackupTest, CorruptStateFileDoesNotPreventStartup) {
     const uint32_t member = follower();
     const Index before = cluster.node(member)->snapshot()->at.index;
     cluster.storage(member).fault_hook = [](uint64_t, const DiskCall& call) {
@@ -176,8 +178,8 @@ TEST_F(SaveTest, ADamagedSnapshotKeepsNobodyFromStarting) {
     run_until([&] { return cluster.is_up(member) && cluster.node(member)->snapshot()->at.index > before; });
 }
 
-// A backup to standard output isn't read back.
-TEST_F(SaveTest, DamagedFilesAreRepairedAndNotGivenAway) {
+// The member must detect the corruption, because the client cannot verify a backup that it writes to stdout.
+TEST_F(OnlineBackupTest, CorruptFilesAreRepairedAndNotServed) {
     const uint32_t member = follower();
     writer->set_appending(false);
     run_until([&] { return writer->outstanding() == 0; });
@@ -203,8 +205,8 @@ TEST_F(SaveTest, DamagedFilesAreRepairedAndNotGivenAway) {
     EXPECT_TRUE(fetch_backup(*raw_clients.back(), member, *backup));
 }
 
-// A repaired archive may have another size than the one that the client was told.
-TEST_F(SaveTest, ARepairMeanwhileEndsIt) {
+// The size of a repaired archive can differ from the size that was announced to the client.
+TEST_F(OnlineBackupTest, ConcurrentRepairAbortsBackup) {
     const uint32_t member = follower();
     writer->set_appending(false);
     run_until([&] { return writer->outstanding() == 0; });
@@ -227,8 +229,8 @@ TEST_F(SaveTest, ARepairMeanwhileEndsIt) {
     EXPECT_EQ(read_archive(first, *backup), Errc::not_found);
 }
 
-// The state of that archive's end was written late, and counts on what has gone since.
-TEST_F(SaveTest, ATrimBehindASnapshotThatComesLateCounts) {
+// The delayed snapshot's state refers to entries that were trimmed in the meantime.
+TEST_F(OnlineBackupTest, TrimDuringDelayedSnapshotPreventsBackup) {
     const uint32_t member = follower();
     const auto snapshot = [&] { return cluster.node(member)->snapshot(); };
     bool is_full = true;
@@ -262,7 +264,7 @@ TEST_F(SaveTest, ATrimBehindASnapshotThatComesLateCounts) {
     }
 }
 
-TEST_F(SaveTest, IsWholeUnderLoadAndOverKills) {
+TEST_F(OnlineBackupTest, IsConsistentUnderLoadAndKills) {
     uint32_t completed = 0, aborted = 0;
     for (uint32_t round = 0; round < 24; ++round) {
         const uint32_t member = round % cluster.count() + 1;
@@ -290,8 +292,8 @@ TEST_F(SaveTest, IsWholeUnderLoadAndOverKills) {
     EXPECT_EQ(aborted, 12u);
 }
 
-// The files stay while somebody reads them, whatever newer snapshots do; and go once nobody does.
-TEST_F(SaveTest, FilesStayForItAndGoBehindIt) {
+// Newer snapshots must not remove the files of a backup that is in progress.
+TEST_F(OnlineBackupTest, KeepsFilesUntilBackupEnds) {
     const uint32_t member = follower();
     RawClient& raw_client = connect_to(member);
     auto backup = begin_backup(raw_client, member, Index{cluster.checker().committed()});
@@ -308,8 +310,9 @@ TEST_F(SaveTest, FilesStayForItAndGoBehindIt) {
     EXPECT_LE(state_file_count(member), 3u);
 }
 
-// Each try that fails holds back what it would have removed, and what is in force isn't among that.
-TEST_F(SaveTest, WhatIsInForceStaysThoughTheNextSnapshotFailsAgainAndAgain) {
+// Each failed attempt defers the removal of its files. The deferred files must not include the active
+// snapshot.
+TEST_F(OnlineBackupTest, KeepsActiveSnapshotWhenNextSnapshotFailsRepeatedly) {
     const uint32_t member = follower();
     RawClient& raw_client = connect_to(member);
     auto backup = begin_backup(raw_client, member, Index{cluster.checker().committed()});
@@ -335,8 +338,8 @@ TEST_F(SaveTest, WhatIsInForceStaysThoughTheNextSnapshotFailsAgainAndAgain) {
     EXPECT_LE(state_file_count(member), 10u);
 }
 
-// Nothing is appended any more, so no other snapshot comes that would let them go.
-TEST_F(SaveTest, WhatWasTrimmedMeanwhileGoesWithTheSave) {
+// Appends have stopped, so no later snapshot can trigger the removal.
+TEST_F(OnlineBackupTest, RemovesTrimmedArchivesWhenBackupEnds) {
     const uint32_t member = follower();
     writer->set_appending(false);
     run_until([&] { return writer->outstanding() == 0; });
@@ -361,14 +364,14 @@ TEST_F(SaveTest, WhatWasTrimmedMeanwhileGoesWithTheSave) {
     request.mutable_end_backup()->set_id(backup->id());
     rpc(raw_client, member, request);
     run_until([&] { return archive_count() <= 2; }, seconds(5));
-    // What the snapshot says of checkpoints may have gone with them: it isn't saved any more.
+    // The snapshot may refer to checkpoints in the trimmed archives, so it can no longer be backed up.
     request.mutable_begin_backup()->set_index_min(1);
     auto refused = rpc(raw_client, member, request);
     ASSERT_TRUE(refused && refused->has_error());
     EXPECT_EQ(static_cast<Errc>(refused->error().code()), Errc::conflict);
 }
 
-TEST_F(SaveTest, WhoAsksForNothingIsNotWaitedForAndFewGoOnAtOnce) {
+TEST_F(OnlineBackupTest, LimitsConcurrentBackupsAndExpiresIdleOnes) {
     const uint32_t member = follower();
     RawClient& raw_client = connect_to(member);
     pb::Request request;
@@ -385,7 +388,7 @@ TEST_F(SaveTest, WhoAsksForNothingIsNotWaitedForAndFewGoOnAtOnce) {
         ids.push_back(backup->id());
     };
     while (ids.size() < daemon::BackupRequests::kBackupsMax / 2) begin_another(raw_client);
-    EXPECT_TRUE(is_refused(raw_client)) << "one client leaves half of the places to others";
+    EXPECT_TRUE(is_refused(raw_client)) << "one client may use only half of the backup slots";
     while (ids.size() < daemon::BackupRequests::kBackupsMax) begin_another(connect_to(member));
     EXPECT_TRUE(is_refused(connect_to(member)));
     run_for(daemon::BackupRequests::kIdleTimeout + seconds(1));
@@ -398,8 +401,8 @@ TEST_F(SaveTest, WhoAsksForNothingIsNotWaitedForAndFewGoOnAtOnce) {
     EXPECT_TRUE(begin_backup(raw_client, member, Index{1}));
 }
 
-// What no client of ours asks ends that backup and nothing else, and is never a path.
-TEST_F(SaveTest, NonsenseEndsIt) {
+// An invalid read request aborts only its own backup.
+TEST_F(OnlineBackupTest, InvalidReadAbortsBackup) {
     const uint32_t member = follower();
     for (int variant = 0; variant < 4; ++variant) {
         RawClient& raw_client = connect_to(member);
@@ -421,7 +424,7 @@ TEST_F(SaveTest, NonsenseEndsIt) {
         auto response = rpc(raw_client, member, request);
         ASSERT_TRUE(response && response->has_error()) << variant;
         EXPECT_EQ(static_cast<Errc>(response->error().code()), Errc::bad_input);
-        // Somebody else's number isn't one's own.
+        // A client cannot use the backup ID of another client.
         RawClient& other = connect_to(member);
         auto other_backup = begin_backup(other, member, Index{1});
         ASSERT_TRUE(other_backup);
@@ -438,7 +441,7 @@ TEST_F(SaveTest, NonsenseEndsIt) {
     }
 }
 
-TEST_F(SaveTest, FilesBehindTheLastAreNotNamed) {
+TEST_F(OnlineBackupTest, RejectsListingPastLastFile) {
     const uint32_t member = follower();
     RawClient& raw_client = connect_to(member);
     for (uint32_t beyond : {0u, 1u, UINT32_MAX / 2}) {

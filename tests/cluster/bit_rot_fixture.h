@@ -1,5 +1,4 @@
-// A loaded cluster whose disks rot, for tests of repair: damages members' files, and checks whether all is
-// repaired.
+// A cluster under load for repair tests, with helpers that corrupt files and verify that they were repaired.
 #pragma once
 
 #include <cstdlib>
@@ -15,7 +14,8 @@ namespace raftd::sim {
 
 using wal::GroupLocation;
 
-/// `archives`: the segments that hold them too are kept as well.
+/// Returns options that keep all segments. If `archives` is true, the members also create many small
+/// archives.
 inline ClusterOptions bit_rot_options(bool archives) {
     ClusterOptions options;
     options.segment_bytes = 64u << 10;
@@ -37,7 +37,7 @@ struct BitRotFixture : SimFixture {
         start_writer(load);
         run_for(seconds(6));
     }
-    /// Stopped in good order: its last group has a witness.
+    /// Stops the member cleanly, so that a closing marker proves that its last group was synced.
     void stop(uint32_t member) {
         cluster.auto_restart = false;
         cluster.stop(member);
@@ -64,7 +64,7 @@ struct BitRotFixture : SimFixture {
     bool has_alarm(uint32_t member, const std::string& alarm) {
         return cluster.node(member)->dump().find("alarm=" + alarm) != std::string::npos;
     }
-    /// What each has on its disk is what it should be: a start finds no damage, and hands out every record.
+    /// Verifies that every member serves all records and finds no corruption when it restarts.
     void expect_all_intact() {
         for (uint32_t i = 1; i <= cluster.count(); ++i) run_until([&] { return is_intact(i); });
         expect_states_equal();

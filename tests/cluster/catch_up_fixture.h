@@ -1,4 +1,4 @@
-// A simulated cluster in which a member stays away until only a snapshot brings it back.
+// A simulated cluster in which a member falls so far behind that it needs a snapshot.
 #pragma once
 
 #include "tests/support/sim_fixture.h"
@@ -16,7 +16,7 @@ struct CatchUpFixture : SimFixture {
         return member != 0 && cluster.is_up(leader()) &&
                cluster.node(leader())->core().status().base.index > last;
     }
-    /// Stays away until the others' logs begin behind its own.
+    /// Kills the member and waits until the leader's log begins after the end of the member's log.
     void fall_behind(uint32_t member) {
         const Index last = cluster.node(member)->core().last();
         cluster.kill(member);

@@ -1,5 +1,5 @@
-// A member whose log ends below what the others still have: it catches up by a snapshot, whatever interrupts
-// that, and is like the others afterwards.
+// Tests that a member whose log ends before the start of the others' logs catches up from a snapshot, even if
+// the transfer is interrupted.
 #include <gtest/gtest.h>
 
 #include "daemon/storage/file_fetcher.h"
@@ -9,7 +9,7 @@
 namespace raftd::sim {
 namespace {
 
-TEST(SimCatchUp, AMemberBelowTheOthersLogsGetsASnapshot) {
+TEST(SimCatchUp, LaggingMemberInstallsSnapshot) {
     CatchUpFixture world(31);
     const uint32_t member = world.follower();
     world.fall_behind(member);
@@ -18,8 +18,7 @@ TEST(SimCatchUp, AMemberBelowTheOthersLogsGetsASnapshot) {
     EXPECT_EQ(world.install_count(), 1u);
 }
 
-// What it installed is what it starts from.
-TEST(SimCatchUp, WhatWasInstalledOutlivesAPowerCut) {
+TEST(SimCatchUp, InstalledSnapshotSurvivesPowerLoss) {
     CatchUpFixture world(32);
     const uint32_t member = world.follower();
     world.fall_behind(member);
@@ -32,9 +31,9 @@ TEST(SimCatchUp, WhatWasInstalledOutlivesAPowerCut) {
     EXPECT_EQ(world.install_count(), 1u);
 }
 
-// A sync that failed has lost what was written, though it can still be read: after the restart, what is gone
-// on with must reach the disk nevertheless.
-TEST(SimCatchUp, WhatAFailedSyncLostIsWrittenAgain) {
+// Data lost by a failed sync can still be read from the page cache. The resumed transfer must not assume that
+// this data is on disk.
+TEST(SimCatchUp, RewritesDataLostByFailedSync) {
     CatchUpFixture world(33);
     const uint32_t member = world.follower();
     world.fall_behind(member);
@@ -56,8 +55,8 @@ TEST(SimCatchUp, WhatAFailedSyncLostIsWrittenAgain) {
     world.expect_all_equal();
 }
 
-// Power cuts and kills at moments that lie closer and closer together, of the member and of who serves it.
-TEST(SimCatchUp, InterruptedAnywhereItGoesOn) {
+// Kills the member or its source, or cuts their power, at random points of the transfer.
+TEST(SimCatchUp, ResumesAfterCrashAtAnyPoint) {
     uint64_t crashes = 0;
     for (uint64_t seed = 100; seed < 140; ++seed) {
         SCOPED_TRACE("seed " + std::to_string(seed));
@@ -85,13 +84,13 @@ TEST(SimCatchUp, InterruptedAnywhereItGoesOn) {
 }
 
 enum class LagKind : uint8_t {
-    empty_log,  // it was there from the beginning and has nothing
+    empty_log,  // the member fell behind right after the cluster was created
     old_log,
-    old_tail,  // led, cut off from the others, and has entries that lost
+    old_tail,  // a partitioned leader with uncommitted entries
 };
 enum class Interruption : uint8_t { none, leader_change, killed, power_loss, stopped };
 
-/// The number of the member that is behind now, and comes back.
+/// Makes a member fall behind, brings it back and returns its number.
 uint32_t make_lagging_member(CatchUpFixture& world, LagKind lag) {
     const uint32_t member = lag == LagKind::old_tail ? world.leader() : world.follower();
     const Index last = world.cluster.node(member)->core().last();
@@ -128,16 +127,16 @@ void interrupt(CatchUpFixture& world, uint32_t member, Interruption interruption
     world.cluster.start(victim);
 }
 
-// How far the others' logs go back, where the member's ends, and what happens while it fetches.
-TEST(SimCatchUp, FromWhereverItStands) {
+// Varies how much log the others keep, where the member's log ends and what interrupts the transfer.
+TEST(SimCatchUp, SucceedsForEveryKindOfLagAndInterruption) {
     uint64_t seed = 200, installed = 0;
     for (uint64_t keep : {uint64_t{0}, uint64_t{2}}) {
         for (LagKind lag : {LagKind::empty_log, LagKind::old_log, LagKind::old_tail}) {
             for (Interruption interruption :
                  {Interruption::none, Interruption::leader_change, Interruption::killed,
                   Interruption::power_loss, Interruption::stopped}) {
-                SCOPED_TRACE("keep " + std::to_string(keep) + " behind " +
-                             std::to_string(static_cast<int>(lag)) + " meanwhile " +
+                SCOPED_TRACE("keep " + std::to_string(keep) + " lag " +
+                             std::to_string(static_cast<int>(lag)) + " interruption " +
                              std::to_string(static_cast<int>(interruption)));
                 ClusterOptions options = no_log_kept();
                 options.wal_keep_bytes = keep * options.segment_bytes;
@@ -155,11 +154,12 @@ TEST(SimCatchUp, FromWhereverItStands) {
     EXPECT_GE(installed, 30u);
 }
 
-/// Bytes of a snapshot's files: what the others have sent, and what this member has of them, in parts too.
+/// Measures the snapshot bytes that the other members have sent and that `member` has stored, including
+/// partial files.
 struct TransferMeter {
     CatchUpFixture& world;
     const uint32_t member;
-    uint64_t initial_bytes = 0;  // what it had at first
+    uint64_t initial_bytes = 0;  // stored before the transfer
 
     TransferMeter(CatchUpFixture& fixture, uint32_t to) : world(fixture), member(to) {
         initial_bytes = bytes_received();
@@ -183,11 +183,10 @@ struct TransferMeter {
     }
 };
 
-// An archive of many parts, and a member that is killed in the middle of it again and again: each time at
-// most what was under way is sent once more, and one byte of each file that has no name yet, whose answer
-// says which one it is: the state's, which waits for the archives, and those of an archive that is being
-// checked and of the next one.
-TEST(SimCatchUp, AnInterruptedTransferSendsNothingWholeAgain) {
+// The member is killed repeatedly while it fetches a large archive. Each kill may cause only the chunks in
+// flight to be sent again, plus one byte per partial file, which the member requests to identify the source's
+// file. There are up to three partial files: the state, the archive being verified and the next archive.
+TEST(SimCatchUp, InterruptedTransferResendsOnlyChunksInFlight) {
     ClusterOptions options = no_log_kept();
     options.state.archive = {.bytes = 256u << 10, .entries = 65'536};
     options.transfer_part_bytes = 512;
@@ -210,7 +209,7 @@ TEST(SimCatchUp, AnInterruptedTransferSendsNothingWholeAgain) {
         if (world.install_count() != 0) break;
         world.cluster.kill(member);
         ++kills;
-        world.run_for(milliseconds(50));  // until its source sends no more
+        world.run_for(milliseconds(50));  // lets the source stop sending
         const uint64_t lost = transfer.bytes_sent() - transfer.bytes_received() - resent;
         EXPECT_LE(lost, daemon::FileFetcher::kChunksInFlightMax * options.transfer_part_bytes + kFilesBegun);
         resent += lost;
@@ -230,10 +229,11 @@ TEST(SimCatchUp, AnInterruptedTransferSendsNothingWholeAgain) {
     EXPECT_LE(parts, needed_parts + kills * (daemon::FileFetcher::kChunksInFlightMax + kFilesBegun));
 }
 
-// Nothing is asked for while the rate, or this disk, holds it back: that is no fault of the connection.
-TEST(SimCatchUp, AConnectionOutlivesTheMembersOwnPauses) {
+// The member sends no requests while the rate limit or its own disk delays it. That must not count as a
+// connection timeout.
+TEST(SimCatchUp, RateLimitDoesNotTimeOutConnection) {
     ClusterOptions options = no_log_kept();
-    options.transfer_rate = options.transfer_part_bytes / 3;  // 3 s a part
+    options.transfer_rate = options.transfer_part_bytes / 3;  // 3 s per chunk
     CatchUpFixture world(41, options, milliseconds(500));
     const uint32_t member = world.follower();
     world.fall_behind(member);
@@ -252,14 +252,14 @@ TEST(SimCatchUp, AConnectionOutlivesTheMembersOwnPauses) {
     world.expect_all_equal();
 }
 
-// Archives end faster than the snapshot comes. Its state must stay until it is here, and so must the log
-// after it.
-TEST(SimCatchUp, ASnapshotComesThoughNewerOnesAreTakenMeanwhile) {
+// New snapshots are taken faster than a snapshot can be transferred. The source must keep the state file and
+// the log after it until the transfer completes.
+TEST(SimCatchUp, CompletesWhileSourceTakesNewerSnapshots) {
     for (const uint64_t seed : {31, 34, 37, 40}) {
         SCOPED_TRACE(seed);
         ClusterOptions options = no_log_kept();
         options.transfer_part_bytes = 512;
-        options.transfer_rate = 40'000;  // a state takes longer than the 0.3 s until the next one
+        options.transfer_rate = 40'000;  // the transfer of a state file outlasts the 0.3 s snapshot interval
         CatchUpFixture world(seed, options, seconds(5));
         const uint32_t member = world.follower();
         world.fall_behind(member);

@@ -1,4 +1,4 @@
-// Whole clusters whose members and clients show certificates, as with TLS (P9).
+// Tests clusters whose members and clients authenticate with certificates (P9).
 #include <gtest/gtest.h>
 
 #include "client/session.h"
@@ -13,7 +13,7 @@ ClusterOptions with_certificates() {
     return options;
 }
 
-/// A program that uses the client library, on a host of its own.
+/// An application that uses the client library on its own host.
 class LibraryClient {
 public:
     LibraryClient(Kernel& kernel, SimNetwork& network, uint32_t host, bool exactly_once)
@@ -32,7 +32,7 @@ public:
         run([&] { tail_ = session_->open_tail({}); });
     }
     bool take_result(client::AppendResult& result) { return session_->take_result(result); }
-    /// Once it has ended: how many records came.
+    /// Returns the number of records read, or std::nullopt if the tail has not ended yet.
     std::optional<size_t> final_record_count() {
         client::Record batch[16];
         while (const size_t count = session_->tail(tail_).next(batch)) records_ += count;
@@ -58,16 +58,16 @@ private:
     size_t records_ = 0;
 };
 
-struct SimCertified : SimFixture, testing::Test {
+struct SimCertificateTest : SimFixture, testing::Test {
     static constexpr uint32_t kHost = 150;
-    SimCertified() : SimFixture(53, with_certificates()) {}
+    SimCertificateTest() : SimFixture(53, with_certificates()) {}
     void set_permissions(const Permissions& permissions) {
         network.certificates[kHost].permissions = permissions;
     }
 };
 
-// The library also registers a producer and sends pings: a client that may append, or read, may do that.
-TEST_F(SimCertified, ClientsOfEachRightDoTheirWorkAndNothingElse) {
+// The library also registers producers and sends pings, which the append and read permissions must allow.
+TEST_F(SimCertificateTest, EnforcesClientPermissions) {
     start_all();
     size_t records = 0;
     for (const bool exactly_once : {true, false}) {
@@ -95,7 +95,7 @@ TEST_F(SimCertified, ClientsOfEachRightDoTheirWorkAndNothingElse) {
     }
 }
 
-TEST_F(SimCertified, AMemberWithTheCertificateOfAnotherIsLeftOut) {
+TEST_F(SimCertificateTest, RejectsMemberWithAnotherMembersCertificate) {
     start_loaded(seconds(3));
     const uint32_t member = follower(), other = 6 - member - leader();
     cluster.kill(member);
@@ -104,7 +104,7 @@ TEST_F(SimCertified, AMemberWithTheCertificateOfAnotherIsLeftOut) {
     const uint64_t committed = cluster.checker().committed();
     run_until([&] { return cluster.checker().committed() > committed + 100; });
     EXPECT_LE(raw(cluster.node(member)->core().commit()), committed);
-    EXPECT_TRUE(cluster.is_up(member));  // it goes on trying, since only the file may be wrong
+    EXPECT_TRUE(cluster.is_up(member));  // it keeps retrying, because only the certificate may be wrong
     network.certificates[member] = original;
     expect_states_equal();
 }

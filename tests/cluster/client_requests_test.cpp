@@ -1,5 +1,4 @@
-// What raftctl asks members, by client::Client over the simulated network: real members that are up, hang or
-// are gone, and a leader that dies.
+// Tests control requests of client::Client against simulated members that are up, paused or killed.
 #include <gtest/gtest.h>
 
 #include "client/client.h"
@@ -10,7 +9,7 @@
 namespace raftd::sim {
 namespace {
 
-/// The world goes on while a call of the client waits, and stands still between two calls.
+/// Advances the simulation while a client call is blocked. Time does not pass between calls.
 class SimRunner : public client::Runner, io::Handler {
 public:
     SimRunner(SimFixture& world, uint32_t host)
@@ -44,9 +43,9 @@ private:
     bool turned_ = false;
 };
 
-struct SimAsk : SimFixture, testing::Test {
+struct SimClientRequestTest : SimFixture, testing::Test {
     pb::Request status, list;
-    SimAsk() : SimFixture(23) {
+    SimClientRequestTest() : SimFixture(23) {
         status.mutable_status();
         list.mutable_list_members();
     }
@@ -59,7 +58,7 @@ struct SimAsk : SimFixture, testing::Test {
     }
 };
 
-TEST_F(SimAsk, EachMemberAnswersForItself) {
+TEST_F(SimClientRequestTest, CallEachReportsResultPerMember) {
     const uint32_t killed = follower(), paused = 6 - killed - leader(), leader_id = leader();
     cluster.kill(killed);
     cluster.set_paused(paused, true);
@@ -71,7 +70,7 @@ TEST_F(SimAsk, EachMemberAnswersForItself) {
     EXPECT_TRUE(replies[paused - 1].timed_out) << replies[paused - 1].failure;
 }
 
-TEST_F(SimAsk, TheNextLeaderAnswersInPlaceOfADeadOne) {
+TEST_F(SimClientRequestTest, CallLeaderFailsOverToNewLeader) {
     client::Client requester = client();
     for (int deaths = 0; deaths < 3; ++deaths) {
         const uint32_t dead = leader();

@@ -1,5 +1,5 @@
-// One clock a year ahead in a whole cluster (H9): the log's time goes on as if nothing had happened. The
-// checks of sim/checks/log_time_checker.h run besides, on every entry.
+// Tests that one wrong clock does not affect the log's timestamps (H9). In addition,
+// sim/checks/log_time_checker.h checks every entry.
 #include <gtest/gtest.h>
 
 #include "tests/support/sim_fixture.h"
@@ -9,8 +9,8 @@ namespace {
 
 constexpr int64_t kYearMs = 365ll * 24 * 3600 * 1000;
 
-struct ClockTest : SimFixture, testing::TestWithParam<int64_t> {
-    ClockTest() : SimFixture(21) {}
+struct ClockSkewTest : SimFixture, testing::TestWithParam<int64_t> {
+    ClockSkewTest() : SimFixture(21) {}
 
     void SetUp() override {
         ClientLoad load;
@@ -25,7 +25,7 @@ struct ClockTest : SimFixture, testing::TestWithParam<int64_t> {
         run_until([&] { return writer->acked() >= target; });
     }
     int64_t true_ms() const { return kWallStartMs + kernel.now().ns / 1'000'000; }
-    /// How far the log's time is from the time, in ms; positive: ahead.
+    /// Returns the log's time minus the true time, in milliseconds.
     int64_t log_time_error_ms() {
         return static_cast<int64_t>(cluster.checker().committed_time_ms()) - true_ms();
     }
@@ -39,35 +39,36 @@ struct ClockTest : SimFixture, testing::TestWithParam<int64_t> {
     }
 };
 
-TEST_P(ClockTest, OfTheLeader) {
+TEST_P(ClockSkewTest, SkewedLeaderDoesNotAffectLogTime) {
     uint32_t skewed = leader();
     jump_clock(skewed);
     wait_for_acks(1000);
     ASSERT_EQ(leader(), skewed);
-    expect_accurate_log_time("while it leads");
+    expect_accurate_log_time("while the skewed member is the leader");
     EXPECT_TRUE(has_alarm(skewed, Cluster::name_of(skewed)));
     cluster.kill(skewed);
     wait_for_acks(200);
-    expect_accurate_log_time("when another leads");
+    expect_accurate_log_time("after the failover");
     cluster.start(skewed);
     wait_for_acks(1000);
-    expect_accurate_log_time("when it follows");
+    expect_accurate_log_time("while the skewed member is a follower");
     cluster.clock(skewed).set_wall_offset(kernel.now(), 0);
     wait_for_acks(200);
-    expect_accurate_log_time("when it is right again");
+    expect_accurate_log_time("after the clock was corrected");
     for (uint32_t i = 1; i <= cluster.count(); ++i) EXPECT_FALSE(has_alarm(i, Cluster::name_of(skewed))) << i;
 }
 
-TEST_P(ClockTest, OfAFollower) {
+TEST_P(ClockSkewTest, SkewedFollowerDoesNotAffectLogTime) {
     uint32_t skewed = leader() % 3 + 1;
     jump_clock(skewed);
     wait_for_acks(1000);
-    expect_accurate_log_time("while it is heard");
+    expect_accurate_log_time("while the skewed member is a follower");
     EXPECT_TRUE(has_alarm(leader(), Cluster::name_of(skewed)));
 }
 
-// It leads only with a majority that disagrees with it, so its first entry already is stamped right.
-TEST_P(ClockTest, OfOneThatIsElected) {
+// The majority that elects the member disagrees with its clock, so even its first entry has a correct
+// timestamp.
+TEST_P(ClockSkewTest, ElectingSkewedMemberDoesNotAffectLogTime) {
     uint32_t skewed = leader() % 3 + 1, third = 6 - leader() - skewed;
     jump_clock(skewed);
     wait_for_acks(50);
@@ -79,13 +80,13 @@ TEST_P(ClockTest, OfOneThatIsElected) {
         cluster.start(other);
         wait_for_acks(50);
     }
-    expect_accurate_log_time("after the change");
+    expect_accurate_log_time("after the election");
     cluster.kill(third == leader() ? 6 - third - skewed : third);
     wait_for_acks(500);
     expect_accurate_log_time("with one follower");
 }
 
-INSTANTIATE_TEST_SUITE_P(Jumps, ClockTest, testing::Values(kYearMs, -kYearMs, 60'000));
+INSTANTIATE_TEST_SUITE_P(Jumps, ClockSkewTest, testing::Values(kYearMs, -kYearMs, 60'000));
 
 }  // namespace
 }  // namespace raftd::sim

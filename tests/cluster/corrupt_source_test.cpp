@@ -1,5 +1,5 @@
-// A member catches up from one whose files are damaged: the source notices when it reads what it is asked
-// for, has it repaired, and the member ends up like the others, with nothing of the damage.
+// Tests catching up from a source with corrupt files. The source must detect the corruption while it serves
+// the file and repair the file. The corruption must never reach the installed snapshot.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -17,9 +17,9 @@
 namespace raftd::sim {
 namespace {
 
-constexpr uint32_t kTransferChunkBytes = 64;  // what clients write here packs well: a frame is some KiB
+constexpr uint32_t kTransferChunkBytes = 64;  // the records compress well, so a frame has only a few KiB
 
-/// Archives of several frames, and a member that lacks the newest.
+/// A cluster with multi-frame archives, and a member that lacks the newest archives.
 struct CorruptSourceWorld : CatchUpFixture {
     static ClusterOptions large_archives() {
         ClusterOptions options = no_log_kept();
@@ -34,7 +34,7 @@ struct CorruptSourceWorld : CatchUpFixture {
         uint64_t offset = 0, file_bytes = 0;
     };
     uint32_t member, source = 0;
-    std::vector<SentChunk> chunks;  // that came to the member
+    std::vector<SentChunk> chunks;  // sent to `member`
 
     explicit CorruptSourceWorld(uint64_t seed)
         : CatchUpFixture(seed, large_archives(), seconds(2), 8000), member(follower()) {
@@ -53,7 +53,8 @@ struct CorruptSourceWorld : CatchUpFixture {
         cluster.expect_corruption(source);
         ASSERT_TRUE(cluster.storage(source).flip_bit("/data/snapshot/" + file, offset, 3));
     }
-    /// Damage whose frame and index have the right checksums all the same: only the content tells.
+    /// Corrupts a frame and recomputes the frame and index checksums, so that only a check of the content
+    /// detects the corruption.
     void corrupt_with_valid_checksums(const std::string& file) {
         cluster.expect_corruption(source);
         SimStorage& storage = cluster.storage(source);
@@ -85,7 +86,8 @@ struct CorruptSourceWorld : CatchUpFixture {
         ASSERT_TRUE(forged);
         ASSERT_FALSE(forged->verify()) << "the flipped bits do not change the decompressed content";
     }
-    /// Killed as soon as the part behind this offset of a file of that size is sent.
+    /// Kills the member as soon as the source sends a chunk after `offset` of the file whose size is
+    /// `file_bytes`.
     void kill_at(uint64_t offset, uint64_t file_bytes) {
         auto sent = [&] {
             return !chunks.empty() && chunks.back().file_bytes == file_bytes && chunks.back().offset > offset;
@@ -106,9 +108,9 @@ struct CorruptSourceWorld : CatchUpFixture {
     }
 };
 
-// The source looks at what it sends, as it sends it: what lies before the damage goes, the damage never does,
-// and once it is repaired the rest goes, from there on.
-TEST(SimDamagedSource, DamageInTheMidstOfAnArchiveIsFoundByItsSource) {
+// The source verifies data as it sends it. It sends the chunks before the corruption, and resumes from there
+// after the repair.
+TEST(SimCorruptSource, SourceDetectsCorruptionInMiddleOfArchive) {
     CorruptSourceWorld world(35);
     const snapshot::ArchiveInfo archive = world.cluster.node(world.source)->snapshot()->archives.back();
     ASSERT_GT(archive.content_bytes, 3 * snapshot::kFrameContentBytes);
@@ -123,13 +125,15 @@ TEST(SimDamagedSource, DamageInTheMidstOfAnArchiveIsFoundByItsSource) {
         ++sent;
     }
     EXPECT_GT(refused, 0u);
-    // Each part once, but for those that were under way, and the byte that asks which file it is.
+    // Each chunk is sent once, except for the chunks in flight and the one-byte request that identifies the
+    // file.
     EXPECT_LE(sent, archive.file_bytes / kTransferChunkBytes + 1 +
                         (daemon::FileFetcher::kChunksInFlightMax + 1) * refused);
 }
 
-// A repair and a catch-up of one member may want the same file at once: neither writes into the other's part.
-TEST(SimDamagedSource, ARepairAndACatchUpWritePartsOfTheirOwn) {
+// A repair and a catch-up on one member can fetch the same file concurrently, so they need different partial
+// files.
+TEST(SimCorruptSource, RepairAndCatchUpUseSeparatePartialFiles) {
     CorruptSourceWorld world(42);
     const snapshot::ArchiveInfo archive = world.cluster.node(world.source)->snapshot()->archives.back();
     world.flip_bit(archive.name(), archive.file_bytes / 2);
@@ -152,9 +156,9 @@ TEST(SimDamagedSource, ARepairAndACatchUpWritePartsOfTheirOwn) {
     EXPECT_NE(*fetched.begin(), *repaired.begin());
 }
 
-// What the checksums of the frames don't show is found by the member that fetches it. Its source looks closer
-// when it is asked for the whole of it once more.
-TEST(SimDamagedSource, DamageUnderRightChecksumsIsGivenOnceAtMost) {
+// The receiver detects corruption that the frame checksums miss. When it requests the complete file again,
+// the source verifies the content too.
+TEST(SimCorruptSource, CorruptionWithValidChecksumsIsSentOnlyOnce) {
     CorruptSourceWorld world(40);
     const snapshot::ArchiveInfo archive = world.cluster.node(world.source)->snapshot()->archives.back();
     world.corrupt_with_valid_checksums(archive.name());
@@ -163,11 +167,10 @@ TEST(SimDamagedSource, DamageUnderRightChecksumsIsGivenOnceAtMost) {
         return chunk.file_bytes == archive.file_bytes && chunk.code == 0 &&
                chunk.offset + kTransferChunkBytes >= archive.file_bytes;
     });
-    EXPECT_EQ(last_chunks, 2) << "damaged, and repaired";
+    EXPECT_EQ(last_chunks, 2) << "expected one corrupt and one repaired transfer";
 }
 
-// Who goes on in the middle of an archive is sent no damage either.
-TEST(SimDamagedSource, DamageBehindWhereATransferGoesOnIsFoundToo) {
+TEST(SimCorruptSource, DetectsCorruptionAfterResumeOffset) {
     CorruptSourceWorld world(36);
     const snapshot::ArchiveInfo archive = world.cluster.node(world.source)->snapshot()->archives.back();
     world.cluster.start(world.member);
@@ -176,20 +179,19 @@ TEST(SimDamagedSource, DamageBehindWhereATransferGoesOnIsFoundToo) {
     world.expect_repaired_and_installed();
 }
 
-// A state is known to be damaged by its hash alone: the member that has some of it already finds the damage,
-// and drops it; asked for all of it its source finds it too.
-TEST(SimDamagedSource, ADamagedStateThatWasHalfFetchedIsFoundByItsSource) {
+// Only the hash of a state file reveals corruption. The receiver detects the mismatch and discards its
+// partial file. When it requests the complete file, the source detects the corruption too.
+TEST(SimCorruptSource, SourceDetectsCorruptionInPartlyFetchedState) {
     CorruptSourceWorld world(37);
     const snapshot::StateFileInfo state = world.cluster.node(world.source)->snapshot()->state;
     world.cluster.start(world.member);
-    ASSERT_GT(state.bytes, 12 * kTransferChunkBytes);  // more than are under way at once
+    ASSERT_GT(state.bytes, 12 * kTransferChunkBytes);  // more chunks than can be in flight
     world.kill_at(kTransferChunkBytes, state.bytes);
     world.flip_bit(state.name, state.bytes - 3);
     world.expect_repaired_and_installed();
 }
 
-// What rots at the member itself, before it is checked, is never installed: it goes, and comes once more.
-TEST(SimDamagedSource, AnArchiveThatRotsWhileItIsFetchedComesAgain) {
+TEST(SimCorruptSource, RefetchesCorruptPartialArchive) {
     CorruptSourceWorld world(38);
     const snapshot::ArchiveInfo archive = world.cluster.node(world.source)->snapshot()->archives.back();
     world.cluster.start(world.member);
@@ -211,9 +213,9 @@ TEST(SimDamagedSource, AnArchiveThatRotsWhileItIsFetchedComesAgain) {
     EXPECT_GT(sent, 3);
 }
 
-// Nor is one that rots once it has its name, while others are still missing: nobody but the next try looks at
-// it.
-TEST(SimDamagedSource, AFetchedArchiveThatRotsBeforeTheEndComesAgain) {
+// The archive is corrupted after it was verified and renamed, but before the installation. Only the next
+// attempt can detect that.
+TEST(SimCorruptSource, RefetchesArchiveCorruptedBeforeInstallation) {
     CatchUpFixture world(39);
     const uint32_t member = world.follower();
     SimStorage& storage = world.cluster.storage(member);

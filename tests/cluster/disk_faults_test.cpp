@@ -1,6 +1,5 @@
-// Whole clusters on disks that hang for a while or are full, through kills and power cuts: appends go on or
-// come back by themselves, the right member leads, memory stays within bounds, and every start comes up
-// (H19, H20).
+// Tests clusters with stalled or full disks, combined with kills and power losses (H19, H20). Appends must
+// continue or resume automatically, a healthy member must lead, and every member must be able to restart.
 #include <algorithm>
 #include <memory>
 #include <vector>
@@ -33,9 +32,9 @@ struct StalledDiskWorld : SimFixture {
     }
 };
 
-// A stall below half the election timeout moves nobody; a longer one of a leader moves leadership; appends
-// are never away for long either way.
-TEST(SimDisk, StallsOfAnyLengthOnALeader) {
+// A stall shorter than half the election timeout keeps the leader, and a long stall moves leadership. In both
+// cases, appends resume quickly.
+TEST(SimDisk, OnlyLongLeaderStallMovesLeadership) {
     const std::vector<int64_t> stalls = {1, 3, 10, 30, 100, 300, 450, 900, 1100, 2500, 10'000, 30'000};
     for (int64_t ms : stalls) {
         StalledDiskWorld world(100 + static_cast<uint64_t>(ms));
@@ -60,7 +59,7 @@ TEST(SimDisk, StallsOfAnyLengthOnALeader) {
     }
 }
 
-TEST(SimDisk, StallsOfAnyLengthOnAFollowerMoveNobody) {
+TEST(SimDisk, FollowerStallKeepsLeader) {
     for (int64_t ms : {1, 30, 300, 1100, 5000, 30'000}) {
         StalledDiskWorld world(200 + static_cast<uint64_t>(ms));
         const uint32_t leader_id = world.leader(), hung = world.follower();
@@ -77,9 +76,8 @@ TEST(SimDisk, StallsOfAnyLengthOnAFollowerMoveNobody) {
     }
 }
 
-// Nothing can be committed then, and heartbeats alone don't keep the leader in place; the cluster recovers by
-// itself.
-TEST(SimDisk, AMajorityThatHangsComesBackByItself) {
+// No entry can be committed during the stall, and heartbeats alone do not keep the leader in office.
+TEST(SimDisk, RecoversAfterMajorityStalls) {
     for (int64_t ms : {500, 3000, 30'000}) {
         StalledDiskWorld world(300 + static_cast<uint64_t>(ms));
         for (uint32_t member : world.followers()) world.hang(member, milliseconds(ms));
@@ -89,8 +87,8 @@ TEST(SimDisk, AMajorityThatHangsComesBackByItself) {
     }
 }
 
-// H19: some or all disks fill, members are killed or lose power meanwhile and start without a byte to spare.
-TEST(SimDisk, FullDisksThroughKillsAndPowerCuts) {
+// H19: some or all disks fill up, and members crash and must restart without free space.
+TEST(SimDisk, MembersRestartOnFullDisksAfterCrashes) {
     uint64_t starts_when_full = 0, refused_when_full = 0;
     for (uint64_t seed = 1; seed <= 60; ++seed) {
         StalledDiskWorld world(400 + seed);
@@ -124,7 +122,7 @@ TEST(SimDisk, FullDisksThroughKillsAndPowerCuts) {
     EXPECT_EQ(refused_when_full, 0u) << "of " << starts_when_full;
 }
 
-/// Disks that get full while large appends are under way: about as much as a segment holds.
+/// A cluster for filling disks while about one segment of large appends is in flight.
 struct FullDiskWorld : SimFixture {
     static ClusterOptions options(uint32_t free_min, uint32_t reserve) {
         ClusterOptions options;
@@ -147,7 +145,7 @@ struct FullDiskWorld : SimFixture {
         for (uint64_t before = UINT64_MAX; before != writer->acked(); run_for(seconds(3)))
             before = writer->acked();
     }
-    /// What heals a full disk.
+    /// Verifies that a trim succeeds. Trimming is how an operator frees a full disk.
     void expect_trim(uint64_t before) {
         pb::Request request;
         request.mutable_trim()->set_before(before);
@@ -172,9 +170,8 @@ struct FullDiskWorld : SimFixture {
     std::unique_ptr<RequestClient> requester;
 };
 
-// Elections, trims and all that needs a leader go on, also with a small reserve, and space that returns is
-// enough.
-TEST(SimDisk, AppendsFillAll) {
+// Elections and trims must work even with a small reserve, and appends must resume as soon as space is freed.
+TEST(SimDisk, StaysOperableWhenAppendsFillAllDisks) {
     for (uint64_t seed = 1; seed <= 20 && !testing::Test::HasFailure(); ++seed) {
         SCOPED_TRACE(seed);
         Random random(seed);
@@ -196,9 +193,9 @@ TEST(SimDisk, AppendsFillAll) {
     }
 }
 
-// One after another: appends go on with the two that have room, and the third still has to vote when one of
-// them dies.
-TEST(SimDisk, AFullMemberStillVotesWhenTheLeaderDies) {
+// Appends continue on the two members that have free space. If one of them dies, the full member's vote is
+// needed.
+TEST(SimDisk, FullMemberStillVotesWhenLeaderDies) {
     for (uint64_t seed = 1; seed <= 8 && !testing::Test::HasFailure(); ++seed) {
         SCOPED_TRACE(seed);
         Random random(seed);
@@ -217,8 +214,8 @@ TEST(SimDisk, AFullMemberStillVotesWhenTheLeaderDies) {
     }
 }
 
-// Others take all there is within a moment. What was on its way has to fit what the log has.
-TEST(SimDisk, OthersFillAll) {
+// Other processes suddenly use all free space. The appends in flight must fit into the preallocated segments.
+TEST(SimDisk, StaysOperableWhenOtherProcessesFillAllDisks) {
     for (uint64_t seed = 1; seed <= 8 && !testing::Test::HasFailure(); ++seed) {
         SCOPED_TRACE(seed);
         Random random(seed);

@@ -6,7 +6,7 @@ namespace {
 
 constexpr uint64_t kUsageSegmentBytes = 128u << 10;
 
-/// No archive ends because of its entries, and no archived segment is kept.
+/// Returns options in which only the log's size on disk ends an archive, and archived segments are not kept.
 ClusterOptions only_log_bytes_limit(uint32_t members) {
     ClusterOptions options{.members = members, .segment_bytes = kUsageSegmentBytes, .wal_keep_bytes = 0};
     options.state.archive = {.bytes = 1u << 30, .entries = 1u << 30, .log_bytes = 2 * kUsageSegmentBytes};
@@ -22,7 +22,7 @@ struct DiskUsageWorld : SimFixture {
             if (path.starts_with(directory)) bytes += cluster.storage(member).size_of(path);
         return bytes;
     }
-    /// Runs for `time` and returns the most bytes that the member had in the directory.
+    /// Runs for `time` and returns the peak size of the member's files in `directory`.
     uint64_t peak_bytes(uint32_t member, std::string_view directory, Duration time) {
         uint64_t peak = 0;
         for (const Instant end = kernel.now() + time; kernel.now() < end; run_for(milliseconds(10)))
@@ -69,7 +69,7 @@ TEST(DiskUse, TruncationsEndTheArchive) {
     }
 }
 
-TEST(DiskUse, AFullDiskIsFreedOfPaddingAndKeptSegments) {
+TEST(DiskUse, FullDiskReclaimsPaddingAndKeptSegments) {
     ClusterOptions options = only_log_bytes_limit(1);
     options.wal_keep_bytes = options.state.archive.log_bytes = 1u << 30;
     DiskUsageWorld world(3, options);
@@ -156,7 +156,7 @@ struct CatchUpUsageWorld : DiskUsageWorld {
     uint64_t full_bytes = 0;
 };
 
-TEST(DiskUse, AMemberRemovesTrimmedArchivesBeforeItFetchesNewOnes) {
+TEST(DiskUse, RemovesTrimmedArchivesBeforeFetchingNewOnes) {
     CatchUpUsageWorld world(1u << 20);
     world.writer->set_appending(false);
     world.cluster.start(world.member);

@@ -17,8 +17,8 @@ struct DurableEndWorld : SimFixture {
         run_for(seconds(2));
         cluster.cut_power(member, CrashPolicy::lose_all());
     }
-    /// Starts the member and returns whether it runs. Truth throws if it runs without something that it
-    /// promised.
+    /// Starts the member and returns true if it stays up. The invariant checker throws if the member runs
+    /// without data that it acknowledged.
     bool try_start(uint32_t member) {
         cluster.expect_corruption(member);
         cluster.start(member);
@@ -55,7 +55,7 @@ TEST(DurableEnd, CorruptionOfTheLastGroupsIsRefusedUnlessOnlyTheMarkerIsLost) {
 
 // The state store is the only evidence if the log and `boots` are rolled back together, and the snapshot is
 // the only evidence if the store is missing too.
-TEST(DurableEnd, EachNewerPartOfTheDirectoryRevealsAnOlderLog) {
+TEST(DurableEnd, BootsStoreOrSnapshotRevealsRolledBackLog) {
     enum Newer { boots, store, snapshot };
     for (const auto& [newer, message] :
          {std::pair{boots, "it was synced up to entry"}, std::pair{store, "state/ has applied entry"},
@@ -96,7 +96,7 @@ TEST(DurableEnd, TheCommitIndexSurvivesARestart) {
     }
 }
 
-TEST(DurableEnd, AFailedRecordIsRetriedAndRaisesAnAlarm) {
+TEST(DurableEnd, FailedWriteIsRetriedAndRaisesAlarm) {
     DurableEndWorld world(4, {.members = 1});
     world.start_loaded(milliseconds(100));
     SimStorage& storage = world.cluster.storage(1);

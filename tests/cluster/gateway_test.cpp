@@ -1,5 +1,5 @@
-// The gate between real members and its own clients, in the simulator: leaders die, connections break, and so
-// does the gate itself, while clients do what docs/http.md tells them.
+// Tests the gateway against simulated members. Leaders die, connections break and the gateway restarts, while
+// the HTTP clients follow docs/http.md.
 #include <sstream>
 
 #include "gateway/gateway.h"
@@ -9,7 +9,7 @@
 namespace raftd::sim {
 namespace {
 
-/// A process of the gate; another one has nothing of it.
+/// One gateway process. It shares no state with other instances.
 class GatewayProcess final : public io::Handler {
 public:
     GatewayProcess(SimFixture& world, uint32_t host, uint64_t seed, Duration timeout = seconds(5))
@@ -57,7 +57,8 @@ struct GatewayWorld : SimFixture {
         gateway.reset();
         gateway = std::make_unique<GatewayProcess>(*this, kGatewayHost, ++starts);
     }
-    /// Sends it until it is answered with 200. Whatever runs may end meanwhile.
+    /// Retries the request until the status is 200. Restarts the gateway if a response takes longer than a
+    /// random deadline.
     fakes::FakeResponse request_until_ok(const std::string& method, const std::string& target,
                                          const std::string& body = {}) {
         for (int attempt = 0; attempt < 200; ++attempt) {
@@ -74,7 +75,7 @@ struct GatewayWorld : SimFixture {
                 EXPECT_TRUE(status == 429 || status == 503 || status == 504) << gateway->response(id).body;
             }
         }
-        ADD_FAILURE() << "no answer to " << target;
+        ADD_FAILURE() << "no successful response to " << target;
         return {};
     }
     void disrupt_leader() {
@@ -125,8 +126,8 @@ struct GatewayWorld : SimFixture {
     uint32_t kills = 0;
 };
 
-// The promise to clients without our library, with everything dying that can.
-TEST(GateInSimulation, NumberedBatchesLandOnce) {
+// Verifies exactly-once appends over plain HTTP while leaders and the gateway fail.
+TEST(SimGateway, SequencedBatchesAreCommittedExactlyOnce) {
     uint32_t kills = 0;
     for (uint64_t seed = 1; seed <= 6; ++seed) {
         GatewayWorld world(seed);
@@ -146,7 +147,7 @@ TEST(GateInSimulation, NumberedBatchesLandOnce) {
             << "seed " << seed;
         kills += world.kills;
     }
-    EXPECT_GT(kills, 5u);  // or the test proves little
+    EXPECT_GT(kills, 5u);  // the test needs enough gateway restarts to be meaningful
 }
 
 struct GatewayUpload {
@@ -175,7 +176,7 @@ GatewayUpload start_upload(GatewayWorld& world, const std::string& name) {
 }
 
 // The status and at most one follow-up request tell exactly which records of a body are ever committed.
-TEST(GateInSimulation, EveryResponseIsTruthful) {
+TEST(SimGateway, ResponsesMatchCommittedRecords) {
     std::map<std::string, int> outcomes;
     for (uint64_t seed = 1; seed <= 12; ++seed) {
         GatewayWorld world(seed);
@@ -206,7 +207,7 @@ TEST(GateInSimulation, EveryResponseIsTruthful) {
             }
             world.request_until_ok("GET", "/v1/retention");
         }
-        world.run_for(seconds(20));  // Delayed batches get their chance.
+        world.run_for(seconds(20));  // gives delayed batches time to commit
         std::map<std::string, uint64_t> committed;
         std::istringstream log(world.request_until_ok("GET", "/v1/records?from=first&format=lines").body);
         for (std::string record; std::getline(log, record);) {
@@ -221,7 +222,7 @@ TEST(GateInSimulation, EveryResponseIsTruthful) {
         EXPECT_GT(outcomes[result], 0) << "no upload had the result " << result;
 }
 
-TEST(GateInSimulation, APreconditionExpiresWithAChangeOrATerm) {
+TEST(SimGateway, PreconditionExpiresAfterChangeOrNewTerm) {
     GatewayWorld world(1);
     const std::pair<std::string, std::string> changes[] = {{"PUT", "/v1/cursors/c?lsn=1&"},
                                                            {"PUT", "/v1/cursors/c?lsn=1&advance&"},
@@ -248,7 +249,7 @@ TEST(GateInSimulation, APreconditionExpiresWithAChangeOrATerm) {
 }
 
 // Without a precondition from its caller, the gateway retries through the same code as the C++ client.
-TEST(GateInSimulation, ARetryDoesNotOverwriteANewerChange) {
+TEST(SimGateway, ARetryDoesNotOverwriteANewerChange) {
     GatewayWorld world(1);
     world.request_until_ok("POST", "/v1/records", "record");
     world.gateway.reset();

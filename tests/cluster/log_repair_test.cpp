@@ -1,6 +1,6 @@
-// Members whose logs rot while the cluster works (P5, H3): what is damaged is found, named, never delivered,
-// and repaired from a member that has it; if no member has it, the damaged one ends and says what is lost.
-// Files of a snapshot: snapshot_repair_test.cpp.
+// Tests the repair of corrupt logs in a running cluster (P5, H3). Corruption must be detected, reported,
+// never served, and repaired from another member. If no member has the entries, the member exits and reports
+// the loss. See snapshot_repair_test.cpp for snapshot files.
 #include "sim/world/files.h"
 #include "snapshot/datadir/data_dir.h"
 #include "tests/cluster/bit_rot_fixture.h"
@@ -9,15 +9,15 @@
 namespace raftd::sim {
 namespace {
 
-/// A start reads all of it.
+/// Returns options that keep the log in one segment, so that recovery reads all of it.
 ClusterOptions one_segment() {
     ClusterOptions options = bit_rot_options(false);
     options.segment_bytes = 8u << 20;
     return options;
 }
 
-// In sealed segments and in the active one, in old groups and in the last; the cluster works on meanwhile.
-TEST(SimRepair, AFollowersLogIsRepairedFromTheOthersUnderLoad) {
+// Corrupts several groups of the active segment, including the last group.
+TEST(SimRepair, RepairsFollowerLogUnderLoad) {
     BitRotFixture world;
     const uint32_t member = world.follower();
     world.stop(member);
@@ -29,7 +29,8 @@ TEST(SimRepair, AFollowersLogIsRepairedFromTheOthersUnderLoad) {
     }
     const std::vector<GroupLocation> groups = world.group_locations_of(member);
     ASSERT_GT(groups.size(), 100u);
-    // Sealed segments whose footer is whole aren't read at a start: those of the active one are found there.
+    // Recovery skips sealed segments with a valid footer, so it detects corruption only in the active
+    // segment.
     for (size_t from_end : {1u, 5u, 9u}) {
         ASSERT_FALSE(groups[groups.size() - from_end].sealed);
         world.corrupt_group(member, groups[groups.size() - from_end]);
@@ -46,8 +47,7 @@ TEST(SimRepair, AFollowersLogIsRepairedFromTheOthersUnderLoad) {
     world.expect_all_intact();
 }
 
-// Any reader finds it: here a client that reads all there is.
-TEST(SimRepair, DamageOfASealedSegmentIsRepairedWhenAReaderFindsIt) {
+TEST(SimRepair, RepairsSealedSegmentWhenReaderFindsCorruption) {
     for (const bool archives : {false, true}) {
         SCOPED_TRACE(archives);
         BitRotFixture world(archives);
@@ -56,7 +56,7 @@ TEST(SimRepair, DamageOfASealedSegmentIsRepairedWhenAReaderFindsIt) {
         ASSERT_TRUE(groups[7].sealed);
         world.corrupt_group(member, groups[7]);
         world.corrupt_group(member, groups[40]);
-        if (archives) {  // tails read those; verify reads segments
+        if (archives) {  // tails read the archives, so only verify reads the segments
             world.start_verify(member);
         } else {
             world.writer->read_all(Cluster::name_of(member));
@@ -67,8 +67,8 @@ TEST(SimRepair, DamageOfASealedSegmentIsRepairedWhenAReaderFindsIt) {
     }
 }
 
-// The leader finds damage below its commit index: another one takes over, and it is repaired from there.
-TEST(SimRepair, ALeaderHandsOverFirst) {
+// A leader that finds corruption below its commit index must not remain the leader until the repair.
+TEST(SimRepair, LeaderWithHoleTransfersLeadership) {
     BitRotFixture world;
     const uint32_t member = world.leader();
     world.corrupt_group(member, world.group_locations_of(member)[7]);
@@ -86,8 +86,7 @@ TEST(SimRepair, ALeaderHandsOverFirst) {
     world.expect_all_intact();
 }
 
-// Nobody reads what rots; in the background it is found and repaired all the same, before anybody needs it.
-TEST(SimRepair, AScrubFindsRotBeforeItIsNeeded) {
+TEST(SimRepair, ScrubFindsAndRepairsUnreadCorruption) {
     ClusterOptions options = bit_rot_options(true);
     options.scrub_rate = 512u << 10;
     BitRotFixture world(options);
@@ -110,13 +109,13 @@ TEST(SimRepair, AScrubFindsRotBeforeItIsNeeded) {
     EXPECT_GE(counter("scrub_damages"), 2u);
     EXPECT_GT(counter("scrub_bytes"), 100'000u);
     world.expect_all_intact();
-    // A client that asks for a verification doesn't wait for it.
+    // The background scrub must not block a verification that a client requests.
     world.start_verify(member);
 }
 
-// Log, archives and state of two of three members, the leader among them, in different places: all of it is
-// found in the background and repaired while clients append.
-TEST(SimRepair, LogArchivesAndStateOfTwoMembersAtOnceUnderLoad) {
+// Corrupts different parts of the log, the archives and the state on the leader and on one follower. The
+// scrubber finds all of it while clients append.
+TEST(SimRepair, RepairsLogArchivesAndStateOfTwoMembersUnderLoad) {
     for (size_t round = 0; round < 5; ++round) {
         SCOPED_TRACE(round);
         ClusterOptions options = bit_rot_options(true);
@@ -146,10 +145,10 @@ TEST(SimRepair, LogArchivesAndStateOfTwoMembersAtOnceUnderLoad) {
     }
 }
 
-// No leader is needed, and none is there: each has what another one lacks.
-TEST(SimRepair, DamageOfAllMembersInDifferentPlaces) {
+// No member can become the leader. Repair does not need a leader, and each entry is intact on some member.
+TEST(SimRepair, RepairsDifferentHolesOnAllMembers) {
     BitRotFixture world(one_segment());
-    world.writer->set_appending(false);  // else the last one to stop has entries that the others never got
+    world.writer->set_appending(false);  // otherwise the last member to stop has entries that the others lack
     world.run_until([&] { return world.writer->outstanding() == 0; });
     world.cluster.auto_restart = false;
     for (uint32_t i = 1; i <= 3; ++i) {
@@ -158,7 +157,7 @@ TEST(SimRepair, DamageOfAllMembersInDifferentPlaces) {
     }
     for (uint32_t i = 1; i <= 3; ++i) {
         const std::vector<GroupLocation> groups = world.group_locations_of(i);
-        // Other entries on each, as far as the groups are the same.
+        // This corrupts different entries on each member, provided that their groups are the same.
         world.corrupt_group(i, groups[groups.size() - i]);
     }
     world.cluster.auto_restart = true;
@@ -169,16 +168,16 @@ TEST(SimRepair, DamageOfAllMembersInDifferentPlaces) {
     world.expect_all_intact();
 }
 
-// A hole of two groups; each of the others has lost one of them, and they can't reach each other. What the
-// first one asked gives is gone on with by the second.
-TEST(SimRepair, WhatNobodyHasAloneIsPutTogether) {
+// Each of the other members has lost one end of the hole, and they cannot reach each other. The repair must
+// continue with the second source where the first source stopped.
+TEST(SimRepair, FillsHoleFromSeveralSources) {
     BitRotFixture world(one_segment());
     world.cluster.auto_restart = false;
     for (uint32_t i = 1; i <= 3; ++i) {
         world.cluster.stop(i);
         world.run_until([&] { return !world.cluster.is_up(i); });
     }
-    // The groups aren't the same on all: those that hold one entry, and those that hold the next but few.
+    // Group boundaries differ between members, so the test selects groups by entry index.
     const std::vector<GroupLocation> groups = world.group_locations_of(1);
     const Index first = groups[groups.size() - 80].first;
     const Index second = first + 30;
@@ -201,9 +200,9 @@ TEST(SimRepair, WhatNobodyHasAloneIsPutTogether) {
     world.expect_all_intact();
 }
 
-// The configurations that named another member are damaged, so this one seems to be alone: it isn't, and
-// waits for the one that it heard of.
-TEST(SimRepair, AHoleMayHideWhoElseThereIs) {
+// The configurations that list the second member are corrupt, so the first member appears to be alone. It
+// must wait for the peer that it knows about instead of exiting.
+TEST(SimRepair, WaitsForPeerWhenHoleHidesConfiguration) {
     ClusterOptions options = one_segment();
     options.members = 1;
     BitRotFixture world(options);
@@ -248,10 +247,10 @@ TEST(SimRepair, AHoleMayHideWhoElseThereIs) {
     world.expect_all_intact();
 }
 
-// A leader that was cut off has entries that nobody else has, and its hole begins before them: what the
-// others have fits before it and not behind. Up to where they part it is theirs too; nothing is dropped, and
-// it ends once all have said so.
-TEST(SimRepair, AHoleInWhichTheLogsPartEndsTheMemberAndDropsNothing) {
+// A partitioned leader has entries that no other member has, and its hole begins before those entries. The
+// others' logs match the chain at the start of the hole but not at its end. The member must not discard
+// entries, and exits after every peer has failed to fill the hole.
+TEST(SimRepair, ExitsWithoutTruncatingWhenLogsDivergeInHole) {
     BitRotFixture world(one_segment());
     const uint32_t old_leader = world.leader();
     world.isolate(old_leader, true);
@@ -273,12 +272,12 @@ TEST(SimRepair, AHoleInWhichTheLogsPartEndsTheMemberAndDropsNothing) {
     });
     const std::string& line = world.cluster.last_exit_message(old_leader);
     EXPECT_NE(line.find("no other member has them"), std::string::npos) << line;
-    EXPECT_NE(line.find("its entries don't fit the chain"), std::string::npos) << line;
+    EXPECT_NE(line.find("the source's entries do not match the chain"), std::string::npos) << line;
 }
 
-// The same entries on all: nobody votes or acknowledges anything that rests on them, and each says what is
-// lost.
-TEST(SimRepair, WhatNobodyHasEndsTheMembersAndSaysWhatIsLost) {
+// The same entries are corrupt on all members. No member may vote or acknowledge appends based on those
+// entries.
+TEST(SimRepair, ExitsAndReportsEntriesLostOnAllMembers) {
     BitRotFixture world;
     world.cluster.auto_restart = false;
     for (uint32_t i = 1; i <= 3; ++i) {
@@ -287,7 +286,7 @@ TEST(SimRepair, WhatNobodyHasEndsTheMembersAndSaysWhatIsLost) {
     }
     Index lost{};
     for (const GroupLocation& group : world.group_locations_of(1))
-        if (!group.sealed) lost = group.last;  // in the last group, which all have
+        if (!group.sealed) lost = group.last;  // the last group, which all members have
     for (uint32_t i = 1; i <= 3; ++i)
         for (const GroupLocation& group : world.group_locations_of(i))
             if (group.first <= lost && lost <= group.last) world.corrupt_group(i, group);
@@ -296,16 +295,15 @@ TEST(SimRepair, WhatNobodyHasEndsTheMembersAndSaysWhatIsLost) {
         [&] { return !world.cluster.is_up(1) && !world.cluster.is_up(2) && !world.cluster.is_up(3); });
     for (uint32_t i = 1; i <= 3; ++i) {
         const std::string& line = world.cluster.last_exit_message(i);
-        EXPECT_NE(line.find("are lost here"), std::string::npos) << line;
+        EXPECT_NE(line.find("are lost on this member"), std::string::npos) << line;
         EXPECT_NE(line.find("wal"), std::string::npos) << line;
         EXPECT_NE(line.find("member replace"), std::string::npos) << line;
-        EXPECT_NE(line.find("it can't read them either"), std::string::npos) << line;
+        EXPECT_NE(line.find("the source cannot read the entries"), std::string::npos) << line;
     }
 }
 
-// The log keeps entries for members that lag, also such as a trim has freed. When they rot on all members,
-// nobody misses them.
-TEST(SimRepair, WhatATrimHasFreedMayBeLost) {
+// The log keeps trimmed entries for lagging members. Losing those entries on all members is harmless.
+TEST(SimRepair, ToleratesLossOfTrimmedEntries) {
     BitRotFixture world(true);
     RequestClient requester(world, 160);
     pb::Request trim;
@@ -332,9 +330,9 @@ TEST(SimRepair, WhatATrimHasFreedMayBeLost) {
     world.expect_all_intact();
 }
 
-// A segment is written again beside the damaged one. Without room for that nothing is even fetched, and the
-// alarm says so; the member tries less and less often, and the repair goes on by itself.
-TEST(SimRepair, WithoutRoomARepairWaits) {
+// A repair writes a new copy of the segment. Without space for the copy, the member fetches no entries,
+// raises an alarm and retries with backoff.
+TEST(SimRepair, WaitsForDiskSpace) {
     BitRotFixture world;
     const uint32_t member = world.follower();
     world.stop(member);
@@ -347,8 +345,8 @@ TEST(SimRepair, WithoutRoomARepairWaits) {
         repair_calls += call.path.ends_with(".repair");
         return DiskFault{};
     };
-    disk.set_free_bytes(
-        160u << 10);  // wanted: the file, the segment behind it, and the reserve, of 64 KiB each
+    // The repair needs 64 KiB each for the copy, the next segment and the reserve.
+    disk.set_free_bytes(160u << 10);
     world.cluster.start(member);
     world.run_until([&] { return world.cluster.is_up(member) && world.cluster.node(member)->has_holes(); });
     world.run_until([&] { return world.has_alarm(member, "repair_waits"); });
@@ -362,7 +360,7 @@ TEST(SimRepair, WithoutRoomARepairWaits) {
     world.expect_all_intact();
 }
 
-TEST(SimRepair, ARepairThatTheDiskRefusesIsTriedAgain) {
+TEST(SimRepair, RetriesAfterDiskError) {
     BitRotFixture world;
     const uint32_t member = world.follower();
     world.corrupt_group(member, world.group_locations_of(member).at(7));

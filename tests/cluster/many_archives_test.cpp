@@ -1,7 +1,6 @@
-// A log of ten thousand archives: a member starts with it, another one gets it, a client saves it, each with
-// work that grows no faster than their number. Work is measured as allocated memory: code that looks through
-// all archives for each of them makes names or copies. A turn with nothing to do takes none, however many
-// there are.
+// Tests that startup, catch-up and backup scale linearly up to 10,000 archives. Work is measured in allocated
+// bytes, because code that scans all archives for each archive builds names or copies. An idle turn must not
+// allocate at all.
 #include <gtest/gtest.h>
 
 #include <atomic>
@@ -16,10 +15,10 @@
 #include "wal/offline.h"
 
 namespace {
-std::atomic<uint64_t> allocated_bytes{0};  // bytes of memory
+std::atomic<uint64_t> allocated_bytes{0};
 }
 
-// Not inlined: the compiler would see memory of one kind given back as another.
+// If these were inlined, the compiler would warn about mismatched allocation and deallocation functions.
 [[gnu::noinline]] void* operator new(size_t bytes) {
     allocated_bytes.fetch_add(bytes, std::memory_order_relaxed);
     if (void* memory = std::malloc(bytes)) return memory;
@@ -36,9 +35,9 @@ namespace raftd::sim {
 namespace {
 
 constexpr uint32_t kFormerMembers = 3, kFirstMember = 4,
-                   kJoiningMember = 6;  // members 4 to 6 begin with the backup
+                   kJoiningMember = 6;  // members 4 to 6 are restored from the backup
 
-/// A cluster that begins with a backup of so many archives.
+/// A cluster restored from a backup with `count` archives.
 struct ManyArchives : SimContext {
     std::unique_ptr<Cluster> cluster;
 
@@ -59,7 +58,7 @@ struct ManyArchives : SimContext {
         while (!done() && kernel.now() < end) kernel.run_until(kernel.now() + milliseconds(5));
         ASSERT_TRUE(done());
     }
-    /// Its directory is as `member add` makes one.
+    /// Replaces the member's data directory with an empty one, like the one that `member add` creates.
     void reset_data_dir(uint32_t member) {
         SimStorage& storage = cluster->storage(member);
         SimFiles files(storage);
@@ -107,7 +106,7 @@ std::string fetch_backup(ManyArchives& world) {
     return std::move(tar.bytes);
 }
 
-/// One answer can't name them all: a frame is bounded, and so is a turn.
+/// Verifies that the archive list is paginated, which bounds the frame size and the work per turn.
 void expect_paginated_archive_list(ManyArchives& world) {
     RawClient raw_client(world.kernel, world.network, 151);
     raw_client.connect_to(Cluster::name_of(kFirstMember));
@@ -150,7 +149,7 @@ AllocationCost measure_cost(uint32_t archives) {
     return cost;
 }
 
-TEST(SimManyArchives, TenThousandTakeTenTimesTheWorkOfAThousand) {
+TEST(SimManyArchives, WorkScalesLinearly) {
     const AllocationCost few = measure_cost(1000), many = measure_cost(10'000);
     EXPECT_LT(many.start, 15 * few.start);
     EXPECT_LT(many.catch_up, 15 * few.catch_up);
@@ -169,8 +168,8 @@ void expect_idle_turns_allocate_nothing(SimContext& run, Cluster& cluster, uint3
     }
 }
 
-// An append takes eight turns in a cluster of three, and pays for all that each of them looks at.
-TEST(SimManyArchives, ATurnWithNothingToDoTakesNoMemory) {
+// An append takes eight turns in a three-member cluster, so any per-turn overhead adds to its latency.
+TEST(SimManyArchives, IdleTurnDoesNotAllocate) {
     ManyArchives old(1000);
     expect_idle_turns_allocate_nothing(old, *old.cluster, kFirstMember);
     sim::SimContext run(5);

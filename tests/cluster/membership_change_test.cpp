@@ -1,5 +1,5 @@
-// Changes of a simulated cluster's members: the simulated operator does it as raftctl does, and Truth sees
-// everything that must not happen.
+// Tests ConfigChecker, which detects invalid membership changes, and MemberOperator, which changes the
+// membership of a simulated cluster in the same way as raftctl.
 #include <gtest/gtest.h>
 
 #include "sim/actors/member_operator.h"
@@ -10,7 +10,7 @@ namespace {
 Member voter(uint64_t id) { return {NodeId{id}, false, false, 0}; }
 Member learner(uint64_t id) { return {NodeId{id}, true, false, 0}; }
 
-/// A log of three voters, whose leader n1 appends configurations.
+/// The log of a three-voter cluster to which leader n1 appends configurations.
 struct ConfigLog {
     Coverage coverage;
     ConfigChecker checker;
@@ -35,7 +35,7 @@ struct ConfigLog {
     ConfigLog() : checker(genesis(), 0, coverage) {
         for (int i = 0; i < 3; ++i) checker.add_member();
     }
-    /// What is wrong with it, or nothing.
+    /// Appends a configuration. Returns the violation that the checker reports, or an empty string.
     std::string append_config(const Configuration& membership, daemon::MemberInfos infos = {}) {
         if (infos.empty()) infos = infos_of(membership);
         ++index;
@@ -48,7 +48,7 @@ struct ConfigLog {
 
 const std::vector<Member> kThreeVoters{voter(1), voter(2), voter(3)};
 
-TEST(ConfigTruth, AJointChangeInItsOrder) {
+TEST(SimConfigChecker, AcceptsValidJointChange) {
     ConfigLog configs;
     const std::vector<Member> with_four{voter(1), voter(2), voter(3), learner(4)};
     const std::vector<Member> four{voter(1), voter(2), voter(3), voter(4)};
@@ -60,60 +60,61 @@ TEST(ConfigTruth, AJointChangeInItsOrder) {
     EXPECT_EQ(configs.checker.committed_at(2).index, 2u);
 }
 
-TEST(ConfigTruth, WhatMustNotHappenIsSeen) {
+TEST(SimConfigChecker, DetectsInvalidChanges) {
     const std::vector<Member> two{voter(1), voter(2)};
     const std::vector<Member> with_four{voter(1), voter(2), voter(3), learner(4)};
     const std::vector<Member> four{voter(1), voter(2), voter(3), voter(4)};
-    EXPECT_TRUE(ConfigLog().rejects({two, {}, false}, "without a joint step"));
-    EXPECT_TRUE(ConfigLog().rejects({{learner(1)}, {}, false}, "nobody votes"));
-    EXPECT_TRUE(ConfigLog().rejects({kThreeVoters, {learner(1)}, true}, "nobody votes"));
-    EXPECT_TRUE(ConfigLog().rejects({two, kThreeVoters, true}, "the old half isn't"));
-    EXPECT_TRUE(ConfigLog().rejects({{voter(2), voter(1), voter(3)}, {}, false}, "not in order"));
+    EXPECT_TRUE(ConfigLog().rejects({two, {}, false}, "without joint consensus"));
+    EXPECT_TRUE(ConfigLog().rejects({{learner(1)}, {}, false}, "there are no voters"));
+    EXPECT_TRUE(ConfigLog().rejects({kThreeVoters, {learner(1)}, true}, "there are no voters"));
+    EXPECT_TRUE(ConfigLog().rejects({two, kThreeVoters, true}, "C_old differs from the previous"));
+    EXPECT_TRUE(ConfigLog().rejects({{voter(2), voter(1), voter(3)}, {}, false}, "duplicated or not sorted"));
     {
         ConfigLog configs;
         ASSERT_EQ(configs.append_config({kThreeVoters, two, true}), "");
-        EXPECT_TRUE(configs.rejects({kThreeVoters, {}, false}, "new half alone"));
+        EXPECT_TRUE(configs.rejects({kThreeVoters, {}, false}, "must be followed by C_new"));
     }
     {
         ConfigLog configs;
         configs.proposer.commit = 0;
         ASSERT_EQ(configs.append_config({kThreeVoters, two, true}), "");
-        EXPECT_TRUE(configs.rejects({two, {}, false}, "isn't committed"));
+        EXPECT_TRUE(configs.rejects({two, {}, false}, "the previous configuration is not committed"));
     }
     {
         ConfigLog configs;
         configs.proposer.has_committed_in_term = false;
-        EXPECT_TRUE(configs.rejects({kThreeVoters, two, true}, "nothing of its term"));
+        EXPECT_TRUE(configs.rejects({kThreeVoters, two, true}, "has not committed an entry of its own term"));
     }
     {
         ConfigLog configs;
         ASSERT_EQ(configs.append_config({with_four, {}, false}), "");
         configs.lag = 11;
-        EXPECT_TRUE(configs.rejects({with_four, four, true}, "lacks 11 entries"));
+        EXPECT_TRUE(configs.rejects({with_four, four, true}, "is 11 entries behind"));
     }
     {
         ConfigLog configs;
         ASSERT_EQ(configs.append_config({with_four, {}, false}), "");
         ASSERT_EQ(configs.append_config({kThreeVoters, {}, false}), "");
-        EXPECT_TRUE(configs.rejects({with_four, {}, false}, "an id that was used"));
+        EXPECT_TRUE(configs.rejects({with_four, {}, false}, "reuses an old ID"));
     }
     {
         ConfigLog configs;
         daemon::MemberInfos infos = ConfigLog::infos_of({kThreeVoters, {}, false});
         infos.at(NodeId{1}).name = infos.at(NodeId{3}).name = "n1";
-        EXPECT_NE(configs.append_config({kThreeVoters, {}, false}, infos).find("two voters are n1"),
+        EXPECT_NE(configs.append_config({kThreeVoters, {}, false}, infos)
+                      .find("two voters share the name or address n1"),
                   std::string::npos);
     }
     {
         ConfigLog configs;
         daemon::MemberInfos infos = ConfigLog::infos_of({kThreeVoters, {}, false});
         infos.at(NodeId{2}).incarnation.low = 8;
-        EXPECT_NE(configs.append_config({kThreeVoters, {}, false}, infos).find("another incarnation"),
+        EXPECT_NE(configs.append_config({kThreeVoters, {}, false}, infos).find("changed its incarnation"),
                   std::string::npos);
     }
 }
 
-TEST(ConfigTruth, MajoritiesAreOfVotersAndOfBothHalves) {
+TEST(SimConfigChecker, QuorumNeedsMajorityOfEachVoterSet) {
     auto from = [](std::set<uint64_t> ids) {
         return [ids = std::move(ids)](NodeId id) { return ids.contains(raw(id)); };
     };
@@ -126,20 +127,20 @@ TEST(ConfigTruth, MajoritiesAreOfVotersAndOfBothHalves) {
     EXPECT_TRUE(ConfigChecker::has_quorum(joint, from({1, 2, 4, 6})));
 }
 
-TEST(ChangeTotals, AddUpOverRuns) {
+TEST(SimChangeStats, AccumulatesAcrossRuns) {
     ChangeStats totals, parsed;
     totals.record(ChangeKind::remove, ChangeStats::Outcome::completed);
     totals.record(ChangeKind::transfer, ChangeStats::Outcome::completed);
     totals.record(ChangeKind::remove_leader, ChangeStats::Outcome::refused);
     parsed.parse(totals.text());
     parsed.parse(totals.text());
-    EXPECT_EQ(parsed.completed(), 2u);  // a transfer changes no members
+    EXPECT_EQ(parsed.completed(), 2u);  // a leadership transfer is not a membership change
     totals.add(totals);
     EXPECT_EQ(parsed.text(), totals.text());
 }
 
-struct OperatorTest : testing::Test, SimContext {
-    OperatorTest() : sim::SimContext(21) {}
+struct MemberOperatorTest : testing::Test, SimContext {
+    MemberOperatorTest() : sim::SimContext(21) {}
     Cluster cluster{*this, {}};
     MemberOperator admin{*this, cluster, 190};
 
@@ -166,7 +167,7 @@ struct OperatorTest : testing::Test, SimContext {
 
 using ChangeEnd = ChangeStats::Outcome;
 
-TEST_F(OperatorTest, EachKindIsCarriedOut) {
+TEST_F(MemberOperatorTest, CompletesEachKindOfChange) {
     EXPECT_EQ(run_change(ChangeKind::add_voter), ChangeEnd::completed);
     EXPECT_EQ(members().current.size(), 4u);
     EXPECT_TRUE(ConfigChecker::is_voter(members(), NodeId{4}));
@@ -179,12 +180,12 @@ TEST_F(OperatorTest, EachKindIsCarriedOut) {
     EXPECT_EQ(run_change(ChangeKind::promote), ChangeEnd::completed);
     EXPECT_EQ(run_change(ChangeKind::remove_leader), ChangeEnd::completed);
     EXPECT_EQ(run_change(ChangeKind::address), ChangeEnd::completed);
-    EXPECT_EQ(run_change(ChangeKind::add_voter),
-              ChangeEnd::completed);  // they find each other at the new address
+    // This change succeeds only if the members can connect to the new address.
+    EXPECT_EQ(run_change(ChangeKind::add_voter), ChangeEnd::completed);
     EXPECT_EQ(admin.stats.completed(), 8u);
 }
 
-TEST_F(OperatorTest, WhatCantBeIsRefusedAndChangesNothing) {
+TEST_F(MemberOperatorTest, InvalidChangesAreRejectedWithoutEffect) {
     const auto before = cluster.checker().configs.committed();
     EXPECT_EQ(run_change(ChangeKind::dead_address), ChangeEnd::refused);
     EXPECT_EQ(run_change(ChangeKind::wrong_address), ChangeEnd::refused);
@@ -197,9 +198,9 @@ TEST_F(OperatorTest, WhatCantBeIsRefusedAndChangesNothing) {
     EXPECT_GT(coverage[CoveragePoint::change_would_lose_quorum], 0u);
 }
 
-// One that is to take a voter's place has its name: promoted by itself, it made two voters of one name, and
-// no change that left both was possible any more.
-TEST_F(OperatorTest, ALearnerWithAVotersNameIsNotPromotedByItself) {
+// A learner that will replace a voter has the voter's name. Regression test: automatic promotion created two
+// voters with one name, which blocked every later change that kept both.
+TEST_F(MemberOperatorTest, LearnerWithVotersNameIsNotAutoPromoted) {
     auto with_namesake = [&](bool promote) -> TargetBuilder {
         return [this, promote](const pb::MemberList& list) -> std::optional<TargetMembers> {
             TargetMembers target = client::copy_members(list);
@@ -221,8 +222,8 @@ TEST_F(OperatorTest, ALearnerWithAVotersNameIsNotPromotedByItself) {
     EXPECT_FALSE(ConfigChecker::is_voter(members(), NodeId{4}));
 }
 
-// The intent stands in the log: the next leader promotes the learner and ends what was begun.
-TEST_F(OperatorTest, AChangeGoesOnUnderAnotherLeader) {
+// The log records the intent to promote, so the next leader completes the change.
+TEST_F(MemberOperatorTest, ChangeContinuesUnderNewLeader) {
     const uint32_t first = cluster.checker().leader();
     admin.start({.kind = ChangeKind::add_voter});
     until([&] { return cluster.checker().configs.active(first) != 0; });

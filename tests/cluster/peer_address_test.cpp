@@ -6,7 +6,7 @@
 namespace raftd::sim {
 namespace {
 
-/// Takes connections and never says a word.
+/// Accepts connections but never sends data.
 class SilentListener : public io::Handler {
 public:
     SilentListener(Kernel& kernel, SimNetwork& network, const std::string& address)
@@ -26,13 +26,14 @@ private:
     Machine machine_;
 };
 
-struct LinksTest : SimFixture, testing::Test {
-    LinksTest() : SimFixture(41) {}
+struct PeerAddressTest : SimFixture, testing::Test {
+    PeerAddressTest() : SimFixture(41) {}
 };
 
-// The higher id dials first, and what it has dialed is in the way of the other's dial until it ends. Where
-// nobody answers that took five seconds, again and again: two members that needed each other stayed apart.
-TEST_F(LinksTest, AMemberThatMovedIsLinkedThoughItsOldAddressTakesConnections) {
+// The member with the higher ID connects first, and its pending connection blocks the peer's connection.
+// Regression test: with a silent listener, every attempt took five seconds and the two members never
+// connected.
+TEST_F(PeerAddressTest, MovedMemberConnectsDespiteListenerAtOldAddress) {
     start_all();
     for (uint32_t i = 1; i <= 3; ++i) cluster.kill(i);
     run_for(milliseconds(10));
@@ -41,7 +42,7 @@ TEST_F(LinksTest, AMemberThatMovedIsLinkedThoughItsOldAddressTakesConnections) {
     cluster.set_peer_address(2, "elsewhere:7001");
     cluster.start(2);
     cluster.start(3);
-    run_until([&] { return leader() != 0; }, seconds(4));  // two are a majority
+    run_until([&] { return leader() != 0; }, seconds(4));  // two members are a majority
     EXPECT_GT(listener.accepted, 0u);
 }
 

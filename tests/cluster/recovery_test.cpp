@@ -1,4 +1,4 @@
-// Whole clusters in the simulator: that it repeats itself, and runs that once went wrong.
+// Tests crash recovery of simulated clusters, the simulator's checkers and its determinism.
 #include <gtest/gtest.h>
 
 #include "sim/actors/bit_rot.h"
@@ -33,7 +33,7 @@ struct ClusterTest : testing::Test, SimContext {
             network.block_link(other, member, on);
         }
     }
-    double sequenced_fraction = 0.7;  // of the clients made from here on
+    double sequenced_fraction = 0.7;  // applies to clients that are started later
     std::unique_ptr<SimClient> start_client(uint32_t number, std::vector<std::string> names, double rate) {
         ClientLoad load;
         load.producer_chance = sequenced_fraction;
@@ -46,10 +46,10 @@ struct ClusterTest : testing::Test, SimContext {
     }
 };
 
-// A deposed leader takes the new leader's entries and their commit in one turn. Its own appends, whose
-// entries those replaced, were once answered as committed; the ledger throws when they are.
+// A deposed leader receives the new leader's entries and their commit index in one turn. Regression test: its
+// own overwritten appends were reported as committed. ClientOracle throws in that case.
 TEST_F(ClusterTest, ReplacedAppendsAreNotAcknowledged) {
-    sequenced_fraction = 0;  // else they are sent again, and nothing stays unknown
+    sequenced_fraction = 0;  // sequenced appends would be retried, so no outcome would be unknown
     uint32_t old_leader = cluster.checker().leader();
     auto stranded = start_client(1, {Cluster::name_of(old_leader)}, 100);
     until([&] { return stranded->acked() > 0; });
@@ -60,23 +60,23 @@ TEST_F(ClusterTest, ReplacedAppendsAreNotAcknowledged) {
     network.block_link(102, old_leader, true);
     network.block_link(old_leader, 102, true);
     auto fresh = start_client(2, others, 100);
-    // Its clock nearly stands still, so the old leader doesn't step down by itself before others commit past
-    // it.
+    // Slow down the old leader's clock, so that it does not step down before the others commit past its log.
     cluster.clock(old_leader).set_rate(kernel.now(), 0.02);
     kernel.run_until(kernel.now() + milliseconds(100));
     stranded->set_appending(false);
     ASSERT_GT(stranded->outstanding(), 0u);
     until([&] { return fresh->acked() > 20; });
-    kernel.run_until(kernel.now() +
-                     seconds(5));  // the old connections are given up: the first message says it all
+    // Let the old connections time out, so that the first new message carries the entries and their commit
+    // index.
+    kernel.run_until(kernel.now() + seconds(5));
     ASSERT_GT(stranded->outstanding(), 0u);
     isolate(old_leader, false);
     until([&] { return coverage[CoveragePoint::log_cut] > 0 && stranded->outstanding() == 0; });
     EXPECT_GT(coverage[CoveragePoint::append_unknown], 0u);
 }
 
-// A leader whose disk is full refuses every append: as long as it led, two healthy members were of no use.
-TEST_F(ClusterTest, AFullLeaderMakesWayForAMemberWithRoom) {
+// A leader with a full disk rejects every append, even though the two other members are healthy.
+TEST_F(ClusterTest, LeaderWithFullDiskTransfersLeadership) {
     uint32_t full = cluster.checker().leader();
     cluster.storage(full).set_free_bytes(8u << 10);
     until([&] { return cluster.checker().leader() != full && cluster.checker().leader() != 0; });
@@ -85,11 +85,11 @@ TEST_F(ClusterTest, AFullLeaderMakesWayForAMemberWithRoom) {
     EXPECT_NE(cluster.checker().leader(), full);
 }
 
-TEST_F(ClusterTest, PowerCutOfAllKeepsWhatWasAcknowledged) {
+TEST_F(ClusterTest, AcknowledgedAppendsSurviveClusterWidePowerLoss) {
     auto writer = start_client(1, cluster.names(), 100);
     until([&] { return writer->acked() > 50; });
     for (uint32_t i = 1; i <= 3; ++i) cluster.cut_power(i, CrashPolicy::lose_all());
-    for (uint32_t i = 1; i <= 3; ++i) cluster.start(i);  // checks each promise against what is found
+    for (uint32_t i = 1; i <= 3; ++i) cluster.start(i);  // checks the recovered data
     uint64_t before = writer->acked();
     until([&] { return writer->acked() > before + 10; });
     writer->set_appending(false);
@@ -101,7 +101,7 @@ TEST_F(ClusterTest, PowerCutOfAllKeepsWhatWasAcknowledged) {
     oracle.check_complete(cluster.checker().committed_lsn_end());
 }
 
-TEST_F(ClusterTest, AuditFindsASyncedDiskInOrder) {
+TEST_F(ClusterTest, RecoveryCheckPassesOnHealthyDisks) {
     auto writer = start_client(1, cluster.names(), 50);
     for (int i = 0; i < 20; ++i) {
         kernel.run_until(kernel.now() + milliseconds(37));
@@ -110,19 +110,19 @@ TEST_F(ClusterTest, AuditFindsASyncedDiskInOrder) {
     EXPECT_GT(writer->acked(), 0u);
 }
 
-// A rolled-back directory was let in again once its starts had climbed past the number that its peers had
-// seen.
-TEST_F(ClusterTest, AnOldImageIsRefusedHoweverOftenItStarts) {
+// Regression test: a rolled-back data directory was accepted once its boot count exceeded the count that its
+// peers had seen.
+TEST_F(ClusterTest, RolledBackDiskIsRejectedOnEveryStart) {
     SimStorage image = cluster.storage(2);
     Random random(1);
     image.crash(random, CrashPolicy::lose_all());
     for (int i = 0; i < 3; ++i) {
         cluster.cut_power(2, CrashPolicy::lose_all());
         cluster.start(2);
-        kernel.run_until(kernel.now() + seconds(5));  // all have seen it
+        kernel.run_until(kernel.now() + seconds(5));  // lets all peers see this boot
     }
     cluster.roll_back_disk(2, image);
-    for (int i = 0; i < 8; ++i) {  // some of them unheard
+    for (int i = 0; i < 8; ++i) {  // the peers do not see every other boot
         for (uint32_t other : {1u, 3u})
             network.block_link(2, other, i % 2 == 0), network.block_link(other, 2, i % 2 == 0);
         if (!cluster.is_up(2) && !cluster.is_retired(2)) cluster.start(2);
@@ -135,8 +135,8 @@ TEST_F(ClusterTest, AnOldImageIsRefusedHoweverOftenItStarts) {
     until([&] { return writer->acked() > 20; });
 }
 
-// Whatever place of a stopped member's disk rots: it has what it had, or doesn't start.
-TEST(Rot, AMemberIsWholeOrRefusesToStart) {
+// Wherever a stopped member's disk is corrupted, the member either recovers all its data or refuses to start.
+TEST(SimBitRot, MemberRecoversFullyOrRefusesToStart) {
     std::map<std::string, int> targets;
     uint64_t survived = 0, refused = 0;
     for (uint64_t seed = 1; seed <= 60; ++seed) {
@@ -158,7 +158,7 @@ TEST(Rot, AMemberIsWholeOrRefusesToStart) {
         while (!description) description = inject_bit_rot(cluster.storage(1), Cluster::kDataDir, random);
         ++targets[description->substr(0, description->find(' '))];
         cluster.expect_corruption(1);
-        cluster.start(1);  // throws when it comes with less than it promised, or with other entries
+        cluster.start(1);  // throws if acknowledged entries are missing or different
         kernel.run_until(kernel.now() + milliseconds(1));
         (cluster.is_up(1) ? survived : refused) += 1;
     }
@@ -167,8 +167,8 @@ TEST(Rot, AMemberIsWholeOrRefusesToStart) {
     EXPECT_GT(refused, 5u);
 }
 
-// Members whose messages take for ever are whole and connected as far as anybody can see.
-TEST_F(ClusterTest, NoProgressUnderAConnectedMajorityIsSeen) {
+// The members appear healthy and connected, but their messages are delayed indefinitely.
+TEST_F(ClusterTest, DetectsLackOfProgressWithConnectedMajority) {
     std::vector<std::unique_ptr<SimClient>> clients;
     clients.push_back(start_client(1, cluster.names(), 20));
     ProgressChecker progress(*this, cluster, clients, 0);
@@ -181,8 +181,7 @@ TEST_F(ClusterTest, NoProgressUnderAConnectedMajorityIsSeen) {
     EXPECT_THROW(kernel.run_until(kernel.now() + seconds(60)), Violation);
 }
 
-// A request without an outcome is found, whatever keeps it.
-TEST_F(ClusterTest, AnAppendWithoutAnOutcomeIsSeen) {
+TEST_F(ClusterTest, DetectsAppendWithoutOutcome) {
     auto writer = start_client(1, cluster.names(), 20);
     until([&] { return writer->acked() > 5; });
     for (uint32_t i = 1; i <= 3; ++i) cluster.kill(i);
@@ -190,11 +189,12 @@ TEST_F(ClusterTest, AnAppendWithoutAnOutcomeIsSeen) {
     ASSERT_GT(writer->outstanding(), 0u);
     EXPECT_NO_THROW(writer->check_deadline(kernel.now()));
     EXPECT_THROW(writer->check_deadline(kernel.now() + seconds(120)), Violation);
-    until([&] { return writer->outstanding() == 0; });  // it gives up in time
+    until([&] { return writer->outstanding() == 0; });  // the client times out before the deadline
 }
 
-// Neither a reply to an older message, nor one of another term, nor a minority's proves leadership.
-TEST(ReadProof, OnlyAMajoritysRepliesToWhatWasSentAfterwards) {
+// Leadership is not confirmed by responses to older messages, by responses from another term, or by a
+// minority.
+TEST(SimReadIndexChecker, RequiresMajorityResponsesToLaterMessages) {
     ReadIndexChecker proof(5);
     auto at = [](int64_t seconds_in) { return Instant{} + seconds(seconds_in); };
     auto proven = [&](Term term) {
@@ -208,7 +208,7 @@ TEST(ReadProof, OnlyAMajoritysRepliesToWhatWasSentAfterwards) {
     for (uint32_t from : {2u, 3u, 4u}) proof.on_append_response(1, from, Term{3}, 7);
     EXPECT_FALSE(proven(Term{3}));
     proof.on_append_sent(1, Term{3}, 8, at(3));
-    proof.on_append_sent(1, Term{3}, 8, at(1));  // a late copy changes nothing
+    proof.on_append_sent(1, Term{3}, 8, at(1));  // a late duplicate has no effect
     proof.on_append_response(1, 2, Term{3}, 8);
     proof.on_append_response(1, 3, Term{2}, 8);
     EXPECT_FALSE(proven(Term{3}));
@@ -217,8 +217,8 @@ TEST(ReadProof, OnlyAMajoritysRepliesToWhatWasSentAfterwards) {
     EXPECT_FALSE(proven(Term{4}));
 }
 
-// A run that is too tame must not pass for a proof.
-TEST(Reach, ABatchNamesWhatItMissed) {
+// A batch of runs that misses required coverage points must not pass.
+TEST(SimCoverage, ReportsMissingPoints) {
     Coverage coverage;
     EXPECT_NE(coverage.missing(Profile::swarm).find("vote_split"), std::string::npos);
     EXPECT_EQ(coverage.missing(Profile::quiet),
@@ -233,7 +233,7 @@ TEST(Reach, ABatchNamesWhatItMissed) {
 }
 
 // The checker sees this if a new member crashes right after it has installed its first snapshot.
-TEST(Truth, ANewMemberOfARestoredClusterMayRestartWithEntries) {
+TEST(SimInvariantChecker, NewMemberOfRestoredClusterMayRestartWithEntries) {
     sim::SimContext run(5, 6);
     ClusterOptions options;
     options.members = 1;
@@ -250,8 +250,8 @@ TEST(Truth, ANewMemberOfARestoredClusterMayRestartWithEntries) {
     EXPECT_NO_THROW(restored.checker().on_started(member + 1, *restored.node(member)));
 }
 
-// Without this no failing seed could be repeated.
-TEST(Trial, SameSeedSameRun) {
+// Reproducing a failure from its seed depends on this.
+TEST(SimRun, IsDeterministicForSameSeed) {
     for (uint64_t seed : {3, 8}) {
         SimulationOptions options{.seed = seed, .length = seconds(15)};
         SimulationResult first = run_simulation(options), second = run_simulation(options);

@@ -1,5 +1,5 @@
-// Trims, cursors, policy and checkpoints of a whole cluster whose members crash: equal everywhere, true to
-// what was answered.
+// Tests trims, cursors, retention policies and checkpoints while members crash. The state must be identical
+// on all members and consistent with the responses.
 #include <gtest/gtest.h>
 
 #include <cstring>
@@ -31,7 +31,7 @@ struct RetentionTest : SimFixture, testing::Test {
         run_until([&] { return response || (response = requester->take_response()); });
         return response.value_or(client::LeaderResponse{});
     }
-    /// One member crashes or is cut from power, and comes back; never two at once.
+    /// Kills one member or cuts its power, and restarts the member before returning.
     void crash_random_member() {
         auto victim = static_cast<uint32_t>(1 + kernel.random.below(cluster.count()));
         if (kernel.random.below(2) == 0)
@@ -74,10 +74,10 @@ pb::Request cursor_request(pb::CursorChange::Op op, const std::string& name, uin
     return request;
 }
 
-// What was answered holds under any leader: no trim goes back, none passes a hold that was acknowledged.
-TEST_F(RetentionTest, EqualOnAllMembersOverCrashes) {
+// Under any leader, a trim is never undone and never passes an acknowledged hold.
+TEST_F(RetentionTest, IsConsistentOnAllMembersAcrossCrashes) {
     Random random(9);
-    std::map<std::string, uint64_t> held;  // by acknowledged holds
+    std::map<std::string, uint64_t> held;  // acknowledged holds, by cursor name
     uint64_t first = 1, trims = 0, held_trims = 0, crashes = 0;
     for (int round = 0; round < 150; ++round) {
         if (random.below(6) == 0) crash_random_member(), ++crashes;
@@ -91,7 +91,7 @@ TEST_F(RetentionTest, EqualOnAllMembersOverCrashes) {
         const std::string name(1, static_cast<char>('a' + random.below(3)));
         switch (random.below(5)) {
             case 0:
-                held.erase(name);  // unknown until it is answered
+                held.erase(name);  // the hold is unknown until the response arrives
                 if (!rpc(cursor_request(pb::CursorChange::SET, name, random_lsn, true)).error)
                     held[name] = random_lsn;
                 break;
@@ -127,9 +127,9 @@ TEST_F(RetentionTest, EqualOnAllMembersOverCrashes) {
     EXPECT_GT(raw(state(1).first_lsn()), 1u);
 }
 
-// A trim is how room is made, so it must not wait for a snapshot that lacks room; and what that one had
-// written is given back.
-TEST_F(FullDiskTest, ATrimFreesArchivesWhileNoSnapshotCanBeTaken) {
+// A trim frees disk space, so it must not wait for a snapshot that lacks space. The failed snapshot must also
+// remove its temporary file.
+TEST_F(FullDiskTest, TrimFreesArchivesWhileSnapshotsFail) {
     const uint32_t member = leader();
     auto archives = [&] {
         const auto* snapshot = cluster.node(member)->snapshot();
@@ -153,9 +153,9 @@ TEST_F(FullDiskTest, ATrimFreesArchivesWhileNoSnapshotCanBeTaken) {
     expect_all_equal();
 }
 
-// A member was away while the others trimmed past all that it has: what it installs doesn't name its old
-// archives, so nothing else would ever remove them.
-TEST_F(InstallTest, OldArchivesGoWithTheSnapshotThatNamedThem) {
+// The others trim past the end of a stopped member's log. The snapshot that the member installs does not list
+// its old archives, so only the installation can remove them.
+TEST_F(InstallTest, InstallationRemovesOldArchives) {
     const uint32_t member = follower();
     const auto archives = [&](uint32_t node_id) {
         const auto* snapshot = cluster.node(node_id)->snapshot();
@@ -168,7 +168,7 @@ TEST_F(InstallTest, OldArchivesGoWithTheSnapshotThatNamedThem) {
     ASSERT_FALSE(rpc(trim_request(raw(state(leader()).point().lsn_next) - 1)).error);
     run_until([&] { return archives(leader()).front().before.index > last; });
     cluster.start(member);
-    // Even if the folder can't be looked through for what is left, once the new snapshot is in force.
+    // The removal must happen even if listing the directory fails right after the installation.
     cluster.storage(member).fault_hook = [renamed = false](uint64_t, const DiskCall& call) mutable {
         renamed |= call.op == DiskOp::rename && call.path.find("/CURRENT") != std::string_view::npos;
         return DiskFault{call.op == DiskOp::list && std::exchange(renamed, false) ? EIO : 0};
@@ -185,15 +185,15 @@ TEST_F(InstallTest, OldArchivesGoWithTheSnapshotThatNamedThem) {
     expect_all_equal();
 }
 
-/// Clients fill some four archives a second. A follower that no majority needs makes about one.
-struct BehindTest : RetentionTest {
+/// Clients fill about four archives per second, but a follower outside the majority writes only about one.
+struct ArchiveBacklogTest : RetentionTest {
     static ClusterOptions options() {
         ClusterOptions options = small_archives();
-        options.wal_keep_bytes = 2u << 20;  // after a restart it needs no other member's snapshot
+        options.wal_keep_bytes = 2u << 20;  // avoids a snapshot installation after a restart
         options.state.archive = {.bytes = 1u << 20, .entries = 25};
         return options;
     }
-    BehindTest() : RetentionTest(options()) {}
+    ArchiveBacklogTest() : RetentionTest(options()) {}
 
     void SetUp() override {
         RetentionTest::SetUp();
@@ -211,13 +211,13 @@ struct BehindTest : RetentionTest {
         return std::ranges::count_if(cluster.storage(slow).list("/data/snapshot", error),
                                      snapshot::is_state_file_name);
     }
-    /// Runs until another snapshot is in force, and returns how many entries further it is.
+    /// Runs until a new snapshot is active. Returns the number of entries by which the snapshot advanced.
     uint64_t wait_for_next_snapshot() {
         const Index before = active_snapshot().at.index;
         run_until([&] { return active_snapshot().at.index > before; });
         return active_snapshot().at.index - before;
     }
-    /// What it has is what the others have, and nothing else is left.
+    /// Verifies that the slow member has caught up and has no leftover files.
     void expect_caught_up() {
         cluster.disk(slow).archive_delay = {};
         expect_all_equal();
@@ -234,18 +234,18 @@ struct BehindTest : RetentionTest {
     uint32_t slow = 0;
 };
 
-// Segments go with each one.
-TEST_F(BehindTest, AMemberTakesASnapshotAtEachEnd) {
+// Each snapshot allows segments to be removed.
+TEST_F(ArchiveBacklogTest, TakesSnapshotAtEachArchiveBoundary) {
     cluster.disk(slow).archive_delay = milliseconds(400);
     run_until([&] { return state(slow).applied() > active_snapshot().at.index + 7 * 25; });
     for (int i = 0; i < 6; ++i) ASSERT_EQ(wait_for_next_snapshot(), 25u) << i;
     run_for(seconds(20));
-    EXPECT_LE(state_file_count(), 1 + 1 + 8 + 4);  // in force, being taken, waiting, about to go
+    EXPECT_LE(state_file_count(), 1 + 1 + 8 + 4);  // active, in progress, queued, obsolete
     expect_caught_up();
 }
 
-// On a full disk no archive ends, so nothing else would let them go.
-TEST_F(BehindTest, StatesThatWaitGoWhenASnapshotFails) {
+// No archive ends while the disk is full, so no later event would remove the queued state files.
+TEST_F(ArchiveBacklogTest, RemovesQueuedStateFilesWhenSnapshotFails) {
     cluster.disk(slow).archive_delay = milliseconds(400);
     run_until([&] { return state_file_count() >= 10; });
     writer->set_appending(false);
@@ -254,14 +254,15 @@ TEST_F(BehindTest, StatesThatWaitGoWhenASnapshotFails) {
         return DiskFault{call.op == DiskOp::write && call.path.ends_with("archive.tmp") ? ENOSPC : 0};
     };
     run_for(seconds(3));
-    EXPECT_EQ(state_file_count(), 3);  // in force, being taken, the newest
+    EXPECT_EQ(state_file_count(), 3);  // active, in progress, newest
     cluster.storage(slow).fault_hook = nullptr;
     run_for(seconds(5));
     expect_caught_up();
 }
 
-// P7: with a policy its log is bounded, though it never keeps up and is killed again and again.
-TEST_F(BehindTest, ArchivesThatWereTrimmedMeanwhileAreNotMade) {
+// P7: with a retention policy, the log stays bounded even if the member never keeps up and is killed
+// repeatedly.
+TEST_F(ArchiveBacklogTest, SkipsArchivesThatAreAlreadyTrimmed) {
     keep_records(50);
     cluster.disk(slow).archive_delay = milliseconds(400);
     uint64_t max_lag = 0;
@@ -269,7 +270,7 @@ TEST_F(BehindTest, ArchivesThatWereTrimmedMeanwhileAreNotMade) {
         run_for(milliseconds(100));
         max_lag = std::max(max_lag, state(slow).applied() - active_snapshot().at.index);
     }
-    EXPECT_LT(max_lag, 400u);  // what is kept, a second until the trim, and the time of two snapshots
+    EXPECT_LT(max_lag, 400u);  // retained entries + 1 s until the trim + the duration of two snapshots
     uint64_t created = 0;
     cluster.auto_restart = false;
     for (int round = 0; round < 12; ++round) {
@@ -292,8 +293,8 @@ TEST_F(BehindTest, ArchivesThatWereTrimmedMeanwhileAreNotMade) {
     expect_caught_up();
 }
 
-// A backup needs all archives that its state counts on.
-TEST_F(BehindTest, ASnapshotThatWasAskedForLacksNothing) {
+// A backup needs every archive that its state refers to.
+TEST_F(ArchiveBacklogTest, RequestedSnapshotHasAllArchives) {
     keep_records(200);
     cluster.disk(slow).archive_delay = milliseconds(400);
     run_for(seconds(10));
@@ -308,17 +309,17 @@ TEST_F(BehindTest, ASnapshotThatWasAskedForLacksNothing) {
     };
     const Index requested = request_snapshot();
     run_for(seconds(1));
-    ASSERT_GT(request_snapshot(), requested);  // for another client, after another trim
+    ASSERT_GT(request_snapshot(), requested);  // a second request, after another trim
     ASSERT_LT(active_snapshot().at.index, requested);
     while (active_snapshot().at.index < requested) ASSERT_NO_FATAL_FAILURE(wait_for_next_snapshot());
-    EXPECT_LT(active_snapshot().log_start().index + 1, state(slow).first_index()) << "no trim came meanwhile";
+    EXPECT_LT(active_snapshot().log_start().index + 1, state(slow).first_index())
+        << "expected a trim in the meantime";
     EXPECT_FALSE(active_snapshot().has_trimmed_archives(false));
     expect_caught_up();
 }
 
-// Chunks are sent again when their answers are lost, beside appends and over leaders: what is read back from
-// the log is what was sent.
-TEST_F(RetentionTest, AnUploadOverCrashesComesBackWhole) {
+// Chunks are resent when their responses are lost, interleaved with appends and leader changes.
+TEST_F(RetentionTest, CheckpointUploadSurvivesCrashes) {
     Random random(17);
     std::vector<std::byte> content(40'000);
     for (std::byte& byte : content) byte = static_cast<std::byte>(random.next());

@@ -1,5 +1,4 @@
-// Members whose snapshots rot: a damaged archive or state is fetched again from a member that has the same
-// content.
+// Tests that a corrupt or missing archive or state file is fetched from a member that has the same content.
 #include "sim/world/files.h"
 #include "snapshot/archive_reader.h"
 #include "snapshot/backup/backup_reader.h"
@@ -9,7 +8,7 @@
 namespace raftd::sim {
 namespace {
 
-/// The same archive in another file, as another level of compression makes it. Its size.
+/// Rewrites the archive with a different compression level and returns its new file size.
 uint64_t recompress_archive(SimStorage& storage, const std::string& name) {
     const std::string dir = "/data/snapshot";
     SimFiles files(storage);
@@ -25,9 +24,9 @@ uint64_t recompress_archive(SimStorage& storage, const std::string& name) {
     return info->file_bytes;
 }
 
-// An archive is fetched again by the hash of its content, whether a reader finds the damage or a member that
-// asks for the file; a state too, or a later snapshot makes it needless.
-TEST(SimRepair, DamagedFilesOfTheSnapshotAreFetchedFromTheOthers) {
+// A file is fetched by its content hash, whichever reader detects the corruption. A later snapshot can make
+// the repair of a state file unnecessary.
+TEST(SimRepair, RefetchesCorruptSnapshotFiles) {
     BitRotFixture world(true);
     const uint32_t member = world.follower();
     world.cluster.expect_corruption(member);
@@ -50,8 +49,8 @@ TEST(SimRepair, DamagedFilesOfTheSnapshotAreFetchedFromTheOthers) {
     world.expect_all_intact();
 }
 
-// Members pack with zstd of other versions, or at other levels: the content counts, not the file.
-TEST(SimRepair, AnArchiveThatTheOthersPackedOtherwiseIsTaken) {
+// Members can use different zstd versions or levels, so only the uncompressed content must match.
+TEST(SimRepair, AcceptsDifferentlyCompressedArchive) {
     BitRotFixture world(true);
     const uint32_t member = world.follower();
     world.cluster.expect_corruption(member);
@@ -68,10 +67,10 @@ TEST(SimRepair, AnArchiveThatTheOthersPackedOtherwiseIsTaken) {
     ASSERT_NE(manifest_bytes(), peer_bytes);
     world.start_verify(member);
     world.run_until([&] { return world.cluster.node(member)->repair_counts().files == 1; });
-    EXPECT_EQ(manifest_bytes(), peer_bytes);  // a backup says so beforehand
+    EXPECT_EQ(manifest_bytes(), peer_bytes);  // a backup announces this size in advance
     world.expect_all_intact();
     EXPECT_EQ(manifest_bytes(), peer_bytes);
-    // So does who looks at the files of the stopped member, whose manifest still says the former size.
+    // An offline reader must accept the file too, although the manifest on disk still has the old size.
     world.stop(member);
     SimFiles files(world.cluster.storage(member));
     auto backup = snapshot::BackupReader::open_directory(files, "/data/snapshot");
@@ -79,8 +78,8 @@ TEST(SimRepair, AnArchiveThatTheOthersPackedOtherwiseIsTaken) {
     EXPECT_TRUE(backup->verify([](size_t) { return true; }));
 }
 
-// One of two damaged files is damaged on all members: it waits, with the alarm, and holds up nothing.
-TEST(SimRepair, AFileThatNobodyHasHoldsUpNoOther) {
+// One of the two corrupt files is corrupt on all members. Its alarm remains while the other file is repaired.
+TEST(SimRepair, UnrepairableFileDoesNotBlockOtherRepairs) {
     BitRotFixture world(true);
     const uint32_t member = world.follower();
     const auto archives = world.cluster.node(member)->snapshot()->archives;
@@ -99,8 +98,8 @@ TEST(SimRepair, AFileThatNobodyHasHoldsUpNoOther) {
     EXPECT_FALSE(world.has_alarm(member, "damaged snapshot/" + archives[3].name()));
 }
 
-// The one that gives a snapshot to another member finds out by that, and doesn't spread it.
-TEST(SimRepair, ADamagedArchiveIsNotGivenToAnother) {
+// The source detects the corruption while it sends the snapshot.
+TEST(SimRepair, DoesNotSendCorruptArchiveToPeer) {
     ClusterOptions options = bit_rot_options(true);
     options.wal_keep_bytes = 0;
     BitRotFixture world(options);
@@ -117,7 +116,7 @@ TEST(SimRepair, ADamagedArchiveIsNotGivenToAnother) {
     world.expect_all_intact();
 }
 
-/// Somebody has made room on the leader's disk. Only archives have the older entries.
+/// A cluster for deleting archives from the leader's disk. Only the archives contain the older entries.
 struct LostArchive : testing::Test {
     BitRotFixture world{[] {
         ClusterOptions options = bit_rot_options(true);
@@ -155,13 +154,13 @@ struct LostArchive : testing::Test {
     }
 };
 
-TEST_F(LostArchive, IsFetchedAgainWhenAReaderMissesIt) {
+TEST_F(LostArchive, IsRefetchedWhenAReaderNeedsIt) {
     remove_archive(1);
     world.writer->read_all(Cluster::name_of(member));
     expect_repaired();
 }
 
-TEST_F(LostArchive, IsFetchedAgainWhenAMemberMissesIt) {
+TEST_F(LostArchive, IsRefetchedWhenAMemberNeedsIt) {
     const uint32_t lagging = world.follower();
     world.stop(lagging);
     world.run_for(seconds(10));
@@ -170,7 +169,7 @@ TEST_F(LostArchive, IsFetchedAgainWhenAMemberMissesIt) {
     expect_repaired();
 }
 
-TEST_F(LostArchive, IsFetchedAgainWhenABackupMissesIt) {
+TEST_F(LostArchive, IsRefetchedWhenABackupNeedsIt) {
     remove_archive(1);
     world.raw_client.connect_to(Cluster::name_of(member));
     pb::Request request;
@@ -182,7 +181,7 @@ TEST_F(LostArchive, IsFetchedAgainWhenABackupMissesIt) {
     expect_repaired();
 }
 
-TEST_F(LostArchive, IsFetchedOnceMoreWhenItCantBePutInPlace) {
+TEST_F(LostArchive, IsRefetchedAfterFailedRename) {
     remove_archive(1);
     bool failed = false;
     disk.fault_hook = [&](uint64_t, const DiskCall& call) {
@@ -195,8 +194,8 @@ TEST_F(LostArchive, IsFetchedOnceMoreWhenItCantBePutInPlace) {
     disk.fault_hook = nullptr;
 }
 
-// It is whole by all its checksums, and has other entries.
-TEST_F(LostArchive, IsNotReplacedByAnotherOneUnderItsName) {
+// The substituted file has valid checksums but contains different entries.
+TEST_F(LostArchive, IsRefetchedWhenAnotherArchiveIsUnderItsName) {
     remove_archive(1);
     SimFiles files(disk);
     std::string other_bytes;
@@ -209,7 +208,7 @@ TEST_F(LostArchive, IsNotReplacedByAnotherOneUnderItsName) {
     expect_repaired();
 }
 
-TEST_F(LostArchive, IsNotOneThatCantBeOpenedJustNow) {
+TEST_F(LostArchive, IsNotAssumedAfterTransientOpenError) {
     disk.fault_hook = [busy_path = path(1)](uint64_t, const DiskCall& call) {
         return DiskFault{call.op == DiskOp::open && call.path == busy_path ? EMFILE : 0};
     };

@@ -1,5 +1,4 @@
-// Snapshots of whole members: archives and states that are taken while appends go on, what goes and what
-// stays, and what a start makes of it.
+// Tests snapshots under load: creating archives and state files, removing old segments, and restarting.
 #include <gtest/gtest.h>
 
 #include "daemon/storage/compaction_throttle.h"
@@ -9,7 +8,7 @@
 namespace raftd::sim {
 namespace {
 
-/// Who is down for a while must find the segments that it lacks.
+/// Returns options that keep all segments, so that a member can catch up from the log after any downtime.
 ClusterOptions keep_all_segments() {
     ClusterOptions options = small_archives();
     options.wal_keep_bytes = uint64_t{1} << 50;
@@ -25,7 +24,7 @@ struct SnapshotTest : SimFixture, testing::Test {
         const auto* snapshot = cluster.node(member)->snapshot();
         return snapshot == nullptr ? Index{} : snapshot->at.index;
     }
-    /// From now on its disk takes no file of the replicated state.
+    /// Makes all later writes to the member's state files fail with `error`.
     void fail_state_writes(uint32_t member, int error) {
         cluster.storage(member).fault_hook = [this, error](uint64_t, const DiskCall& call) {
             const bool state =
@@ -39,7 +38,8 @@ struct SnapshotTest : SimFixture, testing::Test {
         int error = 0;
         return cluster.storage(member).list("/data/wal", error).size();
     }
-    /// All appended is applied by all, whose states and archives are equal and read back.
+    /// Verifies that all members have applied the complete log and have identical, readable states and
+    /// archives.
     void expect_all_equal() {
         expect_states_equal();
         run_for(seconds(2));
@@ -63,8 +63,8 @@ struct LongSnapshotTest : SnapshotTest {
     LongSnapshotTest() : SnapshotTest(keep_all_segments()) {}
 };
 
-// Or every append would wait for it, whichever majority it needs.
-TEST_F(SnapshotTest, MembersSaveTheirStatesOneAfterTheOther) {
+// If the members wrote at the same time, every majority would include a busy disk and appends would stall.
+TEST_F(SnapshotTest, MembersStaggerStateFileWrites) {
     std::map<std::string, std::map<uint32_t, Instant>> write_times;  // by file and member
     for (uint32_t i = 1; i <= cluster.count(); ++i)
         cluster.storage(i).fault_hook = [&, i](uint64_t, const DiskCall& call) {
@@ -80,8 +80,9 @@ TEST_F(SnapshotTest, MembersSaveTheirStatesOneAfterTheOther) {
     EXPECT_GT(staggered, write_times.size() * 3 / 4);
 }
 
-TEST_F(SnapshotTest, MembersMakeTheSameArchivesAndTheLogStopsGrowing) {
-    // Kept: 2 of 64 KiB, what one archive spans, the active one, and the one made ahead.
+TEST_F(SnapshotTest, ArchivesAreIdenticalAndLogIsBounded) {
+    // A member keeps two 64 KiB segments, the segments of one archive, the active segment and a preallocated
+    // one.
     for (int round = 0; round < 3; ++round) {
         for (uint32_t i = 1; i <= cluster.count(); ++i) {
             EXPECT_GT(snapshot_index(i), Index{500} + 1000u * static_cast<uint64_t>(round));
@@ -93,10 +94,9 @@ TEST_F(SnapshotTest, MembersMakeTheSameArchivesAndTheLogStopsGrowing) {
     expect_all_equal();
 }
 
-// What a snapshot covers is committed, whichever members are heard. A member that began at its log's first
-// entry instead took the oldest configuration that it still knew for the one in force there, and told a
-// member of then that it was removed.
-TEST_F(SnapshotTest, AMemberThatStartsAloneKnowsThatItsSnapshotIsCommitted) {
+// Regression test: a member that started with the commit index at its log base assumed that its oldest known
+// configuration was active there, and wrongly told another member that it had been removed.
+TEST_F(SnapshotTest, CommitIndexStartsAtSnapshot) {
     const uint32_t member = follower();
     for (uint32_t i = 1; i <= cluster.count(); ++i) cluster.kill(i);
     cluster.start(member);
@@ -109,8 +109,8 @@ TEST_F(SnapshotTest, AMemberThatStartsAloneKnowsThatItsSnapshotIsCommitted) {
     expect_all_equal();
 }
 
-// H5: below the newest snapshot there is no log that would make the state again.
-TEST_F(SnapshotTest, AStateThatIsGoneComesFromTheSnapshot) {
+// H5: the log before the latest snapshot is gone, so replaying the log cannot rebuild the state.
+TEST_F(SnapshotTest, LostStateStoreIsRebuiltFromSnapshot) {
     for (int round = 0; round < 3; ++round) {
         const uint32_t member = follower();
         const Index at = snapshot_index(member);
@@ -126,8 +126,8 @@ TEST_F(SnapshotTest, AStateThatIsGoneComesFromTheSnapshot) {
     expect_all_equal();
 }
 
-// A kill or a power cut at any call to the disk leaves a snapshot in force, and nothing is lost.
-TEST_F(LongSnapshotTest, IsWholeWhereverTheProcessEnds) {
+// A crash at any disk call must leave a valid snapshot and lose no data.
+TEST_F(LongSnapshotTest, SurvivesCrashAtAnyDiskCall) {
     for (uint32_t round = 0; round < 60; ++round) {
         const uint32_t member = round % cluster.count() + 1;
         uint64_t remaining = 1 + kernel.random.below(60);
@@ -144,8 +144,8 @@ TEST_F(LongSnapshotTest, IsWholeWhereverTheProcessEnds) {
     expect_all_equal();
 }
 
-// H19: a disk that is full for snapshots, or fails, is an alarm; appends go on, and it heals by itself.
-TEST_F(SnapshotTest, ADiskThatRefusesIsAnAlarmAndTriedAgain) {
+// H19: appends continue while snapshots fail, and the alarm clears automatically.
+TEST_F(SnapshotTest, WriteErrorRaisesAlarmAndIsRetried) {
     for (int error : {ENOSPC, EIO}) {
         const uint32_t member = leader();
         const Index before = snapshot_index(member);
@@ -169,8 +169,8 @@ TEST_F(SnapshotTest, ADiskThatRefusesIsAnAlarmAndTriedAgain) {
     expect_all_equal();
 }
 
-// Nothing is appended that would end another archive: only this one's state can make the snapshot.
-TEST_F(SnapshotTest, AStateThatCantBeWrittenIsWrittenLater) {
+// Appends have stopped, so no later archive boundary can trigger the snapshot.
+TEST_F(SnapshotTest, FailedStateFileWriteIsRetried) {
     const uint32_t member = follower();
     writer->set_appending(false);
     run_until([&] { return writer->outstanding() == 0; });
@@ -189,7 +189,7 @@ TEST_F(SnapshotTest, AStateThatCantBeWrittenIsWrittenLater) {
     expect_all_equal();
 }
 
-TEST_F(SnapshotTest, AStopDoesntWaitForAStateThatCantBeWritten) {
+TEST_F(SnapshotTest, ShutdownDoesNotWaitForFailingStateFileWrite) {
     const uint32_t member = follower();
     fail_state_writes(member, EIO);
     run_until([&] { return failed_writes > 3; });
@@ -200,10 +200,10 @@ TEST_F(SnapshotTest, AStopDoesntWaitForAStateThatCantBeWritten) {
     EXPECT_LT(kernel.now(), stop_time + seconds(1));
 }
 
-/// Clients write some 1 MB/s, and chosen members archive a fraction of that.
+/// A cluster in which clients write about 1 MB/s and selected members archive only a fraction of that.
 struct SlowArchiveWorld : SimFixture {
-    // Of 64 KiB. Seven may wait; a snapshot frees them when seven more do. Four are kept or in use, and what
-    // is on its way fills four.
+    // Segments have 64 KiB. Seven may wait for archiving, and a snapshot frees them once seven more are
+    // waiting. Four are kept or in use, and the appends in flight fill four more.
     static constexpr size_t kSegmentsMax = 2 * (7 + 4) + 4;
     static constexpr Duration kPieceTime = milliseconds(300);
 
@@ -230,7 +230,8 @@ struct SlowArchiveWorld : SimFixture {
         run_for(time);
         return writer->acked() - before;
     }
-    /// So many times, two seconds pass in which appends succeed and no log grows too long.
+    /// Runs `rounds` periods of two seconds. Verifies that appends succeed in each period and that the logs
+    /// stay bounded.
     void run_bounded(int rounds) {
         for (int round = 0; round < rounds; ++round) {
             uint64_t acked = 0;
@@ -260,7 +261,7 @@ TEST(SlowArchivesTest, AppendsSlowDownForTheLeaderOrAMajority) {
     }
 }
 
-TEST(SlowArchivesTest, AFollowerSlowsNobodyDownUntilAMajorityNeedsIt) {
+TEST(SlowArchivesTest, FollowerSlowsAppendsOnlyWhenMajorityNeedsIt) {
     SlowArchiveWorld world(44, 3);
     const uint64_t baseline = world.acked_in(seconds(1));
     const uint32_t slow = world.follower();
@@ -273,7 +274,7 @@ TEST(SlowArchivesTest, AFollowerSlowsNobodyDownUntilAMajorityNeedsIt) {
     world.run_until([&] { return world.acked_in(seconds(1)) > 0; });
 }
 
-TEST(SlowArchivesTest, NobodyWaitsForArchivesThatHangOrFail) {
+TEST(SlowArchivesTest, StalledOrFailingArchivingDoesNotThrottleAppends) {
     for (const bool hangs : {true, false}) {
         SlowArchiveWorld world(45, 1);
         const uint64_t baseline = world.acked_in(seconds(1));

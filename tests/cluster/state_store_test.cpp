@@ -1,5 +1,5 @@
-// The replicated state over restarts, with a store that is intact, gone, old, another member's, damaged or
-// full.
+// Tests the replicated state across restarts with a state store that is intact, missing, stale, corrupt, full
+// or copied from another member.
 #include <gtest/gtest.h>
 
 #include "tests/support/sim_fixture.h"
@@ -13,14 +13,15 @@ ClusterOptions with_archives_of(uint64_t entries) {
     return options;
 }
 
-/// No archive ends, so there is nothing but the log, and the store that a stop leaves.
+/// By default no archive ends, so the state can come only from the log or from the store that a clean stop
+/// writes.
 struct StateTest : SimFixture, testing::Test {
     explicit StateTest(uint64_t archive_entries = UINT64_MAX)
         : SimFixture(21, with_archives_of(archive_entries)) {}
 
     void SetUp() override { start_loaded(seconds(4)); }
 
-    /// Where a member's state stands when it has just been started.
+    /// Starts the member and returns its applied index immediately after the start.
     Index start_and_get_applied(uint32_t member) {
         cluster.start(member);
         return state(member).applied();
@@ -36,15 +37,15 @@ struct StoreTest : StateTest {
     StoreTest() : StateTest(kArchiveEntries) {}
 };
 
-// A stop that asks for a flush again and again is never done with flushing: each one took 5 seconds.
-TEST_F(StateTest, AStopIsOverOnceAllIsWritten) {
+// Regression test: the shutdown kept requesting flushes, so every stop took 5 seconds.
+TEST_F(StateTest, ShutdownCompletesOnceStateIsFlushed) {
     uint32_t member = follower();
     Instant stop_time = kernel.now();
     stop(member);
     EXPECT_LT(kernel.now() - stop_time, seconds(1));
 }
 
-TEST_F(StateTest, AStopLeavesItWholeInTheStore) {
+TEST_F(StateTest, ShutdownPersistsCompleteState) {
     uint32_t member = follower();
     cluster.stop(member);
     Index applied{};
@@ -58,8 +59,8 @@ TEST_F(StateTest, AStopLeavesItWholeInTheStore) {
     expect_states_equal();
 }
 
-// The store has the end of the newest archive, or of the one before while that is being written.
-TEST_F(StoreTest, AfterAKillOrAPowerCutLittleIsAppliedAgain) {
+// The store is at the latest archive boundary, or at the previous boundary while a write is in progress.
+TEST_F(StoreTest, ReplayAfterCrashIsBounded) {
     for (int round = 0; round < 6; ++round) {
         uint32_t member = follower();
         Index before = state(member).applied();
@@ -76,7 +77,7 @@ TEST_F(StoreTest, AfterAKillOrAPowerCutLittleIsAppliedAgain) {
     expect_states_equal();
 }
 
-TEST_F(StateTest, WhateverBecomesOfTheStoreTheStateIsMadeAgainFromTheLog) {
+TEST_F(StateTest, UnusableStoreIsRebuiltFromLog) {
     auto restart = [&](uint32_t member) {
         stop(member);
         cluster.start(member);
@@ -101,8 +102,8 @@ TEST_F(StateTest, WhateverBecomesOfTheStoreTheStateIsMadeAgainFromTheLog) {
     expect_states_equal();
 }
 
-// H19: LevelDB takes nothing more after one refused write; the member goes on, and the store comes back.
-TEST_F(StoreTest, AStoreThatRefusesIsAnAlarmAndIsOpenedAgainWhenItCan) {
+// H19: LevelDB rejects all writes after one failed write. The member must keep running and reopen the store.
+TEST_F(StoreTest, WriteErrorRaisesAlarmAndStoreIsReopened) {
     for (uint64_t fails_at : {1, 2, 3}) {
         uint32_t member = cluster.checker().leader();
         SimStoreDisk& store = cluster.store(member);
@@ -126,7 +127,7 @@ TEST_F(StoreTest, AStoreThatRefusesIsAnAlarmAndIsOpenedAgainWhenItCan) {
     expect_states_equal();
 }
 
-TEST_F(StateTest, AStoreThatCannotBeOpenedAtAStartIsNeverARefusal) {
+TEST_F(StateTest, StoreOpenFailureDoesNotPreventStartup) {
     uint32_t member = follower();
     cluster.kill(member);
     cluster.store(member).fail_at(1, true);
@@ -140,7 +141,7 @@ TEST_F(StateTest, AStoreThatCannotBeOpenedAtAStartIsNeverARefusal) {
     expect_states_equal();
 }
 
-// Not in one turn: behind a long log the member still answers in between.
+// The member must remain responsive while it replays a long log.
 TEST_F(StateTest, ALongLogIsAppliedInManyTurns) {
     uint32_t member = follower();
     run_for(seconds(20));

@@ -1,4 +1,4 @@
-// Tails of a whole cluster where it matters on which side of a disk the records lie.
+// Tests tails of records that are in memory, in segments or in archives, and reads with bounded staleness.
 #include <gtest/gtest.h>
 
 #include <array>
@@ -10,7 +10,7 @@
 namespace raftd::sim {
 namespace {
 
-/// One tail, read to its end.
+/// Reads one tail to its end.
 class TailReader : public io::Handler {
 public:
     TailReader(Kernel& kernel, SimNetwork& network, const std::string& name, const client::TailOptions& tail)
@@ -37,7 +37,7 @@ public:
     std::string error_message() { return session_->tail(tail_).failure().value_or(Error{}).message; }
 
     std::vector<uint64_t> lsns, timestamps;
-    uint64_t arrivals = 0;  // turns that brought records
+    uint64_t arrivals = 0;  // number of turns that delivered records
 
 private:
     SimStorage storage_;
@@ -52,9 +52,9 @@ struct TailTest : SimFixture, testing::Test {
     TailTest() : SimFixture(31) {}
 };
 
-// A follower knows of the commit before its own disk has the entries. A time was once looked up in files
-// alone: what was in memory only was skipped, silently.
-TEST_F(TailTest, ATimeThatOnlyMemoryHoldsIsFound) {
+// A follower can learn of a commit before the entries are on its disk. Regression test: the timestamp lookup
+// searched only files and silently skipped the entries in memory.
+TEST_F(TailTest, FindsTimestampInUnsyncedEntries) {
     for (uint32_t i = 1; i <= 3; ++i) cluster.start(i);
     ClientLoad load;
     load.appends_per_second = 100, load.batch_max = 1, load.reads_per_second = 0;
@@ -79,10 +79,10 @@ TEST_F(TailTest, ATimeThatOnlyMemoryHoldsIsFound) {
     run_until([&] { return full_reader.has_ended(); });
     uint64_t before = reader.lsns.front() - 1;
     ASSERT_GT(full_reader.timestamps.size(), before);
-    EXPECT_LT(full_reader.timestamps[before - 1], from_ms) << "begins too late";
+    EXPECT_LT(full_reader.timestamps[before - 1], from_ms) << "the tail started too late";
 }
 
-TEST_F(TailTest, AFollowerFromAFutureTimeStartsWithTheFirstRecordAtThatTime) {
+TEST_F(TailTest, FollowFromFutureTimeStartsAtThatTime) {
     start_loaded(seconds(2));
     const uint64_t from_ms = cluster.checker().committed_time_ms() + 1000;
     TailReader reader(
@@ -96,9 +96,9 @@ TEST_F(TailTest, AFollowerFromAFutureTimeStartsWithTheFirstRecordAtThatTime) {
     EXPECT_EQ(reader.lsns.front(), all.lsns.at(static_cast<size_t>(first)));
 }
 
-// A member that has just started knows of no commit, and may hear of one while it looks in its files. What
-// was committed with that was skipped, silently.
-TEST_F(TailTest, ATimeIsFoundWhileTheCommitComes) {
+// A member that has just started can learn the commit index while it searches its files. Regression test: the
+// newly committed entries were silently skipped.
+TEST_F(TailTest, FindsTimestampWhileCommitIndexAdvances) {
     start_loaded(seconds(5));
     writer->set_appending(false);
     run_for(seconds(2));
@@ -128,9 +128,9 @@ TEST_F(TailTest, ATimeIsFoundWhileTheCommitComes) {
     }
 }
 
-// To take a record costs a reader more than the record. One that has time gets many at once, and none later
-// than it allows.
-TEST_F(TailTest, RecordsAreGatheredForAReaderThatHasTime) {
+// Each delivery has a fixed cost, so records are batched for a reader that tolerates lag, but never for
+// longer than max_lag_ms.
+TEST_F(TailTest, BatchesRecordsForReaderThatToleratesLag) {
     for (uint32_t i = 1; i <= 3; ++i) cluster.start(i);
     ClientLoad load;
     load.appends_per_second = 200, load.batch_max = 1, load.reads_per_second = 0;
@@ -156,8 +156,8 @@ ClusterOptions slow_heartbeats() {
     return options;
 }
 
-// Nothing else may happen there that would wake the member up.
-TEST(Tails, WhatWasGatheredLeavesAlsoWhenNothingFollows) {
+// Slow heartbeats ensure that no other event wakes the member.
+TEST(TailBatching, FlushesBatchedRecordsWhenIdle) {
     SimFixture world(32, slow_heartbeats());
     world.start_all();
     world.start_writer({.appends_per_second = 200, .batch_max = 1, .reads_per_second = 0, .follow = false});
@@ -174,7 +174,7 @@ TEST(Tails, WhatWasGatheredLeavesAlsoWhenNothingFollows) {
     EXPECT_GT(world.writer->acked(), 50u);
 }
 
-/// Reads of one member while a writer is at work, with what was acknowledged when.
+/// Reads from a single member under load, and records when appends were acknowledged.
 struct BoundedReads : TailTest {
     struct AckSample {
         Instant at;
@@ -194,19 +194,20 @@ struct BoundedReads : TailTest {
         for (Instant end = kernel.now() + time; kernel.now() < end; run_for(milliseconds(1)))
             ack_samples.push_back({kernel.now(), writer->acked()});
     }
-    /// Acknowledged by then.
+    /// Returns the number of records that had been acknowledged at time `at`.
     uint64_t acked_at(Instant at) const {
         uint64_t records = 0;
         for (const AckSample& sample : ack_samples)
             if (sample.at <= at) records = sample.records;
         return records;
     }
-    /// The last LSN that `member` shows with this bound; nothing: it refuses.
+    /// Returns the last LSN that `member` serves with the given staleness bound, or std::nullopt if the read
+    /// fails.
     std::optional<uint64_t> read_last_lsn(uint32_t member, uint32_t max_lag_ms,
                                           std::string* error = nullptr) {
         client::TailOptions options{
             .from = client::StartPosition::first, .linearizable = false, .max_lag_ms = max_lag_ms};
-        options.member = Cluster::name_of(member);  // else the client goes to another one, as it should
+        options.member = Cluster::name_of(member);  // prevents the client from failing over
         TailReader reader(kernel, network, Cluster::name_of(member), options);
         for (Instant end = kernel.now() + seconds(30); !reader.has_ended() && kernel.now() < end;)
             run_sampling(milliseconds(1));
@@ -217,7 +218,7 @@ struct BoundedReads : TailTest {
     }
 };
 
-TEST_F(BoundedReads, AMemberThatIsCutOffRefusesInsteadOfShowingAnOldLog) {
+TEST_F(BoundedReads, PartitionedFollowerRejectsRead) {
     start_load();
     uint32_t follower = this->follower();
     for (uint32_t member : {follower, leader()}) {
@@ -230,17 +231,17 @@ TEST_F(BoundedReads, AMemberThatIsCutOffRefusesInsteadOfShowingAnOldLog) {
     run_sampling(seconds(3));
     std::string error;
     EXPECT_FALSE(read_last_lsn(follower, 500, &error));
-    EXPECT_NE(error.find("can't show that it is at most 500 ms behind"), std::string::npos) << error;
+    EXPECT_NE(error.find("cannot prove that it is at most 500 ms behind"), std::string::npos) << error;
     auto old = read_last_lsn(follower, 0);
-    ASSERT_TRUE(old) << "without a bound it shows what it has";
+    ASSERT_TRUE(old) << "a read without a bound must succeed";
     EXPECT_LT(*old, writer->acked());
     isolate(follower, false);
     run_sampling(seconds(5));
     EXPECT_TRUE(read_last_lsn(follower, 500));
 }
 
-// A leader that was cut off may believe for a while that it leads; it is not believed.
-TEST_F(BoundedReads, SoDoesALeaderThatWasCutOff) {
+// A partitioned leader still considers itself the leader for a while.
+TEST_F(BoundedReads, PartitionedLeaderRejectsRead) {
     start_load();
     uint32_t old_leader = leader();
     EXPECT_TRUE(read_last_lsn(old_leader, 300));
@@ -249,8 +250,8 @@ TEST_F(BoundedReads, SoDoesALeaderThatWasCutOff) {
     EXPECT_FALSE(read_last_lsn(old_leader, 300));
 }
 
-// Its machine slept: the steady clock stood still, so that an old confirmation seems to be new.
-TEST_F(BoundedReads, AMemberWhoseClockStoodStillRefuses) {
+// The steady clock stops while a machine is suspended, so an old confirmation appears to be recent.
+TEST_F(BoundedReads, SuspendedMemberRejectsRead) {
     start_load();
     uint32_t follower = this->follower();
     ASSERT_TRUE(read_last_lsn(follower, 2000));
@@ -261,12 +262,12 @@ TEST_F(BoundedReads, AMemberWhoseClockStoodStillRefuses) {
     clock.set_rate(kernel.now(), 1);
     clock.set_wall_offset(kernel.now(), 10'000);
     EXPECT_FALSE(read_last_lsn(follower, 2000));
-    clock.set_wall_offset(kernel.now(), -100'000);  // set back: the steady clock counts
+    clock.set_wall_offset(kernel.now(), -100'000);  // the wall clock is set back, so the steady clock decides
     run_sampling(seconds(3));
     EXPECT_FALSE(read_last_lsn(follower, 2000));
 }
 
-TEST_F(BoundedReads, WhateverIsShownLacksNothingOlderThanTheBound) {
+TEST_F(BoundedReads, StalenessNeverExceedsBound) {
     start_load();
     Random random(7);
     uint64_t served = 0, refused = 0;
@@ -276,7 +277,7 @@ TEST_F(BoundedReads, WhateverIsShownLacksNothingOlderThanTheBound) {
         if (is_isolated) isolate(member, true);
         run_sampling(milliseconds(static_cast<int64_t>(random.below(600))));
         auto max_lag = static_cast<uint32_t>(50 + random.below(500));
-        // It may be confirmed for later readers while nothing is cut, and read when it is.
+        // Obtain a confirmation before the partition, which the read during the partition may reuse.
         if (!is_isolated && random.chance(0.5)) {
             read_last_lsn(member, max_lag);
             isolate(member, true);
@@ -295,17 +296,18 @@ TEST_F(BoundedReads, WhateverIsShownLacksNothingOlderThanTheBound) {
     EXPECT_GT(refused, 10u);
 }
 
-/// A log that is in segments and archives, and hardly in memory.
-struct SomeRecords : SimFixture, testing::Test {
+/// A cluster whose log is almost entirely in segments and archives rather than in memory.
+struct TailRangeTest : SimFixture, testing::Test {
     RawClient raw_client{kernel, network, 190};
 
-    SomeRecords() : SimFixture(33, small_archives()) {}
+    TailRangeTest() : SimFixture(33, small_archives()) {}
     void SetUp() override {
         start_loaded(seconds(10));
         writer->set_appending(false);
         run_for(seconds(2));
     }
-    /// LSNs of the batches that the leader sends for these records, to a reader that never closes.
+    /// Returns the first LSN of each batch that the leader sends for the range [from, to]. The reader never
+    /// closes the tail.
     std::vector<uint64_t> lsns_sent(uint64_t from, uint64_t to) {
         raw_client.connect_to(Cluster::name_of(leader()));
         proto::TailOpen open{sizeof open, 0, proto::TailFrom::lsn, 0, from, to, 64u << 20};
@@ -333,9 +335,9 @@ struct SomeRecords : SimFixture, testing::Test {
     }
 };
 
-// A record from files once came with a quarter of a MiB of those behind it, and then with more, until the
-// reader said that it had enough.
-TEST_F(SomeRecords, NothingBehindTheLastOneThatIsWantedIsSent) {
+// Regression test: a read from files also sent the next 256 KiB, and continued until the reader closed the
+// tail.
+TEST_F(TailRangeTest, SendsNoBatchesPastEndOfRange) {
     const uint64_t end = raw(cluster.checker().committed_lsn_end());
     ASSERT_GT(end, 1000u);
     for (uint64_t lsn = 1; lsn < end; lsn += end / 50) {

@@ -1,5 +1,5 @@
-// Clusters on broken networks and disks: appends go on wherever a leader can reach a majority, and terms
-// hardly rise (H19, H20, H21, H27).
+// Tests partial partitions and disk faults (H19, H20, H21, H27). Appends must continue whenever some member
+// can reach a majority, and the term must rise only a little.
 #include <gtest/gtest.h>
 
 #include "sim/actors/client.h"
@@ -42,8 +42,8 @@ struct TopologyWorld : SimContext {
         for (uint32_t other = 1; other <= cluster.count(); ++other)
             if (other != member) cut_links({{member, other}, {other, member}}, on);
     }
-    /// Somebody else may have to take over first; from then on appends are acknowledged in each range of
-    /// two election timeouts.
+    /// Allows time for a failover, and then verifies for `time` that appends are acknowledged in every
+    /// interval of two election timeouts.
     void expect_appends(Duration time) {
         const uint64_t before = writer.acked();
         EXPECT_TRUE(until(timeouts(5), [&] { return writer.acked() > before + 5; }));
@@ -53,7 +53,7 @@ struct TopologyWorld : SimContext {
             EXPECT_GT(writer.acked(), acked) << "at " << kernel.now().ns / 1'000'000 << " ms";
         }
     }
-    /// Leads from here on.
+    /// Isolates other leaders until `member` is elected. Returns false on timeout.
     bool make_leader(uint32_t member) {
         return until(timeouts(60), [&] {
             if (leader() == member && cluster.checker().committed() > 0) return true;
@@ -68,10 +68,10 @@ struct TopologyWorld : SimContext {
     }
 };
 
-/// Cuts these ways under each leader in turn, and heals them.
+/// Blocks and then restores `links`, once with each member as the initial leader.
 void expect_stable_under_partition(uint32_t members, const std::vector<DirectedLink>& links) {
     for (uint32_t first = 1; first <= members; ++first) {
-        SCOPED_TRACE("n" + std::to_string(first) + " leads");
+        SCOPED_TRACE("initial leader n" + std::to_string(first));
         TopologyWorld world(members * 100 + first, {.members = members});
         ASSERT_TRUE(world.make_leader(first));
         world.run_for(world.timeouts(2));
@@ -85,7 +85,7 @@ void expect_stable_under_partition(uint32_t members, const std::vector<DirectedL
     }
 }
 
-/// Both ways between all that aren't neighbours.
+/// Returns the links, in both directions, between all pairs of members that are not in `neighbors`.
 std::vector<DirectedLink> links_except(uint32_t members, const std::vector<DirectedLink>& neighbors) {
     std::vector<DirectedLink> links;
     for (uint32_t a = 1; a <= members; ++a)
@@ -97,29 +97,29 @@ std::vector<DirectedLink> links_except(uint32_t members, const std::vector<Direc
     return links;
 }
 
-struct OneWay : testing::TestWithParam<uint32_t> {};
-TEST_P(OneWay, AnyPairOfTheMembers) {
+struct OneWayPartitionTest : testing::TestWithParam<uint32_t> {};
+TEST_P(OneWayPartitionTest, StaysAvailableForAnyPair) {
     for (uint32_t from = 1; from <= GetParam(); ++from)
         for (uint32_t to = 1; to <= GetParam(); ++to) {
             if (from == to) continue;
-            SCOPED_TRACE("cut n" + std::to_string(from) + " to n" + std::to_string(to));
+            SCOPED_TRACE("blocked link from n" + std::to_string(from) + " to n" + std::to_string(to));
             expect_stable_under_partition(GetParam(), {{from, to}});
         }
 }
-INSTANTIATE_TEST_SUITE_P(Topology, OneWay, testing::Values(3, 5));
+INSTANTIATE_TEST_SUITE_P(Topology, OneWayPartitionTest, testing::Values(3, 5));
 
-TEST(Topology, ABridge) {
+TEST(Topology, ToleratesBridge) {
     expect_stable_under_partition(5, links_except(5, {{1, 2}, {4, 5}, {3, 1}, {3, 2}, {3, 4}, {3, 5}}));
 }
-TEST(Topology, AChainOfThree) { expect_stable_under_partition(3, links_except(3, {{1, 2}, {2, 3}})); }
-TEST(Topology, AChainOfFive) {
+TEST(Topology, ToleratesChainOfThree) { expect_stable_under_partition(3, links_except(3, {{1, 2}, {2, 3}})); }
+TEST(Topology, ToleratesChainOfFive) {
     expect_stable_under_partition(5, links_except(5, {{1, 2}, {2, 3}, {3, 4}, {4, 5}}));
 }
-TEST(Topology, ARing) {
+TEST(Topology, ToleratesRing) {
     expect_stable_under_partition(5, links_except(5, {{1, 2}, {2, 3}, {3, 4}, {4, 5}, {5, 1}}));
 }
 
-TEST(Topology, AFlappingLink) {
+TEST(Topology, ToleratesFlappingLink) {
     for (uint32_t members : {3u, 5u})
         for (int64_t ms : {70, 330, 600, 1500}) {
             SCOPED_TRACE(std::to_string(members) + " members, every " + std::to_string(ms) + " ms");
@@ -138,7 +138,7 @@ TEST(Topology, AFlappingLink) {
         }
 }
 
-// H20: a leader's disk isn't needed for a majority, so it could lead for ever.
+// H20: a majority does not need the leader's disk, so the leader could otherwise stay in office forever.
 TEST(Topology, AHungDiskMovesLeadership) {
     for (uint32_t members : {3u, 5u}) {
         TopologyWorld world(members, {.members = members});
@@ -153,7 +153,7 @@ TEST(Topology, AHungDiskMovesLeadership) {
     }
 }
 
-// H19: a leader without room refuses what the others could take.
+// H19: a leader with a full disk rejects appends that the other members could accept.
 TEST(Topology, AFullDiskMovesLeadership) {
     for (uint32_t members : {3u, 5u}) {
         TopologyWorld world(members, {.members = members});
@@ -168,8 +168,8 @@ TEST(Topology, AFullDiskMovesLeadership) {
     }
 }
 
-// H27: a preferred member that is in and out of order doesn't draw leadership to itself again and again.
-TEST(Topology, PriorityHandsOverAtMostOnceInTenTimeouts) {
+// H27: a preferred member whose health flaps must not cause constant leadership transfers.
+TEST(Topology, PriorityTransfersAtMostOncePerTenTimeouts) {
     TopologyWorld world(7, {.members = 3, .priorities = {0, 9, 0}});
     const Duration min_interval = world.timeouts(10);
     std::vector<Instant> led_at;
@@ -182,7 +182,7 @@ TEST(Topology, PriorityHandsOverAtMostOnceInTenTimeouts) {
         if (leader == 2 && before != 2) led_at.push_back(world.kernel.now());
         if (leader != 0) before = leader;
     }
-    EXPECT_GE(led_at.size(), 3u);  // it did come to lead
+    EXPECT_GE(led_at.size(), 3u);  // the preferred member did become the leader
     for (size_t i = 1; i < led_at.size(); ++i) EXPECT_GE(led_at[i] - led_at[i - 1], min_interval);
 }
 

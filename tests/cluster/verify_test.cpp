@@ -1,5 +1,5 @@
-// Members that read back what they have, while the cluster works: nothing is wrong and nothing is found;
-// bits that changed at rest are found, named, and become an alarm.
+// Tests online verification. It must find no corruption in a healthy cluster, and must detect and report bit
+// rot.
 #include <gtest/gtest.h>
 
 #include "tests/support/raw_client.h"
@@ -49,13 +49,14 @@ struct SimVerify : SimFixture, testing::Test {
     }
 };
 
-TEST_F(SimVerify, AllIsWellUnderLoadAndStatesAreEqual) {
+TEST_F(SimVerify, FindsNoCorruptionInHealthyCluster) {
     for (uint64_t run_id = 1; run_id <= 3; ++run_id) {
         for (uint32_t member = 1; member <= 3; ++member) {
             const pb::VerifyProgress report = verify_to_end(member, run_id);
             EXPECT_EQ(report.corruptions_size(), 0);
             EXPECT_GT(report.archives(), 3u);
-            EXPECT_GE(report.entries(), report.entries_total() / 2) << "segments may have gone meanwhile";
+            EXPECT_GE(report.entries(), report.entries_total() / 2)
+                << "at most half of the entries may be removed during the run";
             EXPECT_GT(report.upto(), 100u);
             EXPECT_GT(report.state_index(), 0u);
         }
@@ -72,8 +73,8 @@ TEST_F(SimVerify, AllIsWellUnderLoadAndStatesAreEqual) {
     EXPECT_EQ(first.entries(), first.entries_total());
 }
 
-// In memory, in segments and in archives.
-TEST_F(SimVerify, ChainsOfAnyEntryAreTheSameOnAllMembers) {
+// Covers entries in memory, in segments and in archives.
+TEST_F(SimVerify, ChainValuesMatchOnAllMembers) {
     const uint64_t end = query_chain(1, 0).commit_index();
     ASSERT_GT(end, 500u);
     for (uint64_t index = 1; index < end; index += 1 + end / 40) {
@@ -90,7 +91,7 @@ TEST_F(SimVerify, ChainsOfAnyEntryAreTheSameOnAllMembers) {
     EXPECT_EQ(query_chain(1, end + 100'000).availability(), pb::Chain::NOT_COMMITTED);
 }
 
-TEST_F(SimVerify, ABitThatChangedInAnArchiveIsNamed) {
+TEST_F(SimVerify, ReportsBitFlipInArchive) {
     const uint32_t member = follower();
     const std::string name = cluster.node(member)->snapshot()->archives.at(2).name();
     ASSERT_TRUE(cluster.storage(member).flip_bit("/data/snapshot/" + name, 200, 3));
@@ -100,20 +101,20 @@ TEST_F(SimVerify, ABitThatChangedInAnArchiveIsNamed) {
     EXPECT_GE(report.corruptions(0).first(), raw(cluster.node(member)->snapshot()->archives.at(2).first()));
     EXPECT_LE(report.corruptions(0).first(), raw(cluster.node(member)->snapshot()->archives.at(2).last()));
     EXPECT_FALSE(has_alarm(leader(), "damaged"));
-    // It is fetched from the others.
+    // The archive is repaired from another member.
     run_until([&] { return cluster.node(member)->repair_counts().files == 1; });
     EXPECT_EQ(verify_to_end(member, 6).corruptions_size(), 0);
     EXPECT_FALSE(has_alarm(member, "damaged"));
 }
 
-TEST_F(SimVerify, ABitThatChangedInASegmentIsNamedAndTheRestIsRead) {
+TEST_F(SimVerify, ReportsBitFlipInSegmentAndContinues) {
     const uint32_t member = follower();
     int error = 0;
     std::vector<std::string> segments = cluster.storage(member).list("/data/wal", error);
     std::erase_if(segments, [](const std::string& name) { return !name.ends_with(".wal"); });
     ASSERT_GE(segments.size(), 3u);
     const std::string& victim = segments[segments.size() - 3];
-    // Groups begin on blocks of 4 KiB: this is in the first entry of one.
+    // Groups start on 4 KiB boundaries, so this offset is in the first entry of a group.
     ASSERT_TRUE(cluster.storage(member).flip_bit("/data/wal/" + victim, 3 * 4096 + 200, 3));
     const pb::VerifyProgress report = verify_to_end(member, 7);
     ASSERT_EQ(report.corruptions_size(), 1);
@@ -122,13 +123,13 @@ TEST_F(SimVerify, ABitThatChangedInASegmentIsNamedAndTheRestIsRead) {
     EXPECT_GE(report.corruptions(0).last(), report.corruptions(0).first());
     EXPECT_LT(report.corruptions(0).last(), report.upto());
     EXPECT_GT(report.entries(), report.entries_total() / 2);
-    // And it is repaired, as any reader of damage has it repaired.
+    // Detecting the corruption also triggers a repair.
     run_until([&] { return cluster.node(member)->repair_counts().holes == 1; });
     EXPECT_FALSE(has_alarm(member, "damaged wal/" + victim));
     EXPECT_EQ(verify_to_end(member, 8).corruptions_size(), 0);
 }
 
-TEST_F(SimVerify, OneAtATimeAndAgainAfterARestart) {
+TEST_F(SimVerify, RejectsConcurrentRunAndStartsOverAfterRestart) {
     pb::Request request;
     request.mutable_verify()->set_run(11);
     EXPECT_FALSE(rpc(2, request).verify_progress().done());
@@ -138,7 +139,7 @@ TEST_F(SimVerify, OneAtATimeAndAgainAfterARestart) {
     run_for(milliseconds(500));
     cluster.start(2);
     run_for(seconds(2));
-    EXPECT_EQ(verify_to_end(2, 11).corruptions_size(), 0) << "a run that a restart ended begins again";
+    EXPECT_EQ(verify_to_end(2, 11).corruptions_size(), 0) << "an interrupted run must start over";
 }
 
 }  // namespace

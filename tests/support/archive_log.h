@@ -1,5 +1,4 @@
-// A log made for tests of archives: batches of records of given sizes with an internal entry now and then,
-// the same for the same arguments.
+// Builds deterministic logs for archive tests: batches of records with occasional internal entries.
 #pragma once
 
 #include <cstring>
@@ -14,8 +13,8 @@ namespace raftd {
 struct ArchiveLog {
     LogPoint before, end;
     std::vector<std::byte> bytes;
-    std::vector<LogPoint> points;       // behind each entry
-    std::vector<uint64_t> end_offsets;  // in bytes, of each entry
+    std::vector<LogPoint> points;       // the point after each entry
+    std::vector<uint64_t> end_offsets;  // the byte offset after each entry
 
     explicit ArchiveLog(const LogPoint& start = {}) : before(start), end(start) {}
 
@@ -38,7 +37,7 @@ struct ArchiveLog {
         encode_body(views, body);
         add(EntryKind::batch, static_cast<uint32_t>(records.size()), body, term, ms);
     }
-    /// `count` entries of up to 2 * `bytes`, incompressible; every seventh is internal.
+    /// Appends `count` incompressible entries of up to 2 * `bytes_each` bytes. About one in seven is a no-op.
     void add_random(Random& random, uint64_t count, uint64_t bytes_each) {
         for (uint64_t i = 0; i < count; ++i) {
             const uint64_t ms = end.timestamp_ms + random.below(3);

@@ -1,5 +1,5 @@
-// A small cluster's log with every kind of entry that the replicated state knows, the snapshot that a member
-// takes of it, and a backup of that: the same for the same arguments.
+// Builds a deterministic log with every kind of entry that the replicated state handles, a snapshot of that
+// log, and a backup of the snapshot.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -38,11 +38,11 @@ struct BackupSource {
     daemon::State state{limits, genesis_point(genesis), 1, daemon::genesis_config(genesis)};
     daemon::StateLog log;
     std::vector<std::byte> entries;
-    std::vector<LogPoint> archive_ends;  // of archives
+    std::vector<LogPoint> archive_ends;
     std::map<uint64_t, Record> records;  // by LSN
-    std::vector<uint64_t> batch_ends;    // their last LSNs
+    std::vector<uint64_t> batch_ends;    // the last LSN of each batch
 
-    /// `rounds` of about 13 entries each, and a cut at the end.
+    /// Builds `rounds` rounds of about 13 entries each, followed by an archive boundary.
     explicit BackupSource(uint64_t rounds = 6) {
         log.end = genesis_point(genesis);
         apply_entry(log.add(EntryKind::noop, {}));
@@ -90,7 +90,7 @@ struct BackupSource {
         if (round == 3) apply_entry(log.change_members({1, 2, 3})), log.term = Term{4};
     }
 
-    /// So many more, each of one record.
+    /// Appends `count` archives with one record each.
     void add_archives(uint32_t count) {
         for (uint32_t i = 0; i < count; ++i) {
             write_records(1, 0, 0);
@@ -98,7 +98,7 @@ struct BackupSource {
         }
     }
 
-    /// Puts the snapshot at the end into the folder, as a member does.
+    /// Writes a snapshot of the end of the log to `dir`, in the same way as a member.
     void write_snapshot(io::Files& files, const std::string& dir) {
         SnapshotManifest manifest;
         manifest.cluster_id = genesis.cluster_id;
@@ -142,7 +142,7 @@ struct BackupSource {
     }
 };
 
-/// What CURRENT of a snapshot folder leads to, as names and contents in the order of a backup.
+/// Returns the name and content of each file of the current snapshot in `dir`, in backup order.
 inline std::vector<std::pair<std::string, std::string>> backup_files(io::Files& files,
                                                                      const std::string& dir) {
     std::vector<std::pair<std::string, std::string>> contents;

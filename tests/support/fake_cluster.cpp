@@ -94,7 +94,7 @@ io::ConnId FakeCluster::connect(io::ConnClass, std::string_view address) {
                               [&](const FakeMember& member) { return member.address == address; });
     auto reachability = found == members_.end() ? FakeMember::Reachability::refuses : found->reachability;
     if (reachability == FakeMember::Reachability::silent) {
-        conns_[conn] = 0;  // so that close() knows it
+        conns_[conn] = 0;  // registers the connection for close()
         return conn;
     }
     uint64_t id = found == members_.end() ? 0 : found->id;
@@ -160,7 +160,7 @@ void FakeCluster::send(io::ConnId conn, std::span<const Slice> parts) {
 uint64_t FakeCluster::unacknowledged_bytes(io::ConnId conn) {
     auto done_at = send_done_at_.find(conn);
     if (done_at == send_done_at_.end() || !conns_.contains(conn))
-        return done_at == send_done_at_.end() ? 0 : 1;  // it was cut: stays
+        return done_at == send_done_at_.end() ? 0 : 1;  // a broken connection never drains
     const auto left = static_cast<uint64_t>(std::max<int64_t>((done_at->second - now_).ns, 0));
     return left * bytes_per_second / 1'000'000'000;
 }
@@ -238,10 +238,10 @@ void FakeCluster::on_request(FakeMember& to, io::ConnId conn, uint32_t stream, B
         response.mutable_status()->set_leader(to.leader);
     } else if (request.has_list_members()) {
         response.mutable_member_list()->set_leader(to.leader);
-        response.mutable_member_list()->set_next_id(to.id);  // tells who said it
+        response.mutable_member_list()->set_next_id(to.id);  // identifies the responder
     } else if (to.leader != to.id) {
         response.mutable_error()->set_code(static_cast<uint32_t>(Errc::unavailable));
-        response.mutable_error()->set_message("doesn't lead");
+        response.mutable_error()->set_message("not the leader");
         response.mutable_error()->set_leader(to.leader);
     } else if (request.has_open_producer()) {
         ++to.opens;
@@ -425,7 +425,7 @@ void FakeCluster::on_tail_open(FakeMember& to, io::ConnId conn, uint32_t stream,
     uint64_t commit_lsn = raw(log.end().lsn_next) - 1;
     bool follow = (open.flags & proto::kTailFollow) != 0;
     size_t next = 0;
-    auto at_lsn = [&](uint64_t lsn) {  // entry that holds `lsn`, or the end
+    auto at_lsn = [&](uint64_t lsn) {  // returns the entry that contains `lsn`, or the end
         size_t i = 0;
         while (i < log.entries.size() && raw(log.points[i + 1].lsn_next) <= lsn) ++i;
         return i;

@@ -1,6 +1,5 @@
-// A cluster as a client sees it, in memory and in virtual time: members that shake hands, take appends into
-// one shared log and serve tails from it, and can be told to misbehave. Frames travel in order, each after
-// `latency`.
+// An in-memory cluster in virtual time for client tests. Its members perform handshakes, append to one shared
+// log, serve tails and can be scripted to misbehave. Frames arrive in order, each after `latency`.
 #pragma once
 
 #include <functional>
@@ -20,41 +19,42 @@ namespace raftd::fakes {
 class FakeCluster;
 
 struct FakeMember {
-    enum class Reachability : uint8_t { up, refuses, silent, denies };  // the client's certificate
+    /// How a connection attempt ends. `denies` means that the member rejects the client's certificate.
+    enum class Reachability : uint8_t { up, refuses, silent, denies };
     uint64_t id = 0;
     std::string address, name;
     Reachability reachability = Reachability::up;
     ClusterId cluster{7, 9};
-    uint64_t leader = 1;             // whom it believes to lead
-    bool mute = false;               // takes frames and answers none
-    bool drops_responses = false;    // carries requests of producers out and doesn't answer
-    bool next_open_unknown = false;  // carries one opening out, and says that it stepped down
-    bool commits_unknown = false;    // a scripted `unknown` is in the log all the same
-    Duration refusal_delay{};        // of refusals that rest on the log
+    uint64_t leader = 1;             // the leader according to this member
+    bool mute = false;               // accepts frames but never responds
+    bool drops_responses = false;    // executes producer requests without responding
+    bool next_open_unknown = false;  // executes the next OpenProducer but reports an unknown outcome
+    bool commits_unknown = false;    // an append with a scripted `unknown` code is still committed
+    Duration refusal_delay{};        // delay of rejections that depend on the log's content
     FakeLog* log = nullptr;
-    std::vector<uint64_t> members;                  // whom it tells of; empty: all
-    uint64_t config_index = 0;                      // of that list
-    std::vector<proto::AppendCode> scripted_codes;  // codes of the next appends, before the usual behaviour
-    uint32_t responses_left = UINT32_MAX;           // appends behind these get no answer
-    std::optional<proto::TailCode> tail_code;       // each tail is answered with this, and nothing else
-    uint64_t tail_lsn = 0;                          // and this, unless it is `end`
+    std::vector<uint64_t> members;                  // the member IDs to announce; empty means all
+    uint64_t config_index = 0;                      // the configuration index of `members`
+    std::vector<proto::AppendCode> scripted_codes;  // overrides the codes of the next appends
+    uint32_t responses_left = UINT32_MAX;           // further appends get no response
+    std::optional<proto::TailCode> tail_code;       // if set, every tail ends at once with this code
+    uint64_t tail_lsn = 0;                          // the LSN sent with tail_code, except for `end`
     uint64_t record_bytes_max = 1u << 20;
-    bool holds_responses = false;          // appends go to the log, and are answered by release()
-    uint64_t frame_bytes_max = 64u << 10;  // of one TailData
-    std::function<void(std::vector<std::byte>&)>
-        edit_entries;  // changes the entries of TailData on their way
+    bool holds_responses = false;          // appends are committed, but responses wait for release()
+    uint64_t frame_bytes_max = 64u << 10;  // limit for one TailData frame
+    /// If set, modifies the entries of each TailData frame before it is sent.
+    std::function<void(std::vector<std::byte>&)> edit_entries;
     std::function<void(proto::TailData&)> edit_tail_header;
 
-    // What it saw.
+    // Requests that the member has received.
     uint32_t hellos = 0, appends = 0, tails = 0, pings = 0, opens = 0, closes = 0, queries = 0;
-    uint64_t uncredited_max = 0;  // largest debt: bytes sent beyond the credit
+    uint64_t uncredited_max = 0;  // the most bytes sent beyond a tail's credit
     std::vector<proto::TailOpen> tail_requests;
 
     struct Tail {
         io::ConnId conn;
         uint32_t stream;
-        size_t next;  // entry
-        size_t stop;  // one behind the last; SIZE_MAX: follows
+        size_t next;  // position of the next entry to send
+        size_t stop;  // one past the last entry, or SIZE_MAX to follow the log
         int64_t credit;
         uint64_t commit_lsn;
         bool announced;
@@ -74,33 +74,34 @@ public:
         handler_ = &handler;
         additional_handlers_.clear();
     }
-    /// One more client beside the attached one; each gets the events of its own connections.
+    /// Attaches another client. Each client receives the events of its own connections.
     void attach_additional(io::Handler& handler) { additional_handlers_.push_back(&handler); }
 
-    /// Turns until `done`, at most `limit` of virtual time; whether it came true.
+    /// Runs turns until `done` returns true. Returns false if `limit` of virtual time passes first.
     bool run_until(const std::function<bool()>& done, Duration limit = seconds(60));
     void run_for(Duration time);
-    /// One turn: all that is due at the next instant something is, but not beyond `until`.
+    /// Advances to the next scheduled instant and runs all events that are due. Returns false if no event is
+    /// due by `until`.
     bool turn(Instant until);
-    /// Time passes in which the client isn't called; what arrives waits for the next turn.
+    /// Advances the clock without calling the client. Events that become due wait for the next turn.
     void advance_clock(Duration time) { now_ = now_ + time; }
-    /// Ends all connections of a member; `reach` is what a dial meets from now on.
+    /// Closes all connections to the member. `reachability` applies to later connection attempts.
     void disconnect(uint64_t id, FakeMember::Reachability reachability = FakeMember::Reachability::refuses);
-    /// The same, but what the client had sent still reaches the member, `after` a while; nobody hears the
-    /// answers.
+    /// Closes all connections to the member, but delivers the frames in flight after `delay`. The responses
+    /// are lost.
     void disconnect_with_late_delivery(uint64_t id, Duration delay);
-    void release(uint64_t id);  // answers what was held
+    void release(uint64_t id);  // sends the held responses
     void serve_tails();
     void set_leader(uint64_t id) {
         for (FakeMember& member : members_) member.leader = id;
     }
-    /// The member says its list of members again, to all that are connected.
+    /// Resends the member list to all clients that are connected to the member.
     void announce_members(uint64_t id);
     size_t connections(uint64_t id) const;
     Duration latency = microseconds(100);
-    uint64_t bytes_per_second = 0;                      // that a connection takes from the client; 0: at once
-    uint64_t leader_term = 0, election_timeout_ms = 0;  // as members tell; 0: they don't
-    /// Changes what members send, after it was made.
+    uint64_t bytes_per_second = 0;                      // client upload rate per connection; 0 is unlimited
+    uint64_t leader_term = 0, election_timeout_ms = 0;  // sent in the handshake; 0 means not sent
+    /// If set, modifies each frame that a member sends.
     std::function<void(uint16_t& type, uint32_t& stream, std::vector<std::byte>& payload)> edit_frame;
 
     // io::Network, io::Clock
@@ -133,14 +134,14 @@ private:
     FakeLog log_;
     io::Handler* handler_ = nullptr;
     std::vector<io::Handler*> additional_handlers_;
-    io::Handler* running_ = nullptr;  // whose turn it is
+    io::Handler* running_ = nullptr;  // the handler that is being called
     std::map<io::ConnId, io::Handler*> owners_;
     Instant now_{1'000'000'000};
     Instant wake_ = kNever;
     uint64_t last_conn_ = 0;
-    std::map<io::ConnId, uint64_t> conns_;  // to which member
+    std::map<io::ConnId, uint64_t> conns_;  // the member ID of each connection
     std::map<io::ConnId, std::pair<uint64_t, Duration>> late_conns_;
-    std::map<io::ConnId, Instant> send_done_at_;  // slow: when the last byte has gone over
+    std::map<io::ConnId, Instant> send_done_at_;  // when the last rate-limited byte is sent
     std::multimap<Instant, std::function<void()>> queue_;
 };
 

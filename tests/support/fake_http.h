@@ -1,4 +1,4 @@
-// An io::Http without sockets: a test asks, and reads what was answered.
+// An io::Http without sockets. Tests inject requests and inspect the responses.
 #pragma once
 
 #include <algorithm>
@@ -15,8 +15,8 @@ struct FakeResponse {
     std::string body;
     io::HttpHeaders headers;
     bool begun = false, ended = false, aborted = false;
-    bool body_requested = false;   // its body is asked for
-    uint64_t queued = 0;           // as if its reader hadn't read so much
+    bool body_requested = false;
+    uint64_t queued = 0;           // extra bytes to report as queued, to simulate a slow client
     uint64_t window = UINT64_MAX;  // the client accepts only this much of the body, and the rest is queued
 
     std::string header(std::string_view name) const {
@@ -38,7 +38,7 @@ struct FakeResponse {
 
 class FakeHttp final : public io::Http {
 public:
-    /// A request whose body is whole, and comes in pieces of `piece` bytes as it is asked for.
+    /// Injects a request. The body is delivered on demand in chunks of `chunk_bytes`.
     io::HttpId send_request(const std::string& method, const std::string& target,
                             const std::string& body = {}, io::HttpHeaders headers = {},
                             size_t chunk_bytes = SIZE_MAX) {
@@ -63,7 +63,7 @@ public:
         return id;
     }
     void disconnect(io::HttpId id) { events_.emplace_back(io::HttpClosed{id}); }
-    /// The next piece of the body won't come.
+    /// Makes the next read of the body fail with `error`.
     void break_body(io::HttpId id, io::HttpParseError error) { bodies_[id].error = error; }
     /// Makes the client stop sending before the last piece of the body.
     void stall_body(io::HttpId id) { bodies_[id].is_stalled = true; }
@@ -105,7 +105,7 @@ public:
     }
 
     std::map<io::HttpId, FakeResponse> responses;
-    std::string peer = "127.0.0.1";  // of the following requests
+    std::string peer = "127.0.0.1";  // the client address of later requests
 
 private:
     struct Body {

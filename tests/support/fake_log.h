@@ -1,5 +1,4 @@
-// The log and the producers of a cluster in memory, by which a leader judges appends
-// (tests/support/fake_cluster.h).
+// The in-memory log and producer table of FakeCluster (tests/support/fake_cluster.h).
 #pragma once
 
 #include <map>
@@ -22,19 +21,21 @@ struct FakeProducer {
 struct FakeLog {
     std::map<uint64_t, FakeProducer> producers;
     std::vector<std::vector<std::byte>> entries;
-    std::vector<LogPoint> points{LogPoint{}};  // points[i]: behind entry i
+    std::vector<LogPoint> points{LogPoint{}};  // points[i] is the point after entry i
     const LogPoint& end() const { return points.back(); }
-    /// Appends one batch; its header as it stands in the log.
+    /// Appends one entry and returns its final header.
     EntryHeader add(const EntryHeader& draft, ByteView body, Term term = Term{1});
     void add_text(const std::vector<std::string>& records, Term term = Term{1});
     void add_noop(Term term);
-    /// Neither a repetition nor out of place.
+    /// Returns true if the batch has no producer, or has its producer's current epoch and next sequence
+    /// number.
     bool is_next_in_sequence(const EntryHeader& draft) const;
-    /// What a leader makes of a numbered batch: `committed` means that it is now in the log. The header is
-    /// that of the batch in the log, if it is there.
+    /// Handles a sequenced batch like a leader. Returns `committed` if the batch was appended. Sets `header`
+    /// if the log contains a batch with this sequence number. Sets `value` to the producer's epoch if the
+    /// batch is fenced, and otherwise to the previous last sequence number.
     proto::AppendCode add_sequenced(const EntryHeader& draft, ByteView body, EntryHeader& header,
                                     uint64_t& value);
-    /// nullptr: no such id.
+    /// Creates the producer or increments its epoch. Returns nullptr if `id` is nonzero and unknown.
     FakeProducer* open_producer(const std::string& name, uint64_t id);
     FakeProducer* find_producer(const std::string& name, uint64_t id);
     std::vector<std::string> records() const;

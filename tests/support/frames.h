@@ -1,4 +1,4 @@
-// Frames as a client makes them, for tests that speak the protocol by hand.
+// Builds and parses client frames for tests that use the protocol directly.
 #pragma once
 
 #include <map>
@@ -32,7 +32,7 @@ inline pb::Hello client_hello() {
     return hello;
 }
 
-/// A batch to be appended, with all that a client may get wrong.
+/// An append request whose fields a test can set to invalid values.
 struct AppendDraft {
     EntryHeader header;
     std::vector<std::byte> body;
@@ -63,15 +63,15 @@ struct AppendDraft {
     }
 };
 
-/// What a client was answered, by stream.
+/// The responses that a client has received, by stream.
 struct Responses {
     std::map<uint32_t, pb::Response> control;
     std::map<uint32_t, proto::AppendResponseItem> appends;
-    std::map<uint32_t, uint64_t> leader_hints;  // named beside the item
-    std::vector<uint32_t> append_order;         // streams of `done`, as they came
-    Duration held{};                            // as the newest frame with items says
+    std::map<uint32_t, uint64_t> leader_hints;  // the leader hint of each append response
+    std::vector<uint32_t> append_order;         // the streams of `appends`, in arrival order
+    Duration held{};                            // commit latency in the latest append response
 
-    /// False when the frame is none of these.
+    /// Records the frame. Returns false if it is not a control response or an append response.
     bool on_frame(uint16_t type, uint32_t stream, ByteView payload) {
         if (type == static_cast<uint16_t>(proto::FrameType::response)) {
             control[stream] = parse_message<pb::Response>(payload);

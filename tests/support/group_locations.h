@@ -1,4 +1,4 @@
-// Where the groups with entries lie in the segments of a simulated disk, for tests that damage them.
+// Locates the log groups on a simulated disk, for tests that corrupt them.
 #pragma once
 
 #include <string>
@@ -12,10 +12,10 @@ namespace raftd::wal {
 struct GroupLocation {
     std::string path;
     uint64_t offset;
-    Index first, last;  // its entries
+    Index first, last;  // the entries in the group
     bool sealed;
 };
-/// By segment, each in order. `dir`: with a slash behind; empty: all.
+/// Returns the non-empty groups of the segments whose paths start with `dir`, in order within each segment.
 inline std::vector<GroupLocation> group_locations(const sim::SimStorage& storage,
                                                   const std::string& dir = "") {
     std::vector<GroupLocation> locations;

@@ -1,5 +1,5 @@
-// Fixtures as text: hex digits in any grouping, `#` begins a comment. They hold the bytes of a format for
-// good: if a test no longer matches, the format has changed.
+// Reads golden files: hex digits in any grouping, with `#` comments. The files pin the bytes of a format, so
+// a mismatch means that the format has changed.
 #pragma once
 
 #include <cstddef>

@@ -1,5 +1,5 @@
-// Files in memory for unit tests, with a power cut at any operation: content that wasn't synced is lost, and
-// so are names whose directory wasn't. The simulator's disk (sim/world/disk.h) has the full fault model.
+// An in-memory file system for unit tests that can simulate a power loss at any operation. A power loss
+// discards unsynced content and unsynced directory entries. See sim/world/disk.h for the full fault model.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -18,17 +18,17 @@ namespace raftd::fakes {
 
 class MemoryFiles : public io::Files {
 public:
-    /// Operations that change something, until all of them fail with EIO; then call power_cut().
+    /// The number of modifying operations that still succeed. Later ones fail with EIO until power_cut().
     uint64_t changes_left = UINT64_MAX;
-    /// The so many-th call from now on fails with EIO, and no other; 0: none does.
+    /// If nonzero, the nth call from now fails with EIO. Other calls are not affected.
     uint64_t fails_at = 0;
-    /// Most that a sync found to be written by itself, of what hadn't been sent on its way before.
+    /// The most bytes that one sync had to flush, excluding data written with write_through().
     uint64_t dirty_bytes_max = 0;
-    /// Most that a file has grown between two of its syncs.
+    /// The most bytes by which a file grew between two syncs.
     int64_t sync_growth_max = 0;
 
-    /// Does `work` again and again, each time with the next of its calls failing, until none does. It has to
-    /// say so, but for `harmless` calls. Returns how many it made.
+    /// Runs `work` repeatedly, failing its first file call, then its second, and so on. Expects `work` to
+    /// report all but `harmless` of the failures. Returns the number of calls in a successful run.
     template <class Work>
     uint64_t fail_each_call(Work work, uint64_t harmless = 0) {
         uint64_t unreported = 0;

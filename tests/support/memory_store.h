@@ -1,5 +1,5 @@
-// The simplest possible store: it keeps what was written in memory. For tests of the state alone; it fulfils
-// tests/unit/snapshot/store_contract.h only as long as nothing fails.
+// A minimal in-memory Store for tests of the replicated state. It satisfies
+// tests/unit/snapshot/store_contract.h only in the absence of failures.
 #pragma once
 
 #include "snapshot/state/store.h"

@@ -54,8 +54,8 @@ std::optional<NodeId> Cluster::leader() const {
 }
 
 namespace {
-// What lies below the snapshot goes; a log that doesn't reach it, or holds another entry there, goes
-// altogether.
+// Discards the entries that the snapshot covers. Discards the entire log if it ends before the snapshot or
+// conflicts with it.
 void recover(DiskImage& disk) {
     if (disk.snapshot.index <= disk.base.index) return;
     const std::optional<Entry> boundary = disk.at(disk.snapshot.index);
@@ -77,7 +77,7 @@ void apply_write(DiskImage& disk, const TestNode::Write& write) {
     }
     if (write.request.hard.term < disk.hard.term) throw Violation("an older term was written");
     if (write.request.keep_upto < disk.base.index || write.request.keep_upto > disk.last())
-        throw Violation("a write begins behind a gap");
+        throw Violation("a write would leave a gap in the log");
     disk.hard = write.request.hard;
     disk.entries.resize(write.request.keep_upto - disk.base.index);
     disk.entries.insert(disk.entries.end(), write.entries.begin(), write.entries.end());
@@ -137,12 +137,13 @@ void Cluster::step(NodeId id, const std::vector<Entry>& entries, Event event) {
             check_change(member, member.core->status().membership, entry);
     const Core::AppendResult result = member.core->step(event);
     if (result.keep_upto < member.last()) {
-        if (result.keep_upto < member.log_base.index) throw Violation(to_text(id) + " cut below its base");
+        if (result.keep_upto < member.log_base.index)
+            throw Violation(to_text(id) + " truncated its log below the base");
         member.log.resize(result.keep_upto - member.log_base.index);
     }
     if (result.last > result.keep_upto) {
         if (predicted && *predicted != result.keep_upto)
-            throw Violation(to_text(id) + " keep_upto() foretold otherwise");
+            throw Violation(to_text(id) + " contradicted the result of preview_append()");
         for (const Entry& entry : entries)
             if (entry.id.index > result.keep_upto && entry.id.index <= result.last)
                 member.log.push_back(entry);
@@ -185,7 +186,7 @@ bool Cluster::propose(NodeId id, size_t count, uint32_t bytes) {
     for (size_t i = 0; i < count; ++i) {
         entries.push_back({next, bytes, next_value_++, std::nullopt});
         if (!values_.emplace(next, entries.back().value).second)
-            throw Violation(to_text(id) + " made two entries of one id");
+            throw Violation(to_text(id) + " created two entries with the same ID");
         ++next.index;
     }
     step(id, entries, {now, ev::Propose{}});
@@ -212,7 +213,7 @@ void Cluster::turn(NodeId id) {
         if (turn_output.proposal->kind == EntryKind::membership)
             entry.membership = turn_output.proposal->membership;
         if (!values_.emplace(next, entry.value).second)
-            throw Violation(to_text(id) + " made two entries of one id");
+            throw Violation(to_text(id) + " created two entries with the same ID");
         step(id, {entry}, {now, ev::Propose{}});
     }
     check_leader(member);
@@ -221,7 +222,7 @@ void Cluster::turn(NodeId id) {
 void Cluster::perform(TestNode& member, Output& output) {
     if (trace != nullptr) {
         std::vector<std::string> lines = to_text(output);
-        lines.pop_back();  // commit and durable; said when commit moves
+        lines.pop_back();  // drops the commit/durable line; the commit index is traced only when it advances
         for (const std::string& line : lines) add_trace(member, line);
         if (output.commit > member.commit_seen)
             add_trace(member, "commit " + std::to_string(raw(output.commit)));
@@ -246,8 +247,8 @@ void Cluster::perform(TestNode& member, Output& output) {
     for (const auto& [read, index] : output.reads) {
         auto begun = member.reads_pending.find(read);
         if (begun == member.reads_pending.end())
-            throw Violation(to_text(member.id) + " answered a read twice");
-        if (index < begun->second) throw Violation(to_text(member.id) + " answered a stale read");
+            throw Violation(to_text(member.id) + " completed a read twice");
+        if (index < begun->second) throw Violation(to_text(member.id) + " served a stale read");
         member.reads_pending.erase(begun);
         member.reads_done.emplace_back(read, index);
     }
@@ -266,14 +267,14 @@ void Cluster::send(TestNode& member, const OutgoingMessage& send) {
         if (checks_vote_durability &&
             (member.disk.hard.term < response->term ||
              (member.disk.hard.term == response->term && member.disk.hard.vote != send.to)))
-            throw Violation(to_text(member.id) + " spoke of a vote that isn't durable");
+            throw Violation(to_text(member.id) + " sent a vote that is not durable");
         auto [vote, is_new] = votes_.emplace(std::pair{member.id, response->term}, send.to);
         if (!is_new && vote->second != send.to)
             throw Violation(to_text(member.id) + " voted twice in a term");
     }
     if (const auto* response = std::get_if<msg::AppendAck>(&send.message))
         if (response->match > member.disk.end())
-            throw Violation(to_text(member.id) + " acknowledged what isn't durable");
+            throw Violation(to_text(member.id) + " acknowledged entries that are not durable");
     Packet packet{member.id, send.to, send.message, {}};
     if (const auto* append = std::get_if<msg::AppendEntries>(&send.message)) {
         ++append_messages;
@@ -363,7 +364,7 @@ void Cluster::fetch(NodeId id, const Output::FetchRequest& request) {
     turn(id);
 }
 
-// A download that takes no time: the sender's log up to its own base is what a snapshot would hold.
+// Simulates an instant snapshot transfer. The snapshot covers the sender's log up to its base.
 void Cluster::install(TestNode& member, const Output::InstallRequest& request) {
     auto sender = members_.find(request.from);
     if (sender == members_.end() || !sender->second->core) return;
@@ -415,7 +416,7 @@ void Cluster::settle(Duration timeout) {
     const Instant until = now + timeout;
     while (now < until) {
         for (int rounds = 0; flush(); ++rounds)
-            if (rounds > 100000) throw Violation("messages never end");
+            if (rounds > 100000) throw Violation("the members never stop sending messages");
         advance(until);
     }
 }

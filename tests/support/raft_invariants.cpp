@@ -1,4 +1,4 @@
-// What must hold of a cluster of cores, compared with a truth kept outside of them.
+// Checks the Raft invariants of a cluster of cores against a global model.
 #include <algorithm>
 
 #include "raft/quorum.h"
@@ -7,22 +7,22 @@
 
 namespace raftd::raft::test {
 
-// What a leader may put behind the configuration that it has.
+// Checks that the leader may append the configuration `change` after `before`.
 void Cluster::check_change(const TestNode& member, const ConfigEntry& before, const Entry& change) const {
     if (before.index > committed())
-        throw Violation(to_text(member.id) + " changes a configuration that isn't committed");
+        throw Violation(to_text(member.id) + " changed a configuration that is not committed");
     const Term term = member.core->term();
     if (std::none_of(committed_log_.rbegin(), committed_log_.rend(),
                      [&](const Entry& entry) { return entry.id.term == term; }))
-        throw Violation(to_text(member.id) + " changes members before an entry of its term is committed");
+        throw Violation(to_text(member.id) + " changed the membership before committing in its term");
     const Configuration& after = *change.membership;
     if (!is_well_formed(after) || !is_valid_transition(before.members, after))
-        throw Violation(to_text(member.id) + " puts " + to_text(after) + " behind " +
+        throw Violation(to_text(member.id) + " appended " + to_text(after) + " after " +
                         to_text(before.members));
     for (const auto* voter_set : {&after.current, &after.incoming})
         for (const Member& listed : *voter_set)
             if (!is_member(before.members, listed.id) && ids_committed_.count(listed.id) != 0)
-                throw Violation(to_text(member.id) + " brings " + to_text(listed.id) + " back");
+                throw Violation(to_text(member.id) + " reused the ID of " + to_text(listed.id));
 }
 
 size_t Cluster::uncommitted_configs(const TestNode& member) const {
@@ -31,17 +31,17 @@ size_t Cluster::uncommitted_configs(const TestNode& member) const {
     }));
 }
 
-// In force is the newest in the log, else the base's.
+// The active configuration must be the latest one in the log, or the base configuration if the log has none.
 void Cluster::check_config(const TestNode& member) const {
     const ConfigEntry held = member.core->status().membership;
     const Configuration* newest = &member.base_config.members;
     for (const Entry& entry : member.log)
         if (entry.membership) newest = &*entry.membership;
     if (held.members != *newest)
-        throw Violation(to_text(member.id) + " goes by " + to_text(held.members) + ", its log says " +
+        throw Violation(to_text(member.id) + " uses " + to_text(held.members) + ", but its log has " +
                         to_text(*newest));
     if (uncommitted_configs(member) > 1)
-        throw Violation(to_text(member.id) + " holds two configurations that aren't committed");
+        throw Violation(to_text(member.id) + " has two uncommitted configurations");
 }
 
 void Cluster::check_leader(TestNode& member) {
@@ -50,12 +50,12 @@ void Cluster::check_leader(TestNode& member) {
     if (first->second != member.id)
         throw Violation("two leaders in term " + std::to_string(raw(member.core->term())));
     if (!is_new) return;
-    for (size_t at = 0; at < committed_log_.size();
-         ++at) {  // leader completeness, of what earlier terms committed
+    // Leader Completeness: a new leader has every entry that was committed in an earlier term.
+    for (size_t at = 0; at < committed_log_.size(); ++at) {
         const Entry& entry = committed_log_[at];
         if (entry.id.index <= member.log_base.index || commit_terms_[at] >= member.core->term()) continue;
         if (entry.id.index > member.last() || member.at(entry.id.index).id != entry.id)
-            throw Violation(to_text(member.id) + " leads without committed entry " +
+            throw Violation(to_text(member.id) + " is the leader but lacks committed entry " +
                             std::to_string(raw(entry.id.index)));
     }
 }
@@ -68,7 +68,7 @@ bool Cluster::is_durable_on(NodeId id, const Entry& entry) const {
 }
 
 void Cluster::check_commit(TestNode& member, Index commit) {
-    if (commit < member.commit_seen) throw Violation(to_text(member.id) + " took a commit back");
+    if (commit < member.commit_seen) throw Violation(to_text(member.id) + " decreased its commit index");
     for (Index at = member.commit_seen + 1; at <= commit; ++at) {
         if (at <= member.log_base.index) continue;
         const Entry& entry = member.at(at);
@@ -85,12 +85,13 @@ void Cluster::check_commit(TestNode& member, Index commit) {
         }
         const Entry& agreed = committed_log_.at(raw(at) - committed_base_ - 1);
         if (agreed.id != entry.id || agreed.value != entry.value)
-            throw Violation(to_text(member.id) + " committed another entry at " + std::to_string(raw(at)));
+            throw Violation(to_text(member.id) + " committed a different entry at index " +
+                            std::to_string(raw(at)));
     }
     if (commit > member.commit_seen && member.core->role() == Role::leader) {
         const Entry& newest = member.at(commit);
         if (newest.id.term != member.core->term())
-            throw Violation(to_text(member.id) + " committed an older term by counting");
+            throw Violation(to_text(member.id) + " committed an entry of an older term by counting replicas");
         const Configuration members = member.core->status().membership.members;
         if (quorum_value(members, [&](NodeId id) -> uint64_t { return is_durable_on(id, newest) ? 1 : 0; }) !=
             1)
@@ -104,17 +105,17 @@ void Cluster::check_log_matching() const {
         for (const Entry& entry : member->log) {
             auto it = values_.find(entry.id);
             if (it == values_.end() || it->second != entry.value)
-                throw Violation(to_text(id) + " holds an entry nobody made");
+                throw Violation(to_text(id) + " has an entry that no leader created");
         }
     for (const auto& [a_id, a] : members_)
         for (const auto& [b_id, b] : members_) {
-            bool equal = true;  // walking down: below an equal entry all are equal
+            bool equal = true;  // Log Matching: all entries before a matching entry also match
             Index at = std::min(a->last(), b->last());
             bool matched = false;
             for (; at > std::max(a->log_base.index, b->log_base.index); at = at - 1) {
                 equal = a->at(at).id == b->at(at).id;
                 if (matched && !equal)
-                    throw Violation("logs of " + to_text(a_id) + " and " + to_text(b_id) + " don't match");
+                    throw Violation("logs of " + to_text(a_id) + " and " + to_text(b_id) + " do not match");
                 matched = matched || equal;
             }
         }

@@ -20,7 +20,7 @@ struct ScriptRun::Impl {
         return trace_;
     }
 
-    // Whatever the script did: once nothing fails any more, the cluster works.
+    // Heals all faults and verifies that the cluster makes progress, whatever the script did.
     void converge() {
         Cluster& c = cluster();
         c.blocked_links.clear();
@@ -38,18 +38,19 @@ struct ScriptRun::Impl {
         }
         c.settle(seconds(10));
         const auto leader = c.leader();
-        if (!leader) throw ScriptError("no leader after all healed");
-        if (!c.propose(*leader, 1, 100)) throw ScriptError("the leader takes nothing");
+        if (!leader) throw ScriptError("no leader after all faults were healed");
+        if (!c.propose(*leader, 1, 100)) throw ScriptError("the leader rejected a proposal");
         c.turn(*leader);
         c.settle(seconds(2));
         c.check_log_matching();
         const Configuration members = c.member(*leader).core->status().membership.members;
         for (NodeId id : c.ids()) {
-            if (gone_.count(id) != 0 || !is_member(members, id)) continue;  // removed ones hear no more
+            if (gone_.count(id) != 0 || !is_member(members, id)) continue;  // removed members get no updates
             const TestNode& member = c.member(id);
             if (member.core->commit() != c.member(*leader).core->last())
-                throw ScriptError(to_text(id) + " doesn't catch up: " + to_text(member.core->status()));
-            if (!member.reads_pending.empty()) throw ScriptError(to_text(id) + " has a read that never ends");
+                throw ScriptError(to_text(id) + " did not catch up: " + to_text(member.core->status()));
+            if (!member.reads_pending.empty())
+                throw ScriptError(to_text(id) + " has a read that never completed");
         }
     }
     bool has_cluster() const { return cluster_ != nullptr; }
@@ -114,7 +115,7 @@ private:
     void do_tick(const Command& command) {
         for (NodeId id : nodes(command, 1)) cluster().tick(id);
     }
-    /// Its timer fires now, nobody else's.
+    /// Advances the clock to the member's deadline and ticks only that member.
     void do_campaign(const Command& command) {
         const NodeId id = parse_node(command.word(1));
         if (!cluster().member(id).core) throw ScriptError(to_text(id) + " is down");
@@ -125,7 +126,7 @@ private:
         do_campaign(command);
         do_stabilize(Command("stabilize"));
         if (cluster().member(parse_node(command.word(1))).core->role() != Role::leader)
-            throw ScriptError(command.word(1) + " wasn't elected");
+            throw ScriptError(command.word(1) + " was not elected");
     }
     void do_heartbeat(const Command& command) { do_campaign(command); }
     void do_persist(const Command& command) {
@@ -153,14 +154,15 @@ private:
             packets.erase(packets.begin() + static_cast<std::ptrdiff_t>(at));
         }
     }
-    /// Messages and disks until nothing moves, time standing still; only among those named.
+    /// Delivers messages and persists writes among the named members until no work is left. Time does not
+    /// advance.
     void do_stabilize(const Command& command) {
         const std::vector<NodeId> among = nodes(command, 1);
         auto is_included = [&](NodeId id) {
             return std::find(among.begin(), among.end(), id) != among.end();
         };
         for (int rounds = 0;; ++rounds) {
-            if (rounds > 1000) throw ScriptError("messages never end");
+            if (rounds > 1000) throw ScriptError("the members never stop sending messages");
             bool moved = false;
             for (NodeId from : among)
                 for (NodeId to : among)
@@ -237,7 +239,7 @@ private:
         cluster().blocked_links.insert({a, b});
         if (!command.has("oneway")) cluster().blocked_links.insert({b, a});
     }
-    /// Cuts a member from all others.
+    /// Partitions a member from all others and drops the messages in flight.
     void do_isolate(const Command& command) {
         const NodeId a = parse_node(command.word(1));
         for (NodeId b : cluster().ids())
@@ -245,7 +247,7 @@ private:
         for (NodeId b : cluster().ids()) cluster().link(a, b).clear(), cluster().link(b, a).clear();
     }
     void do_heal(const Command&) { cluster().blocked_links.clear(); }
-    /// Answers the oldest question of a member for entries.
+    /// Completes the member's oldest pending fetch of entries.
     void do_fetch(const Command& command) {
         const NodeId id = parse_node(command.word(1));
         auto& fetches = cluster().fetches;
@@ -263,7 +265,7 @@ private:
             print(to_text(id) + " " + (core ? to_text(core->status()) : "down"));
         }
     }
-    /// Logs as runs of terms, committed part first.
+    /// Prints each log as runs of terms.
     void do_logs(const Command& command) {
         for (NodeId id : nodes(command, 1)) {
             const TestNode& member = cluster().member(id);
@@ -278,7 +280,7 @@ private:
                 for (const Packet& packet : cluster().link(from, to))
                     print(to_text(from) + " -> " + to_text(to) + " " + to_text(packet.message));
     }
-    /// Holds whatever RAFTD_REWRITE says.
+    /// Asserts fields of the member's status. Unlike golden output, RAFTD_REWRITE cannot change this check.
     void do_expect(const Command& command) {
         const NodeId id = parse_node(command.word(1));
         const auto& core = cluster().member(id).core;
@@ -305,13 +307,12 @@ private:
             if (c != '{' && c != '}') out += c == ' ' ? ',' : c;
         return out;
     }
-    /// `contradicted n1 n2 5`: n2 holds other bytes at 5 than n1.
+    /// `contradicted n1 n2 5` tells n1 that n2 has different bytes at index 5.
     void do_contradicted(const Command& command) {
         send_event(command,
                    ev::ChainMismatch{parse_node(command.word(2)), Index{std::stoull(command.word(3))}});
     }
-    /// Puts a message on a link that nobody sent: `forge n1 n2 append term=1 prev=0@0 entries=1@1,2@1
-    /// commit=0`.
+    /// Injects a forged message, for example `forge n1 n2 append term=1 prev=0@0 entries=1@1,2@1 commit=0`.
     void do_forge(const Command& command) {
         Packet packet{parse_node(command.word(1)), parse_node(command.word(2)), {}, {}};
         const std::string& kind = command.word(3);
@@ -348,7 +349,7 @@ private:
         } else if (kind == "read-index-ok") {
             packet.message = msg::ReadIndexResponse{term, ReadId{command.number("id", 0)}, index, true};
         } else {
-            throw ScriptError("can't forge " + kind);
+            throw ScriptError("cannot forge " + kind);
         }
         cluster().link(packet.from, packet.to).push_back(packet);
     }
@@ -459,7 +460,7 @@ ScriptResult run_script(const std::string& source, ScriptObserver* observer) {
             result.rewritten += "----\n";
             for (const std::string& out : actual_lines) result.rewritten += out + "\n";
         }
-        if (!script.has_cluster()) throw ScriptError("an empty script");
+        if (!script.has_cluster()) throw ScriptError("the script is empty");
         if (observer != nullptr)
             script.cluster().on_step = {}, script.cluster().on_collect = {}, script.cluster().on_send = {};
         script.converge();

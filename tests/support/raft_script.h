@@ -1,7 +1,7 @@
-// Golden scripts over a cluster of cores. A file is comments, blocks and blank lines; a block is commands,
-// then a line `----`, then the output they must have. A command in parentheses runs without output. After
-// each command the invariants are checked; after the last block everything heals and the members must come to
-// agree. The commands: tests/scenarios/raft/README.md.
+// Runs golden scripts on a cluster of Raft cores. A script consists of comments, blank lines and blocks. A
+// block has commands, a `----` line and the expected output. The output of a command in parentheses is
+// ignored. The invariants are checked after each command. After the last block, all faults are healed and the
+// members must converge. tests/scenarios/raft/README.md lists the commands.
 #pragma once
 
 #include <string>
@@ -11,21 +11,22 @@
 namespace raftd::raft::test {
 
 struct ScriptResult {
-    std::string failure;    // empty: passed
-    std::string rewritten;  // the file with the output it had
+    std::string failure;    // empty if the script passed
+    std::string rewritten;  // the script with its actual output
 };
 
-/// Commands one by one, for a program that writes a script.
+/// Runs commands one at a time, for programs that generate scripts.
 class ScriptRun {
 public:
     ScriptRun();
     ~ScriptRun();
-    /// The output. Throws Violation when an invariant breaks, and Wrong when the command makes no sense now.
+    /// Runs `command` and returns its output. Throws Violation if an invariant fails, and ScriptError if the
+    /// command is invalid in the current state.
     std::vector<std::string> run(const std::string& command);
-    /// Requires: the command `cluster` was run.
+    /// Returns the cluster. Throws ScriptError if the `cluster` command has not run yet.
     Cluster& cluster();
     bool has_cluster() const;
-    /// All heals, and the members come to agree; throws Wrong when they don't.
+    /// Heals all faults and runs the cluster. Throws ScriptError if the members do not converge.
     void converge();
 
 private:
@@ -33,12 +34,12 @@ private:
     std::unique_ptr<Impl> impl_;
 };
 
-/// Sees a script run, up to its last line: not how everything heals after it.
+/// Observes a script up to its last line, excluding the convergence check that follows.
 class ScriptObserver {
 public:
     virtual ~ScriptObserver() = default;
     virtual void on_comment(size_t line, const std::string& text) = 0;
-    /// Before each command; line numbers begin with 1.
+    /// Called before each command. Line numbers start at 1.
     virtual void before_command(size_t line, const std::string& command) = 0;
     virtual void after_command(Cluster& cluster) = 0;
 };

@@ -1,4 +1,4 @@
-// The words of a script's line (tests/scenarios/raft/README.md).
+// Parses the lines of a scenario script (tests/scenarios/raft/README.md).
 #pragma once
 
 #include <algorithm>
@@ -16,7 +16,7 @@ struct ScriptError : std::runtime_error {
     using std::runtime_error::runtime_error;
 };
 
-/// One command: its words, and its key=value arguments.
+/// A parsed command: its positional words and its key=value options.
 struct Command {
     std::vector<std::string> words;
     std::map<std::string, std::string> options;
@@ -32,7 +32,7 @@ struct Command {
         }
     }
     const std::string& word(size_t at) const {
-        if (at >= words.size()) throw ScriptError("a word is missing");
+        if (at >= words.size()) throw ScriptError("missing argument");
         return words[at];
     }
     bool has(const std::string& word) const {
@@ -48,7 +48,7 @@ inline NodeId parse_node(const std::string& word) {
     if (word.size() < 2 || word[0] != 'n') throw ScriptError("not a member: " + word);
     return NodeId{std::stoull(word.substr(1))};
 }
-/// `index@term`
+/// Parses `index@term`.
 inline EntryId parse_entry_id(const std::string& word) {
     const size_t at = word.find('@');
     if (at == std::string::npos) throw ScriptError("not an entry: " + word);
@@ -61,7 +61,8 @@ inline std::vector<std::string> split(const std::string& text, char separator) {
     return out;
 }
 
-/// `1,2*5,4?,5?!`: priority 5, a learner, a learner that is to be promoted.
+/// Parses a list such as `1,2*5,4?,5?!`. `*5` sets the priority, `?` marks a learner and `!` requests
+/// promotion.
 inline std::vector<Member> parse_members(const std::string& words) {
     std::vector<Member> out;
     for (const std::string& word : split(words, ',')) {

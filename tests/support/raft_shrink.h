@@ -1,4 +1,4 @@
-// Makes a list of commands as short as it can be while something still breaks.
+// Minimizes a list of commands that reproduces a failure.
 #pragma once
 
 #include <algorithm>
@@ -9,12 +9,12 @@
 namespace raftd::raft::test {
 
 using Commands = std::vector<std::string>;
-/// How many commands it takes until something breaks; 0: nothing does. A command that makes no sense without
-/// others is to be passed over.
+/// Runs the commands and returns how many ran up to the failure, or 0 if there was no failure. Must skip
+/// commands that became invalid because earlier ones were removed.
 using FailureProbe = std::function<size_t(const Commands&)>;
 
-/// Leaves out halves, then quarters and so on, down to single commands. The first one stays: it makes the
-/// cluster. Requires: something breaks.
+/// Removes halves, then quarters and so on down to single commands, as long as the failure remains. Keeps the
+/// first command, which creates the cluster. `commands` must reproduce the failure.
 inline void remove_commands(Commands& commands, const FailureProbe& probe) {
     for (size_t size = std::max<size_t>(commands.size() / 2, 1);; size = std::max<size_t>(size / 2, 1)) {
         bool shrunk = false;
@@ -35,7 +35,7 @@ inline void remove_commands(Commands& commands, const FailureProbe& probe) {
     }
 }
 
-/// Tries commands that do what many others do, which can be left out then.
+/// Tries to replace each command with a higher-level command that makes several others unnecessary.
 inline void merge_commands(Commands& commands, const FailureProbe& probe) {
     for (size_t at = 1; at < commands.size(); ++at) {
         const size_t word = commands[at].find(' ');

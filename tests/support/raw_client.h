@@ -1,5 +1,5 @@
-// A bare process in the simulated network: it sends the frames that a test makes and keeps those that it
-// gets, so that a test can ask a member what no well-behaved client asks.
+// A simulated process that sends arbitrary frames and records the frames that it receives. Tests use it for
+// requests that the client library would never send.
 #pragma once
 
 #include <deque>
@@ -12,7 +12,7 @@ namespace raftd::sim {
 
 class RawClient : public io::Handler {
 public:
-    /// `host`: a number of its own in the network, above 100.
+    /// `host` must be a unique host number above 100.
     RawClient(Kernel& kernel, SimNetwork& network, uint32_t host)
         : machine_(kernel, storage_, disk_, clock_, network, host, host) {
         machine_.set_handler(this);
@@ -23,7 +23,7 @@ public:
         uint16_t type;
         Slice bytes;
     };
-    std::deque<ReceivedFrame> received;  // but for what is in `heard`
+    std::deque<ReceivedFrame> received;  // all frames that are not in `responses`
     Responses responses;
 
     void listen(io::ConnClass kind, const std::string& address) {
@@ -32,13 +32,13 @@ public:
     void send(io::ConnId conn, const Slice& frame) {
         machine_.run([&] { machine_.io().network.send(conn, {&frame, 1}); });
     }
-    /// As a client of `member`; what is said before the connection is up waits.
+    /// Connects to `member` as a client. Frames are queued until the connection is open.
     void connect_to(const std::string& member) {
         machine_.run([&] { conn_ = machine_.io().network.connect(io::ConnClass::client, member + ":7002"); });
         opened_ = false;
         waiting_.assign(1, message_frame(proto::FrameType::hello, 0, client_hello()));
     }
-    /// These return the stream that the answer comes on.
+    /// Sends a request and returns the stream of its response, as do open_tail() and send_append().
     uint32_t send_request(const pb::Request& request) {
         send_when_open(message_frame(proto::FrameType::request, ++stream_, request));
         return stream_;

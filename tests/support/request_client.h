@@ -1,4 +1,4 @@
-// A client of a simulated cluster that asks the leader one thing after another, and may read one tail.
+// A client of a simulated cluster that sends one request at a time to the leader and can read one tail.
 #pragma once
 
 #include <array>

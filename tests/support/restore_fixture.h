@@ -1,4 +1,4 @@
-// A machine with a backup, a new cluster made of it, and what a complete one must look like.
+// Helpers for restore tests: a disk with a backup, a restore plan, and checks of the restored cluster.
 #pragma once
 
 #include "cli/files/restored_cluster.h"
@@ -20,7 +20,7 @@ inline const BackupSource& backup_source() {
     return cluster;
 }
 
-/// A machine with the backup and nothing else.
+/// Returns a disk with a backup at /save.
 inline sim::SimStorage machine_with_backup(const BackupSource& from = backup_source()) {
     sim::SimStorage storage;
     sim::SimFiles files(storage);
@@ -58,7 +58,7 @@ inline Result<snapshot::Genesis> restore(io::Files& files, const RestoredCluster
     return create_restored_cluster(files, from, cluster);
 }
 
-/// As the new cluster.toml says.
+/// Parses the cluster.toml in `dir`.
 inline conf::ClusterSpec read_cluster_spec(io::Files& files, const std::string& dir) {
     std::string text;
     EXPECT_EQ(io::read_file(files, dir + "/cluster.toml", 10'000, text).error, 0);
@@ -76,7 +76,7 @@ inline daemon::State load_snapshot_state(io::Files& files, const snapshot::DataD
     return std::move(*state);
 }
 
-/// All records of its archives, each read with chain and body checked, and joined to the one before.
+/// Verifies each archive in `dir`, including its chain and checksums, and returns all records by LSN.
 inline std::map<uint64_t, std::string> read_archived_records(io::Files& files, const snapshot::DataDir& dir) {
     std::map<uint64_t, std::string> records;
     const snapshot::SnapshotManifest& manifest = *dir.current.snapshot;
@@ -101,14 +101,14 @@ inline std::map<uint64_t, std::string> read_archived_records(io::Files& files, c
     return records;
 }
 
-/// The member's directory is one that a start takes: genesis, snapshot, state and empty log agree.
+/// Verifies that a member can start from `path`: the genesis, the snapshot and the empty log must agree.
 inline snapshot::DataDir expect_valid_data_dir(io::Files& files, const std::string& path,
                                                const LogPoint& end) {
     auto dir = snapshot::inspect_data_dir(files, path);
     EXPECT_TRUE(dir) << dir.error().message;
     if (!dir) return {};
     EXPECT_EQ(dir->base, snapshot::genesis_point(dir->genesis));
-    EXPECT_EQ(dir->base, end) << "the log goes on";
+    EXPECT_EQ(dir->base, end) << "the new log must continue the old log";
     EXPECT_EQ(dir->current.snapshot->genesis_hash, snapshot::genesis_hash(dir->genesis));
     wal::Options options;
     options.dir = path + "/wal";

@@ -57,7 +57,7 @@ public:
         std::lock_guard lock(env_.mutex_);
         file_.reset();
     }
-    // As there: what is appended is kept back until it is flushed, synced or closed.
+    // Like LevelDB's POSIX file, buffers data until Flush(), Sync() or Close().
     Status Append(const leveldb::Slice& bytes) override {
         buffer_.append(bytes.data(), bytes.size());
         return buffer_.size() < kBufferBytesMax ? Status::OK() : Flush();
@@ -67,7 +67,7 @@ public:
         std::lock_guard lock(env_.mutex_);
         return flush_locked();
     }
-    /// A manifest's directory first: it names files that must be there.
+    /// For a manifest, syncs the directory first, because the files that the manifest lists must exist.
     Status Sync() override {
         std::lock_guard lock(env_.mutex_);
         if (name_.find("MANIFEST") != std::string::npos) {

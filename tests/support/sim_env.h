@@ -1,6 +1,6 @@
-// LevelDB's files on a simulated disk, call by call as LevelDB's own POSIX environment makes them: so a power
-// cut loses of them what it may lose of real ones (sim/world/storage.h). LevelDB has a thread of its own, so
-// all of the disk is behind one lock while a database is open.
+// A LevelDB environment on a simulated disk (sim/world/storage.h). It makes the same calls as LevelDB's POSIX
+// environment, so a simulated power loss can lose the same data as a real one. LevelDB has a background
+// thread, so one mutex protects the disk while a database is open.
 #pragma once
 
 #include <leveldb/env.h>
@@ -14,7 +14,7 @@ namespace raftd::snapshot {
 class SimEnv final : public leveldb::EnvWrapper {
 public:
     explicit SimEnv(sim::SimStorage& disk) : EnvWrapper(leveldb::Env::Default()), disk_(disk) {}
-    /// What the disk's `fault` hook reads must be changed under this.
+    /// Returns the mutex that must be held to change any state that the disk's `fault_hook` reads.
     std::mutex& mutex() { return mutex_; }
 
     leveldb::Status NewSequentialFile(const std::string& name, leveldb::SequentialFile** result) override;

@@ -1,5 +1,4 @@
-// A simulated cluster for tests of whole members: its world, and virtual time that passes until something
-// holds.
+// A simulated cluster for tests of complete members, with helpers that advance virtual time.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -11,7 +10,7 @@
 
 namespace raftd::sim {
 
-/// Many archives in a short run.
+/// Returns options that produce many archives in a short run.
 inline ClusterOptions small_archives() {
     ClusterOptions options;
     options.segment_bytes = 64u << 10;
@@ -20,7 +19,7 @@ inline ClusterOptions small_archives() {
     options.state.archive = {.bytes = 16u << 10, .entries = 40};
     return options;
 }
-/// As many, and no segment is kept below the newest snapshot.
+/// Returns options that produce many archives and keep no segments before the latest snapshot.
 inline ClusterOptions no_log_kept() {
     ClusterOptions options;
     options.segment_bytes = 32u << 10;
@@ -50,7 +49,7 @@ struct SimFixture : SimContext {
         for (uint32_t i = 1; i <= cluster.count(); ++i) cluster.start(i);
         run_until([&] { return leader() != 0 && cluster.checker().committed() > 0; });
     }
-    /// All members, and a client that appends 200 records a second, for so long.
+    /// Starts all members and a client that makes 200 appends per second, and runs for `time`.
     void start_loaded(Duration time, uint32_t record_bytes_max = 64) {
         start_all();
         ClientLoad load;
@@ -65,7 +64,8 @@ struct SimFixture : SimContext {
         writer->start();
     }
 
-    /// Everybody applies all there is, and then has the same state.
+    /// Stops the writer, waits until all members have applied the log, and verifies that their states are
+    /// equal.
     void expect_states_equal() {
         writer->set_appending(false);
         run_until([&] {
@@ -79,7 +79,7 @@ struct SimFixture : SimContext {
             EXPECT_EQ(state(i).digest(), state(1).digest());
         }
     }
-    /// Each member gives out all records.
+    /// Verifies that each member serves all records.
     void expect_full_reads() {
         const auto expected = static_cast<int64_t>(raw(cluster.checker().committed_lsn_end()) - 1);
         for (uint32_t i = 1; i <= cluster.count(); ++i) {
@@ -89,11 +89,11 @@ struct SimFixture : SimContext {
         }
     }
 
-    /// 0: nobody leads.
+    /// Returns the leader's number, or 0 if there is no leader.
     uint32_t leader() { return cluster.checker().leader(); }
     uint32_t follower() { return leader() == 1 ? 2 : 1; }
     const daemon::State& state(uint32_t member) const { return cluster.node(member)->state(); }
-    /// Cuts every way between this member and the others, or heals them.
+    /// Blocks (`on` is true) or restores all links between `member` and the other members.
     void isolate(uint32_t member, bool on) {
         for (uint32_t other = 1; other <= cluster.count(); ++other) {
             if (other == member) continue;

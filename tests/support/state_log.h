@@ -1,4 +1,4 @@
-// Makes logs for tests of the replicated state: finished headers with their bodies, as a leader would.
+// Builds log entries with finalized headers, like a leader, for tests of the replicated state.
 #pragma once
 
 #include <vector>
@@ -14,7 +14,7 @@ struct LoggedEntry {
     std::vector<std::byte> body;
 };
 
-/// Entries in order behind `end`.
+/// Creates consecutive entries. Each new entry follows `end` and advances it.
 class StateLog {
 public:
     LogPoint end;
@@ -50,7 +50,7 @@ public:
         request.mutable_close_producer()->set_epoch(epoch);
         return add_request(request);
     }
-    /// A batch as the state sees it: its header only.
+    /// Adds a sequenced batch without a body, because the state reads only the header.
     LoggedEntry batch(uint64_t producer, uint32_t epoch, uint64_t sequence, uint32_t records = 1) {
         EntryHeader draft{};
         draft.record_count = records;
@@ -103,7 +103,7 @@ public:
     LoggedEntry remove_cursor(const std::string& name) {
         return set_cursor(name, 0, false, 0, pb::CursorChange::REMOVE);
     }
-    /// A part of a checkpoint of `size` bytes.
+    /// Adds a chunk of `bytes` bytes of a checkpoint whose total size is `size`.
     LoggedEntry put_checkpoint(uint64_t upto, uint64_t size, uint64_t offset, uint64_t bytes) {
         pb::Request request;
         pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
@@ -114,7 +114,7 @@ public:
         part.set_data(std::string(bytes, '\0'));
         return add_request(request);
     }
-    /// A batch that nobody numbered, of so many records.
+    /// Adds an unsequenced batch of `count` records.
     LoggedEntry records(uint32_t count, uint32_t body_bytes = 0) {
         EntryHeader draft{};
         draft.record_count = count;
@@ -124,7 +124,7 @@ public:
         ClusterConfig config = configuration(ids);
         return add(EntryKind::membership, encode_cluster_config(config.membership, config.infos));
     }
-    /// Of voters with these ids, in order.
+    /// Returns a configuration of voters with the given IDs, which must be sorted.
     static ClusterConfig configuration(const std::vector<uint64_t>& ids) {
         ClusterConfig config;
         for (uint64_t id : ids) {

@@ -1,18 +1,19 @@
-// A machine with a stopped member's data directory, and a new cluster made of it.
+// Helpers for recovering a new cluster from the data directory of a stopped member.
 #pragma once
 
 #include "tests/support/restore_fixture.h"
 
 namespace raftd::cli {
 
-/// What its log holds: everything, as no snapshot was taken; also what archives hold; only what follows them.
+/// The content of the member's log: all entries without a snapshot, all entries including the archived ones,
+/// or only the entries after the archives.
 enum class LogLayout : uint8_t { no_snapshot, overlaps_archives, after_archives };
 
 struct StoppedMember {
     sim::SimStorage storage;
     BackupSource cluster;
-    LogPoint at;                  // of the snapshot; else of the genesis
-    std::vector<std::byte> tail;  // of the log, behind that
+    LogPoint at;                  // the end of the snapshot, or the genesis
+    std::vector<std::byte> tail;  // the entries after `at`
 
     explicit StoppedMember(LogLayout log, const std::vector<uint64_t>& members = {1, 2, 3, 8},
                            BackupSource archived_part = BackupSource())
@@ -43,7 +44,7 @@ struct StoppedMember {
     }
 };
 
-/// Read whole, as a restore does.
+/// Opens the data directory and verifies all of its content, as a restore does.
 inline Result<RestoreSource> open_and_verify(io::Files& files, const std::string& data_dir) {
     TRY(member, open_member_source(files, data_dir));
     TRY_VOID(verify_source(files, member));
@@ -59,7 +60,7 @@ inline Result<snapshot::Genesis> recover(io::Files& files, RestoredCluster clust
     return create_restored_cluster(files, member, cluster);
 }
 
-/// The new member has all that the old one had, and last the configuration of the new cluster.
+/// Verifies that the new member has all entries of `old`, followed by the configuration of the new cluster.
 inline void expect_recovered(io::Files& files, const std::string& data_dir, const StoppedMember& old) {
     auto recovered = open_and_verify(files, data_dir);
     ASSERT_TRUE(recovered) << recovered.error().message;
@@ -71,7 +72,7 @@ inline void expect_recovered(io::Files& files, const std::string& data_dir, cons
     EXPECT_EQ(recovered->last.term, end.term);
     EXPECT_EQ(recovered->config.index, recovered->last.index);
     EXPECT_EQ(recovered->config.membership, snapshot::genesis_membership(recovered->dir.genesis));
-    EXPECT_EQ(recovered->dir.genesis.min_members, 0u) << "a rule of the former membership";
+    EXPECT_EQ(recovered->dir.genesis.min_members, 0u) << "the old cluster's minimum must not be inherited";
     std::vector<std::byte> entries;
     ASSERT_TRUE(for_each_log_chunk(files, *recovered, [&](ByteView part) {
         entries.insert(entries.end(), part.begin(), part.end());

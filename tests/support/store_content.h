@@ -1,4 +1,4 @@
-// What a store of the replicated state must hold.
+// Computes the expected content of a state store.
 #pragma once
 
 #include <map>
@@ -10,7 +10,7 @@ namespace raftd::snapshot {
 
 using StoreContent = std::map<std::string, std::string>;
 
-/// Of batches 1 to `batches`, which `batch` makes.
+/// Returns the content after applying batch(1) to batch(batches).
 inline StoreContent apply_batches(uint64_t batches, StoreBatch (*batch)(uint64_t)) {
     StoreContent content;
     for (uint64_t number = 1; number <= batches; ++number)

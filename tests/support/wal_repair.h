@@ -1,11 +1,11 @@
-// Logs with damage in the middle, for tests of holes and their repair.
+// Helpers for tests of holes (corrupt ranges in the middle of a log) and their repair.
 #pragma once
 
 #include "tests/support/wal_rig.h"
 
 namespace raftd::wal {
 
-/// Several segments, several terms, a cut, and a closing marker behind it all.
+/// Writes a log with several segments, several terms, a truncation and a closing marker.
 inline void make_long_log(WalRig& rig) {
     rig.options.allow_holes = true;
     rig.init();
@@ -20,7 +20,7 @@ inline void make_long_log(WalRig& rig) {
     rig.crash(sim::CrashPolicy::keep_all());
 }
 
-/// From the model, as another member would give them.
+/// Returns the hole's entries from the model, as another member would send them.
 inline std::vector<Slice> entries_of(const WalRig& rig, const Hole& hole) {
     std::vector<Slice> slices;
     for (uint64_t i = raw(hole.from.index) + 1; i <= raw(hole.to.index); ++i)
@@ -28,7 +28,7 @@ inline std::vector<Slice> entries_of(const WalRig& rig, const Hole& hole) {
     return slices;
 }
 
-/// Nothing: the process ended.
+/// Repairs `hole` and returns the result, or std::nullopt if the process exits first.
 inline std::optional<RepairResult> repair_one(WalRig& rig, const Hole& hole) {
     EXPECT_EQ(rig.model.at(raw(hole.from.index)), hole.from);
     EXPECT_EQ(rig.model.at(raw(hole.to.index)), hole.to);
@@ -39,7 +39,7 @@ inline std::optional<RepairResult> repair_one(WalRig& rig, const Hole& hole) {
         if (!rig.world->step()) break;
     return done;
 }
-/// True: no hole is left.
+/// Repairs all holes. Returns true on success.
 inline bool repair_all(WalRig& rig) {
     while (!rig.wal->holes().empty()) {
         const Hole hole = rig.wal->holes().front();
@@ -51,7 +51,7 @@ inline bool repair_all(WalRig& rig) {
     return true;
 }
 
-/// A log that was made before, damaged while no process ran.
+/// A copy of an existing log that is corrupted before it is opened.
 struct CorruptLog {
     WalRig rig;
     uint64_t holes = 0;
@@ -64,7 +64,7 @@ struct CorruptLog {
         if (!rig.start_unchecked()) return false;
         EXPECT_EQ(rig.recovered.last, rig.model.end());
         EXPECT_EQ(rig.recovered.hard_state, rig.model.writes.back().hard);
-        // Nothing has been asked for since the start.
+        // No writes have been requested since the start.
         rig.model.writes = {{rig.model.acked, rig.recovered.hard_state, {}, rig.model.log()}};
         holes = rig.wal->holes().size();
         rig.check_terms();

@@ -1,5 +1,5 @@
-// A write-ahead log over a simulated disk, with a model beside it that knows every log there ever was: what
-// was asked for, what was acknowledged, and so what a recovery may find.
+// A write-ahead log on a simulated disk, with a model of all requested and acknowledged writes. The model
+// determines which results of a recovery are valid.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -18,17 +18,17 @@
 
 namespace raftd::wal {
 
-/// One write as it was asked for, and the log that it made.
+/// A requested write and the log that results from it.
 struct ModelWrite {
     WriteId id;
     HardState hard;
     Index keep;
-    std::vector<LogPoint> log;  // behind entry 1, 2, ...
+    std::vector<LogPoint> log;  // the point after each entry
 };
 
 struct WalModel {
-    std::vector<ModelWrite> writes;  // since the last recovery; the first is what it found
-    std::map<uint64_t, std::vector<std::byte>> entries;  // every entry ever made, by its chain
+    std::vector<ModelWrite> writes;  // since the last recovery, whose result is the first element
+    std::map<uint64_t, std::vector<std::byte>> entries;  // every entry ever created, by chain value
     WriteId acked{};
     const std::vector<LogPoint>& log() const { return writes.back().log; }
     LogPoint end() const { return log().empty() ? LogPoint{} : log().back(); }
@@ -55,7 +55,7 @@ public:
         ASSERT_TRUE(create_first_segment(setup.machine().files(), options));
         model.writes = {{WriteId{}, {}, {}, {}}};
     }
-    /// The same disk and model; no process runs on it.
+    /// Returns a copy of the disk and the model, without a running process.
     std::unique_ptr<WalRig> copy() const {
         auto clone = std::make_unique<WalRig>();
         clone->storage = storage;
@@ -66,17 +66,17 @@ public:
         clone->next_id_ = next_id_;
         return clone;
     }
-    /// Why there is no log, for messages of failed tests.
+    /// Returns the open error or the exit message of the process, for use in assertion messages.
     std::string failure_message() const {
         if (!open_error.message.empty()) return open_error.message;
         return world && world->exit_status() ? world->exit_status()->message : "";
     }
-    /// A new process. Compares what it finds with the model, byte by byte. False: the process ended or
-    /// refused.
+    /// Starts a new process and compares the recovered log with the model, byte by byte. Returns false if the
+    /// log cannot be opened or the process exits.
     bool start() {
         if (!start_unchecked()) return false;
         std::function<sim::DiskFault(uint64_t, const sim::DiskCall&)> hook;
-        std::swap(hook, storage.fault_hook);  // faults are for the log, not for the reads of this check
+        std::swap(hook, storage.fault_hook);  // disables fault injection during the check
         check_recovered();
         std::swap(hook, storage.fault_hook);
         return true;
@@ -101,7 +101,7 @@ public:
         wal = std::move(recovered.wal);
         return true;
     }
-    /// The same for a log with holes: what is known of it is compared, but for what it holds.
+    /// Like start(), but if the log has holes, checks only its end, its hard state and its terms.
     bool start_with_holes() {
         if (!start_unchecked()) return false;
         std::function<sim::DiskFault(uint64_t, const sim::DiskCall&)> hook;
@@ -113,8 +113,8 @@ public:
         std::swap(hook, storage.fault_hook);
         return true;
     }
-    /// What isn't damaged has the term it had, and so has the last entry of a hole: by these terms the core
-    /// judges what it is sent.
+    /// Verifies the terms of all intact entries and of the last entry of each hole. The Raft core needs these
+    /// terms for its consistency check.
     void check_terms() const {
         for (uint64_t i = raw(recovered.base.index) + 1; i <= raw(recovered.last.index); ++i) {
             const bool is_in_hole = std::any_of(
@@ -127,7 +127,7 @@ public:
             EXPECT_EQ(std::prev(next_run)->term, model.at(i).term) << "entry " << i;
         }
     }
-    /// The process is gone, as by SIGKILL.
+    /// Ends the process like SIGKILL. Unsynced data stays in the page cache.
     void kill() {
         wal.reset();
         world.reset();
@@ -139,7 +139,7 @@ public:
     }
     void crash() { crash(sim::CrashPolicy::sample(random_)); }
 
-    /// What the log must hold by what was acknowledged, and may hold by what was asked for.
+    /// Verifies that the log contains all acknowledged writes and no data that was never requested.
     void check_recovered() {
         check_end();
         if (testing::Test::HasFatalFailure()) return;
@@ -168,7 +168,7 @@ public:
         EXPECT_TRUE(hard_known) << "term " << raw(recovered.hard_state.term) << " vote "
                                 << raw(recovered.hard_state.vote);
         ASSERT_TRUE(log_known) << "last " << last;
-        ASSERT_GE(last, kept) << "acknowledged entries are gone";
+        ASSERT_GE(last, kept) << "acknowledged entries were lost";
         if (kept != 0) {
             EXPECT_EQ(recovered_log[kept - 1], acked->log[kept - 1]);
         }
@@ -198,7 +198,7 @@ public:
         return header.kind;
     }
 
-    /// Reads the whole log and compares it with the model.
+    /// Reads the entire log and compares it with the model.
     void check_content() {
         uint64_t next = raw(wal->base().index) + 1;
         while (next <= model.log().size()) {
@@ -234,7 +234,7 @@ public:
         }
     }
 
-    /// Asks for a write: `count` new entries of `term` behind entry `keep`.
+    /// Requests a write of `count` new entries in term `hard.term` after entry `keep`.
     WriteId write(uint64_t keep, uint64_t count, HardState hard, uint64_t body_max = 300) {
         LogPoint before = model.at(keep);
         std::vector<LogPoint> log(model.log().begin(), model.log().begin() + static_cast<long>(keep));
@@ -258,17 +258,18 @@ public:
         poll_durable();
         return request.id;
     }
-    /// A point that only a snapshot has: behind entries that this log never held.
+    /// Returns a snapshot point after entries that this log never contained.
     LogPoint snapshot_point(uint64_t index, Term term) {
         return {Index{index}, term, random_.next(), Lsn{index + 1}, 1'700'000'000'000 + index};
     }
-    /// A snapshot at `base` was installed, as its directory says from now on.
+    /// Records the installation of a snapshot at `base` in the options and in the model.
     void install(const LogPoint& base) {
         options.base = base;
         std::vector<LogPoint> log(raw(base.index), base);
         for (ModelWrite& requested : model.writes) requested.log = log, requested.keep = base.index;
     }
-    /// The log follows it; returns the write that vouches for that.
+    /// Installs a snapshot at `base` and resets the log to it. Returns the write that makes the reset
+    /// durable.
     WriteId reset(const LogPoint& base, HardState hard) {
         install(base);
         world->machine().run([&] { wal->reset(base); });
@@ -292,7 +293,7 @@ public:
         poll_durable();
         return request.id;
     }
-    /// Ids of this rig begin above those of the one its model was copied from.
+    /// Skips `count` write IDs, so that they do not collide with the IDs in a copied model.
     void skip_ids(uint64_t count) { next_id_ += count; }
     WriteId append(uint64_t count, uint64_t body_max = 300) {
         return write(model.log().size(), count, model.writes.back().hard, body_max);
@@ -343,7 +344,7 @@ public:
             model.acked = *id;
         }
     }
-    /// False: the process ended first, or time is up.
+    /// Runs until write `id` is durable. Returns false if the process exits or `limit` passes first.
     bool run_until_durable(WriteId id, Duration limit = seconds(10)) {
         arm_timer();
         Instant until = world->kernel().now() + limit;
@@ -359,7 +360,7 @@ public:
 
     sim::SimStorage storage;
     Options options;
-    Duration create_time = milliseconds(2);  // that a new segment takes
+    Duration create_time = milliseconds(2);  // the time to create a segment
     std::unique_ptr<sim::SimWorld> world;
     RecoveryResult recovered;
     std::unique_ptr<Wal> wal;

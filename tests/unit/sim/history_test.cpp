@@ -1,5 +1,5 @@
-// What a run's history says: a picture or a sentence that is wrong teaches the wrong thing, and nobody
-// notices.
+// Tests the history of a simulation run. Timelines and explanations are built from the history, so an error
+// here would mislead readers without failing any other test.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -45,7 +45,7 @@ struct HistoryTest : testing::Test, RunWithHistory {
     }
 };
 
-TEST_F(HistoryTest, SaysWhyThereWasAnElection) {
+TEST_F(HistoryTest, RecordsCauseOfElection) {
     const uint32_t old_leader = cluster.checker().leader();
     cluster.kill(old_leader);
     const uint32_t new_leader = wait_for_new_leader(old_leader);
@@ -54,14 +54,14 @@ TEST_F(HistoryTest, SaysWhyThereWasAnElection) {
               std::string::npos);
     EXPECT_EQ(last_event(Kind::elected)->node, new_leader);
     const uint32_t third = 6 - old_leader - new_leader;
-    EXPECT_EQ(last_event(Kind::elected)->cause, Cluster::name_of(third) + " voted for it, as it did itself");
+    EXPECT_EQ(last_event(Kind::elected)->cause, "elected by its own vote and by " + Cluster::name_of(third));
 
     cluster.start(old_leader);
     until([&] { return cluster.node(old_leader)->core().leader() == NodeId{new_leader}; });
     for (uint32_t i = 1; i <= 3; ++i)
         if (i != new_leader) network.block_link(new_leader, i, true);
     wait_for_new_leader(new_leader);
-    EXPECT_NE(last_event(Kind::pre_vote_started)->cause.find("the link is cut"), std::string::npos);
+    EXPECT_NE(last_event(Kind::pre_vote_started)->cause.find("the link is down"), std::string::npos);
     EXPECT_EQ(std::count_if(history->faults.begin(), history->faults.end(),
                             [&](const History::Fault& fault) {
                                 return fault.node == new_leader && fault.until == kNever;
@@ -69,7 +69,7 @@ TEST_F(HistoryTest, SaysWhyThereWasAnElection) {
               2);
 }
 
-TEST_F(HistoryTest, SaysWhenAnAppendBecameSafe) {
+TEST_F(HistoryTest, RecordsWhenAppendWasCommitted) {
     const uint32_t leader = cluster.checker().leader(), down = leader == 1 ? 2 : 1, other = 6 - leader - down;
     cluster.kill(down);
     ClientLoad load;
@@ -86,17 +86,18 @@ TEST_F(HistoryTest, SaysWhenAnAppendBecameSafe) {
         history->commits.begin(), history->commits.end(),
         [&](const History::Commit& item) { return item.records >= append->first_lsn + append->count - 1; });
     ASSERT_NE(commit, history->commits.end());
-    EXPECT_LE(commit->at, append->until);  // not before it was safe
+    EXPECT_LE(commit->at, append->until);  // the commit precedes the acknowledgment
     EXPECT_EQ(members_in_mask(commit->replica_mask),
               (std::vector<uint32_t>{std::min(leader, other), std::max(leader, other)}));
     EXPECT_EQ(commit->voters, 3u);
 
     const std::string explanation = explain(*history, commit->last);
-    EXPECT_NE(explanation.find("it is safe"), std::string::npos) << explanation;
-    EXPECT_LT(explanation.find("has it on disk"), explanation.find("it is safe")) << explanation;
+    EXPECT_NE(explanation.find("the entry is committed:"), std::string::npos) << explanation;
+    EXPECT_LT(explanation.find("syncs the entry to disk"), explanation.find("the entry is committed:"))
+        << explanation;
 }
 
-TEST_F(HistoryTest, KnowsWhatBecameOfMessages) {
+TEST_F(HistoryTest, RecordsDeliveredAndLostMessages) {
     const uint32_t leader = cluster.checker().leader(), other = leader == 1 ? 2 : 1;
     kernel.run_until(kernel.now() + seconds(1));
     const Instant cut_at = kernel.now();
@@ -113,7 +114,7 @@ TEST_F(HistoryTest, KnowsWhatBecameOfMessages) {
     EXPECT_GT(lost, 0u);
 }
 
-TEST(History, ChangesNothingInTheRun) {
+TEST(History, DoesNotAffectTheRun) {
     for (const Profile profile : {Profile::swarm, Profile::churn}) {
         SimulationOptions options{.seed = 4, .profile = profile, .members = 3, .length = seconds(15)};
         const SimulationResult without = run_simulation(options);
@@ -127,8 +128,8 @@ TEST(History, ChangesNothingInTheRun) {
     }
 }
 
-// It may go by mail, and be opened on a telephone.
-TEST(History, PageOfAMinuteIsBelowTwoMegabytes) {
+// The page must be small enough to send by email and open on a phone.
+TEST(History, PageForOneMinuteIsBelowTwoMegabytes) {
     const SimulationResult result = run_simulation(
         {.seed = 5, .profile = Profile::swarm, .members = 5, .length = seconds(60), .history = true});
     const std::string page =
@@ -137,7 +138,7 @@ TEST(History, PageOfAMinuteIsBelowTwoMegabytes) {
     EXPECT_EQ(page.find("</script><b>"), std::string::npos);
 }
 
-TEST(History, HasABound) {
+TEST(History, SizeIsBounded) {
     History history;
     for (int64_t i = 1; i <= 100'000; ++i) {
         history.add({Instant{i}, Kind::link_changed, 0, 0, "again"});

@@ -9,13 +9,13 @@ namespace {
 
 constexpr auto kFrameType = proto::FrameType::append_entries;
 
-/// A process that listens and remembers what it is told.
+/// A process that records the network events that it receives.
 struct RecordingPeer : io::Handler {
     SimStorage storage;
     DiskModel disk;
     ClockModel clock;
     std::unique_ptr<Machine> machine;
-    std::vector<uint32_t> received;  // streams of frames
+    std::vector<uint32_t> received;  // the stream of each frame
     std::vector<io::CloseReason> closed;
     std::vector<io::ConnId> opened;
     uint64_t turns = 0;
@@ -52,7 +52,7 @@ struct SimNetworkTest : testing::Test {
     void run_for(Duration time) { kernel.run_until(kernel.now() + time); }
 };
 
-TEST_F(SimNetworkTest, FramesArriveWholeAndInOrder) {
+TEST_F(SimNetworkTest, FramesArriveIntactAndInOrder) {
     io::ConnId conn = connect();
     ASSERT_EQ(a.opened.size(), 1u);
     ASSERT_EQ(b.opened.size(), 1u);
@@ -65,13 +65,13 @@ TEST_F(SimNetworkTest, FramesArriveWholeAndInOrder) {
     EXPECT_EQ(a.received, std::vector<uint32_t>{7});
 }
 
-TEST_F(SimNetworkTest, NobodyListeningIsRefused) {
+TEST_F(SimNetworkTest, ConnectionWithoutListenerIsRefused) {
     a.net().connect(io::ConnClass::client, "nowhere:1");
     run_for(seconds(1));
     EXPECT_EQ(a.closed, std::vector{io::CloseReason::refused});
 }
 
-TEST_F(SimNetworkTest, CutDirectionHoldsFramesUntilHealed) {
+TEST_F(SimNetworkTest, OneWayPartitionDelaysFramesUntilHealed) {
     io::ConnId conn = connect();
     network.block_link(1, 2, true);
     a.send(conn, 1);
@@ -85,7 +85,7 @@ TEST_F(SimNetworkTest, CutDirectionHoldsFramesUntilHealed) {
     EXPECT_TRUE(a.closed.empty());
 }
 
-TEST_F(SimNetworkTest, CutForLongTimesOutAndTheOtherEndLearnsLater) {
+TEST_F(SimNetworkTest, LongPartitionClosesBothEnds) {
     io::ConnId conn = connect();
     network.block_link(1, 2, true);
     a.send(conn, 1);
@@ -98,7 +98,7 @@ TEST_F(SimNetworkTest, CutForLongTimesOutAndTheOtherEndLearnsLater) {
     EXPECT_TRUE(b.received.empty());
 }
 
-TEST_F(SimNetworkTest, KilledProcessResetsAtOnceAPowerCutSaysNothing) {
+TEST_F(SimNetworkTest, KillCausesResetAndPowerLossCausesTimeout) {
     connect();
     b.machine.reset();
     run_for(milliseconds(100));
@@ -117,7 +117,7 @@ TEST_F(SimNetworkTest, KilledProcessResetsAtOnceAPowerCutSaysNothing) {
     EXPECT_EQ(a.closed, std::vector{io::CloseReason::timed_out});
 }
 
-TEST_F(SimNetworkTest, PausedReaderHoldsTheSenderBack) {
+TEST_F(SimNetworkTest, PausedReaderAppliesBackpressure) {
     io::ConnId conn = connect();
     b.net().pause_reading(b.opened[0], true);
     std::vector<std::byte> body(3u << 20);
@@ -134,10 +134,10 @@ TEST_F(SimNetworkTest, PausedReaderHoldsTheSenderBack) {
     run_for(seconds(1));
     EXPECT_EQ(b.received.size(), 2u);
     EXPECT_EQ(a.net().queued_bytes(conn), 0u);
-    EXPECT_GT(a.turns, turns);  // Writable came
+    EXPECT_GT(a.turns, turns);  // the sender received a Writable event
 }
 
-TEST_F(SimNetworkTest, DatagramFaultDropsDoublesAndReorders) {
+TEST_F(SimNetworkTest, DatagramFaultsDropDuplicateAndReorder) {
     io::ConnId conn = connect();
     network.model.datagram_drop = network.model.datagram_duplicate = network.model.datagram_reorder = 0.2;
     for (uint32_t i = 0; i < 500; ++i) a.send(conn, i);
@@ -148,7 +148,7 @@ TEST_F(SimNetworkTest, DatagramFaultDropsDoublesAndReorders) {
     EXPECT_EQ(b.received.size(), 500 - network.stats.dropped + network.stats.duplicated);
 }
 
-TEST_F(SimNetworkTest, PausedProcessTakesItsFramesAfterwards) {
+TEST_F(SimNetworkTest, PausedProcessReceivesFramesAfterResuming) {
     io::ConnId conn = connect();
     b.machine->set_paused(true);
     a.send(conn, 1);
@@ -159,7 +159,7 @@ TEST_F(SimNetworkTest, PausedProcessTakesItsFramesAfterwards) {
     EXPECT_EQ(b.received.size(), 1u);
 }
 
-TEST_F(SimNetworkTest, LocalCloseDeliversWhatWasSentFirst) {
+TEST_F(SimNetworkTest, CloseDeliversPendingFramesFirst) {
     io::ConnId conn = connect();
     a.send(conn, 1);
     a.net().close(conn);
@@ -169,9 +169,9 @@ TEST_F(SimNetworkTest, LocalCloseDeliversWhatWasSentFirst) {
     EXPECT_TRUE(a.closed.empty());
 }
 
-// The place of a connection that broke by its own last frames was given out twice: the second of two later
-// connections took the first one's away, and neither end of that was ever told.
-TEST_F(SimNetworkTest, ABreakAtTheLastFrameGivesThePlaceBackOnce) {
+// Regression test: if a connection was reset by its own last frames, its slot was freed twice. Two later
+// connections then shared the slot, and the first of them was lost silently.
+TEST_F(SimNetworkTest, ResetDuringCloseFreesSlotOnce) {
     io::ConnId conn = connect();
     network.set_host_up(2, false);
     b.machine.reset();
@@ -196,8 +196,8 @@ TEST_F(SimNetworkTest, ABreakAtTheLastFrameGivesThePlaceBackOnce) {
     EXPECT_EQ(c.received, (std::vector<uint32_t>{7, 8}));
 }
 
-// A flipped bit that the frame's checksum covers ends the connection; one in a body arrives.
-TEST_F(SimNetworkTest, CorruptFramesEndTheConnectionOrCarryAWrongBody) {
+// A bit flip that the frame checksum covers closes the connection. A bit flip in the body is delivered.
+TEST_F(SimNetworkTest, CorruptFrameClosesConnectionOrHasCorruptBody) {
     network.model.corrupt = 1;
     uint64_t ended = 0, arrived = 0;
     for (uint32_t i = 0; i < 200; ++i) {

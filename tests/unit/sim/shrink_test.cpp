@@ -1,4 +1,4 @@
-// A scenario that doesn't repeat its run, or shows another failure, sends its reader after the wrong bug.
+// Tests shrinking and scenario files. A scenario must reproduce its run and the original failure.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -10,8 +10,8 @@
 namespace raftd::sim {
 namespace {
 
-/// Stands for a cluster with a bug that takes the events 7 and 31, three members, a bad network and luck.
-/// With event 31 alone, it has another one.
+/// Simulates a bug that requires events 7 and 31, at least three members, network faults and the right
+/// timing. Event 31 without event 7 causes a different failure.
 SimulationResult run_with_bug(const SimulationOptions& options) {
     SimulationResult result;
     const Schedule& schedule = result.schedule = *options.schedule;
@@ -27,7 +27,7 @@ SimulationResult run_with_bug(const SimulationOptions& options) {
     return result;
 }
 
-TEST(SimShrink, KeepsWhatTheFailureNeedsAndNothingElse) {
+TEST(SimShrink, ProducesMinimalScheduleForSameFailure) {
     SimulationOptions options;
     options.members = 5;
     Schedule& schedule = options.schedule.emplace();
@@ -45,7 +45,7 @@ TEST(SimShrink, KeepsWhatTheFailureNeedsAndNothingElse) {
     EXPECT_EQ(remaining.disabled, (std::set<std::string>{"drift", "restore", "strikes"}));
 }
 
-TEST(SimScenario, RepeatsItsRunEventByEvent) {
+TEST(SimScenario, ReproducesRunExactly) {
     for (const Profile profile : {Profile::swarm, Profile::churn, Profile::damage, Profile::restored}) {
         SimulationOptions options{.seed = 3, .profile = profile, .length = seconds(15)};
         const auto hash_of_scenario = [&] {
@@ -63,7 +63,7 @@ TEST(SimScenario, RepeatsItsRunEventByEvent) {
     }
 }
 
-TEST(SimScenario, AnEventStaysWhatItIsWithoutThoseBeforeIt) {
+TEST(SimScenario, EventIsIndependentOfEarlierEvents) {
     SimulationOptions options{.profile = Profile::disk, .members = 5, .length = seconds(40)};
     options.schedule = run_simulation(options).schedule;
     auto& events = options.schedule->events;
@@ -73,15 +73,15 @@ TEST(SimScenario, AnEventStaysWhatItIsWithoutThoseBeforeIt) {
     EXPECT_EQ(run_simulation(options).schedule.events[0].description, events[0].description);
 }
 
-TEST(SimScenario, SaysWhichLineIsWrong) {
+TEST(SimScenario, ReportsInvalidLine) {
     for (const std::string line : {"seed", "nodes 10", "clients 0", "profile calm", "without luck", "end -1",
                                    "at 1 flood 5", "at 1 disk", "timing 1 2", "kill n1"})
-        EXPECT_EQ(parse_scenario("end 5\n" + line).error().message, "line 2 makes no sense: " + line);
+        EXPECT_EQ(parse_scenario("end 5\n" + line).error().message, "line 2 is invalid: " + line);
     EXPECT_FALSE(parse_scenario("seed 1"));
     EXPECT_FALSE(parse_scenario("at 6 disk 1\nend 5"));
 }
 
-// Any change of the code shifts the timing that showed the bug, so each file gets several.
+// Any code change shifts the timing that exposed the bug, so each file runs with several timings.
 TEST(SimScenario, EachFilePasses) {
     size_t files = 0;
     for (const auto& file : std::filesystem::directory_iterator(RAFTD_SOURCE_DIR "/tests/scenarios/sim")) {

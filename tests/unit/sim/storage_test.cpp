@@ -15,7 +15,7 @@ std::string read_text(const SimStorage& storage, std::string_view path) {
     return std::string(as_text(bytes));
 }
 
-/// Makes `path` with `content`; synced as asked.
+/// Creates `path` with `content`, and optionally syncs its directory entry and its content.
 InodeRef create_file(SimStorage& storage, std::string_view path, std::string_view content, bool sync_name,
                      bool sync_content) {
     int error = 0;
@@ -32,7 +32,7 @@ InodeRef create_file(SimStorage& storage, std::string_view path, std::string_vie
     return file;
 }
 
-// A disk that kept what was never synced would hide every missing sync.
+// A disk that kept unsynced data would hide every missing sync.
 TEST(SimStorage, PowerCutKeepsSyncedContentUnderSyncedNamesOnly) {
     SimStorage storage;
     create_file(storage, "both", "x", true, true);
@@ -43,7 +43,7 @@ TEST(SimStorage, PowerCutKeepsSyncedContentUnderSyncedNamesOnly) {
     EXPECT_EQ(read_text(storage, "both"), "x");
 }
 
-TEST(SimStorage, NameWithoutContentIsAnEmptyFile) {
+TEST(SimStorage, SyncedNameWithUnsyncedContentIsEmptyFile) {
     SimStorage storage;
     create_file(storage, "a", "hello", true, false);
     Random random(1);
@@ -85,7 +85,7 @@ TEST(SimStorage, OneSectorMayTearAtAByte) {
     EXPECT_TRUE(torn);
 }
 
-TEST(SimStorage, SizeMayComeBeforeData) {
+TEST(SimStorage, SizeMayPersistBeforeData) {
     bool zeros = false, stale = false;
     for (uint64_t seed = 0; seed < 200; ++seed) {
         SimStorage storage;
@@ -106,8 +106,8 @@ TEST(SimStorage, SizeMayComeBeforeData) {
     EXPECT_TRUE(stale);
 }
 
-// What is in a directory goes with its name, and a power cut keeps all of it under one of the two names.
-TEST(SimStorage, ARenamedDirectoryTakesItsFilesAlong) {
+// After a power loss, all files of the directory are under either the old or the new name.
+TEST(SimStorage, DirectoryRenameMovesFilesAtomically) {
     uint64_t before = 0, after = 0;
     for (uint64_t seed = 1; seed <= 40; ++seed) {
         SimStorage storage;
@@ -144,9 +144,9 @@ TEST(SimStorage, RenameAndRemoveAreKeptOrLost) {
     EXPECT_EQ(outcomes.size(), 4u);
 }
 
-// After a failed sync the pages look clean: what is read isn't what the disk has, and no later sync repairs
-// it.
-TEST(SimStorage, FailedSyncLeavesTheCacheLying) {
+// A failed sync marks the pages clean. Reads then return data that is not on disk, and a later sync does not
+// write it.
+TEST(SimStorage, FailedSyncLeavesCacheInconsistentWithDisk) {
     SimStorage storage;
     InodeRef file = create_file(storage, "a", "old", true, true);
     uint64_t bytes = 0;
@@ -162,7 +162,7 @@ TEST(SimStorage, FailedSyncLeavesTheCacheLying) {
     EXPECT_EQ(read_text(storage, "a"), "old");
 }
 
-TEST(SimStorage, FullDiskWritesShortThenRefuses) {
+TEST(SimStorage, FullDiskCausesShortWriteThenEnospc) {
     SimStorage storage;
     InodeRef file = create_file(storage, "a", "1234", true, true);
     storage.set_capacity(6);
@@ -175,7 +175,7 @@ TEST(SimStorage, FullDiskWritesShortThenRefuses) {
     EXPECT_EQ(storage.write(*file, 6, as_bytes("78"), bytes), 0);
 }
 
-TEST(SimStorage, CopyIsAnImageOfItsOwn) {
+TEST(SimStorage, CopyIsIndependent) {
     SimStorage storage;
     InodeRef file = create_file(storage, "a", "old", true, true);
     SimStorage image = storage;
@@ -187,7 +187,7 @@ TEST(SimStorage, CopyIsAnImageOfItsOwn) {
     EXPECT_NE(read_text(image, "a"), "old");
 }
 
-TEST(SimStorage, DirectoryLostTakesWhatIsInIt) {
+TEST(SimStorage, LosingDirectoryLosesItsFiles) {
     SimStorage storage;
     int error = 0;
     ASSERT_EQ(storage.make_dir("d"), 0);
@@ -198,7 +198,7 @@ TEST(SimStorage, DirectoryLostTakesWhatIsInIt) {
     EXPECT_TRUE(storage.paths().empty());
 }
 
-TEST(SimWorld, WritesCompleteInOrderAndAreDurableThen) {
+TEST(SimWorld, WritesCompleteInOrderAndDurably) {
     SimStorage storage;
     create_file(storage, "a", "", true, true);
     SimWorld world(storage);
@@ -218,7 +218,7 @@ TEST(SimWorld, WritesCompleteInOrderAndAreDurableThen) {
     EXPECT_EQ(order, (std::vector<uint64_t>{1, 2}));
 }
 
-TEST(SimWorld, CreateFillsSyncsAndNames) {
+TEST(SimWorld, CreatePreallocatesDurableFile) {
     SimStorage storage;
     SimWorld world(storage);
     io::FileId created = io::kNoFile;
@@ -244,7 +244,7 @@ TEST(SimWorld, CreateOnAFullDiskLeavesNothing) {
     EXPECT_FALSE(storage.has_unsynced());
 }
 
-TEST(SimWorld, FailedSyncEndsTheProcessWithItsCode) {
+TEST(SimWorld, FailedSyncExitsWithSyncFailedCode) {
     SimStorage storage;
     create_file(storage, "a", "", true, true);
     storage.fault_hook = [](uint64_t, const DiskCall& call) {
@@ -278,7 +278,7 @@ TEST(SimWorld, PowerCutAtEachCallStopsEverything) {
     }
 }
 
-TEST(SimWorld, TimerComesOnceAtItsLocalTime) {
+TEST(SimWorld, TimerFiresOnceAtLocalDeadline) {
     SimStorage storage;
     SimWorld world(storage);
     world.clock_model().set_rate(world.kernel().now(), 2.0);
@@ -294,7 +294,7 @@ TEST(SimWorld, TimerComesOnceAtItsLocalTime) {
     EXPECT_LT(at, deadline + milliseconds(5));
 }
 
-TEST(Kernel, FiresInOrderOfTimeThenOfAsking) {
+TEST(Kernel, FiresByTimeThenInSchedulingOrder) {
     struct Listener : Actor {
         std::vector<uint64_t> fired;
         void fire(uint32_t, uint64_t data) override { fired.push_back(data); }
