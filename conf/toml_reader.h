@@ -89,7 +89,8 @@ public:
     TableReader(const toml::table& table, std::string prefix, ProblemReport& report)
         : table_(table), prefix_(std::move(prefix)), report_(report) {}
 
-    /// Returns the string at `key`, or an empty string if the key is missing or has another type.
+    /// Returns the string at `key`. Returns an empty string if the key is missing or has another type, and
+    /// reports an error unless the key is both missing and optional.
     std::string read_string(std::string_view key, bool is_required) {
         const toml::node* node = table_.get(key);
         if (node == nullptr) {
@@ -99,8 +100,8 @@ public:
         if (!node->is_string()) report_error(key, "expected a string in quotes, not " + describe_type(*node));
         return node->value_or(std::string());
     }
-    /// Returns the integer at `key`, or `fallback` if the key is missing. The key is required if there is no
-    /// fallback. Reports a value outside [min, max] and returns `min`.
+    /// Returns the integer at `key`, or `fallback` if the key is missing. If there is no fallback, reports a
+    /// missing key and returns 0. If the value is not an integer in [min, max], reports it and returns `min`.
     uint64_t read_number(std::string_view key, uint64_t min, uint64_t max, std::optional<uint64_t> fallback) {
         const toml::node* node = table_.get(key);
         if (node == nullptr) {
@@ -115,7 +116,8 @@ public:
         }
         return static_cast<uint64_t>(*value);
     }
-    /// Returns the string at `key`, and reports an error unless it is HOST:PORT or equals `alternative`.
+    /// Returns the string at `key` like read_string(), and also reports an error unless the string is empty,
+    /// is HOST:PORT or equals `alternative`.
     std::string read_address(std::string_view key, bool is_required, std::string_view alternative = {}) {
         std::string value = read_string(key, is_required);
         if (!value.empty() && value != alternative && !parse_host_port(value))

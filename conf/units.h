@@ -11,14 +11,14 @@
 
 namespace raftd::conf {
 
-/// Parses an integer with one of the units us, ms, s, m, h, d, w (7 days) and y (365 days). Returns
-/// std::nullopt for any other text and for more than 292 years.
+/// Parses `0`, or a non-negative integer with one of the units us, ms, s, m, h, d, w (7 days) and y (365
+/// days). Returns std::nullopt for any other text and for more than 292 years.
 std::optional<Duration> parse_duration(std::string_view text);
 /// Parses an integer number of bytes, optionally with the unit B, a binary unit (KiB, MiB, GiB, TiB) or a
 /// decimal unit (kB or KB, MB, GB, TB). Returns std::nullopt for any other text.
 std::optional<uint64_t> parse_bytes(std::string_view text);
-/// Formats a duration with the largest unit that divides it, such as "150ms". parse_duration() accepts the
-/// result.
+/// Formats a duration with the largest unit, from us to d, that divides it, such as "150ms". Drops fractions
+/// of a microsecond, and returns "0" for a zero or negative duration. parse_duration() accepts the result.
 std::string format_duration(Duration duration);
 /// Formats a size with the largest binary unit that divides it, such as "64KiB". parse_bytes() accepts the
 /// result.

@@ -79,8 +79,9 @@ public:
     /// stale or `prev` does not match. This lets the caller verify the chain first (H15).
     std::optional<Index> preview_append(const msg::AppendEntries& append,
                                         std::span<const EntryMeta> entries) const;
-    /// Returns true if a snapshot that ends at `last_included` can be installed now. The snapshot must extend
-    /// past the commit index, and a hole must not hide whether the log contains that entry.
+    /// Returns true if a snapshot that ends at `last_included` can be installed now. Returns false if the
+    /// snapshot does not extend past the commit index, or if corrupt entries make it impossible to tell
+    /// whether the log contains `last_included`.
     bool can_install(EntryId last_included) const;
     /// Returns the reason why a membership change to `target` cannot begin now, or std::nullopt if it can.
     /// `target` must not be a joint configuration.

@@ -31,7 +31,8 @@ struct Options {
     /// Enables CheckQuorum, by which a leader steps down when it loses contact with a majority (thesis 6.2),
     /// and leader stickiness (thesis 4.2.3).
     bool check_quorum = true;
-    /// Whether a write check precedes each joint configuration (raft/README.md). Always true in production.
+    /// Enables the write check: before the voters change, a majority of the new configuration, including
+    /// every added voter, must sync a fresh entry (raft/README.md). Always true in production.
     bool check_writes = true;
 };
 

@@ -234,7 +234,8 @@ struct Core::State {
     /// Counts `peer` toward Options::min_members if it belongs to the configuration.
     void record_contact(NodeId peer);
     /// Returns true if the current leader is known to be active, in which case vote requests are rejected
-    /// (leader stickiness, thesis 4.2.3).
+    /// unless they are part of a leadership transfer (leader stickiness, thesis 4.2.3). Always returns false
+    /// if Options::check_quorum is disabled.
     bool has_live_leader() const;
     void become_follower(Term term, NodeId leader_id);
     void on_leader_contact(NodeId from);

@@ -59,9 +59,9 @@ struct Tick {};
 struct Propose {
     std::span<const EntryMeta> entries;
 };
-/// Begins a membership change. Call check_change() first. The core requests the entries through
-/// Output::proposal. If the voters change, a write check comes first, and the change is dropped if that check
-/// fails.
+/// Begins a membership change. Ignored if Core::check_change() refuses `target`, so call that function first.
+/// The core requests the entries through Output::proposal. If the voters change, the leader first performs a
+/// write check (see Options::check_writes) and drops the change if that check times out.
 struct ProposeMembership {
     Configuration target;
 };
@@ -227,8 +227,8 @@ struct Output {
     std::optional<RoleChange> role;
     std::optional<TransferResult> transfer;
     /// The index at which this log has diverged from the cluster: either the leader contradicts an entry that
-    /// is committed here (H6), or this member is the leader and a majority contradicts it (H15). The log is
-    /// unchanged. The caller must stop; raftd exits with code 22.
+    /// is committed here (H6), or this member is the leader and so many voters contradict it that the others
+    /// are not a quorum (H15). The log is unchanged. The caller must stop; raftd exits with code 22.
     std::optional<Index> diverged;
 
     /// Removes all pending work but keeps the vectors' capacity, `commit` and `durable`.

@@ -53,8 +53,9 @@ public:
     Result<ByteView> read_compressed_frame(size_t frame);
     /// Verifies the checksum of a compressed frame that the caller has already read. Errors: damaged.
     Result<void> check_compressed_frame(size_t frame, ByteView compressed) const;
-    /// Copies the complete entries that `request` selects into `into`. Copies the first entry even if it
-    /// exceeds `request.bytes_max`, provided that it fits in `into`. Errors: damaged, io.
+    /// Copies the complete entries that `request` selects into `into`, up to `request.bytes_max` bytes.
+    /// Copies the first entry even if it exceeds that limit. If the first entry does not fit in `into`,
+    /// succeeds without copying and sets ArchiveReadResult::bytes_needed. Errors: damaged, io.
     Result<ArchiveReadResult> read(const ArchiveReadRequest& request, MutableBytes into);
     /// Reads the entire archive and verifies every frame and the content hash. Errors: damaged, io.
     Result<void> verify();

@@ -38,10 +38,11 @@ public:
     bool is_for_file(const std::string& name, const std::optional<StateFileInfo>& state) const {
         return name_ == name && state_ == state;
     }
-    /// Verifies one chunk. For an archive, checks every frame that the chunk overlaps. The hash of the entire
-    /// state file or archive is compared at the last chunk, and only if all chunks arrived in order from
-    /// offset 0. Corruption that only the hash reveals may therefore go undetected until the entire file is
-    /// requested again. Errors: damaged, or any error from reading the file.
+    /// Verifies one chunk. For an archive, checks every frame that the chunk overlaps. The hash of an entire
+    /// state file, or of an archive at Depth::content, is compared at the last chunk, and only if all chunks
+    /// arrived in order from offset 0 with the same tag. Corruption that only the hash reveals may therefore
+    /// go undetected until the entire file is requested again. Errors: damaged, or any error from reading the
+    /// file.
     Result<void> verify(io::Files& files, const ChunkView& chunk);
 
 private:

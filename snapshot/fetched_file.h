@@ -28,7 +28,8 @@ public:
     /// for the disk must not delay archiving.
     io::WorkQueue queue() const { return is_verified_ ? io::WorkQueue::verify : expected_.queue; }
     /// Performs the next step. Returns true once the file is verified and synced, or false if more steps are
-    /// needed. Deletes the file on failure. Errors: damaged if the content does not match the manifest, io.
+    /// needed. Deletes the file on failure. Errors: damaged if the file is corrupt or does not match the
+    /// manifest, too_new, io.
     Result<bool> verify_step(io::Files& files);
     /// Returns the archive's metadata, which has the local file size after verification, or std::nullopt for
     /// a state file.

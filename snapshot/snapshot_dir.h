@@ -88,8 +88,9 @@ Result<void> repair_current(io::Files& files, const std::string& snapshot_dir,
                             const CurrentManifest& current);
 
 /// Durably makes `manifest` the current snapshot. Its archives and state file must already be synced and have
-/// their final names; this function syncs the directory. On failure, the previous snapshot remains current.
-/// Errors: io, failed if the manifest exceeds kManifestBytesMax.
+/// their final names; this function syncs the directory. Errors: failed if the manifest exceeds
+/// kManifestBytesMax, io. After an I/O error, CURRENT may reference either the previous snapshot or the new
+/// one, because the final directory sync can fail after the rename.
 Result<void> publish(io::Files& files, const std::string& snapshot_dir, const SnapshotManifest& manifest);
 
 /// Updates the archive sizes in `manifest` from the files on disk, because a repaired archive may be

@@ -135,8 +135,8 @@ void set_checksum(SegmentHeader& header);
 void set_checksum(Seal& seal, SegmentKey key);
 void set_checksum(GroupHeader& header, SegmentKey key);
 
-/// The result of parsing a segment header or seal. `zero` means that the block was never written, and
-/// `too_new` that a newer version wrote it.
+/// The result of parsing a segment header or seal. `zero` means that the data is empty or all zeros, as it is
+/// before the first write. `too_new` means that a newer version wrote the segment header.
 enum class BlockStatus : uint8_t { zero, valid, too_new, corrupt };
 /// Parses and verifies the header of segment `id`. `out` is meaningful only if the result is
 /// BlockStatus::valid.

@@ -32,7 +32,9 @@ enum class NextFileState : uint8_t {
     too_new,        // written by a newer version
 };
 inline constexpr int kNextFileStateCount = 7;
-/// Whether a file contains groups of its own segment. Stale groups in a recycled file do not count.
+/// Whether a file with a zero or corrupt header contains a valid group header of its own segment, which
+/// proves that the segment was in use. Stale groups in a recycled file do not count. Recovery uses
+/// `no_groups` without searching if the header is valid or no segment has been accepted yet.
 enum class FileBody : uint8_t { no_groups, has_groups };
 inline constexpr int kFileBodyCount = 2;
 
@@ -103,9 +105,12 @@ inline constexpr const char* kRepairSuffix = ".repair";
 
 /// Checks that the recovered log contains everything that Options::durable_end says was synced. `has_base`
 /// tells whether the log contains Options::base, and `is_vote_from_torn_group` whether `log_files.hard` comes
-/// from the header of a torn group. Returns Errc::damaged if entries or a vote are missing. Otherwise raises
-/// the header number in `log_files` to the recorded one and returns an empty string. With
-/// Options::allow_lost_end, returns a description of the loss.
+/// from the header of a torn group.
+///
+/// Returns an empty string if Options::durable_end is unset or no data is missing; in the latter case, also
+/// raises the header number in `log_files` to the recorded one. Fails with Errc::damaged if entries or a vote
+/// are missing. With Options::allow_lost_end, returns a description of the loss instead, or fails with
+/// Errc::not_found if the log does not contain Options::base and no snapshot was being installed.
 Result<std::string> check_durable_end(const Options& options, bool has_base, bool is_vote_from_torn_group,
                                       RecoveredFiles& log_files);
 
@@ -113,9 +118,9 @@ Result<std::string> check_durable_end(const Options& options, bool has_base, boo
 /// or only reads.
 enum class RecoveryMode : uint8_t { repair, read_only };
 /// Recovers the log in `options.dir`, fills in `result` except for its `wal` and `holes`, and returns the
-/// state of the files. Fails with Errc::damaged, Errc::conflict, Errc::too_new or Errc::io.
-/// RecoveryMode::read_only modifies no files, and reports an interrupted snapshot installation as
-/// Errc::conflict.
+/// state of the files. Fails with Errc::damaged, Errc::conflict, Errc::too_new or Errc::io, or with
+/// Errc::not_found (see Options::allow_lost_end). RecoveryMode::read_only modifies no files, and reports an
+/// interrupted snapshot installation as Errc::conflict.
 Result<RecoveredFiles> recover(io::Files& files, const Options& options, RecoveryResult& result,
                                RecoveryMode mode = RecoveryMode::repair);
 

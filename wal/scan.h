@@ -69,8 +69,8 @@ enum class BodyCheck : uint8_t { verify, skip };
 EntryError read_entry(FileWindow& window, uint64_t offset, uint64_t group_end, const LogPoint& before,
                       BodyCheck body_check, EntryHeader& header, ByteView* entry = nullptr);
 
-/// Reads the membership entry at `location` and returns its body, or std::nullopt if the entry is corrupt.
-/// The view is valid until the next read from `window`.
+/// Reads the membership entry at `location` into `header` and returns its body, or std::nullopt if the entry
+/// is corrupt or unreadable. The view is valid until the next read from `window`.
 std::optional<ByteView> read_config(FileWindow& window, const ConfigLocation& location, EntryHeader& header);
 inline constexpr uint64_t kConfigReadBytes = 1024;  // enough for most membership entries
 /// Returns true if every membership entry listed in `index` is readable and intact.
@@ -103,7 +103,8 @@ struct ScannedGroup {
     uint64_t error_offset = 0;
 };
 /// Reads and verifies the group at `position`. If `index` is not null, adds the group's entries to it,
-/// stopping at the first invalid entry.
+/// stopping at the first invalid entry. A first block that is unreadable or past the end of the file yields
+/// GroupStatus::zero, so the caller must check window.error().
 ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& position,
                         SegmentIndex* index);
 

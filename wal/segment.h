@@ -23,8 +23,9 @@ struct SegmentIndex {
     void add_hole(const LogPoint& from, const LogPoint& to);
     /// Removes the entries after `last` from the index.
     void truncate_after(Index last);
-    /// Removes the entries after `last` from the index of a segment that begins at `base`. Restores the term
-    /// run of `last` if a hole had hidden it.
+    /// Removes the entries after `last` from the index of a segment that begins at `base`. add_hole() can
+    /// only guess the terms of corrupt entries, so if the last remaining term run differs from `last.term`,
+    /// this function adds a run that starts at `last`.
     void truncate_to(const LogPoint& base, const LogPoint& last);
 };
 

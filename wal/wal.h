@@ -97,8 +97,9 @@ public:
     /// space, keeps up to `recycled_bytes_max` of their files (but at least two files) for recycling, and
     /// removes the rest in the background.
     void drop_below(const LogPoint& point, uint64_t recycled_bytes_max = 0);
-    /// Starts removing one of the files kept for recycling, to free disk space. Call repeatedly until enough
-    /// space is free.
+    /// Starts removing the oldest file kept for recycling, to free disk space. Has no effect if there is no
+    /// such file, or if a file is currently being removed or recycled. Call repeatedly until enough space is
+    /// free.
     void release_recycled();
     /// Returns the base that the log would have after dropping the segments that end at or below
     /// `last_index`, while retaining at least `keep_bytes` of segments. Returns the current base if no
@@ -110,7 +111,8 @@ public:
     /// only from scans after startup.
     const std::vector<Hole>& holes() const { return holes_; }
     /// Starts a background scan of the segment that contains entry `index`, and adds any corrupt ranges to
-    /// holes(). Has no effect if another scan is running or the segment is being repaired.
+    /// holes(). Has no effect if no segment contains the entry, another scan is running, or the segment is
+    /// being repaired.
     void scan_for_corruption(Index index);
     /// Starts filling `hole` with `entries`, which the caller must have verified to lead from hole.from to
     /// hole.to. Rewrites the segment to a new file and renames it over the old file. take_repair_result()
@@ -119,8 +121,9 @@ public:
     bool is_repairing() const { return repair_.has_value(); }
     /// Returns the outcome of the last repair() once, or std::nullopt if no new outcome is available.
     std::optional<RepairResult> take_repair_result() { return std::exchange(repair_result_, std::nullopt); }
-    /// Returns true if the disk has space to rewrite the segment of `hole` without using the reserve.
-    /// Otherwise repair() fails immediately.
+    /// Returns true if the disk has space to rewrite the segment of `hole` without using
+    /// Options::disk_free_reserve, or if that segment no longer exists. Without that space, a repair fails
+    /// before it writes any data.
     bool has_space_to_repair(const Hole& hole) const;
 
     // --- disk space and statistics
@@ -131,11 +134,11 @@ public:
     bool is_disk_full() const { return is_disk_full_; }
     /// Returns true if the next segment cannot be created, for example for lack of space, inodes or quota.
     bool is_preallocation_failing() const { return is_preallocation_failing_; }
-    /// Returns false if the remaining space must be saved for votes, so the caller must not append new
-    /// entries.
+    /// Returns false if writes are stalled (see is_disk_full()) or the remaining space must be saved for
+    /// votes. The caller must then not append new entries.
     bool can_accept_entries() const;
-    /// Returns true if the log's files were deleted while it was open. Later writes are lost when the process
-    /// exits.
+    /// Returns true if a write or the creation of a segment is failing with ENOENT, which means that the
+    /// log's directory was deleted while the log was open. Later writes are lost when the process exits.
     bool is_removed() const { return (is_disk_full_ || is_preallocation_failing_) && last_errno_ == ENOENT; }
     /// Returns the path of the segment that contains entry `index`, or an empty string if there is none.
     std::string path_of_entry(Index index) const;

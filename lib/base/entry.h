@@ -86,8 +86,9 @@ enum class EntryError : uint8_t {
 /// Returns a short description of `entry_error` for use in messages.
 const char* text_of(EntryError entry_error);
 
-/// Validates the kind, codec, flags, reserved bytes and record count of `header`. Returns EntryError::none if
-/// they are valid.
+/// Checks that the kind of `header` is nonzero, that its codec, flags and reserved bytes are zero, and that
+/// its record count is possible. Returns EntryError::none if so. Accepts kinds that this version does not
+/// know.
 EntryError check_header_format(const EntryHeader& header);
 /// Checks that the index, term, LSN, timestamp and chain of `header` follow `previous`. Returns
 /// EntryError::none if they do.

@@ -73,6 +73,7 @@ private:
 };
 
 /// Returns true if the file starts with a tar header, which distinguishes a backup from a log archive.
+/// Returns false if the file cannot be read.
 bool looks_like_backup(io::Files& files, const std::string& path);
 
 }  // namespace raftd::snapshot

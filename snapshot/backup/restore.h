@@ -29,8 +29,9 @@ struct RestorePoint {
     LogPoint at;                       // log position after the last batch that is kept
     bool has_partial_archive = false;  // true if `at` is inside the following archive
 };
-/// Returns the end of the last complete batch at or before `target`. Errors: not_found if the target was
-/// trimmed, is beyond the end of the backup or precedes every batch; damaged; io.
+/// Returns the end of the last complete batch at or before `target`. A time after the end of the backup
+/// selects the last batch. Errors: not_found if the target was trimmed, is an LSN beyond the end of the
+/// backup or precedes the end of every batch; damaged; too_new; io.
 Result<RestorePoint> find_restore_point(const BackupReader& backup, const RestoreTarget& target);
 
 /// Returns the lowest member ID that is greater than every ID the saved cluster ever used. Errors: damaged,

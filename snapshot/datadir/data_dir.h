@@ -81,8 +81,9 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path);
 /// `nonce`. Modifies no file, because startup may still be refused; call commit_startup() to proceed. Fails
 /// with the errors of inspect_data_dir().
 Result<DataDir> prepare_startup(io::Files& files, std::string_view path, uint64_t nonce);
-/// Removes leftover snapshot files and durably writes the new boot number. Call this function after all
-/// startup checks have passed and before sending any message to a peer. Errors: io.
+/// Rewrites CURRENT if it had a corrupt byte, removes leftover snapshot files and durably writes the new boot
+/// number. A failed removal only adds to `dir.warnings`. Call this function after all startup checks have
+/// passed and before sending any message to a peer. Errors: io.
 Result<void> commit_startup(io::Files& files, DataDir& dir);
 /// Durably replaces the content of `boots` in the data directory `path`. Allocates disk space only if the
 /// file is missing, corrupt or too small. Blocks, so the daemon runs it in a background job. Errors: io.
