@@ -492,11 +492,11 @@ bool Appender::check_size_limits(Pending& pending, Instant now) {
     if (pending.is_in_doubt) return true;  // checked before the first attempt
     std::string message;
     if (batch.record_bytes_max > limits.record_bytes_max)
-        message = "a record of " + std::to_string(batch.record_bytes_max) + " bytes exceeds the limit of " +
-                  std::to_string(limits.record_bytes_max);
+        message = "a record is too large: " + std::to_string(batch.record_bytes_max) +
+                  " bytes, but the limit is " + std::to_string(limits.record_bytes_max);
     else if (batch.count > 1 && batch.body_bytes() > limits.batch_bytes_max)
-        message = "a batch of " + std::to_string(batch.body_bytes()) + " bytes exceeds the limit of " +
-                  std::to_string(limits.batch_bytes_max);
+        message = "the batch is too large: " + std::to_string(batch.body_bytes()) +
+                  " bytes, but the limit is " + std::to_string(limits.batch_bytes_max);
     else
         return true;
     pending.result.refusal = Refusal::too_large;

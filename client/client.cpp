@@ -533,7 +533,8 @@ Result<Cursor> Client::cursor(std::string_view name) {
     request.mutable_cursors()->set_name(std::string(name));
     TRY(state, impl_->call_retention(request.SerializeAsString()));
     if (state->cursors().empty())
-        return error(Errc::not_found, "there is no cursor " + std::string(name), "raftctl cursor list");
+        return error(Errc::not_found, "cursor " + std::string(name) + " does not exist",
+                     "raftctl cursor list");
     return decode_cursor(state->cursors(0));
 }
 

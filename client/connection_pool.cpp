@@ -164,8 +164,9 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
         return fail(link, now, Errc::failed, "sent an invalid handshake response");
     ClusterId cluster_id = decode_cluster_id(accept.cluster_id());
     if (cluster_ && cluster_id != *cluster_)
-        return mark_rejected(link, Errc::conflict,
-                             "belongs to cluster " + to_hex(cluster_id) + ", not " + to_hex(*cluster_));
+        return mark_rejected(
+            link, Errc::conflict,
+            "reported cluster ID " + to_hex(cluster_id) + " instead of " + to_hex(*cluster_));
     cluster_ = cluster_id;
     cluster_name_ = accept.cluster_name();
     genesis_ = accept.genesis();
@@ -244,7 +245,7 @@ void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) 
         case pb::HelloReject::TLS_REQUIRED: return mark_rejected(link, Errc::denied, reject.message());
         case pb::HelloReject::VERSION:
             return mark_rejected(link, Errc::too_new,
-                                 "uses an incompatible protocol version: " + reject.message());
+                                 "refused the handshake: the client " + reject.message());
         case pb::HelloReject::WRONG_NODE:
             link.id = NodeId{};
             break;  // another member now has this address, so retry without an expected ID

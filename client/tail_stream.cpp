@@ -71,8 +71,8 @@ ConnectionPool::Link* TailStream::select_link() {
     }
     if (ConnectionPool::Link* link = pool_.find_ready_by_name(tail_options_.member)) return link;
     if (pool_.has_connected() && !pool_.has_member(tail_options_.member))
-        finish(error(Errc::not_found, Reason::unknown_member, "no member named " + tail_options_.member,
-                     "raftctl member list"));
+        finish(error(Errc::not_found, Reason::unknown_member,
+                     "no member is named `" + tail_options_.member + "`", "raftctl member list"));
     return nullptr;
 }
 

@@ -104,7 +104,7 @@ private:
             if (options_.resume) return resume(*info);
             if (info->records > 0)
                 print_note(context_, fmt::format("producer {} has already appended {}; appending the entire "
-                                                 "input after that (use --resume to skip that many)",
+                                                 "input after that (use --resume to skip those records)",
                                                  options_.producer, format_count(info->records, "record")));
             return std::nullopt;
         }
@@ -217,10 +217,9 @@ private:
         std::vector<ByteView> records;
         for (const std::string& text : options_.records) {
             if (text.size() > limits_.record_bytes_max) {
-                on_input_error(
-                    error(Errc::bad_input,
-                          fmt::format("argument {} has {} bytes, but the maximum record size is {}",
-                                      records.size() + 1, text.size(), limits_.record_bytes_max)));
+                on_input_error(error(Errc::bad_input,
+                                     fmt::format("argument {} is too large: {} bytes, but the limit is {}",
+                                                 records.size() + 1, text.size(), limits_.record_bytes_max)));
                 return;
             }
             records.push_back(as_bytes(text));

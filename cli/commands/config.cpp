@@ -99,7 +99,8 @@ Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
     if (!spec)
         problems.push_back({path, "cluster: " + spec.error().message, spec.error().hint});
     else if (conf::find_member(*spec, settings.name) == nullptr)
-        problems.push_back({path, fmt::format("name: {} has no member `{}`", cluster_file, settings.name),
+        problems.push_back({path,
+                            fmt::format("name: {} has no member named `{}`", cluster_file, settings.name),
                             "members cannot be renamed; correct the name in one of the two files"});
     else if (const auto identity_text = conf::read_text_file(settings.data_dir + "/identity.toml"))
         if (const auto identity = snapshot::parse_identity(*identity_text))

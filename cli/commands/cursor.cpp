@@ -97,7 +97,8 @@ ExitCode cursor_set(const Context& context, const CursorOptions& options) {
         if (!bytes || *bytes == 0)
             return fail(
                 context,
-                error(Errc::bad_input, fmt::format("--hold-max needs a size, not \"{}\"", options.hold_max),
+                error(Errc::bad_input,
+                      fmt::format("invalid value `{}` for --hold-max: expected a size", options.hold_max),
                       "raftctl cursor set " + shell_quote(options.name) + " 1 --hold --hold-max 10GiB"));
         cursor.hold = true;
         cursor.hold_bytes_max = *bytes;

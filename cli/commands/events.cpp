@@ -64,7 +64,7 @@ public:
         for (const std::string& name : options_.nodes)
             if (!known_members_.empty() && !known_members_.contains(name))
                 return error(Errc::not_found, Reason::unknown_member,
-                             fmt::format("there is no member named `{}`", name), "raftctl member list");
+                             fmt::format("no member is named `{}`", name), "raftctl member list");
         return {};
     }
 

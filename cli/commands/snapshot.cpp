@@ -48,8 +48,8 @@ Result<std::vector<MemberSnapshots>> select_snapshot_members(const Context& cont
     for (const std::string& name : names)
         if (std::none_of(members.begin(), members.end(),
                          [&](const MemberSnapshots& m) { return m.name == name; }))
-            return error(Errc::not_found, Reason::unknown_member, fmt::format("no member named `{}`", name),
-                         "raftctl member list");
+            return error(Errc::not_found, Reason::unknown_member,
+                         fmt::format("no member is named `{}`", name), "raftctl member list");
     return members;
 }
 

@@ -313,7 +313,8 @@ ExitCode report_verification(const Context& context, const Verification& verific
                                                                      verification.is_single_member())));
     const std::string upto = fmt::format("up to entry {}, LSN {}", comparison.index, comparison.lsn);
     if (verification.is_single_member())
-        write_text(fmt::format("only one member, so there is nothing to compare; its log runs {}\n", upto));
+        write_text(
+            fmt::format("only one member, so there is nothing to compare; its log has entries {}\n", upto));
     else if (comparison.compared_nothing())
         write_text("nothing was compared\n");
     else if (comparison.target_index == 0)

@@ -37,7 +37,7 @@ constexpr long kClockSkewSeconds = 24 * 3600;
 
 std::string openssl_reason() {
     const char* text = ERR_reason_error_string(ERR_peek_last_error());
-    return text == nullptr ? "no reason given" : text;
+    return text == nullptr ? "unknown error" : text;
 }
 Error openssl_error(const char* action) {
     return error(Errc::failed, fmt::format("cannot {}: OpenSSL: {}", action, openssl_reason()));

@@ -169,7 +169,7 @@ std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& a
     const bool loses_spare = able < able_before && able <= voters / 2 + 1;
     if (voters_before < kVotersToSurviveOne || !(is_too_small || loses_spare)) return {};
     if (!causes.empty()) causes = fmt::format(", of which {} can accept appends{})", able, causes);
-    return fmt::format("{}{}: the cluster no longer survives the loss of one",
+    return fmt::format("{}{}: the cluster can no longer tolerate a voter failure",
                        view::format_count(voters, "voter"), causes);
 }
 

@@ -55,7 +55,7 @@ Result<Lsn> CursorCommitter::load_position() {
     if (cursor) return next_ = committed_ = cursor->lsn;
     if (cursor.error().code != Errc::not_found) return cursor.error();
     if (should_commit_) return Lsn{};
-    return error(Errc::not_found, "there is no cursor " + name_,
+    return error(Errc::not_found, "cursor " + name_ + " does not exist",
                  fmt::format("raftctl tail --cursor {} --commit", shell_quote(name_)));
 }
 

@@ -112,7 +112,7 @@ class _NoResponse(Exception):
         if isinstance(self.why, ssl.SSLCertVerificationError):
             raise Refused("untrusted", f"the gateway is not trusted: {self}", "pass the cluster's clients-ca.pem as ca")
         if getattr(self.why, "reason", None) == "WRONG_VERSION_NUMBER":
-            raise Refused("bad_input", "the gateway speaks plain HTTP", "use http:// instead of https://")
+            raise Refused("bad_input", "the gateway does not use TLS", "use http:// instead of https://")
 
 
 _lookups = {}  # (process ID, host) -> the thread of the latest lookup; a forked child inherits no threads

@@ -122,7 +122,8 @@ Result<FaultRequests::Channels> FaultRequests::channels_of(const pb::FaultReques
             auto found = std::find_if(context_.members.begin(), context_.members.end(), has_name);
             if (found == context_.members.end())
                 return error(Errc::not_found, Reason::unknown_member,
-                             fmt::format("unknown member `{}`", name), "raftctl member list shows the names");
+                             fmt::format("no member is named `{}`", name),
+                             "raftctl member list shows the names");
             if (found->first == context_.dir.identity.id)
                 return error(Errc::bad_input, name + " has no link to itself", "specify another member");
             channels.emplace_back(found->first, direction);

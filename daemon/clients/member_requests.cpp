@@ -29,7 +29,7 @@ Error error_of(raft::ChangeRefusal refusal) {
         case ChangeRefusal::would_lose_quorum:
             return error(
                 Errc::conflict, Reason::would_lose_quorum,
-                "fewer than a majority of the voters could write, so the cluster would stop",
+                "fewer than a majority of the voters would be able to write, so the cluster would stop",
                 "raftctl status shows which members are down or behind; try again when they have caught up");
         case ChangeRefusal::would_stop_appends:
             return error(Errc::conflict, "appends would depend on a member that cannot accept them",
@@ -80,7 +80,7 @@ std::optional<Error> validate_member(const MemberInfo& info) {
     if (info.id == NodeId{}) return error(Errc::bad_input, label + ": the id is missing");
     if (!conf::is_valid_name(info.name))
         return error(Errc::bad_input, fmt::format("invalid member name `{}`", info.name),
-                     "use up to 63 letters, digits, - and _, starting with a letter");
+                     "use up to 63 letters, digits, `.`, `_` and `-`, starting with a letter or digit");
     for (const std::string* address : {&info.peer, &info.client})
         if (!conf::parse_host_port(*address))
             return error(Errc::bad_input, fmt::format("{}: `{}` is not HOST:PORT", label, *address));

@@ -121,7 +121,7 @@ bool RequestRouter::on_frame(ClientConn& conn, const io::Frame& frame) {
                          fmt::format("{} is not the leader{}", context_.dir.identity.name,
                                      core.leader() != NodeId{} ? "" : ", and no leader is known"),
                          core.leader() != NodeId{} ? "raftctl status shows the leader"
-                                                   : "raftctl why shows why no leader is elected"),
+                                                   : "raftctl why explains why there is no leader"),
                    core.leader());
     else
         route->handler(handlers_, from, request);

@@ -56,7 +56,7 @@ Error RetentionRequests::error_of(Rejection rejection, const std::string& cursor
     switch (rejection) {
         case Rejection::not_found:
             return !cursor.empty()
-                       ? error(Errc::not_found, "there is no cursor " + cursor, "raftctl cursor list")
+                       ? error(Errc::not_found, "cursor " + cursor + " does not exist", "raftctl cursor list")
                        : error(Errc::not_found,
                                "the upload was discarded because its LSN was trimmed or it was idle for too "
                                "long",

@@ -35,7 +35,9 @@ bool SnapshotRequests::try_respond(const PendingSnapshot& pending) {
     const raft::Core& core = replica_.core();
     if (core.role() != raft::Role::leader || !core.accepts_proposals()) {
         send_error(clients_, pending.from,
-                   error(Errc::unavailable, "the leader changed", "run raftctl snapshot take again"),
+                   error(Errc::unavailable,
+                         "the leader has stepped down, is transferring leadership or has a stalled disk",
+                         "run raftctl snapshot take again"),
                    core.leader());
         return true;
     }

@@ -251,7 +251,7 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
         case ParamType::duration: {
             const auto time = conf::parse_duration(value);
             if (time && time->ns >= 1'000'000 && time->ns < 3'600'000'000'000'000) return std::nullopt;
-            return invalid("expected a duration between 1ms and 1000h, such as 500ms or 2s");
+            return invalid("expected a duration of at least 1ms and less than 1000h, such as 500ms or 2s");
         }
         case ParamType::size:
             if (const auto bytes = conf::parse_bytes(value); bytes && *bytes > 0) return std::nullopt;

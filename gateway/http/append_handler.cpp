@@ -270,8 +270,9 @@ private:
     HttpError record_too_large_error(uint64_t bytes) const {
         return HttpError{
             413, error(Errc::bad_input, Reason::too_large,
-                       fmt::format("a record of {} bytes is over the limit of {}", bytes, record_bytes_max_),
-                       "raise record_bytes_max under [log] in each member's raftd.toml, up to 16MiB")};
+                       fmt::format("a record is too large: {} bytes, but the limit is {}", bytes,
+                                   record_bytes_max_),
+                       "raise record_bytes_max under [log] in each member's raftd.toml (up to 16MiB)")};
     }
 
     /// Returns the error for a record that is too large or truncated, including the record's number in the

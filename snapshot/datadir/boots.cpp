@@ -180,7 +180,8 @@ Result<void> write_boots(io::Files& files, std::string_view dir, const BootState
     const int read_error = read_boots(files, path, content);
     if (read_error != 0 && read_error != ENOENT) return boots_io_error("cannot read", path, read_error);
     const ByteView bytes = as_bytes(content);
-    auto parsed = read_error == 0 ? parse_boots(bytes) : Result<BootsFile>(corrupt_boots_error("is missing"));
+    auto parsed =
+        read_error == 0 ? parse_boots(bytes) : Result<BootsFile>(corrupt_boots_error("the file is missing"));
     const uint64_t step = boots.durable_end ? kDurableEndVersionStep : 1;
     const uint64_t version = ((parsed ? parsed->version : 0) / step + 1) * step;
     const std::vector<std::byte> copy = encode_copy(boots, version);

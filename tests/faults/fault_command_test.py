@@ -133,7 +133,7 @@ class Faults(unittest.TestCase):
                                   (("delay", self.leader, "soon"), 2, "not a duration"),
                                   (("delay", self.leader, "2m"), 2, "delay must be between 1us and 1m"),
                                   (("disconnect", self.leader, "--for", "2h"), 2, "between 10ms and 1h"),
-                                  (("disconnect", self.leader, "--to", "n9"), 6, "unknown member `n9`"),
+                                  (("disconnect", self.leader, "--to", "n9"), 6, "no member is named `n9`"),
                                   (("disconnect", self.leader, "--to", self.leader), 2, "no link to itself"),
                                   (("disconnect", "n9"), 6, "no member is named `n9`"),
                                   (("disconect", self.leader), 2, "did you mean disconnect?")):

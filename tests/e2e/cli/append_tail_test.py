@@ -69,7 +69,7 @@ class Arguments(unittest.TestCase):
             self.ctl("append", b"--producer" + option, "x")
             self.assertIn(b"has already appended 1 record;", self.ctl("append", b"--producer" + option, "x").stderr)
             self.ctl("tail", "--count", "0", b"--cursor" + option)
-            self.assertIn(b"no member named", self.ctl("tail", b"--node" + option, wanted=6).stderr)
+            self.assertIn(b"no member is named", self.ctl("tail", b"--node" + option, wanted=6).stderr)
             self.ctl("cursor", "delete", "--yes", "--", text)
         for line in (["tail", "--node", ""], ["tail", "--cursor="], ["cursor", "get", ""],
                      ["append", "--producer", "", "x"],

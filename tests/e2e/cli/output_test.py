@@ -166,7 +166,7 @@ class Streams(unittest.TestCase):
         for command in ("start", "stop", "restart", "logs", "events", "tail --node", "transfer-leader", "debug dump",
                         "member remove", "member promote", "member set --priority 3", "snapshot take"):
             done = self.cluster.run(*command.split(), "n9", check=6)
-            self.assertRegex(done.stderr, "no member (is )?named `?n9", command)
+            self.assertRegex(done.stderr, "no member (is )?named `n9`", command)
 
     def test_directory_is_rejected_as_input(self):
         self.assertIn("cannot read /tmp: ", self.cluster.run("append", "--file", "/tmp", check=2).stderr)

@@ -200,7 +200,7 @@ class RemoteAccess(unittest.TestCase):
             return cluster.run("start").stderr
 
         with Cluster(1) as cluster:
-            with self.assertRaisesRegex(raftd.Refused, "speaks plain HTTP"):
+            with self.assertRaisesRegex(raftd.Refused, "the gateway does not use TLS"):
                 raftd.Log(cluster.url().replace("http:", "https:")).append("x")
             cluster.run("stop")
             self.assertIn("raftctl tls gate n1 --host HOST", open_to_all(cluster))

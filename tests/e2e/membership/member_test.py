@@ -171,7 +171,8 @@ class Members(unittest.TestCase):
 
     def test_removal_that_ends_fault_tolerance_requires_confirmation(self):
         with Cluster(3) as cluster:
-            self.assertIn("no longer survives the loss of one", cluster.run("member", "remove", "n3", check=2).stderr)
+            self.assertIn("can no longer tolerate a voter failure",
+                          cluster.run("member", "remove", "n3", check=2).stderr)
             self.assertEqual(voters(cluster), cluster.names)
             cluster.run("member", "remove", "n3", "--yes")
             cluster.run("member", "remove", "n2")  # no prompt: two voters already tolerate no failure

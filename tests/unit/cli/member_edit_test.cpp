@@ -146,8 +146,8 @@ TEST(MemberEdit, AnImpairedVoterDoesNotCountTowardFaultTolerance) {
     const Impairments impaired{{NodeId{2}, "n2 is down"}};
     EXPECT_EQ(
         describe_tolerance_loss(make_member_list({n1, n2, n3, n4}), {{}, {NodeId{3}}}, impaired),
-        "leave 3 voters, of which 2 can accept appends (n2 is down): the cluster no longer survives the "
-        "loss of one");
+        "leave 3 voters, of which 2 can accept appends (n2 is down): the cluster can no longer tolerate "
+        "a voter failure");
     EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3, n4}), {{}, {NodeId{2}}}, impaired), "");
     EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3, n4}),
                                       {{voter_spec(5, "n5")}, {NodeId{3}}}, impaired),

@@ -47,7 +47,7 @@ TEST_F(BackupRequestsTest, LeadershipTransferFailsPendingSnapshotRequest) {
     ASSERT_TRUE(rpc("transfer_leader { to: 2 }").has_transfer_started());
     harness.run_for(milliseconds(1));
     ASSERT_TRUE(has_response(stream));
-    EXPECT_TRUE(is_error(wait_for_response(stream), Errc::unavailable, "the leader changed"));
+    EXPECT_TRUE(is_error(wait_for_response(stream), Errc::unavailable, "is transferring leadership"));
 }
 
 // The entry that would have ended the archive is overwritten, and the log becomes shorter.

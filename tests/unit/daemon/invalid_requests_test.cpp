@@ -51,7 +51,7 @@ TEST_F(InvalidRequestsTest, RejectsInvalidFaults) {
         expect_refused(Errc::bad_input, "delay must be between");
     }
     fault.add_to("n9");
-    expect_refused(Errc::not_found, "unknown member `n9`");
+    expect_refused(Errc::not_found, "no member is named `n9`");
     fault.set_to(0, "n1");
     expect_refused(Errc::bad_input, "no link to itself");
 }
