@@ -16,8 +16,9 @@ enum class Scope : uint8_t {
     directory,  // the cluster.toml must be the same file; for commands that manage local processes and files
 };
 /// Returns a `bad_input` error if an environment variable selects a different cluster than the working
-/// directory does, because the user has probably forgotten one of the two. An explicit --cluster is never
-/// ambiguous.
+/// directory does, because the user has probably forgotten one of the two. With Scope::directory, also fails
+/// if --endpoint or $RAFTCTL_ENDPOINTS names members of a cluster other than `cluster`. An explicit --cluster
+/// is never ambiguous.
 Result<void> check_unambiguous_target(const Context& context, const LocatedCluster& cluster,
                                       Scope scope = Scope::cluster);
 

@@ -27,13 +27,15 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
                                                            Requirement requirement = Requirement::leader);
 
 /// Prints `error` after `prefix`, with a hint and the result of the last attempt on each endpoint, and
-/// returns the exit code. If the command needs a leader and the cluster has none, an `unavailable` error is
+/// returns the exit code. After an interrupt, prints nothing and returns ExitCode::interrupted, unless the
+/// error is Errc::unknown. If the command needs a leader and the cluster has none, an `unavailable` error is
 /// replaced by a summary of the cluster's state.
 ExitCode fail_with_cluster(const Context& context, const ClusterConnection& connection, Error error,
                            const std::string& prefix = {});
 
 /// Checks that the member named `node` is running, before a read that must be served by that member. Returns
-/// an `unreachable` error if the member is down and does not come back within the time of a restart.
+/// an `unreachable` error if the member is down and does not come back within two seconds. An unknown name or
+/// an interrupt counts as success.
 Result<void> check_member_running(const ClusterConnection& connection, const std::string& node);
 
 /// Whether wait_for_activity() returned normally or after an interrupt such as Ctrl-C.

@@ -41,7 +41,7 @@ struct Comparison {
     uint64_t target_index = 0;    // input: the commit index that every member should have reached
     size_t member_count = 0;      // the number of members whose logs were compared
     uint64_t index = 0, lsn = 0;  // the last entry and record that all of those members have committed
-    /// Returns true if the log has entries but none of them could be compared.
+    /// Returns true if `target_index` is not 0, but fewer than two logs or no entries could be compared.
     bool compared_nothing() const;
     std::vector<Difference> differences;
     std::vector<NotCompared> not_compared;
@@ -50,11 +50,12 @@ struct Comparison {
 using ChainQuery = std::function<Result<pb::Chain>(const MemberReport&, const pb::ChainRequest&)>;
 
 /// Compares the logs of the members whose report has `chain`, starting at `from_lsn` (0 for the whole log).
-/// For each member that diverges, adds the first differing entry to `result`.
+/// For each member that diverges, adds the first differing entry to `result`. Also records the extent of the
+/// comparison and the logs that could not be compared.
 void compare_chains(const std::vector<MemberReport>& members, uint64_t from_lsn, const ChainQuery& query,
                     Comparison& result);
 /// Adds a difference to `result` for each archive that begins at the same entry as another member's but has a
-/// different end or hash (H13). Ignores archives that end before `from_lsn`.
+/// different end or hash (invariant H13). Ignores archives that end before `from_lsn`.
 void compare_archives(const std::vector<MemberReport>& members, uint64_t from_lsn, Comparison& result);
 /// Adds to `result` the corruption that members found in their own files, and any mismatch between the
 /// digests of their replicated states at the same entry.

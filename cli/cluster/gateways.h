@@ -22,7 +22,9 @@ GatewayUrls start_gateways(const Context& context, const LocatedCluster& cluster
                            const std::vector<std::string>& names, const std::vector<std::string>& running);
 /// Prints the gateway URLs as a note. Prints nothing if `urls` is empty.
 void print_gateway_urls(const Context& context, const GatewayUrls& urls);
-/// Runs the member's gateway until this process exits. A failure only prints a warning.
+/// Starts the member's gateway under a supervisor that keeps it running until this process exits, and returns
+/// immediately. Does nothing if the member has no gateway or the gateway has a systemd unit. A failure only
+/// prints a warning.
 void supervise_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member);
 /// Starts, moves or stops the gateways of the named running members (of all, if `names` is empty) to match
 /// the current contents of cluster.toml.
@@ -40,8 +42,9 @@ bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member
 /// match. Returns "off" if the gateway is not running, "starting" if it is not listening yet, and "unknown"
 /// if the address cannot be determined.
 std::string actual_http_address(const LocalMember& member);
-/// Checks that the gateway of `member` may listen on `address` and, if the member's `data` is set, that the
-/// address is available on this machine.
+/// Checks that the gateway of `member` may listen on `address` and, if the member is local, that the address
+/// is available on this machine. Errors: bad_input for a non-loopback address without TLS; conflict if the
+/// address is unavailable or assigned to a member.
 Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::MemberSpec& member,
                                    const std::string& address);
 
@@ -49,7 +52,8 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
 /// Returns the members whose gateway responded, with `http` set to that address.
 std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster,
                                                 std::vector<conf::MemberSpec> members);
-/// Checks the health of all gateways in cluster.toml in parallel, and adds the results to `view`.
+/// Checks the health of all gateways in cluster.toml in parallel, and adds the results to `view`. Waits up to
+/// `timeout`, but at most 250 ms for a gateway whose member's machine did not respond.
 void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration timeout);
 /// Observes the members and then checks their gateways. `timeout` applies to each round of requests.
 ClusterView observe_with_gateways(const LocatedCluster& cluster, Duration timeout);

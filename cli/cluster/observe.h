@@ -14,8 +14,8 @@ namespace raftd::cli {
 /// Requests the status of the members at `endpoints`, and returns one MemberResponse per endpoint.
 using StatusQuery = std::function<std::vector<MemberResponse>(const std::vector<std::string>& endpoints)>;
 /// Returns the current state of the cluster. Queries the known endpoints and then any other members that the
-/// responses name. If there is no leader or no majority responded, queries the responsive members again.
-/// Waits up to one second for a new leader to learn the commit index.
+/// responses name. If there is no leader or at most half of all members (including learners) responded,
+/// queries the responsive members again. Waits up to one second for a new leader to learn the commit index.
 ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query);
 /// Returns the current state of the cluster, queried over the network. `timeout` applies to each round of
 /// requests.
@@ -27,8 +27,9 @@ using DownPredicate = std::function<bool(const MemberView&)>;
 /// soon as `condition` holds or the command is interrupted, and false if the time runs out.
 bool poll_briefly_until(const LocatedCluster& cluster,
                         const std::function<bool(const ClusterView&, const DownPredicate&)>& condition);
-/// Returns true if so many voters are known to be stopped that no leader can be elected. A voter counts as
-/// stopped only if its machine is reachable but refuses the connection. May block for about two seconds.
+/// Returns true if no leader is known and so many voters are stopped that none can be elected. A voter counts
+/// as stopped only if its machine is reachable but refuses the connection, and no local process is running
+/// for it. May block for about two seconds.
 bool is_election_impossible(const LocatedCluster& cluster);
 
 /// Returns why `member` cannot help to commit an append, such as "n2 is not connected to the leader", or an
@@ -50,9 +51,11 @@ struct NextStep {
     bool is_start_command = false;  // `hint` is a command that starts local members
 };
 /// Returns the command that starts the local members that are down, or else a hint that leads to the cause.
+/// The hint is empty if the cluster is healthy and has no alarms. It is also empty if no member is local,
+/// unless access was denied or the addresses belong to another cluster.
 NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster);
-/// Returns the recommended action for the cluster's state, or an empty string if none is needed. See
-/// choose_next_step().
+/// Returns the recommended action for the cluster's state, or an empty string if there is no recommendation.
+/// See choose_next_step().
 std::string next_step_hint(const ClusterView& view, const LocatedCluster& cluster);
 
 /// Returns a `not_found` error for the unknown member name `node`. The hint suggests the closest existing

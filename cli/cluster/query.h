@@ -27,8 +27,8 @@ inline constexpr Duration kChangeQueryTimeout = seconds(3);
 Error denial_or(Error fallback);
 
 /// Sends `request` to all `endpoints` in parallel and returns the responses or failures in the same order. If
-/// `cluster_id` is set, a member of another cluster counts as a failure. An endpoint that timed out within
-/// the last 10 seconds is given only 250 ms.
+/// `cluster_id` is set, a member of another cluster counts as a failure. Endpoints that timed out within the
+/// last 10 seconds are queried after the others and are given at most 250 ms.
 std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints, const pb::Request& request,
                                        Duration timeout, std::optional<ClusterId> cluster_id = {});
 /// Sends `request` to the leader and returns the response, which may contain an error. Waits up to `timeout`

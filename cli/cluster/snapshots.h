@@ -17,7 +17,7 @@ std::vector<MemberResponse> query_snapshots(const std::vector<std::string>& endp
 /// Returns the reason why `reply`, a result of query_snapshots(), contains no snapshot list.
 std::string snapshot_query_failure(const MemberResponse& reply);
 /// Returns one line for each archive that begins at the same entry on two members but differs between them
-/// (H13), such as "n1 has 1-20 35c4…, n2 has 1-20 77aa…".
+/// (invariant H13), such as "n1 has 1-20 35c4…, n2 has 1-20 77aa…".
 std::vector<std::string> find_archive_differences(const std::vector<pb::Snapshots>& members);
 /// Returns the members that currently cannot write and therefore cannot take a snapshot. Maps each name to a
 /// reason, such as "n3 has too little disk space left".

@@ -28,7 +28,7 @@ public:
     BackupFile(const BackupFile&) = delete;
     BackupFile& operator=(const BackupFile&) = delete;
 
-    /// Records in the backup whether the cluster uses TLS. Must be called before begin_file().
+    /// Records in the backup's tar headers whether the cluster uses TLS. Must be called before begin_file().
     void record_tls(bool has_tls);
     /// Creates the temporary file. Does nothing for a stream. Errors: conflict if the destination exists and
     /// `force` is false; io.

@@ -17,7 +17,8 @@ class PinnedDirectory {
 public:
     /// Opens the directory `name` in `parent`, which may belong to another user. If `create` is true, creates
     /// the directory if it is missing. The directory is pinned only if root owns it and another user owns
-    /// `parent`; otherwise, path() is the ordinary path.
+    /// `parent`; otherwise, path() is the ordinary path. A missing directory is not an error if `create` is
+    /// false.
     ///
     /// Errors: denied if `name` is a symlink or belongs to a third user, or if `parent` leads out of its
     /// owner's directory; io.

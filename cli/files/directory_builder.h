@@ -26,8 +26,9 @@ public:
 
     /// Creates a directory. Succeeds if the directory already exists, and then never removes it. Errors: io.
     Result<void> create_dir(const std::filesystem::path& path);
-    /// Creates and pins a directory that belongs to the current user, even if another user owns `parent`.
-    /// Returns a path to the directory that is valid for the lifetime of this builder.
+    /// Creates the directory `name` in `parent` if it is missing, and opens it as a PinnedDirectory, so that
+    /// another user who owns `parent` cannot substitute a different directory. A new directory belongs to the
+    /// current user. Returns a path to the directory that is valid for the lifetime of this builder.
     Result<std::filesystem::path> create_pinned_dir(const std::filesystem::path& parent, const char* name);
     /// Atomically writes the file `name` in `dir`. Overwriting an existing file is never rolled back.
     Result<void> write_file(const std::filesystem::path& dir, const std::string& name,
@@ -47,11 +48,14 @@ private:
 };
 
 /// Fails with conflict if the data directory of a local member listed in `cluster_file` already has the
-/// cluster ID of `spec`.
+/// cluster ID of `spec`. Checks each member of `spec` that has `data`, a path relative to `cluster_file`.
+/// Ignores a directory whose identity.toml cannot be read.
 Result<void> check_cluster_id_unused(const std::string& cluster_file, const conf::ClusterSpec& spec);
 
-/// Creates the directory `member.data` in `dir` with all files that raftd needs to start. Keeps an existing
-/// raftd.toml. Errors: conflict if a data directory already exists there; io.
+/// Creates the member's directory, `dir`/`member.data`, with raftd.toml and a data/ subdirectory that holds
+/// the member's identity, the genesis `manifest` (the cluster's initial configuration) and an empty log.
+/// Keeps an existing raftd.toml. The new files are removed again unless the caller commits `builder`. Errors:
+/// conflict if data/ exists and is not empty; io; any error of replace_file().
 Result<void> create_member_dir(DirectoryBuilder& builder, const std::filesystem::path& dir,
                                const conf::MemberSpec& member, const snapshot::Genesis& manifest,
                                Incarnation incarnation);

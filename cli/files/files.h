@@ -78,12 +78,16 @@ void remove_file(const std::filesystem::path& path);
 /// Removes `path` recursively and ignores errors.
 void remove_tree(const std::filesystem::path& path);
 
-/// Returns `path`/data if `path` is a member's directory. Otherwise, returns `path` without trailing slashes.
+/// Returns the data directory that `path` refers to. If `path` is a member's directory (it contains
+/// raftd.toml and data/, but no identity.toml), returns `path`/data. Otherwise, returns `path` without
+/// trailing slashes.
 std::string resolve_data_dir(const std::string& path);
-/// Locks `data_dir` through its LOCK file, with the permissions of the directory's owner. The LOCK file
-/// remains after the lock is released.
+/// Takes the exclusive lock on `data_dir`/LOCK that a running daemon holds, and fails if another process has
+/// it. When run as root, creates the file as the directory's owner. The LOCK file remains after the lock is
+/// released.
 Result<io::asio::DirectoryLock> acquire_dir_lock(const std::string& data_dir);
-/// Checks that `data_dir` is a readable data directory and locks it. Errors: not_found if it is not a data
+/// Checks that `data_dir` is a readable data directory and returns an exclusive lock on it, which fails while
+/// the daemon is running. Errors: conflict if another process holds the lock; not_found if it is not a data
 /// directory (no LOCK file is created then); denied if a file is unreadable; any error of acquire_dir_lock().
 Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir);
 

@@ -41,7 +41,7 @@ struct FsckReport {
     std::vector<FsckFinding> findings;
     bool is_only_member = false;  // the snapshot lists no other member
 
-    /// Returns the number of findings that are still unrepaired, not counting leftovers.
+    /// Returns the number of findings that are still unrepaired, not counting those with Severity::leftover.
     uint64_t count_corruptions() const;
     /// Returns the number of findings that were repaired.
     uint64_t repaired() const;

@@ -42,10 +42,13 @@ Result<RestoreSource> open_member_source(io::Files& files, const std::string& da
 Result<void> verify_source(
     io::Files& files, const RestoreSource& source,
     const std::function<bool(size_t archive)>& should_continue = [](size_t) { return true; });
-/// If the member's log is corrupt only after the batch that contains `lsn`, ends the source with that batch.
+/// If the member's log is corrupt only after the batch that contains `lsn`, ends the source with that batch,
+/// or with the archives if they contain `lsn`. Leaves `source` unchanged if the whole log is readable or the
+/// corruption begins earlier.
 void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn);
 /// Shortens `source` so that it ends with the last complete batch within `upto`. Errors: not_found if there
-/// is no such batch; conflict if archives were trimmed after the last snapshot; damaged; io.
+/// is no such batch or `upto` is an LSN after the last record; conflict if archives were trimmed after the
+/// last snapshot; damaged; io.
 Result<void> truncate_source(io::Files& files, RestoreSource& source, const snapshot::RestoreTarget& upto);
 
 /// Calls `visit` with successive chunks of complete entries from the member's log, from the end of the

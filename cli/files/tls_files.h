@@ -90,8 +90,8 @@ Result<void> ensure_gateway_certificate(DirectoryBuilder& builder, const Cluster
                                         const std::filesystem::path& dir, const conf::ClusterSpec& spec,
                                         const conf::MemberSpec& member, IssueOptions issue_options,
                                         WrittenPaths& written);
-/// Stores a copy of a certificate that is about to move to another machine, without its key, so that
-/// gateway_holder() can keep its permissions and hosts.
+/// Copies a gateway's certificate, without its key, to tls/gateways/NAME before the original moves to another
+/// machine, so that gateway_holder() can keep its permissions and hosts.
 Result<void> save_gateway_certificate(DirectoryBuilder& builder, const std::filesystem::path& cluster_dir,
                                       const CertificateHolder& gateway);
 
@@ -121,8 +121,8 @@ struct CertificateFile {
     bool is_key_exposed = false;  // the key file is accessible to other users
     std::string problem = {};     // why peers would reject this well-formed certificate; empty if none
 };
-/// Inspects the certificates in `dirs`, skipping copies of CA certificates. Also verifies their signatures if
-/// the first directory is tls/authority.
+/// Returns one entry for each certificate in `dirs`, skipping copies of CA certificates. Also verifies their
+/// signatures if the first directory is tls/authority.
 std::vector<CertificateFile> list_certificates(const std::vector<std::filesystem::path>& dirs);
 /// Returns the shell command that replaces `certificate`.
 std::string renewal_hint(const CertificateFile& certificate);

@@ -9,7 +9,8 @@
 
 namespace raftd::cli {
 
-/// Returns the width of the terminal on standard output, or 0 if standard output is not a terminal.
+/// Returns the width of the terminal on standard output, 80 if the terminal reports no width, or 0 if
+/// standard output is not a terminal.
 size_t terminal_columns();
 
 /// Switches the terminal to its alternate screen, hides the cursor, and turns off echo and line buffering.
@@ -20,8 +21,8 @@ public:
     ~AlternateScreen();
     AlternateScreen(const AlternateScreen&) = delete;
     AlternateScreen& operator=(const AlternateScreen&) = delete;
-    /// Sleeps for `duration`. Returns false immediately if the user presses `q` or the command is
-    /// interrupted, and true otherwise.
+    /// Sleeps for `duration`. Returns false immediately if the user presses `q`, the terminal is closed or
+    /// the command is interrupted, and true otherwise.
     bool sleep_until_quit(Duration duration) const;
 
 private:

@@ -19,8 +19,8 @@ struct AddressProblem {
     bool is_harmless = false;  // for `loopback`: all members use loopback, so they still reach each other
 };
 
-/// Checks the listen addresses of `members` and returns at most one problem for each member. Blocks for up to
-/// 2 s while all host names are looked up concurrently.
+/// Checks the listen addresses of `members` and returns at most one problem for each member. Blocks while the
+/// host names are looked up concurrently; each lookup times out after 2 s.
 std::vector<AddressProblem> find_address_problems(const LocatedCluster& cluster,
                                                   const std::vector<LocalMember>& members);
 

@@ -29,8 +29,9 @@ public:
     /// Adds a local member's settings, the tails of its logs, and the names and sizes of its data files.
     /// Never adds keys or the contents of data files, which hold the records.
     void add_member_files(const LocalMember& member);
-    /// Adds the newest black boxes that the member wrote after failed checks. They contain Raft events with
-    /// the sizes of entries, but not their contents.
+    /// Adds the member's two newest black boxes, the recordings that a daemon writes when an internal check
+    /// fails, and lists older ones in omitted(). They contain Raft events with the sizes of entries, but not
+    /// their contents.
     void add_black_boxes(const LocalMember& member);
 
     const std::vector<Entry>& entries() const { return entries_; }

@@ -32,7 +32,7 @@ Result<LocatedCluster> find_local_cluster(const Context& context);
 /// create or repair. Leaves `endpoints` empty.
 Result<LocatedCluster> load_cluster_file(const Context& context);
 /// Locks the cluster directory and reloads `cluster`, because another process may have changed cluster.toml
-/// during the wait. Returns any error of ClusterDirLock::acquire() or load_cluster_file().
+/// during the wait. Returns the lock, or any error of ClusterDirLock::acquire() or load_cluster_file().
 Result<ClusterDirLock> lock_cluster(const Context& context, LocatedCluster& cluster);
 /// Loads the cluster.toml in the working directory or its nearest ancestor, ignoring flags and environment
 /// variables. Errors: not_found, denied, bad_input.

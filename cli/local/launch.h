@@ -35,7 +35,9 @@ void poll_exit(LaunchedProcess& launched);
 /// to the journal, the result may include earlier lines.
 std::vector<std::string> read_log_since_launch(const LaunchedProcess& launched, size_t count);
 /// Runs a program under a supervisor process that restarts it after a crash and stops it when this process
-/// exits. Supervision continues after exec_daemon(). `args` holds the executable's path and arguments.
+/// exits. Exit codes 0, 2, 6, 7 and 9 end the supervision. Returns once the supervisor is forked, so a
+/// failure to execute the program is not reported. Supervision continues after exec_daemon(). `args` holds
+/// the executable's path and arguments.
 Result<void> launch_supervised(std::vector<std::string> args, const LocalMember& member);
 /// Replaces this process with the executable `daemon`, running `member`. Returns only on failure.
 Error exec_daemon(const std::string& daemon, const LocalMember& member);
@@ -45,8 +47,9 @@ struct ProcessOutput {
     int exit_code = 0;  // 128 + the signal number if killed by a signal
     std::string text;   // standard output and standard error, combined
 };
-/// Runs a program to completion and captures its output. `args` holds the executable's path and arguments.
-/// Errors: unavailable if the program was killed because of `timeout` or an interrupt; io.
+/// Runs a program to completion and captures its output. `args` holds the executable's path and arguments. A
+/// nonzero exit code is not an error, and is 127 if the program could not be executed. Errors: unavailable if
+/// the program was killed because of `timeout` or an interrupt; io.
 Result<ProcessOutput> run_program(std::vector<std::string> args, Duration timeout);
 
 }  // namespace raftd::cli

@@ -32,8 +32,8 @@ Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
 
 /// Resolves a command-line argument that is a path or a member's name. Returns the member's data directory
 /// for a name, and otherwise the path. A path that does not exist is also looked up in the cluster's
-/// directory. If both interpretations are possible, the name wins only with --cluster. Fails if the member is
-/// not on this machine.
+/// directory. If the argument is both a member's name and a directory with member data, the name wins only
+/// with --cluster. Fails if the member is not on this machine.
 Result<std::string> resolve_data_path(const Context& context, const std::string& argument);
 
 /// Returns the members of `cluster` that have a data directory on this machine, including members that
@@ -83,7 +83,8 @@ std::vector<std::string> list_black_boxes(const LocalMember& member);
 /// file.
 std::vector<std::string> read_last_lines(const std::string& path, size_t count);
 
-/// Returns the member `name`, or std::nullopt if it is unknown or its directory is not on this machine.
+/// Returns the member `name`, or std::nullopt if it is unknown, its directory is not on this machine, or
+/// local_members() rejects the directory.
 std::optional<LocalMember> find_local_member(const LocatedCluster& cluster, const std::string& name);
 
 /// Returns a description of the member's gateway for the functions that manage processes and logs.

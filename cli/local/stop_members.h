@@ -9,8 +9,8 @@ namespace raftd::cli {
 /// Stops `members`, waits up to `context.timeout` for them to exit, and returns the names of those that were
 /// running. Sends SIGKILL if `kill` is true, and otherwise shuts them down gracefully.
 ///
-/// Errors: denied; conflict if a process belongs to another member; unavailable on timeout, in which case the
-/// shutdown continues.
+/// Errors: denied; conflict if a process belongs to another member; unavailable on timeout, and failed if
+/// interrupted; in the last two cases, the shutdown continues.
 Result<std::vector<std::string>> stop_members(const Context& context, const std::vector<LocalMember>& members,
                                               bool kill = false);
 

@@ -27,8 +27,8 @@ struct LockedCluster {
     LocatedCluster cluster;
     std::optional<ClusterDirLock> lock;  // empty if the cluster was located without a cluster.toml
 };
-/// Locates the cluster, locks its directory and rereads cluster.toml. Waits up to `context.timeout` for the
-/// lock.
+/// Locates the cluster, locks its directory and rereads cluster.toml. Takes no lock if there is no
+/// cluster.toml. Returns any error of find_cluster(), ClusterDirLock::acquire() or check_member_dirs().
 Result<LockedCluster> begin_change(const Context& context);
 
 /// Applies `edit`, which was computed from the membership `list`. Releases the lock in `locked` once the new

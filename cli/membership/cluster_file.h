@@ -16,7 +16,8 @@ Result<void> write_new_members(LocatedCluster& cluster, const pb::MemberList& li
 /// Records in cluster.toml that the membership changed from `before` to `after`. If the file was up to date
 /// with `before`, its unapplied edits are preserved; otherwise its members are replaced by `after`.
 /// `edited_members` supplies the local directories and `http` addresses, which the cluster does not store.
-/// Errors: io, conflict (another command holds the lock).
+/// Does nothing if there is no cluster.toml or the file is newer than `after`. Errors: io, denied, bad_input
+/// (the file is invalid or cannot be edited), conflict (another command holds the lock).
 Result<void> update_cluster_file(const LocatedCluster& cluster, const pb::MemberList& before,
                                  const pb::MemberList& after,
                                  const std::vector<conf::MemberSpec>& edited_members = {});
@@ -34,8 +35,8 @@ Result<void> mark_cluster_file_current(const LocatedCluster& cluster, const pb::
 Result<void> rebase_cluster_file(const LocatedCluster& cluster, const pb::MemberList& list);
 /// Returns the text that rebase_cluster_file() would write, without changing the file.
 Result<std::string> render_rebased_file(const LocatedCluster& cluster, const pb::MemberList& list);
-/// Returns a hint for `status` if the local cluster.toml is out of date or has unapplied edits. Otherwise
-/// returns an empty string.
+/// Returns a hint for `status` if the local cluster.toml is out of date or has unapplied edits. Returns an
+/// empty string otherwise, and also while there is no leader or the configuration is joint.
 std::string cluster_file_hint(const LocatedCluster& cluster, const ClusterView& view);
 /// Returns the text of a new cluster.toml for the membership `list`. If there is no local file, queries the
 /// members for the cluster's name and ID, and returns an `unavailable` error if none responds.

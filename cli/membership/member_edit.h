@@ -33,9 +33,9 @@ const pb::MemberInfo* find_by_id(const pb::MemberList& list, NodeId id);
 /// Returns the first member of `list` with the given name, or nullptr if there is none.
 const pb::MemberInfo* find_by_name(const pb::MemberList& list, const std::string& name);
 
-/// Returns the edit that turns the membership `list` into the members of `file`. A block without an ID refers
-/// to the member with the same name, or else to a new member. Returns a `bad_input` error if the file changes
-/// a member's name or ID.
+/// Returns the edit that turns the membership `list` into the members of `file`. A member of `file` without
+/// an ID refers to the member with the same name, or else to a new member. Returns a `bad_input` error if the
+/// file changes a member's name or ID.
 Result<MemberEdit> diff_members(const pb::MemberList& list, const conf::ClusterSpec& file);
 /// Returns a description, such as "n4 joined", of each change between `before` and `current_list` that
 /// applying `file` would undo. `before` is the membership when the file was last updated. Changes that agree
@@ -48,13 +48,15 @@ std::vector<std::string> find_reverted_changes(const TargetMembers& before,
 std::vector<std::string> describe_edit(const pb::MemberList& list, const MemberEdit& edit);
 /// For each member that cannot help to commit an append, a sentence that says why.
 using Impairments = std::map<NodeId, std::string>;
-/// Returns a warning such as "2 voters: the cluster can no longer tolerate a voter failure" if changing the
-/// voters of `list` to those of `after` uses up the cluster's fault tolerance. Otherwise returns an empty
-/// string.
+/// Returns a warning such as "2 voters: the cluster no longer survives the loss of one" if changing the
+/// voters of `list` to those of `after` leaves fewer than three voters, or reduces the unimpaired voters to a
+/// bare majority or less. Returns an empty string otherwise, and also if `list` already has fewer than three
+/// voters.
 std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& after,
                               const Impairments& impaired);
-/// Returns the text for the confirmation prompt ("leave 2 voters: ...") if the removals in `edit` use up the
-/// cluster's fault tolerance. Otherwise returns an empty string. Demotions are reversible and do not count.
+/// Returns the text for the confirmation prompt ("leave 2 voters: ...") if the cluster would no longer
+/// survive the loss of a voter after the removals in `edit` (see tolerance_warning()). Otherwise returns an
+/// empty string. Demotions are reversible and do not count.
 std::string describe_tolerance_loss(const pb::MemberList& list, const MemberEdit& edit,
                                     const Impairments& impaired = {});
 

@@ -33,13 +33,14 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
                                       const pb::MemberList& list, const conf::MemberSpec& member,
                                       const std::filesystem::path& dir);
 
-/// Returns the ID of the daemon at `member.client`, retrying for up to `timeout`. Errors: unreachable,
+/// Returns the member ID of the daemon at `member.client`, retrying for up to `timeout`. Errors: unreachable,
 /// conflict (the daemon has a different name), failed (interrupted).
 Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedCluster& cluster,
                               Duration timeout);
 
 /// Stops the local daemons called `name` that run in a directory other than the one in cluster.toml. An
-/// unfinished replacement leaves such daemons behind, and `raftctl stop` would not find them.
+/// unfinished replacement leaves such daemons behind, and `raftctl stop` would not find them. Does nothing if
+/// cluster.toml does not list `name`, and ignores errors.
 void stop_unlisted_daemons(const Context& context, const LocatedCluster& cluster, const std::string& name);
 
 }  // namespace raftd::cli

@@ -34,7 +34,8 @@ public:
         bytes_ += as_text(record);
         record_ends_.push_back(bytes_.size());
     }
-    /// Returns true if the current batch is not full and its linger time has not expired.
+    /// Returns true if the current batch may wait for more records: it has not reached Options::records_max,
+    /// and its first record is less than Options::linger old.
     bool can_linger() const {
         return options_.linger.ns > 0 && !is_full() && client_.now() < first_record_at_ + options_.linger;
     }

@@ -25,8 +25,9 @@ public:
     Result<Lsn> load_position();
     /// Notes that the records through `last` were written to standard output, adding `bytes` bytes of output.
     void on_written(Lsn last, uint64_t bytes);
-    /// Advances the cursor past the consumed records, at most once per second unless `force` is true. Returns
-    /// errors from the client.
+    /// Advances the cursor past the consumed records, at most once per second unless `force` is true. Does
+    /// nothing if committing is disabled or the position has not changed. Returns errors from the client,
+    /// except that `not_found` (for example, the position was trimmed) counts as success.
     Result<void> commit(bool force);
     /// Returns true if written records are still in the pipe and the reading end is still open.
     bool has_unconsumed_output();

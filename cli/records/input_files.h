@@ -9,8 +9,8 @@
 namespace raftd::cli {
 
 /// Returns the total size of `files` in bytes, or 0 if any is standard input ("-") or not a regular file.
-/// Returns a `bad_input` error if a file is unreadable, so that the command can fail before appending
-/// anything.
+/// Returns a `bad_input` error if a file is unreadable or is a directory, so that the command can fail before
+/// appending anything.
 Result<uint64_t> total_input_bytes(const std::vector<std::string>& files);
 /// Prints a hint about --file if one of `records` is the name of an existing file. Users may expect `raftctl
 /// append f.txt` to append the file's contents.

@@ -9,8 +9,9 @@
 
 namespace raftd::cli {
 
-/// Returns the log sequence number (LSN) of the first record that `policy` would retain. Earlier records in
-/// the same archive remain for as long as that record does.
+/// Returns the log sequence number (LSN) of the first record that `policy` would retain, or the LSN after the
+/// last record if the policy would retain none. Earlier records in the same archive remain for as long as
+/// that record does.
 Result<Lsn> first_retained_lsn(client::Client& client, const client::RetentionPolicy& policy);
 
 /// A trim whose effect preview_trim() describes.

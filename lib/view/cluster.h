@@ -120,7 +120,8 @@ const char* member_state_name(const MemberView& member);
 /// Returns true if the connection to the member was refused, which means that its machine is reachable but no
 /// process is listening.
 bool is_stopped(const MemberView& member);
-/// Returns the first alarm that prevents the member from writing, or null if there is none.
+/// Returns the first alarm that prevents the member from writing, or null if there is none or the member did
+/// not respond.
 const AlarmInfo* find_write_alarm(const MemberView& member);
 /// Returns true if the non-member `other` was removed from the cluster, or false if it has not joined yet
 /// (and so knows only the initial configuration). `other` must have a status.

@@ -38,11 +38,13 @@ struct LocalProcessInfo {
 
 /// The hint to show when the configured addresses belong to a different cluster.
 inline constexpr const char* kWrongClusterHint = "correct the id or the addresses in cluster.toml";
-/// Returns the hint for a client whose connection was denied for `reason`.
+/// Returns advice for the user after a connection was denied for `reason`: to renew an expired certificate,
+/// to omit --credentials if the members do not use TLS, and otherwise to create a client certificate.
 std::string access_denied_hint(Reason reason);
 
-/// Returns the problems found in `view`, starting with those that block commits. `processes` is keyed by
-/// member name. If `lsn` is not 0, also reports whether that record is committed and, if not, why.
+/// Returns the problems found in `view`, starting with those that block commits. `processes` describes the
+/// members on this machine and is keyed by member name. If `lsn` is not 0 and any member responded, also adds
+/// a finding that says whether that record is committed and, if not, why.
 std::vector<Finding> diagnose(const ClusterView& view,
                               const std::map<std::string, LocalProcessInfo>& processes, uint64_t lsn);
 /// Returns the findings in the format of `raftctl why -o json`.

@@ -25,10 +25,11 @@ enum class ExitCode : int {
 ExitCode to_exit_code(Errc code);
 /// Returns the stable name of `code` that is used in JSON output, such as "unavailable".
 const char* errc_name(Errc code);
-/// Returns the `code` of `error` in a JSON response of the HTTP API.
+/// Returns the value of the JSON field `code` for `error` in the HTTP API: the published name of the error's
+/// reason, such as "trimmed", or else errc_name().
 const char* http_error_code(const Error& error);
-/// Returns the `code` of `error` in the JSON output of raftctl, which publishes fewer reasons than the HTTP
-/// API.
+/// Returns the value of the JSON field `code` for `error` in the output of raftctl: "usage" or "no_leader"
+/// for those two reasons, and otherwise errc_name().
 const char* cli_error_code(const Error& error);
 /// Returns the reason whose published name is `name`, or Reason::none if there is none.
 Reason parse_reason(std::string_view name);

@@ -37,8 +37,9 @@ public:
     /// buffer that is valid until the next call. Fails with Errc::bad_input if a record exceeds the size
     /// limit; the preceding records are still appended.
     Result<void> feed(ByteView chunk, std::vector<ByteView>& records);
-    /// Signals the end of the input and appends the final record, even if its delimiter is missing. Fails
-    /// with Errc::bad_input if the input ends inside a length-prefixed record.
+    /// Signals the end of the input and appends the final record, if one is still buffered because its
+    /// delimiter is missing. With Framing::raw, appends a record even if the input was empty. Fails with
+    /// Errc::bad_input if the input ends inside a length-prefixed record.
     Result<void> finish(std::vector<ByteView>& records);
     /// Returns the number of buffered bytes of the incomplete record.
     uint64_t partial_bytes() const { return partial_.size(); }

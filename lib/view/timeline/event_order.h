@@ -38,9 +38,9 @@ struct OrderedEvents {
     /// For each node, a lower bound on how far its clock was behind.
     std::map<uint32_t, int64_t> clock_lag_ms;
 };
-/// Sorts `entries` by skew-corrected time and inserts silence events. Each member's entries must be in the
-/// order in which they were logged. Timestamps later than `now_ms` are clamped. Member names that are missing
-/// from `names` are appended to it.
+/// Sorts `entries` by skew-corrected time and inserts a kSilenceEvent wherever a member's log stops without
+/// an exit event. Each member's entries must be in the order in which they were logged. Timestamps later than
+/// `now_ms` are clamped before the correction. Member names that are missing from `names` are appended to it.
 OrderedEvents order_events(const std::vector<EventEntry>& entries, const ClusterView& view, int64_t now_ms,
                            std::vector<std::string>& names);
 

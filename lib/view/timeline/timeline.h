@@ -117,7 +117,8 @@ struct Timeline {
         std::string text;
     };
 
-    /// Each list is sorted by time. A list stays empty if the source has no such data, and the page omits it.
+    /// Each list is sorted by time, except possibly `faults`. A list stays empty if the source has no such
+    /// data, and the page omits it.
     std::deque<Event> events;
     std::deque<MemberState> member_states;
     std::deque<LogExtent> extents;
