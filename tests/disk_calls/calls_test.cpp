@@ -1,5 +1,5 @@
-// The simulator's disk compared with a real one: the same script makes the same calls, with the same offsets
-// and lengths, on a simulated disk and on the real file system (as the preloaded shim saw them).
+// Compares the simulated disk with the real one. The same script must make the same calls, with the same
+// offsets and lengths, in the simulator and on the real file system, where the preloaded shim traces them.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -21,8 +21,9 @@ struct Call {
     }
 };
 
-/// Zeros may be written in pieces of any size. What is left of a segment once the log waits for it is
-/// allocated, and on a busy machine that can be all of it.
+/// Appends `call` to `calls` and merges adjacent zero fills, because zeros may be written in chunks of any
+/// size. An allocation counts as a fill: once the log waits for a segment, the rest of the segment is only
+/// allocated, and on a busy machine that can be the entire segment.
 void append_call(std::vector<Call>& calls, Call call) {
     Call* last = calls.empty() ? nullptr : &calls.back();
     if (call.kind == "allocate") call.kind = "fill";
@@ -34,8 +35,8 @@ void append_call(std::vector<Call>& calls, Call call) {
         calls.push_back(std::move(call));
 }
 
-/// What was allocated reads as zeros until something is written to it. Zeros that are written there later
-/// change nothing, and the simulator has no such call. Anywhere else they would be a difference.
+/// Tracks the ranges that are allocated but unwritten. These already read as zeros, so a later zero fill
+/// changes nothing and has no counterpart in the simulator. A zero fill anywhere else is a real difference.
 class UnwrittenRanges {
 public:
     bool is_redundant_fill(const Call& call) {
@@ -116,23 +117,23 @@ std::map<std::string, std::vector<Call>> group_by_path(const std::vector<Call>& 
 void expect_same(const std::vector<Call>& simulated, const std::vector<Call>& real,
                  const std::string& label) {
     for (size_t i = 0; i < std::max(simulated.size(), real.size()); ++i) {
-        const std::string a = i < simulated.size() ? simulated[i].text() : "nothing more";
-        const std::string b = i < real.size() ? real[i].text() : "nothing more";
-        EXPECT_EQ(a, b) << label << ", call " << i << " of the simulator and of the system";
+        const std::string a = i < simulated.size() ? simulated[i].text() : "end of trace";
+        const std::string b = i < real.size() ? real[i].text() : "end of trace";
+        EXPECT_EQ(a, b) << label << ", call " << i << ": the simulated and real calls differ";
         if (a != b) return;
     }
 }
 
-// One call after another, in the same order throughout.
-TEST(DiskCalls, BlockingWorkIsTheSame) {
+// The blocking workload is single-threaded, so the global order of calls must match.
+TEST(DiskCalls, BlockingWorkloadMatchesSimulator) {
     const std::vector<Call> simulated = trace_simulator(true), real = trace_real_disk("--files");
     expect_same(simulated, real, "first start and two snapshots");
-    printf("first start, two snapshots: %zu calls, equal and in the same order\n", real.size());
+    printf("first start, two snapshots: %zu identical calls in the same order\n", real.size());
     EXPECT_GT(real.size(), 50u);
 }
 
-// Two threads work beside each other here: what happens to each file and in each directory is the same.
-TEST(DiskCalls, TheLogIsTheSameOfEachFile) {
+// Two threads run concurrently in this workload, so the order is compared per file and per directory.
+TEST(DiskCalls, FullWorkloadMatchesSimulatorPerFile) {
     const auto simulated = group_by_path(trace_simulator(false)),
                real = group_by_path(trace_real_disk("--work"));
     size_t calls = 0;
@@ -143,7 +144,7 @@ TEST(DiskCalls, TheLogIsTheSameOfEachFile) {
     }
     for (const auto& [path, path_calls] : real)
         EXPECT_TRUE(simulated.contains(path)) << path_calls.front().text();
-    printf("a member's life: %zu files and directories, %zu calls, equal\n", real.size(), calls);
+    printf("full workload: %zu files and directories, %zu identical calls\n", real.size(), calls);
     EXPECT_GT(calls, 100u);
 }
 

@@ -118,7 +118,8 @@ ChildResult ChildRunner::wait(int timeout_ms, bool expect_hang) {
     return result;
 }
 
-/// Calls of the thread that a signal interrupts, whose handler makes one too, as Asio's does.
+/// Makes calls while a frequent signal interrupts the thread. Like Asio's, the signal handler makes a call
+/// too.
 int run_signals() {
     static int null = ::open("/dev/null", O_RDWR);
     static volatile sig_atomic_t handled = 0;
@@ -136,7 +137,8 @@ int run_signals() {
     return 0;
 }
 
-/// Writes one block as the log does. Returns an errno value or 0; kExitUnsupported without direct writes.
+/// Writes one block as the log does. Returns 0, an errno value, or kExitUnsupported if O_DIRECT is
+/// unsupported.
 int run_small_write() {
     using namespace io::asio;
     const std::string path = std::string(kWorkDir) + "/log";
@@ -154,8 +156,8 @@ int run_small_write() {
     return completions.at(0)->error;
 }
 
-/// Removes a file beside a log that is written, and waits until it has shrunk. kExitUnsupported without
-/// leases.
+/// Removes a file while the log is marked as busy and waits until the file has been truncated. Returns
+/// kExitUnsupported if the file system does not support leases.
 int run_removal() {
     using namespace io::asio;
     const std::string path = std::string(kWorkDir) + "/old";

@@ -1,5 +1,5 @@
-// Runs this program again, as `test_disk_calls MODE`, over the real file system in a folder of its own, with
-// the shim preloaded.
+// Runs this program as a child process (`test_disk_calls MODE`) in a temporary directory on the real file
+// system, with the shim preloaded.
 #pragma once
 
 #include <string>
@@ -8,25 +8,26 @@
 namespace raftd::disk_calls {
 
 struct ChildResult {
-    int exit_code = -1;  // its code; -1: by a signal
-    int signal = 0;      // 9 also when it took too long
+    int exit_code = -1;  // -1 if a signal terminated the child
+    int signal = 0;      // 9 (SIGKILL) after a timeout
     bool timed_out = false;
-    std::vector<std::string> output, calls;  // lines of its output, and of the shim's trace
-    bool has_hit_fault() const;              // the fault was reached
+    std::vector<std::string> output, calls;  // lines of the child's output and of the shim's trace
+    bool has_hit_fault() const;              // true if the fault was injected
 };
 
-/// A folder for one member's life, removed in the end.
+/// Runs child processes, one at a time, in a temporary directory that the destructor removes.
 class ChildRunner {
 public:
-    /// `read_from_memory`: of the system's memory file system where there is one, since syncs take no time
-    /// there.
+    /// If `in_memory` is true, uses /dev/shm when it is available, because syncs take no time there.
     explicit ChildRunner(bool in_memory = false);
     ~ChildRunner();
     ChildRunner(const ChildRunner&) = delete;
     ChildRunner& operator=(const ChildRunner&) = delete;
-    /// Starts a run. `fault`: as the shim takes it; empty: none. `input`: lines that --check gets.
+    /// Starts a child. `fault` is the value of RAFTD_SHIM_FAULT, or empty for no fault. `input` holds the
+    /// lines that are passed to --check.
     void start(const std::string& mode, const std::string& fault, const std::vector<std::string>& input = {});
-    /// Waits for its end, and ends it when that takes too long, or `hangs` and the fault was met.
+    /// Waits for the child to exit. Kills the child after `timeout_ms` or, if `expect_hang` is true, shortly
+    /// after the fault is injected.
     ChildResult wait(int timeout_ms, bool expect_hang = false);
     ChildResult run(const std::string& mode, const std::string& fault, int timeout_ms,
                     const std::vector<std::string>& input = {}) {
@@ -42,10 +43,10 @@ private:
     int runs_ = 0, child_ = -1;
 };
 
-/// The exit code of a mode that needs something which this file system lacks.
+/// The exit code of a mode that requires a feature that this file system lacks.
 inline constexpr int kExitUnsupported = 200;
 
-/// What main() does when asked for a mode; its exit code.
+/// Runs `mode` in the child process and returns the exit code.
 int run_mode(const std::string& mode);
 
 }  // namespace raftd::disk_calls

@@ -1,4 +1,4 @@
-// How many of the faults are tried, and what came of them.
+// Settings and results of the fault injection sweep.
 #pragma once
 
 #include <cstdint>
@@ -8,10 +8,10 @@
 namespace raftd::disk_calls {
 
 struct FaultSweep {
-    uint64_t step = 5;  // every so many-th N; 1: all
-    uint64_t seed = 0;  // which N is the first
+    uint64_t step = 5;  // inject at every step-th call; 1 means every call
+    uint64_t seed = 0;  // selects the first call to inject at
     uint64_t runs = 0, intact = 0;
-    std::map<std::string, std::map<std::string, uint64_t>> outcomes;  // by fault
+    std::map<std::string, std::map<std::string, uint64_t>> outcomes;  // counts by fault and outcome
 };
 FaultSweep& fault_sweep();
 

@@ -1,6 +1,7 @@
-// The Nth call of each kind fails, hangs or is the last one, for N = 1, 2, ... until a run meets none, once
-// and lasting, on the real file system. Whatever happens: the process ends with its documented exit code or
-// goes on right, and the next start finds all that was acknowledged.
+// Fault injection on the real file system. The Nth call of each kind fails, hangs or kills the process, once
+// or persistently, for N = 1, 2, ... until a run makes fewer than N calls. The process must either continue
+// correctly or exit with its documented exit code, and a restart must recover everything that was
+// acknowledged.
 #include <gtest/gtest.h>
 
 #include <map>
@@ -19,16 +20,16 @@ FaultSweep& fault_sweep() {
 
 namespace {
 
-constexpr int kTimeoutMs = 20'000;  // no test waits for it but a failing one
+constexpr int kTimeoutMs = 20'000;  // only a failing test waits this long
 constexpr size_t kParallelRuns = 4;
 
-/// In words, or what must not be.
+/// Returns the name of the run's outcome. Outcomes that are never allowed are in uppercase.
 std::string outcome_of(const ChildResult& result) {
     if (result.timed_out) return "hangs";
     if (result.signal == 9) return "killed";
     if (result.signal != 0) return "SIGNAL " + std::to_string(result.signal);
     switch (result.exit_code) {
-        case 0: return "goes on";
+        case 0: return "continues";
         case 20: return "exit 20";
         case static_cast<int>(ScriptExit::stalled): return "waits";
         case static_cast<int>(ScriptExit::refused): return "refused";
@@ -43,14 +44,14 @@ struct Fault {
     }
 };
 
-/// What may come of it (docs/durability.md).
+/// Returns true if docs/durability.md allows `outcome` as a result of `fault`.
 bool is_documented(const Fault& fault, const std::string& outcome) {
-    if (outcome == "goes on") return fault.effect != "KILL";
+    if (outcome == "continues") return fault.effect != "KILL";
     if (outcome == "killed") return fault.effect == "KILL";
     if (outcome == "hangs") return fault.effect == "HANG" && fault.duration == "lasting";
     const bool fails = fault.effect == "EIO" || fault.effect == "ENOSPC" || fault.effect == "EINTR";
     if (outcome == "exit 20") return fails && (fault.kind == "sync" || fault.kind == "rename");
-    // A write that finds no room waits for it; what a first start or a start can't read or write it says.
+    // A write waits for free space, and initialization and startup report read and write errors.
     return (outcome == "waits" || outcome == "refused") && (fails || fault.effect == "HANG");
 }
 
@@ -58,7 +59,7 @@ std::string last_output_line(const ChildResult& result) {
     return result.output.empty() ? "" : result.output.back();
 }
 
-/// One run with a fault, and the start behind it.
+/// One run with an injected fault, followed by a restart.
 struct Trial {
     uint64_t n = 0;
     ChildRunner runner{true};
@@ -76,7 +77,8 @@ void check_trial(const Fault& fault, Trial& trial, const ChildResult& after) {
     fault_sweep().intact += is_intact;
 }
 
-/// Some runs beside each other, since most of their time is waiting. Returns how many met their fault.
+/// Runs the trials concurrently, because they spend most of their time waiting. Returns the number of trials
+/// in which the fault was injected.
 size_t run_trials(const Fault& fault, const std::vector<uint64_t>& call_numbers) {
     const bool never_ends = fault.effect == "HANG" && fault.duration == "lasting";
     std::vector<std::unique_ptr<Trial>> trials;
@@ -106,49 +108,49 @@ std::vector<Fault> all_faults() {
     return all;
 }
 
-// A member's SIGTERM may come in the middle of a call that the shim is noting.
+// A member can receive SIGTERM while the shim is tracing a call.
 TEST(DiskShim, SignalsMayInterruptAnyCall) {
     const ChildResult result = ChildRunner().run("--signals", "", 20'000);
     EXPECT_EQ(result.exit_code, 0);
     EXPECT_FALSE(result.timed_out);
 }
 
-/// The kinds of its calls, in order.
+/// Returns the kinds of the traced calls in order, each followed by a space.
 std::string call_kinds(const ChildResult& result) {
     std::string kinds;
     for (const std::string& call : result.calls) kinds += call.substr(0, call.find('|')) + " ";
     return kinds;
 }
 
-// It is repeated through the cache, so that the sync reports a failing disk and ends the process.
-TEST(DiskShortcuts, ADirectWriteThatFailsIsLeftToTheSync) {
+// The write is retried through the page cache, so that the sync reports a failing disk and stops the process.
+TEST(DiskOptimizations, FailedDirectWriteIsRetriedThroughPageCache) {
     const ChildResult result = ChildRunner().run("--small-write", "write:1:EIO:once", kTimeoutMs);
     if (result.exit_code == kExitUnsupported)
-        GTEST_SKIP() << "NOT TESTED: direct writes (not on this file system)";
+        GTEST_SKIP() << "NOT TESTED: direct writes (not supported by this file system)";
     EXPECT_EQ(result.exit_code, 0);
     EXPECT_EQ(call_kinds(result), "create write fault write sync ");
     EXPECT_EQ(ChildRunner().run("--small-write", "write:1:ENOSPC:once", kTimeoutMs).exit_code, ENOSPC);
 }
 
-// A power cut would bring the name back, with a part of the file.
-TEST(DiskShortcuts, ARemovedFileShrinksOnlyWhenItsNameIsGoneForGood) {
+// Otherwise a power loss could restore the name of a partially truncated file.
+TEST(DiskOptimizations, RemovedFileIsTruncatedOnlyAfterDirectorySync) {
     const ChildResult result = ChildRunner().run("--removal", "", kTimeoutMs);
     if (result.exit_code == kExitUnsupported)
-        GTEST_SKIP() << "NOT TESTED: files that shrink (no leases on this file system)";
+        GTEST_SKIP() << "NOT TESTED: incremental truncation (this file system does not support leases)";
     EXPECT_EQ(result.exit_code, 0);
     EXPECT_EQ(call_kinds(result), "create resize remove sync_dir resize ");
 }
 
 // Without any one of these syncs, a power loss could leave the old header under the new name, or a cleared
 // header under the old name. Recovery would report either as corruption.
-TEST(DiskShortcuts, EachStepOfRecyclingASegmentIsSyncedBeforeTheNext) {
+TEST(DiskOptimizations, EachStepOfRecyclingASegmentIsSyncedBeforeTheNext) {
     const ChildResult result = ChildRunner().run("--recycle", "", kTimeoutMs);
     EXPECT_EQ(result.exit_code, 0);
     EXPECT_EQ(call_kinds(result), "create resize rename sync_dir fill sync rename sync_dir ");
 }
 
-// A check that finds nothing proves nothing: it must see a write that is gone, and one that was never made.
-TEST(FaultCheck, SeesWhatIsLost) {
+// Tests the checker itself: it must detect acknowledged writes and snapshots that are missing from the disk.
+TEST(FaultCheck, DetectsLostData) {
     ChildRunner runner(true);
     const ChildResult result = runner.run("--work", "", kTimeoutMs);
     ASSERT_EQ(result.exit_code, 0);

@@ -1,8 +1,13 @@
-// test_disk_calls: the real disk against the simulated one, and with faults at its Nth call.
-//   test_disk_calls [--step N] [--seed S] [options of gtest]
-// --step: every Nth place of a fault (default 5; 1: all), from the one that the seed says. Prints fault by
-// outcome. It starts itself with --work, --files or --check FILE, for a member's life over the files of ./d,
-// and with --signals, --small-write, --removal or --recycle, for a few calls.
+// test_disk_calls compares the real disk with the simulated one and injects faults at the Nth system call.
+//
+//   test_disk_calls [--step N] [--seed S] [GoogleTest options]
+//
+// --step injects a fault at every Nth call (default 5; 1 means every call), and --seed selects the first of
+// these calls. At the end, the program prints a table of outcomes for each fault.
+//
+// The program runs itself as a child with --work, --files or --check FILE to run or verify a member's
+// workload in ./d, and with --signals, --small-write, --removal or --recycle to run a short sequence of
+// calls.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -18,17 +23,17 @@ namespace {
 void print_outcomes() {
     using raftd::disk_calls::fault_sweep;
     if (fault_sweep().runs == 0) return;
-    std::printf("%-22s %8s %8s %8s %8s %8s %8s\n", "fault", "goes on", "waits", "refused", "exit 20",
+    std::printf("%-22s %9s %9s %9s %9s %9s %9s\n", "fault", "continues", "waits", "refused", "exit 20",
                 "killed", "hangs");
     for (const auto& [fault, outcomes] : fault_sweep().outcomes) {
         std::printf("%-22s", fault.c_str());
-        for (const char* outcome : {"goes on", "waits", "refused", "exit 20", "killed", "hangs"}) {
+        for (const char* outcome : {"continues", "waits", "refused", "exit 20", "killed", "hangs"}) {
             const auto found = outcomes.find(outcome);
-            std::printf(" %8lu", found == outcomes.end() ? 0 : found->second);
+            std::printf(" %9lu", found == outcomes.end() ? 0 : found->second);
         }
         std::printf("\n");
     }
-    std::printf("%lu faults; after %lu the next start had all that was acknowledged\n", fault_sweep().runs,
+    std::printf("%lu faults injected; %lu restarts recovered all acknowledged data\n", fault_sweep().runs,
                 fault_sweep().intact);
 }
 
@@ -48,7 +53,7 @@ int main(int argc, char** argv) {
         else if (std::strcmp(argv[at], "--seed") == 0)
             fault_sweep().seed = number;
         else
-            return std::fprintf(stderr, "test_disk_calls: %s isn't known\n", argv[at]), 2;
+            return std::fprintf(stderr, "test_disk_calls: unknown option %s\n", argv[at]), 2;
     }
     const int failed = RUN_ALL_TESTS();
     print_outcomes();

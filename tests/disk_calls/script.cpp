@@ -15,7 +15,7 @@ namespace {
 
 const std::string kDir = std::string(kWorkDir) + "/data";
 const std::string kSnapshotDir = kDir + "/snapshot";
-constexpr Duration kStallTimeout = milliseconds(700);  // that a disk which fails for a moment needs
+constexpr Duration kStallTimeout = milliseconds(700);  // enough to outlast a transient disk fault
 constexpr size_t kFirstSnapshotIndex = 6, kSecondSnapshotIndex = 12;  // entries
 
 snapshot::Genesis one_member_genesis() {
@@ -33,10 +33,10 @@ std::string text_of(const LogPoint& point) {
 
 }  // namespace
 
-/// All entries that are ever written, by the same draws in every run.
+/// All entries that the workload writes. A fixed seed makes them identical in every run.
 struct Script::Plan {
-    ArchiveLog log, replacement;  // other: in place of log's end
-    uint64_t kept_entries = 0;    // entries of log that stay
+    ArchiveLog log, replacement;  // `replacement` overwrites the end of `log`
+    uint64_t kept_entries = 0;    // number of entries of `log` that are not overwritten
     explicit Plan(const LogPoint& begin) : log(begin) {
         Random random(3);
         log.add_random(random, 26, 700);
@@ -69,7 +69,7 @@ wal::Options Script::options() const {
     options.base = base_;
     options.first_segment_bytes = options.segment_bytes = 32 << 10;
     options.disk_free_reserve = 0;
-    options.closing_marker_delay = seconds(3600);  // when it is asked for, whatever the machine is busy with
+    options.closing_marker_delay = seconds(3600);  // written only on request, regardless of timing
     options.salt_seed = 5;
     return options;
 }
@@ -109,7 +109,7 @@ Result<wal::RecoveryResult> Script::open() {
     return wal::open(world_, options());
 }
 
-/// Says what is asked for before it is, and waits until it is durable.
+/// Reports a write, submits it and waits until it is durable. Returns false if the write stalls.
 bool Script::write(const std::string& name, const LogPoint& before, const std::vector<LogPoint>& points,
                    ByteView entries, HardState hard) {
     submitted_ = WriteId{raw(submitted_) + 1};
@@ -152,7 +152,8 @@ bool Script::write_all(const Plan& plan) {
 
 Result<void> Script::try_take_snapshot(const Plan& plan, size_t from, size_t upto) {
     TRY(current, snapshot::read_current(world_.files, kSnapshotDir));
-    if (current.snapshot && raw(current.base().index) >= upto) return {};  // an error came behind the rename
+    if (current.snapshot && raw(current.base().index) >= upto)
+        return {};  // an earlier try failed after the rename
     snapshot::SnapshotManifest manifest = current.snapshot.value_or(snapshot::SnapshotManifest{});
     manifest.cluster_id = genesis_.cluster_id;
     manifest.cluster_name = genesis_.cluster_name;
@@ -177,7 +178,7 @@ Result<void> Script::try_take_snapshot(const Plan& plan, size_t from, size_t upt
     return {};
 }
 
-/// As a member does: again, when it is refused.
+/// Takes a snapshot. Like a member, retries if the attempt fails.
 void Script::take_snapshot(const Plan& plan, size_t from, size_t upto) {
     for (int tries = 0; tries < 3; ++tries) {
         const Result<void> done = try_take_snapshot(plan, from, upto);
@@ -207,7 +208,7 @@ ScriptExit Script::run_workload() {
     if (raw(base_.index) != 0) wal_->drop_below(base_);
     wal_->begin_close();
     if (!run_until([this] { return wal_->is_closed(); })) return ScriptExit::stalled;
-    while (step_()) {  // the next segment is made, old ones are removed
+    while (step_()) {  // finish preallocating the next segment and removing old ones
     }
     wal_.reset();
     print_line_("done");
@@ -238,7 +239,8 @@ std::vector<LogPoint> Script::read_all(const LogPoint& base, const LogPoint& las
 
 namespace {
 
-/// What a run reported: each write with the log that it would make, and how far it was acknowledged.
+/// The parsed output of a run: each submitted write with the log that it produces, and the last durable
+/// write.
 struct RunReport {
     struct SubmittedWrite {
         uint64_t id = 0, term = 0, vote = 0, keep = 0;
@@ -282,17 +284,17 @@ ScriptExit Script::verify(const std::vector<std::string>& lines) {
     };
     auto opened = open();
     if (!opened && !report.is_created)
-        return ScriptExit::refused;  // nothing was promised: it would be made again
+        return ScriptExit::refused;  // initialization did not finish, so nothing was acknowledged
     if (!opened) return lost(opened.error().message);
     wal_ = std::move(opened->wal);
-    if (raw(base_.index) < report.snapshot) return lost("the snapshot in force");
+    if (raw(base_.index) < report.snapshot) return lost("the current snapshot");
     if (auto current = snapshot::read_current(world_.files, kSnapshotDir); current && current->snapshot)
         for (const snapshot::ArchiveInfo& archive : current->snapshot->archives)
             if (!snapshot::verify_archive(world_.files, kSnapshotDir, archive.name()))
                 return lost("archive " + archive.name());
     const LogPoint begin = wal_->base();
     std::vector<LogPoint> log = read_all(begin, opened->last);
-    if (begin.index + log.size() != opened->last.index) return lost("what can be read");
+    if (begin.index + log.size() != opened->last.index) return lost("some entries are unreadable");
     const RunReport::SubmittedWrite* acked = nullptr;
     for (const RunReport::SubmittedWrite& submitted : report.writes)
         if (submitted.id <= report.durable) acked = &submitted;
@@ -308,7 +310,7 @@ ScriptExit Script::verify(const std::vector<std::string>& lines) {
         log_matches |= fits;
     }
     if (!hard_state_matches) return lost("term and vote");
-    if (!log_matches) return lost("the log is none that was asked for");
+    if (!log_matches) return lost("the log does not match any submitted write");
     if (raw(opened->last.index) < kept) return lost("entries up to " + std::to_string(kept));
     wal_.reset();
     return ScriptExit::done;

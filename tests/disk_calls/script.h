@@ -1,6 +1,7 @@
-// A member's life on its files, the same code over the simulator and over the real system: a first start, log
-// writes over several segments, votes, a cut, snapshots, removal of old segments, a clean end. It prints each
-// acknowledgement at once, so that even a killed run has reported it; a later run checks what was reported.
+// A member's disk workload, which runs unchanged in the simulator and on the real file system:
+// initialization, log writes across several segments, votes, a log truncation, snapshots, removal of old
+// segments and a clean shutdown. The script prints each acknowledgment immediately, so that the output is
+// complete even if the process is killed. A later run verifies the disk against that output.
 #pragma once
 
 #include <functional>
@@ -13,20 +14,22 @@
 
 namespace raftd::disk_calls {
 
-inline constexpr const char* kWorkDir = "d";  // where all files are, in the present directory
+inline constexpr const char* kWorkDir = "d";  // holds all files; relative to the working directory
 
-/// How a run ended by itself; others are those of raftd.
+/// The script's own exit codes. Any other exit code comes from raftd's code.
 enum class ScriptExit : int { done = 0, stalled = 40, refused = 41, data_lost = 42 };
 
 class Script {
 public:
-    /// `step`: lets the world go on; false when nothing more comes. `say`: one line without its end.
+    /// `step` runs one turn of the world and returns false if no event occurred. `print_line` receives each
+    /// output line without a newline.
     Script(io::World& world, std::function<bool()> step, std::function<void(const std::string&)> print_line);
 
     ScriptExit run_workload();
-    /// Of a first start and two snapshots alone: blocking calls only, one after another.
+    /// Runs only initialization and two snapshots, which make blocking calls on a single thread.
     ScriptExit run_blocking_workload();
-    /// `said`: the lines of a run that ended somewhere. Starts, and compares.
+    /// Recovers the data directory and verifies it against `lines`, the output of a run that may have been
+    /// interrupted.
     ScriptExit verify(const std::vector<std::string>& lines);
     void handle(io::Event& event);
 

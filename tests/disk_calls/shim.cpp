@@ -1,18 +1,20 @@
-// A library to preload: notes each call on files below one folder, and makes the Nth one of a kind fail. It
-// also sets the clock of a process. Needs no right to trace processes.
-//   RAFTD_SHIM_DIR    the folder, as the program names it; nothing: the shim does nothing
-//   RAFTD_SHIM_TRACE  a file that gets one line a call: kind|path|offset|bytes
-//   RAFTD_SHIM_FAULT  KIND:N:WHAT:once|lasting. KIND: create write sync rename remove read. WHAT: EIO ENOSPC
-//                     EINTR SHORT HANG KILL, or SKIP, which makes a sync succeed without syncing. The trace
-//                     then has a line `fault|...` for each.
-//   RAFTD_SHIM_FROM   a shell pattern; N counts from the first call whose trace line matches it
-//   RAFTD_SHIM_DIRECT  if set, the trace has a line `direct|...` for each O_DIRECT write of nonzero data
-//   RAFTD_SHIM_HANG_MS  how long a call hangs (default 300); one that hangs lastingly never returns
-//   RAFTD_SHIM_CLOCK  a file of 8 bytes: by how many nanoseconds the calendar's clock is ahead, at any time
-//   RAFTD_SHIM_HOSTS  a directory that acts as the name server for *.test. The file NAME holds an IP address,
-//                     or `hang` to block lookups until it changes. Without a file, lookups fail. Each lookup
-//                     appends a line `PID NAME` to the file `lookups`.
-// The calls themselves are made as system calls, so nothing here is called twice.
+// An LD_PRELOAD library that traces each call on the files under one directory and injects a fault at the Nth
+// call of a kind. It can also shift the process's clock. It does not require ptrace permission.
+//
+//   RAFTD_SHIM_DIR      the directory, spelled as the program spells it; if unset, no files are watched
+//   RAFTD_SHIM_TRACE    a file that receives one line per call: kind|path|offset|bytes
+//   RAFTD_SHIM_FAULT    KIND:N:EFFECT:once|lasting. KIND is create, write, sync, rename, remove or read.
+//                       EFFECT is EIO, ENOSPC, EINTR, SHORT, HANG, KILL, or SKIP, which makes a sync succeed
+//                       without syncing. The trace has a line `fault|...` for each injected fault.
+//   RAFTD_SHIM_FROM     a shell pattern; N counts from the first call whose trace line matches it
+//   RAFTD_SHIM_DIRECT   if set, the trace has a line `direct|...` for each O_DIRECT write of nonzero data
+//   RAFTD_SHIM_HANG_MS  how long a call hangs (default 300); a `lasting` hang never returns
+//   RAFTD_SHIM_CLOCK    an 8-byte file with the wall clock's offset in nanoseconds; may change at any time
+//   RAFTD_SHIM_HOSTS    a directory that acts as the name server for *.test. The file NAME holds an IP
+//                       address, or `hang` to block lookups until it changes. Without a file, lookups fail.
+//                       Each lookup appends a line `PID NAME` to the file `lookups`.
+//
+// The shim makes raw system calls, so it never intercepts its own calls.
 #include <dirent.h>
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -40,12 +42,12 @@ namespace {
 
 constexpr int kFilesMax = 4096;
 constexpr size_t kPathMax = 256;
-constexpr int kEintrMax = 50;  // a system that never stops to interrupt is none
+constexpr int kEintrMax = 50;  // bounds a lasting EINTR, so that retry loops terminate
 
 enum Kind { create, write_, sync_, rename_, remove_, read_, kind_count };
 constexpr const char* kKindNames[kind_count] = {"create", "write", "sync", "rename", "remove", "read"};
 
-// Plain and zero, since calls come before any constructor has run.
+// Must be constant-initialized, because calls arrive before any constructor has run.
 struct State {
     pthread_mutex_t mutex;
     bool is_initialized;
@@ -53,7 +55,7 @@ struct State {
     int trace;
     char paths[kFilesMax][kPathMax];
     bool directory[kFilesMax];
-    // the fault
+    // The fault to inject.
     int kind, number, error, hang_ms;
     bool is_short = false, hangs = false, kills = false, skips = false, is_persistent = false;
     int counts[kind_count] = {}, interrupted = 0;
@@ -66,7 +68,8 @@ constinit State state{PTHREAD_MUTEX_INITIALIZER, false, {}, -1, {}, {}, -1, 0, 0
 /// would block every other thread.
 bool is_watching() { return std::getenv("RAFTD_SHIM_DIR") != nullptr; }
 
-/// Signals wait meanwhile: a handler that makes a call would wait for the thread that it interrupts.
+/// Holds the mutex with all signals blocked. Otherwise a signal handler that makes a call would deadlock with
+/// the thread that it interrupted.
 struct Lock {
     Lock() {
         if (!is_held) return;
@@ -115,7 +118,7 @@ void init_locked() {
     if (const char* fault = std::getenv("RAFTD_SHIM_FAULT")) parse_fault(fault);
 }
 
-/// How far the calendar's clock is ahead; the file is read where it is mapped.
+/// Returns the wall clock's offset. The file is memory-mapped, so changes take effect immediately.
 int64_t clock_offset_ns() {
     static const int64_t* const offset = [] {
         const char* path = std::getenv("RAFTD_SHIM_CLOCK");
@@ -148,8 +151,8 @@ void trace_call(const char* kind, const char* path, uint64_t offset, uint64_t by
         state.awaited_line = nullptr;
 }
 
-/// What becomes of the next call of this kind; < 0: it fails, with errno set. Else how many of `bytes` it
-/// has.
+/// Counts a call of this kind and injects the fault if it is due. Returns -1 and sets errno if the call must
+/// fail. Otherwise returns how many of `bytes` the call may transfer.
 int64_t apply_fault(Kind kind, const char* path, uint64_t bytes) {
     if (state.awaited_line != nullptr) return static_cast<int64_t>(bytes);
     const int count = ++state.counts[kind];
@@ -162,7 +165,7 @@ int64_t apply_fault(Kind kind, const char* path, uint64_t bytes) {
     if (state.hangs) {
         const int ms = state.is_persistent ? 3'600'000 : state.hang_ms;
         const timespec wait{ms / 1000, ms % 1000 * 1'000'000L};
-        pthread_mutex_unlock(&state.mutex);  // the others go on
+        pthread_mutex_unlock(&state.mutex);  // let other threads continue
         syscall(SYS_nanosleep, &wait, nullptr);
         pthread_mutex_lock(&state.mutex);
     }
@@ -302,7 +305,7 @@ int clock_gettime(clockid_t clock, timespec* now) noexcept {
     now->tv_nsec = ns % 1'000'000'000;
     return 0;
 }
-/// By this one OpenSSL judges certificates.
+/// OpenSSL uses this function to check the validity period of certificates.
 time_t time(time_t* result) noexcept {
     timespec now{};
     clock_gettime(CLOCK_REALTIME, &now);
@@ -398,7 +401,7 @@ int unlink(const char* path) noexcept {
     return static_cast<int>(syscall(SYS_unlink, path));
 }
 int mkdir(const char* path, mode_t mode) noexcept {
-    // A sanitizer makes the folder for its reports before it can serve a lock, and before `environ` is set.
+    // A sanitizer creates its report directory before it can handle a mutex and before `environ` is set.
     if (environ == nullptr) return static_cast<int>(syscall(SYS_mkdir, path, mode));
     Lock lock;
     init_locked();

@@ -1,4 +1,4 @@
-// Appends over a cluster in memory: order, redirects, and the three outcomes of H10.
+// Tests appends against an in-memory cluster: ordering, redirects and the three outcomes of H10.
 #include <gtest/gtest.h>
 
 #include "client/session.h"
@@ -14,7 +14,7 @@ using raftd::fakes::FakeMember;
 ClientOptions options_for(const FakeCluster& cluster) {
     ClientOptions options;
     options.endpoints = cluster.addresses();
-    options.exactly_once = false;  // those with a producer: producer_test.cpp
+    options.exactly_once = false;  // producer_test.cpp covers exactly-once appends
     return options;
 }
 
@@ -64,11 +64,11 @@ TEST_F(ClientAppend, FindsTheLeaderAndCommitsInOrder) {
         EXPECT_EQ(raw(completed[i].first_lsn), i + 1);
     }
     EXPECT_EQ(cluster.log().records(), numbered_records(1, 50));
-    // A handshake names the leader, so that nobody else is ever asked.
+    // The handshake identifies the leader, so no other member receives an append.
     EXPECT_EQ(cluster.member(1).appends + cluster.member(2).appends, 0u);
 }
 
-TEST_F(ClientAppend, FollowsTheMembersThoughAllThatItKnewAreGone) {
+TEST_F(ClientAppend, FollowsMembershipChangesAfterAllInitialMembersAreGone) {
     for (uint64_t id : {1, 2, 3}) cluster.member(id).members = {1, 2};
     cluster.set_leader(1);
     ClientOptions options = options_for(cluster);
@@ -76,7 +76,7 @@ TEST_F(ClientAppend, FollowsTheMembersThoughAllThatItKnewAreGone) {
     start(options);
     submit_many(1, 5);
     ASSERT_TRUE(wait_for(5));
-    // Member 3 joins; the connected member says so, and a list that is older changes nothing.
+    // The connected member announces that member 3 has joined. An older member list must be ignored.
     cluster.member(1).members = {2, 3};
     cluster.member(1).config_index = 9;
     cluster.announce_members(1);
@@ -88,7 +88,7 @@ TEST_F(ClientAppend, FollowsTheMembersThoughAllThatItKnewAreGone) {
     cluster.set_leader(3);
     cluster.disconnect(1);
     cluster.disconnect(2);
-    cluster.run_for(milliseconds(1));  // what is sent on a connection that has ended is in doubt
+    cluster.run_for(milliseconds(1));  // avoid sending on the closed connection (outcome unknown)
     submit_many(6, 10);
     ASSERT_TRUE(wait_for(10));
     for (const AppendResult& result : completed)
@@ -97,7 +97,7 @@ TEST_F(ClientAppend, FollowsTheMembersThoughAllThatItKnewAreGone) {
     EXPECT_EQ(cluster.log().records(), numbered_records(1, 10));
 }
 
-TEST_F(ClientAppend, ABatchIsOneEntryAndGetsConsecutiveNumbers) {
+TEST_F(ClientAppend, BatchIsOneEntryWithConsecutiveLsns) {
     start();
     std::vector<ByteView> records{as_bytes("a"), as_bytes(""), as_bytes("c")};
     session->submit(Batch::encode(records));
@@ -109,7 +109,7 @@ TEST_F(ClientAppend, ABatchIsOneEntryAndGetsConsecutiveNumbers) {
     EXPECT_EQ(cluster.log().entries.size(), 2u);
 }
 
-TEST_F(ClientAppend, FollowsARedirectAtOnce) {
+TEST_F(ClientAppend, FollowsRedirectWithoutBackoff) {
     start();
     submit("r1");
     ASSERT_TRUE(wait_for(1));
@@ -119,11 +119,12 @@ TEST_F(ClientAppend, FollowsARedirectAtOnce) {
     ASSERT_TRUE(wait_for(20));
     EXPECT_EQ(count(Outcome::committed), 20u);
     EXPECT_EQ(cluster.log().records(), numbered_records(1, 20));
-    EXPECT_LT(cluster.now() - before, milliseconds(5));  // no back-off: dial, handshake, append
+    EXPECT_LT(cluster.now() - before, milliseconds(5));  // dial, handshake and append, without backoff
 }
 
-// Without the end of the run, r3 would land before r2: it was on its way when the member had room again.
-TEST_F(ClientAppend, NothingOvertakesABatchThatWasPutOff) {
+// A deferral must end the pipelined run. Otherwise a later batch that is already in flight would be committed
+// first once the member has capacity again.
+TEST_F(ClientAppend, DeferredBatchIsNotOvertaken) {
     for (AppendCode code :
          {AppendCode::busy, AppendCode::retry, AppendCode::disk_full, AppendCode::not_leader}) {
         cluster.log() = {};
@@ -140,19 +141,19 @@ TEST_F(ClientAppend, NothingOvertakesABatchThatWasPutOff) {
     }
 }
 
-TEST_F(ClientAppend, FindsALeaderThatNobodyNames) {
+TEST_F(ClientAppend, FindsLeaderWithoutRedirect) {
     cluster.set_leader(0);
     cluster.member(3).leader = 3;
     start();
     submit_many(1, 10);
     ASSERT_TRUE(wait_for(10));
     EXPECT_EQ(cluster.log().records(), numbered_records(1, 10));
-    // While nobody is known to lead, one batch at a time goes round.
+    // While the leader is unknown, the client probes the members with one batch at a time.
     EXPECT_LT(cluster.member(1).appends, 10u);
 }
 
-// H10: what a leader had when the connection broke may have landed, so it is never sent a second time.
-TEST_F(ClientAppend, WhatALeaderMayHaveIsUnknownAndNeverSentAgain) {
+// H10: a batch that the leader had when the connection broke may be committed, so it is never resent.
+TEST_F(ClientAppend, InFlightBatchesAreUnknownAndNotResentAfterDisconnect) {
     start();
     submit("r1");
     ASSERT_TRUE(wait_for(1));
@@ -172,17 +173,17 @@ TEST_F(ClientAppend, WhatALeaderMayHaveIsUnknownAndNeverSentAgain) {
                   sent_to_old_leader)
             << i;
     }
-    EXPECT_EQ(cluster.log().records(), numbered_records(1, 14));  // here they did land, once
+    EXPECT_EQ(cluster.log().records(), numbered_records(1, 14));  // each was in fact committed once
 }
 
-// Behind a refusal nothing can have happened, so that nothing there is reported as unknown.
-TEST_F(ClientAppend, ARefusalMakesWhatStandsBehindItCertain) {
+// The batches after a refusal cannot have been accepted, so none of them is reported as unknown.
+TEST_F(ClientAppend, BatchesAfterRefusalAreSafelyResent) {
     start();
     submit("r1");
     ASSERT_TRUE(wait_for(1));
     cluster.member(1).scripted_codes = {AppendCode::busy};
     submit_many(2, 6);
-    cluster.member(1).responses_left = 1;  // the others are lost with the connection
+    cluster.member(1).responses_left = 1;  // the other responses are lost with the connection
     ASSERT_TRUE(cluster.run_until([&] { return session->appender().in_flight() == 4; }));
     cluster.set_leader(2);
     cluster.disconnect(1);
@@ -202,7 +203,7 @@ TEST_F(ClientAppend, LostLeadershipIsUnknownAndAReplacedEntryIsRefused) {
     EXPECT_EQ(completed[3].outcome, Outcome::committed);
 }
 
-TEST_F(ClientAppend, ATimeOutAfterSendingIsUnknownBeforeSendingRefused) {
+TEST_F(ClientAppend, TimeoutAfterSendingIsUnknown) {
     ClientOptions options = options_for(cluster);
     options.window_batches = 100;
     start(options);
@@ -217,7 +218,7 @@ TEST_F(ClientAppend, ATimeOutAfterSendingIsUnknownBeforeSendingRefused) {
     EXPECT_LT(cluster.now() - before, options.timeout + seconds(1));
 }
 
-TEST_F(ClientAppend, WithoutALeaderItIsRefusedInTime) {
+TEST_F(ClientAppend, RefusedAtTimeoutWithoutLeader) {
     cluster.set_leader(0);
     start();
     Instant before = cluster.now();
@@ -229,11 +230,11 @@ TEST_F(ClientAppend, WithoutALeaderItIsRefusedInTime) {
         << completed[0].error->message;
     EXPECT_TRUE(cluster.log().entries.empty());
     EXPECT_LT(cluster.now() - before, seconds(11));
-    // Bounded asking: back-off, not a storm.
+    // Backoff bounds the number of retries.
     EXPECT_LT(cluster.member(1).appends + cluster.member(2).appends + cluster.member(3).appends, 60u);
 }
 
-TEST_F(ClientAppend, WithNobodyThereItIsUnreachable) {
+TEST_F(ClientAppend, ReportsUnreachableWhenAllMembersAreDown) {
     for (uint64_t id = 1; id <= 3; ++id) cluster.member(id).reachability = FakeMember::Reachability::refuses;
     start();
     submit("r1");
@@ -256,7 +257,7 @@ TEST_F(ClientAppend, FailFastDoesNotWaitWhenEachEndpointRefuses) {
     EXPECT_LT(cluster.now() - before, seconds(2));
 }
 
-TEST_F(ClientAppend, ASilentMemberDoesNotHoldUpTheOthers) {
+TEST_F(ClientAppend, UnresponsiveMemberDoesNotDelayAppend) {
     cluster.member(1).reachability = FakeMember::Reachability::silent;
     cluster.set_leader(2);
     start();
@@ -267,7 +268,7 @@ TEST_F(ClientAppend, ASilentMemberDoesNotHoldUpTheOthers) {
     EXPECT_LT(cluster.now() - before, milliseconds(500));
 }
 
-TEST_F(ClientAppend, AnotherClusterIsRefusedAndNotAskedAgain) {
+TEST_F(ClientAppend, WrongClusterIsRejectedWithoutRetry) {
     ClientOptions options = options_for(cluster);
     options.cluster = ClusterId{1, 1};
     start(options);
@@ -279,9 +280,9 @@ TEST_F(ClientAppend, AnotherClusterIsRefusedAndNotAskedAgain) {
     for (uint64_t id = 1; id <= 3; ++id) EXPECT_EQ(cluster.member(id).hellos, 1u) << id;
 }
 
-TEST_F(ClientAppend, AMemberOfAnotherClusterAmongTheEndpointsIsLeftOut) {
+TEST_F(ClientAppend, SkipsEndpointOfAnotherCluster) {
     cluster.member(2).cluster = ClusterId{66, 66};
-    cluster.set_leader(2);  // even when it is believed to lead
+    cluster.set_leader(2);  // even though it is reported as the leader
     cluster.member(3).leader = 3;
     cluster.member(1).leader = 0;
     start();
@@ -291,7 +292,6 @@ TEST_F(ClientAppend, AMemberOfAnotherClusterAmongTheEndpointsIsLeftOut) {
     EXPECT_LE(cluster.member(2).hellos, 1u);
 }
 
-// Sizes at the limit, checked before anything is sent.
 TEST_F(ClientAppend, SizesAreCheckedBeforeSending) {
     start();
     std::string at_limit(1u << 20, 'x'), too_large((1u << 20) + 1, 'y');
@@ -324,8 +324,8 @@ TEST_F(ClientAppend, TheWindowIsBounded) {
     EXPECT_EQ(session->appender().in_flight(), 0u);
 }
 
-// A stream that stops at the first loss has no hole in it.
-TEST_F(ClientAppend, StopAtFailureSendsNothingBehindALoss) {
+// Stopping at the first failure guarantees that the stream has no gap.
+TEST_F(ClientAppend, StopOnFailureSendsNothingAfterFailedBatch) {
     ClientOptions options = options_for(cluster);
     options.stop_on_failure = true;
     start(options);
@@ -343,7 +343,7 @@ TEST_F(ClientAppend, StopAtFailureSendsNothingBehindALoss) {
     EXPECT_EQ(completed[9].outcome, Outcome::refused);
 }
 
-TEST_F(ClientAppend, CancelLeavesNothingUndecidedButWhatWasSent) {
+TEST_F(ClientAppend, CancelRefusesOnlyUnsentBatches) {
     start();
     submit("r1");
     ASSERT_TRUE(wait_for(1));
@@ -359,8 +359,8 @@ TEST_F(ClientAppend, CancelLeavesNothingUndecidedButWhatWasSent) {
     EXPECT_EQ(cluster.log().records(), numbered_records(1, 2));
 }
 
-// An idle session wakes for nothing; a waiting one notices a member that fell silent without a word.
-TEST_F(ClientAppend, IdleMeansIdle) {
+// An idle session sends no pings. A session that waits for a response detects an unresponsive member.
+TEST_F(ClientAppend, IdleSessionSendsNoPings) {
     start();
     submit("r1");
     ASSERT_TRUE(wait_for(1));
@@ -376,9 +376,8 @@ TEST_F(ClientAppend, IdleMeansIdle) {
     EXPECT_EQ(completed[2].outcome, Outcome::committed);
 }
 
-// Random refusals, cuts and leader changes: nothing lands twice, nothing out of order, nothing is lost
-// silently.
-TEST_F(ClientAppend, OutcomesAreTrueUnderRandomTrouble) {
+// Under random refusals, disconnects and leader changes, no record is duplicated, reordered or silently lost.
+TEST_F(ClientAppend, OutcomesAreCorrectUnderRandomFaults) {
     size_t committed = 0, unknown = 0, resent = 0;
     for (uint64_t seed = 1; seed <= 200; ++seed) {
         FakeCluster fake_cluster(3);
@@ -429,7 +428,8 @@ TEST_F(ClientAppend, OutcomesAreTrueUnderRandomTrouble) {
         std::vector<int> order;
         for (const std::string& text : log_records) order.push_back(std::stoi(text));
         EXPECT_TRUE(std::is_sorted(order.begin(), order.end())) << "seed " << seed;
-        EXPECT_EQ(std::adjacent_find(order.begin(), order.end()), order.end()) << "twice, seed " << seed;
+        EXPECT_EQ(std::adjacent_find(order.begin(), order.end()), order.end())
+            << "duplicate record, seed " << seed;
         resent += client.appender().resent_count();
         for (size_t i = 0; i < results.size(); ++i) {
             committed += results[i].outcome == Outcome::committed;
@@ -443,7 +443,7 @@ TEST_F(ClientAppend, OutcomesAreTrueUnderRandomTrouble) {
             }
         }
     }
-    // The trouble did happen, and unknown is the exception even so.
+    // Check that the faults had an effect and that unknown outcomes are still rare.
     EXPECT_GT(resent, 1000u);
     EXPECT_GT(unknown, 100u);
     EXPECT_GT(committed, unknown * 5);

@@ -1,4 +1,4 @@
-// The synchronous interface, over the cluster in memory: everything happens inside the call.
+// Tests the synchronous Client API against an in-memory cluster. All I/O happens inside the calls.
 #include <gtest/gtest.h>
 #include <unistd.h>
 
@@ -14,7 +14,7 @@ using raftd::fakes::FakeCluster;
 using raftd::fakes::FakeMember;
 using raftd::fakes::FakeRunner;
 
-struct ClientFace : ::testing::Test {
+struct ClientApi : ::testing::Test {
     FakeCluster cluster{3};
     ClientOptions options;
     Client open() {
@@ -23,7 +23,7 @@ struct ClientFace : ::testing::Test {
     }
 };
 
-TEST_F(ClientFace, AppendWaitsForItsOutcome) {
+TEST_F(ClientApi, AppendWaitsForItsOutcome) {
     cluster.set_leader(2);
     Client client = open();
     AppendResult result = client.append("hello");
@@ -31,12 +31,12 @@ TEST_F(ClientFace, AppendWaitsForItsOutcome) {
     EXPECT_EQ(result.first_lsn, Lsn{1});
     std::vector<std::string_view> two{"a", "b"};
     EXPECT_EQ(client.append(two).last_lsn(), Lsn{3});
-    EXPECT_EQ(client.append({"c", "d"}).last_lsn(), Lsn{5});  // and not what lies between two addresses
+    EXPECT_EQ(client.append({"c", "d"}).last_lsn(), Lsn{5});  // not treated as an iterator range
     EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"hello", "a", "b", "c", "d"}));
 }
 
 // A death test forks, so each statement opens its own client.
-TEST_F(ClientFace, OverlappingCallsAbort) {
+TEST_F(ClientApi, OverlappingCallsAbort) {
     const auto call_from_a_callback = [&] {
         Client client = open();
         return client.resolve("1", 1, [&] { return client.submit("nested") != 0; }).has_value();
@@ -54,7 +54,7 @@ TEST_F(ClientFace, OverlappingCallsAbort) {
     EXPECT_DEATH(call_from_two_threads(), "another call is in progress");
 }
 
-TEST_F(ClientFace, AForkedChildMayOnlyDestroyAnInheritedClient) {
+TEST_F(ClientApi, AForkedChildMayOnlyDestroyAnInheritedClient) {
     Client client = open();
     ASSERT_EQ(client.append("parent").outcome, Outcome::committed);
     EXPECT_DEATH(client.append("child"), "used after fork");
@@ -66,15 +66,15 @@ TEST_F(ClientFace, AForkedChildMayOnlyDestroyAnInheritedClient) {
     EXPECT_EXIT(replace_client(), testing::ExitedWithCode(0), "");
 }
 
-TEST_F(ClientFace, ARepeatedFirstAttemptIsNotASuccess) {
+TEST_F(ClientApi, DuplicateOnFirstAttemptIsRefused) {
     Client client = open();
     cluster.member(1).scripted_codes = {proto::AppendCode::repeated};
     EXPECT_EQ(client.append("same bytes as another sender's").outcome, Outcome::refused);
     EXPECT_EQ(client.append("next").outcome, Outcome::committed);
 }
 
-// 0 means that the window is full. A caller who tries again until there is room would never get on.
-TEST_F(ClientFace, ABatchWithoutRecordsIsRefusedInItsTurn) {
+// submit() must not return 0, which means that the window is full: the caller would retry forever.
+TEST_F(ClientApi, EmptyBatchIsRefusedInSubmissionOrder) {
     Client client = open();
     const std::span<const std::string_view> no_records;
     EXPECT_EQ(client.append(no_records).outcome, Outcome::refused);
@@ -94,7 +94,7 @@ TEST_F(ClientFace, ABatchWithoutRecordsIsRefusedInItsTurn) {
     EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"one", "two"}));
 }
 
-TEST_F(ClientFace, SubmitsAreAnsweredInOrderAroundAnAppend) {
+TEST_F(ClientApi, SubmitResultsStayInOrderAcrossAppend) {
     Client client = open();
     uint64_t first = client.submit("one"), second = client.submit("two");
     EXPECT_EQ(client.append("three").first_lsn, Lsn{3});
@@ -106,7 +106,7 @@ TEST_F(ClientFace, SubmitsAreAnsweredInOrderAroundAnAppend) {
     EXPECT_EQ(client.pending_appends(), 0u);
 }
 
-TEST_F(ClientFace, PollWaitsNoLongerThanAsked) {
+TEST_F(ClientApi, PollHonorsTimeout) {
     cluster.member(1).mute = true;
     Client client = open();
     client.submit("x");
@@ -117,8 +117,7 @@ TEST_F(ClientFace, PollWaitsNoLongerThanAsked) {
     EXPECT_EQ(client.poll(results, Duration{}), 0u);
 }
 
-// With a full window an append waits for room, it doesn't fail.
-TEST_F(ClientFace, AppendBehindAFullWindow) {
+TEST_F(ClientApi, AppendWaitsWhenWindowIsFull) {
     options.window_batches = 2;
     Client client = open();
     EXPECT_NE(client.submit("one"), 0u);
@@ -126,10 +125,11 @@ TEST_F(ClientFace, AppendBehindAFullWindow) {
     EXPECT_EQ(client.submit("refused"), 0u);
     const Instant before = cluster.now();
     EXPECT_EQ(client.append("three").first_lsn, Lsn{3});
-    EXPECT_LT(cluster.now() - before, milliseconds(500)) << "it waits for more than room";
+    EXPECT_LT(cluster.now() - before, milliseconds(500))
+        << "append() kept waiting after the window had space";
 }
 
-TEST_F(ClientFace, TailReadsAndFollows) {
+TEST_F(ClientApi, TailReadsAndFollows) {
     Client client = open();
     for (const char* text : {"a", "b", "c"}) client.append(text);
     Tail tail = client.tail({.from = StartPosition::lsn, .value = 2, .follow = true});
@@ -152,19 +152,19 @@ TEST_F(ClientFace, TailReadsAndFollows) {
     EXPECT_FALSE(tail.has_ended());
 }
 
-// A caller that comes back late must find what came in the meantime, not a time-out.
-TEST_F(ClientFace, ALongPauseBetweenCallsIsNoTimeOut) {
+// A caller that polls late must get the response that arrived in the meantime instead of a timeout.
+TEST_F(ClientApi, LongPauseBetweenCallsDoesNotTimeOut) {
     Client client = open();
     ASSERT_EQ(client.append("one").outcome, Outcome::committed);
     client.submit("two");
     AppendResult results[4];
-    ASSERT_EQ(client.poll(results, microseconds(150)), 0u);  // the answer is on its way
+    ASSERT_EQ(client.poll(results, microseconds(150)), 0u);  // the response is in flight
     cluster.advance_clock(seconds(30));
     ASSERT_EQ(client.poll(results, Duration{}), 1u);
     EXPECT_EQ(results[0].outcome, Outcome::committed);
 }
 
-TEST_F(ClientFace, ConnectTellsWhoIsThere) {
+TEST_F(ClientApi, ConnectReportsMembersAndLimits) {
     cluster.member(1).reachability = FakeMember::Reachability::refuses;
     Client client = open();
     ASSERT_TRUE(client.connect(seconds(5)));
@@ -176,11 +176,11 @@ TEST_F(ClientFace, ConnectTellsWhoIsThere) {
     Client foreign_client = open();
     auto refused = foreign_client.connect(seconds(5));
     ASSERT_FALSE(refused);
-    EXPECT_EQ(refused.error().code, Errc::unreachable);  // n1 might still be of that cluster
+    EXPECT_EQ(refused.error().code, Errc::unreachable);  // n1 might still belong to that cluster
 }
 
-// A program that is told "committed" of a batch that never landed has lost it.
-struct ClientResolve : ClientFace {
+// resolve() must never report an uncommitted batch as committed, because the program would lose that batch.
+struct ClientResolve : ClientApi {
     using Status = Resolution::Status;
     ClientResolve() { options.producer = "orders"; }
 
@@ -199,7 +199,7 @@ struct ClientResolve : ClientFace {
     void forget_responses() { cluster.log().producers.begin()->second.batches.clear(); }
 };
 
-TEST_F(ClientResolve, TheNextBatchDoesNotPassForIt) {
+TEST_F(ClientResolve, NextBatchIsNotMistakenForLostBatch) {
     Client client = open();
     const AppendResult lost = append_with_unknown_outcome(client, false);
     EXPECT_EQ(client.resolve(lost).value().status, Status::pending);
@@ -211,19 +211,19 @@ TEST_F(ClientResolve, TheNextBatchDoesNotPassForIt) {
     EXPECT_EQ(client.resolve(next).error().code, Errc::bad_input);
 }
 
-TEST_F(ClientResolve, NorDoesThatOfAnotherProcess) {
+TEST_F(ClientResolve, BatchOfAnotherProcessIsNotMistakenForLostBatch) {
     Client client = open();
     const AppendResult lost = append_with_unknown_outcome(client, false);
     EXPECT_EQ(open().append("tock").sequence, lost.sequence);
     EXPECT_EQ(client.resolve(lost).value().status, Status::aborted);
     forget_responses();
     EXPECT_EQ(client.resolve(lost).value().status, Status::forgotten);
-    cluster.member(1).next_open_unknown = true;  // so it takes the other's opening for its own, and goes on
+    cluster.member(1).next_open_unknown = true;  // the client mistakes the other open for its own
     EXPECT_EQ(client.append("more").outcome, Outcome::committed);
     EXPECT_EQ(client.resolve(lost).value().status, Status::forgotten);
 }
 
-TEST_F(ClientResolve, OneThatLandedIsFound) {
+TEST_F(ClientResolve, FindsCommittedBatch) {
     Client client = open();
     const AppendResult committed = append_with_unknown_outcome(client, true);
     EXPECT_EQ(client.resolve(committed).value().first_lsn, Lsn{2});
@@ -232,7 +232,7 @@ TEST_F(ClientResolve, OneThatLandedIsFound) {
     EXPECT_EQ(client.resolve(committed).value().status, Status::committed);
 }
 
-TEST_F(ClientResolve, WithoutANameTheAnswerIsFinalAtOnce) {
+TEST_F(ClientResolve, UnnamedProducerResolvesImmediately) {
     options.producer.clear();
     Client client = open();
     EXPECT_EQ(client.resolve(append_with_unknown_outcome(client, false)).value().status, Status::aborted);

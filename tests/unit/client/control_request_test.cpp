@@ -1,4 +1,4 @@
-// Control requests to the leader, to one member and to all at once, over the cluster in memory.
+// Tests control requests to the leader, to one member and to all members of an in-memory cluster.
 #include <gtest/gtest.h>
 
 #include "client/client.h"
@@ -12,11 +12,11 @@ using raftd::fakes::FakeCluster;
 using raftd::fakes::FakeMember;
 using raftd::fakes::FakeRunner;
 
-struct ClientAsk : ::testing::Test {
+struct ClientControlRequest : ::testing::Test {
     FakeCluster cluster{5};
     ClientOptions options;
     pb::Request status, list;
-    ClientAsk() {
+    ClientControlRequest() {
         options.timeout = seconds(2);
         status.mutable_status();
         list.mutable_list_members();
@@ -27,7 +27,7 @@ struct ClientAsk : ::testing::Test {
     }
 };
 
-TEST_F(ClientAsk, EachMemberSaysWhatItHasOrWhyItDoesNot) {
+TEST_F(ClientControlRequest, CallEachReturnsResponseOrFailurePerMember) {
     cluster.member(2).reachability = FakeMember::Reachability::refuses;
     cluster.member(3).reachability = FakeMember::Reachability::silent;
     cluster.member(4).mute = true;
@@ -35,34 +35,34 @@ TEST_F(ClientAsk, EachMemberSaysWhatItHasOrWhyItDoesNot) {
     options.cluster = cluster.member(1).cluster;
     const Instant started_at = cluster.now();
     const std::vector<Reply> replies = open(cluster, options).call_each(status);
-    EXPECT_EQ(cluster.now() - started_at,
-              options.timeout);  // of them all together: they are asked at the same time
+    // The members are queried in parallel, so the total time is a single timeout.
+    EXPECT_EQ(cluster.now() - started_at, options.timeout);
     ASSERT_EQ(replies.size(), 5u);
     ASSERT_TRUE(replies[0].response) << replies[0].failure;
     EXPECT_EQ(replies[0].response->status().node_id(), 1u);
     EXPECT_EQ(replies[0].member, NodeId{1});
-    EXPECT_EQ(replies[0].rtt, cluster.latency * 2);  // there and back, without the handshake
+    EXPECT_EQ(replies[0].rtt, cluster.latency * 2);  // excludes the handshake
     EXPECT_EQ(replies[1].failure, "connection refused");
     EXPECT_FALSE(replies[1].timed_out);
     EXPECT_EQ(replies[2].failure, "no connection");
-    EXPECT_EQ(replies[3].failure, "no answer");
+    EXPECT_EQ(replies[3].failure, "no response");
     EXPECT_TRUE(replies[2].timed_out && replies[3].timed_out);
     EXPECT_EQ(replies[4].code, Errc::conflict);
     EXPECT_EQ(replies[4].failure, "this is another cluster");
     for (uint64_t id = 1; id <= 5; ++id) {
-        EXPECT_LE(cluster.member(id).hellos, 1u);  // nothing is tried again
+        EXPECT_LE(cluster.member(id).hellos, 1u);  // no retries
         EXPECT_EQ(cluster.connections(id), 0u);
     }
 }
 
-// Without a cluster's id there is no right one: each says which it is of.
-TEST_F(ClientAsk, MembersOfDifferentClustersAnswer) {
+// Without a configured cluster ID, no member is rejected, and each member reports its own cluster.
+TEST_F(ClientControlRequest, CallEachAcceptsAnyClusterWithoutClusterId) {
     cluster.member(2).cluster = ClusterId{1, 1};
     const std::vector<Reply> replies = open(cluster, options).call_each(status);
     EXPECT_TRUE(replies[0].response && replies[1].response);
 }
 
-TEST_F(ClientAsk, AnInterruptIsHeardWithinATenthOfASecond) {
+TEST_F(ClientControlRequest, InterruptTakesEffectWithin100Ms) {
     cluster.member(3).mute = true;
     const Instant stop = cluster.now() + milliseconds(350);
     auto interrupted = [&] { return cluster.now() >= stop; };
@@ -72,11 +72,11 @@ TEST_F(ClientAsk, AnInterruptIsHeardWithinATenthOfASecond) {
     EXPECT_TRUE(replies[2].timed_out);
 }
 
-TEST_F(ClientAsk, ManyMembersAreAskedOverABoundedNumberOfConnections) {
+TEST_F(ClientControlRequest, CallEachLimitsConcurrentConnections) {
     FakeCluster large(150);
     size_t max_connections = 0;
-    large.edit_frame = [&](uint16_t&, uint32_t&,
-                           std::vector<std::byte>&) {  // nothing: only looks, at each answer
+    // The hook does not modify frames. It samples the number of connections at each response.
+    large.edit_frame = [&](uint16_t&, uint32_t&, std::vector<std::byte>&) {
         size_t open_now = 0;
         for (uint64_t id = 1; id <= 150; ++id) open_now += large.connections(id);
         max_connections = std::max(max_connections, open_now);
@@ -89,13 +89,13 @@ TEST_F(ClientAsk, ManyMembersAreAskedOverABoundedNumberOfConnections) {
     EXPECT_LE(max_connections, 64u);
 }
 
-TEST_F(ClientAsk, SeveralRequestsOnOneConnectionAreAnsweredInOrder) {
+TEST_F(ClientControlRequest, PipelinedResponsesArriveInOrder) {
     Client client = open(cluster, options);
     MemberCall& call = client.open_call(cluster.addresses()[1]);
     for (const pb::Request* request : {&status, &list, &status}) call.send(*request);
     EXPECT_TRUE(client.wait(call).response->has_status());
     EXPECT_TRUE(client.wait(call).response->has_member_list());
-    cluster.run_for(seconds(30));  // the caller takes its time
+    cluster.run_for(seconds(30));  // a slow caller
     EXPECT_TRUE(client.wait(call).response->has_status());
     EXPECT_EQ(cluster.member(2).hellos, 1u);
     call.send(status);
@@ -104,8 +104,8 @@ TEST_F(ClientAsk, SeveralRequestsOnOneConnectionAreAnsweredInOrder) {
     EXPECT_FALSE(client.wait(call).response);
 }
 
-// Any member lists the members it knows of, and an old leader's list may be old.
-TEST_F(ClientAsk, OnlyTheLeadersListCounts) {
+// Any member can list the members that it knows, but only the current leader's list is up to date.
+TEST_F(ClientControlRequest, CallLeaderAcceptsOnlyLeadersMemberList) {
     cluster.member(1).leader = 0;
     for (uint64_t id = 2; id <= 5; ++id) cluster.member(id).leader = 4;
     auto response = open(cluster, options).call_leader(list);

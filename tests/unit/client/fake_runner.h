@@ -1,4 +1,4 @@
-// Runs a client over the cluster in memory: everything happens inside the call, in virtual time.
+// Runs a client against the in-memory cluster. All I/O happens inside the client's calls, in virtual time.
 #pragma once
 
 #include "client/runner.h"

@@ -1,5 +1,5 @@
-// Members that send nonsense in well-formed frames (P9): nothing crashes, no wrong record comes out of a
-// tail, and the session works again once they behave.
+// Tests members that send garbage in well-formed frames (P9). The client must not crash, a tail must not
+// return a wrong record, and the session must recover once the responses are valid again.
 #include <google/protobuf/stubs/logging.h>
 #include <gtest/gtest.h>
 
@@ -16,7 +16,7 @@ void mangle_bytes(Random& random, std::vector<std::byte>& payload) {
     switch (random.below(5)) {
         case 0: payload.resize(random.below(payload.size() + 1)); return;
         case 1: payload.insert(payload.end(), random.below(40), std::byte{0xff}); return;
-        case 2: {  // a field of the fixed part becomes extreme
+        case 2: {  // set a fixed-size field to an extreme value
             if (payload.size() < 8) return;
             uint64_t extremes[] = {0, 1, UINT32_MAX, UINT64_MAX, UINT64_MAX - 1, 1ull << 63, 7};
             uint64_t value = extremes[random.below(std::size(extremes))];
@@ -30,18 +30,18 @@ void mangle_bytes(Random& random, std::vector<std::byte>& payload) {
     }
 }
 
-TEST(ClientHostile, NonsenseNeitherCrashesNorGetsThrough) {
-    google::protobuf::SetLogHandler(nullptr);  // it would tell of each message that isn't UTF-8
+TEST(ClientMalformedResponse, CausesNoCrashOrWrongRecord) {
+    google::protobuf::SetLogHandler(nullptr);  // silence the errors about invalid UTF-8
     uint64_t mangled = 0;
     for (uint64_t seed = 1; seed <= 300; ++seed) {
         FakeCluster cluster(3);
         ClientOptions options;
         options.endpoints = cluster.addresses();
         options.seed = seed;
-        options.exactly_once = false;  // a lie about a producer isn't found out either
+        options.exactly_once = false;  // the client cannot detect corrupt producer state
         Random random(seed);
-        // Who lied about its name in a handshake isn't found out; only with true names all must be well
-        // again.
+        // The client cannot detect a wrong member identity in a handshake, so recovery is required only if
+        // the handshakes are intact.
         bool is_handshake_intact = seed % 2 == 0;
         std::vector<std::string> texts;
         for (int i = 1; i <= 60; ++i) {
@@ -75,7 +75,7 @@ TEST(ClientHostile, NonsenseNeitherCrashesNorGetsThrough) {
             while (session.take_result(result)) {
             }
         }
-        // A chain and checksums that fit could be made by one who means it; accidents don't make them.
+        // An attacker could forge a matching chain and checksums, but random corruption does not.
         for (size_t i = 0; i < std::min(received.size(), texts.size()); ++i)
             ASSERT_EQ(received[i], texts[i]) << seed;
 

@@ -1,5 +1,5 @@
-// Producers with a name: who opens it again goes on after the last batch, and fences who held it before.
-// Nobody takes another session's opening for their own, or their own for another's.
+// Tests named producers. A session that reopens a producer resumes after the last batch and fences the
+// previous holder. A session must distinguish its own opens from those of other sessions.
 #include "tests/unit/client/writer.h"
 
 namespace raftd::client {
@@ -9,14 +9,14 @@ using proto::AppendCode;
 using raftd::fakes::FakeMember;
 using NamedProducer = raftd::fakes::ProducerTest;
 
-// H8 c: a second process with the same name. Of the first one's batches in doubt some landed; none is taken
-// for the other's, and nothing of it lands any more.
-TEST_F(NamedProducer, AFencedSessionLearnsTheTruth) {
+// H8 c: a second process uses the same name while some of the first process's in-doubt batches are committed.
+// No batch is attributed to the wrong process, and the first process can commit no further batches.
+TEST_F(NamedProducer, FencedSessionGetsCorrectOutcomes) {
     start_named("job");
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
     cluster.member(1).holds_responses = true;
-    writer->submit_many(2, 3);  // land, and the answers are lost
+    writer->submit_many(2, 3);  // committed, but the responses are lost
     cluster.run_for(milliseconds(5));
     cluster.member(1).held.clear();
     cluster.member(1).holds_responses = false;
@@ -45,8 +45,8 @@ TEST_F(NamedProducer, AFencedSessionLearnsTheTruth) {
     EXPECT_EQ(first->results[7].outcome, Outcome::refused);
 }
 
-// In doubt and fenced at once: opening again must not take the producer back from its new holder.
-TEST_F(NamedProducer, ASessionInDoubtDoesNotStealItsProducerBack) {
+// A session that is both in doubt and fenced must not take the producer back by reopening it.
+TEST_F(NamedProducer, FencedInDoubtSessionDoesNotReclaimProducer) {
     start_named("job");
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -58,13 +58,13 @@ TEST_F(NamedProducer, ASessionInDoubtDoesNotStealItsProducerBack) {
     EXPECT_EQ(only_producer().epoch, 2u);
 }
 
-// An opening of its own that was lost long ago isn't an excuse for ever: this one is somebody else's.
-TEST_F(NamedProducer, ALostOpeningDoesNotHideATakeover) {
+// An open that was lost long ago must not explain a later epoch change, which another session caused.
+TEST_F(NamedProducer, OldLostOpenDoesNotHideTakeover) {
     start_named("job");
     writer->submit("r1");
     cluster.run_until([&] { return cluster.member(1).hellos == 1; });
     cluster.run_for(microseconds(150));
-    cluster.disconnect(1, FakeMember::Reachability::up);  // with the opening on its way
+    cluster.disconnect(1, FakeMember::Reachability::up);  // while the open is in flight
     ASSERT_TRUE(writer->wait_for(1));
     EXPECT_EQ(only_producer().epoch, 1u);
     cluster.run_for(seconds(20));
@@ -75,8 +75,8 @@ TEST_F(NamedProducer, ALostOpeningDoesNotHideATakeover) {
     EXPECT_EQ(only_producer().epoch, 2u);
 }
 
-// Its own opening, whose answer was lost just now, isn't a takeover, however long it has been open.
-TEST_F(NamedProducer, ItsOwnLostReopeningIsNoTakeover) {
+// A reopen whose response was just lost is not a takeover, regardless of how long the producer has been open.
+TEST_F(NamedProducer, LostReopenResponseIsNotATakeover) {
     start_named("job");
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -91,7 +91,7 @@ TEST_F(NamedProducer, ItsOwnLostReopeningIsNoTakeover) {
     EXPECT_EQ(writer->count(Outcome::committed), 2u);
 }
 
-TEST_F(NamedProducer, ANamedOneGoesOnWhereItWas) {
+TEST_F(NamedProducer, ResumesAfterLastSequence) {
     start_named("job");
     writer->submit_many(1, 3);
     ASSERT_TRUE(writer->wait_for(3));

@@ -1,4 +1,4 @@
-// Random trouble over a cluster in memory: with a producer every outcome is true, and none is unknown.
+// Injects random faults into an in-memory cluster. With a producer, every outcome must be correct and known.
 #include <gtest/gtest.h>
 
 #include "base/random.h"
@@ -12,7 +12,7 @@ using raftd::fakes::FakeCluster;
 using raftd::fakes::FakeMember;
 using raftd::fakes::Writer;
 
-/// One world of trouble: refusals, cuts, frames that arrive late, lost answers, changes of leader.
+/// A cluster with random refusals, disconnects, delayed frames, lost responses and leader changes.
 struct RandomFaults {
     FakeCluster cluster{3};
     Random random;
@@ -56,9 +56,9 @@ struct RandomFaults {
     }
 };
 
-// H10: `unknown` doesn't say that a run has ended, so what was sent after it may be in the log: "refused"
-// would have it appended a second time.
-TEST(ClientProducerTrouble, AfterAnUnknownNothingIsCertain) {
+// H10: `unknown` does not end a pipelined run, so a batch that was sent later may be in the log. Reporting
+// that batch as refused would make the caller append it twice.
+TEST(ClientProducerFaults, BatchesAfterUnknownOutcomeAreUnknown) {
     for (AppendCode code : {AppendCode::unknown, AppendCode::refused}) {
         FakeCluster cluster(3);
         Writer writer(cluster, {});
@@ -77,9 +77,9 @@ TEST(ClientProducerTrouble, AfterAnUnknownNothingIsCertain) {
     }
 }
 
-// Nothing lands twice or out of order, every outcome is true, and none is unknown: with a number everything
-// can be found out.
-TEST(ClientProducerTrouble, OutcomesAreTrueAndNeverUnknown) {
+// No record is duplicated or reordered, and every outcome is correct. No outcome is unknown, because sequence
+// numbers let the client resolve every batch.
+TEST(ClientProducerFaults, OutcomesAreCorrectAndNeverUnknown) {
     size_t resent = 0, repeated = 0, reopened = 0;
     for (uint64_t seed = 1; seed <= 400; ++seed) {
         RandomFaults faults(seed);
@@ -97,12 +97,13 @@ TEST(ClientProducerTrouble, OutcomesAreTrueAndNeverUnknown) {
         faults.heal();
         ASSERT_TRUE(writer.wait_for(static_cast<size_t>(submitted), seconds(900)))
             << "seed " << seed << ": " << writer.results.size() << " of " << submitted;
-        faults.cluster.run_for(seconds(1));  // what was late has arrived
+        faults.cluster.run_for(seconds(1));  // let delayed frames arrive
         std::vector<std::string> log_records = faults.cluster.log().records();
         std::vector<int> order;
         for (const std::string& text : log_records) order.push_back(std::stoi(text));
         EXPECT_TRUE(std::is_sorted(order.begin(), order.end())) << "seed " << seed;
-        EXPECT_EQ(std::adjacent_find(order.begin(), order.end()), order.end()) << "twice, seed " << seed;
+        EXPECT_EQ(std::adjacent_find(order.begin(), order.end()), order.end())
+            << "duplicate record, seed " << seed;
         for (size_t i = 0; i < writer.results.size(); ++i) {
             const AppendResult& result = writer.results[i];
             bool is_in_log = std::binary_search(order.begin(), order.end(), static_cast<int>(i));
@@ -116,15 +117,15 @@ TEST(ClientProducerTrouble, OutcomesAreTrueAndNeverUnknown) {
         resent += writer.session.appender().resent_count();
         reopened += writer.session.appender().producer().epoch() > 1;
     }
-    // The trouble did happen.
+    // Check that the faults had an effect.
     EXPECT_GT(resent, 2000u);
     EXPECT_GT(repeated, 200u);
     EXPECT_GT(reopened, 100u);
 }
 
-// Two sessions by turns under one name: each record at most once, each outcome true, whichever of them holds
-// the name.
-TEST(ClientProducerTrouble, TwoSessionsWithOneName) {
+// Sessions take turns using one producer name. Each record must be committed at most once and each outcome
+// must be correct, regardless of which session holds the name.
+TEST(ClientProducerFaults, SessionsSharingANameGetCorrectOutcomes) {
     size_t refused = 0;
     for (uint64_t seed = 1; seed <= 150; ++seed) {
         RandomFaults faults(seed);
@@ -177,13 +178,13 @@ TEST(ClientProducerTrouble, TwoSessionsWithOneName) {
     EXPECT_GT(refused, 500u);
 }
 
-// Over a slow link a large batch takes longer than a silence may be; while its bytes go over, that is no
-// silence. When they stop to go over, it is one.
+// On a slow link, sending a large batch takes longer than the inactivity timeout. The connection counts as
+// active while bytes are being transferred, and times out when the transfer stalls.
 struct ClientSlowLink : ::testing::Test {
     FakeCluster cluster{3};
     std::unique_ptr<Writer> writer;
     void SetUp() override {
-        cluster.election_timeout_ms = 100;  // a silence of 250 ms is enough
+        cluster.election_timeout_ms = 100;  // gives an inactivity timeout of 250 ms
         writer = std::make_unique<Writer>(cluster, ClientOptions{});
         writer->submit("first");
         ASSERT_TRUE(writer->wait_for(1));
@@ -191,18 +192,18 @@ struct ClientSlowLink : ::testing::Test {
     }
 };
 
-TEST_F(ClientSlowLink, BytesThatGoOverAreLife) {
+TEST_F(ClientSlowLink, TransferProgressPreventsTimeout) {
     const uint32_t hellos = cluster.member(1).hellos;
     for (int i = 0; i < 3; ++i) writer->submit(std::string(1u << 20, 'x'));
     ASSERT_TRUE(writer->wait_for(4, seconds(20)));
     EXPECT_EQ(writer->count(Outcome::committed), 4u);
-    EXPECT_EQ(cluster.member(1).hellos, hellos) << "the connection was given up";
+    EXPECT_EQ(cluster.member(1).hellos, hellos) << "the client reconnected";
     EXPECT_EQ(writer->session.appender().resent_count(), 0u);
 }
 
-TEST_F(ClientSlowLink, OneThatStandsStillIsGivenUpAsEver) {
+TEST_F(ClientSlowLink, StalledTransferTimesOut) {
     writer->submit(std::string(1u << 20, 'x'));
-    cluster.run_for(milliseconds(500));  // half of it is over
+    cluster.run_for(milliseconds(500));  // half of the batch has been sent
     ASSERT_GT(cluster.unacknowledged_bytes(io::ConnId{1}), 0u);
     cluster.disconnect(1, FakeMember::Reachability::silent);
     cluster.set_leader(2);

@@ -1,5 +1,6 @@
-// Exactly once over a cluster in memory (H8, H10, H12): what is in doubt is sent again under its number,
-// lands once, and is answered with the truth; another producer's numbers are never taken for its own.
+// Tests exactly-once appends against an in-memory cluster (H8, H10, H12). An in-doubt batch is resent with
+// the same sequence number, is committed once, and gets its correct outcome. A session never mistakes another
+// producer's sequence numbers for its own.
 #include <gtest/gtest.h>
 
 #include "tests/unit/client/writer.h"
@@ -14,7 +15,7 @@ using raftd::fakes::Writer;
 
 using ClientProducer = raftd::fakes::ProducerTest;
 
-TEST_F(ClientProducer, RegistersByItselfAndNumbersInOrder) {
+TEST_F(ClientProducer, OpensAutomaticallyAndAssignsSequencesInOrder) {
     cluster.set_leader(2);
     start();
     writer->submit_many(1, 40);
@@ -28,7 +29,7 @@ TEST_F(ClientProducer, RegistersByItselfAndNumbersInOrder) {
     EXPECT_FALSE(writer->results[39].is_duplicate);
 }
 
-TEST_F(ClientProducer, NoneWhereItIsntWanted) {
+TEST_F(ClientProducer, NotOpenedWithoutExactlyOnce) {
     ClientOptions plain;
     plain.exactly_once = false;
     start(plain);
@@ -38,8 +39,8 @@ TEST_F(ClientProducer, NoneWhereItIsntWanted) {
     EXPECT_EQ(writer->results[0].producer, 0u);
 }
 
-// The answers of 10 landed batches are lost with their leader.
-TEST_F(ClientProducer, LostAnswersAreAskedForAgain) {
+// The responses for 10 committed batches are lost when the leader disconnects.
+TEST_F(ClientProducer, ResendsBatchesWithLostResponses) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -56,11 +57,11 @@ TEST_F(ClientProducer, LostAnswersAreAskedForAgain) {
         EXPECT_EQ(raw(writer->results[i].first_lsn), i + 1);
         EXPECT_EQ(writer->results[i].is_duplicate, i >= 1 && i <= 10) << i;
     }
-    EXPECT_EQ(only_producer().epoch, 1u);  // nothing was in doubt that a repetition doesn't answer
+    EXPECT_EQ(only_producer().epoch, 1u);  // resending resolved every batch without a reopen
 }
 
-// A leader that hangs without a word is left long before the time-out, with a deep window under way.
-TEST_F(ClientProducer, ADeepWindowMovesToTheNextLeader) {
+// With many batches in flight, the client leaves an unresponsive leader long before the timeout.
+TEST_F(ClientProducer, LargeWindowFailsOverToNextLeader) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -75,8 +76,8 @@ TEST_F(ClientProducer, ADeepWindowMovesToTheNextLeader) {
     EXPECT_LT(cluster.now() - before, seconds(4));
 }
 
-// Not only by patience: it asks another member when the leader gives no answer, and hears of the next one.
-TEST_F(ClientProducer, ASilentLeaderIsLeftAsSoonAsAnotherIsElected) {
+// When the leader does not respond, the client connects to another member and learns of the new leader there.
+TEST_F(ClientProducer, LeavesUnresponsiveLeaderWhenAnotherIsElected) {
     cluster.leader_term = 1;
     cluster.election_timeout_ms = 1000;
     start();
@@ -87,7 +88,8 @@ TEST_F(ClientProducer, ASilentLeaderIsLeftAsSoonAsAnotherIsElected) {
     cluster.member(1).mute = true;
     writer->submit_many(2, 500);
     cluster.run_for(milliseconds(700));
-    EXPECT_EQ(cluster.connections(2) + cluster.connections(3), 1u) << "it asks another member meanwhile";
+    EXPECT_EQ(cluster.connections(2) + cluster.connections(3), 1u)
+        << "expected a connection to one other member";
     cluster.leader_term = 2;
     cluster.set_leader(3);
     cluster.announce_members(2);
@@ -98,8 +100,8 @@ TEST_F(ClientProducer, ASilentLeaderIsLeftAsSoonAsAnotherIsElected) {
     EXPECT_EQ(cluster.log().records(), record_range(1, 500));
 }
 
-// Where nobody says so, two election timeouts of silence are enough.
-TEST_F(ClientProducer, ASilentLeaderIsLeftAfterTwoElectionTimeouts) {
+// No member announces a new leader here, so the client relies on its timeout.
+TEST_F(ClientProducer, LeavesUnresponsiveLeaderAfterTwoElectionTimeouts) {
     cluster.election_timeout_ms = 300;
     start();
     writer->submit("r1");
@@ -113,8 +115,8 @@ TEST_F(ClientProducer, ASilentLeaderIsLeftAfterTwoElectionTimeouts) {
     EXPECT_EQ(cluster.log().records(), record_range(1, 2));
 }
 
-// H8 e: never more under way than answers are remembered.
-TEST_F(ClientProducer, NoMoreUnderWayThanIsRemembered) {
+// H8 e: the number of batches in flight never exceeds the number of results that the cluster remembers.
+TEST_F(ClientProducer, InFlightBatchesStayWithinDeduplicationWindow) {
     start();
     writer->submit("r0");
     ASSERT_TRUE(writer->wait_for(1));
@@ -126,7 +128,7 @@ TEST_F(ClientProducer, NoMoreUnderWayThanIsRemembered) {
     ASSERT_TRUE(writer->wait_for(3001));
 }
 
-TEST_F(ClientProducer, AnUnknownIsSentAgainWhetherItLandedOrNot) {
+TEST_F(ClientProducer, ResendsUnknownBatchWhetherCommittedOrNot) {
     for (bool is_committed : {false, true}) {
         cluster.log() = {};
         cluster.set_leader(1);
@@ -141,7 +143,7 @@ TEST_F(ClientProducer, AnUnknownIsSentAgainWhetherItLandedOrNot) {
     }
 }
 
-TEST_F(ClientProducer, AReplacedEntryIsSentAgain) {
+TEST_F(ClientProducer, ResendsOverwrittenEntry) {
     start();
     cluster.member(1).scripted_codes = {AppendCode::committed, AppendCode::refused};
     writer->submit_many(1, 5);
@@ -150,7 +152,7 @@ TEST_F(ClientProducer, AReplacedEntryIsSentAgain) {
     EXPECT_EQ(cluster.log().records(), record_range(1, 5));
 }
 
-// A batch refused for good in the middle of a pipeline: its number goes to the next one.
+// When a batch in the middle of a pipeline is permanently refused, the next batch reuses its sequence number.
 TEST_F(ClientProducer, ARefusedBatchLeavesNoGap) {
     for (AppendCode code : {AppendCode::too_large, AppendCode::bad_batch, AppendCode::condition_failed}) {
         cluster.log() = {};
@@ -171,9 +173,9 @@ TEST_F(ClientProducer, ARefusedBatchLeavesNoGap) {
     }
 }
 
-// But not while a frame may still bring the refused one under that number: r2 and r3 are on their way to the
-// old leader when it is left, and r2 is refused by the new one.
-TEST_F(ClientProducer, ANumberThatAFrameMayStillBringIsNotGivenAgain) {
+// A refused batch's sequence number must not be reused while a delayed frame can still deliver that batch.
+// Here r2 and r3 are in flight to the old leader when the client disconnects, and the new leader refuses r2.
+TEST_F(ClientProducer, SequenceOfDelayedFrameIsNotReused) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -184,7 +186,7 @@ TEST_F(ClientProducer, ANumberThatAFrameMayStillBringIsNotGivenAgain) {
     cluster.set_leader(2);
     cluster.member(2).scripted_codes = {AppendCode::too_large};
     ASSERT_TRUE(writer->wait_for(3));
-    cluster.member(1).leader = 1;  // it takes what comes late
+    cluster.member(1).leader = 1;  // the old leader accepts the delayed frames
     writer->submit_many(4, 6);
     ASSERT_TRUE(writer->wait_for(6));
     cluster.run_for(seconds(1));
@@ -194,7 +196,7 @@ TEST_F(ClientProducer, ANumberThatAFrameMayStillBringIsNotGivenAgain) {
     EXPECT_EQ(writer->count(Outcome::committed), 5u);
 }
 
-TEST_F(ClientProducer, ConditionsAreCheckedForFreshBatchesOnly) {
+TEST_F(ClientProducer, ConditionIsNotCheckedForDuplicates) {
     start();
     writer->submit("r1", Lsn{1});
     writer->submit("r2", Lsn{7});
@@ -205,7 +207,7 @@ TEST_F(ClientProducer, ConditionsAreCheckedForFreshBatchesOnly) {
     EXPECT_EQ(writer->results[1].error->code, Errc::conflict);
     EXPECT_EQ(writer->results[1].observed, Lsn{2});
     EXPECT_EQ(writer->results[2].first_lsn, Lsn{2});
-    // H12: the retry of one that succeeded is a repetition, although the log ends elsewhere now.
+    // H12: the retry of a successful conditional append is a duplicate, even though the log has grown since.
     cluster.member(1).holds_responses = true;
     writer->submit("r4", Lsn{3});
     cluster.run_for(milliseconds(5));
@@ -218,8 +220,9 @@ TEST_F(ClientProducer, ConditionsAreCheckedForFreshBatchesOnly) {
     EXPECT_TRUE(writer->results[3].is_duplicate);
 }
 
-// H8 a: an unknown id never begins at 1 again. What may have landed is unknown; what can't have goes on.
-TEST_F(ClientProducer, AForgottenProducerMakesDoubtUnknownAndTheRestGoesOn) {
+// H8 a: an unknown producer ID never restarts at sequence 1. Batches that may be committed are reported as
+// unknown, and the other batches are sent with a new producer.
+TEST_F(ClientProducer, ExpiryMakesInDoubtBatchesUnknownAndOthersContinue) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -239,7 +242,7 @@ TEST_F(ClientProducer, AForgottenProducerMakesDoubtUnknownAndTheRestGoesOn) {
     EXPECT_EQ(only_producer().last, 3u);
 }
 
-TEST_F(ClientProducer, AForgottenNamedProducerIsToldOf) {
+TEST_F(ClientProducer, ExpiryOfNamedProducerIsAConflict) {
     start_named("job");
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -250,7 +253,7 @@ TEST_F(ClientProducer, AForgottenNamedProducerIsToldOf) {
     EXPECT_EQ(writer->results[1].error->code, Errc::conflict);
 }
 
-TEST_F(ClientProducer, NumbersThatDontFitAreLearntAgain) {
+TEST_F(ClientProducer, ReopensAfterOutOfOrderSequence) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -263,7 +266,7 @@ TEST_F(ClientProducer, NumbersThatDontFitAreLearntAgain) {
     EXPECT_EQ(only_producer().epoch, 2u);
 }
 
-TEST_F(ClientProducer, ASequenceOfOtherBytesIsRefusedAndNotTakenOver) {
+TEST_F(ClientProducer, SequenceReusedForDifferentDataIsRefused) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -275,7 +278,7 @@ TEST_F(ClientProducer, ASequenceOfOtherBytesIsRefusedAndNotTakenOver) {
     EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"r1", "r3", "r4"}));
 }
 
-TEST_F(ClientProducer, AForgottenAnswerIsStillCommitted) {
+TEST_F(ClientProducer, DuplicateWithEvictedResultIsCommitted) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -291,8 +294,8 @@ TEST_F(ClientProducer, AForgottenAnswerIsStillCommitted) {
     EXPECT_TRUE(writer->results[1].is_duplicate);
 }
 
-// Openings whose answers were lost raise the epoch too; that isn't somebody else.
-TEST_F(ClientProducer, ItsOwnLostOpeningsDoNotFenceIt) {
+// An open whose response was lost also increments the epoch. The session must not treat that as a takeover.
+TEST_F(ClientProducer, LostOpenResponseDoesNotFenceSession) {
     start_named("job");
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -304,11 +307,11 @@ TEST_F(ClientProducer, ItsOwnLostOpeningsDoNotFenceIt) {
     cluster.set_leader(2);
     ASSERT_TRUE(writer->wait_for(2));
     EXPECT_EQ(writer->results[1].outcome, Outcome::committed);
-    EXPECT_EQ(only_producer().epoch, 3u);  // the lost one, and the one that took note of it
+    EXPECT_EQ(only_producer().epoch, 3u);  // incremented by the lost open and by its retry
 }
 
-// Nor does one that landed although its leader stepped down.
-TEST_F(ClientProducer, AnOpeningOfUnknownOutcomeMayBeItsOwn) {
+// An open that was committed even though its leader stepped down must not fence the session either.
+TEST_F(ClientProducer, OpenWithUnknownOutcomeDoesNotFenceSession) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -320,8 +323,8 @@ TEST_F(ClientProducer, AnOpeningOfUnknownOutcomeMayBeItsOwn) {
     EXPECT_EQ(only_producer().epoch, 3u);
 }
 
-// A session without a name needs that producer for nothing: it goes on with another.
-TEST_F(ClientProducer, AFencedOneWithoutNameGoesOnWithAnother) {
+// An unnamed session does not depend on a specific producer, so it opens a new one.
+TEST_F(ClientProducer, FencedUnnamedSessionOpensNewProducer) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -333,9 +336,9 @@ TEST_F(ClientProducer, AFencedOneWithoutNameGoesOnWithAnother) {
     EXPECT_EQ(cluster.log().producers.size(), 2u);
 }
 
-// It turns out to be forgotten only when it is opened again: what may have landed is unknown, and nothing is
-// sent twice.
-TEST_F(ClientProducer, AProducerForgottenWhileInDoubt) {
+// The session learns of the expiry only when it reopens the producer. Batches that may be committed are
+// reported as unknown, and no batch is duplicated.
+TEST_F(ClientProducer, ExpiryFoundOnReopenMakesInDoubtBatchesUnknown) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -349,9 +352,9 @@ TEST_F(ClientProducer, AProducerForgottenWhileInDoubt) {
     EXPECT_EQ(cluster.log().records(), record_range(1, 4));
 }
 
-// The time-out ends before the truth is known: unknown, and it says which; the session then goes on behind
-// it.
-TEST_F(ClientProducer, UnknownOnlyWhenTheTimeOutEndsFirst) {
+// If the timeout expires first, the result is unknown and includes the producer and sequence number. The
+// session then continues after that batch.
+TEST_F(ClientProducer, OutcomeIsUnknownOnlyAfterTimeout) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -373,11 +376,11 @@ TEST_F(ClientProducer, UnknownOnlyWhenTheTimeOutEndsFirst) {
     EXPECT_EQ(writer->results[3].outcome, Outcome::committed);
     EXPECT_EQ(writer->results[3].sequence, 3u);
     EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"r1", "r2", "r4"}));
-    EXPECT_EQ(writer->session.appender().make_close_frame().size(), 0u);  // it may still be asked about
+    EXPECT_EQ(writer->session.appender().make_close_frame().size(), 0u);  // stays open for resolve()
 }
 
-// A program may ask what became of a batch long after the next one was appended.
-TEST_F(ClientProducer, ANumberInDoubtIsNeverGivenToAnotherBatch) {
+// A program may resolve a batch long after it has appended the next one.
+TEST_F(ClientProducer, InDoubtSequenceIsNeverReused) {
     start();
     cluster.member(1).scripted_codes = {AppendCode::unknown};
     writer->submit("r1");
@@ -392,7 +395,7 @@ TEST_F(ClientProducer, ANumberInDoubtIsNeverGivenToAnotherBatch) {
     EXPECT_EQ(cluster.log().producers.at(writer->results[0].producer).last, 0u);
 }
 
-TEST_F(ClientProducer, CancelLeavesWhatMayHaveLandedToBeResolved) {
+TEST_F(ClientProducer, CancelStillResolvesInDoubtBatches) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));

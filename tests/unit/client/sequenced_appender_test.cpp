@@ -1,4 +1,5 @@
-// Appends under numbers that somebody else keeps: once in the log, and never a wrong word about it.
+// Tests appends with caller-supplied sequence numbers. Each batch is committed at most once, and its reported
+// outcome is always correct.
 #include "client/sequenced_appender.h"
 
 #include <gtest/gtest.h>
@@ -11,8 +12,8 @@ namespace {
 using proto::AppendCode;
 using Strings = std::vector<std::string>;
 
-struct GivenAppend : ::testing::Test, io::Handler {
-    GivenAppend() {
+struct SequencedAppend : ::testing::Test, io::Handler {
+    SequencedAppend() {
         options.endpoints = cluster.addresses();
         options.timeout = seconds(5);
         appender.emplace(cluster, options);
@@ -43,7 +44,7 @@ struct GivenAppend : ::testing::Test, io::Handler {
     std::map<uint64_t, AppendResult> results;
 };
 
-TEST_F(GivenAppend, LandsInOrderAndOnce) {
+TEST_F(SequencedAppend, CommitsInOrderExactlyOnce) {
     for (uint64_t i = 1; i <= 20; ++i) submit(i, std::to_string(i));
     for (uint64_t i = 1; i <= 20; ++i) EXPECT_EQ(wait_for_result(i).first_lsn, Lsn{i});
     results.clear();
@@ -53,17 +54,16 @@ TEST_F(GivenAppend, LandsInOrderAndOnce) {
     EXPECT_EQ(cluster.log().records().size(), 20u);
 }
 
-// What one member put off, and what came behind it, must not be refused as out of order.
-TEST_F(GivenAppend, OneThatIsPutOffHoldsBackThoseBehindIt) {
+// Neither a deferred batch nor the batches after it may be refused as out of order.
+TEST_F(SequencedAppend, DeferredBatchHoldsBackLaterBatches) {
     cluster.member(1).scripted_codes = {AppendCode::busy};
     for (uint64_t i = 1; i <= 5; ++i) submit(i, std::to_string(i));
     for (uint64_t i = 1; i <= 5; ++i) EXPECT_EQ(wait_for_result(i).outcome, Outcome::committed) << i;
     EXPECT_EQ(cluster.log().records(), (Strings{"1", "2", "3", "4", "5"}));
 }
 
-// The refusal waits at the leader until the log is known to be committed, and the batch before may land
-// first.
-TEST_F(GivenAppend, ALateRefusalOfOneThatFollowedIsntTheLastWord) {
+// The leader delays a refusal until its log is committed, so the preceding batch may be committed first.
+TEST_F(SequencedAppend, RetriesAfterStaleOutOfOrderRefusal) {
     cluster.member(1).refusal_delay = milliseconds(300);
     cluster.member(1).scripted_codes = {AppendCode::busy};
     for (uint64_t i = 1; i <= 3; ++i) submit(i, std::to_string(i));
@@ -73,19 +73,19 @@ TEST_F(GivenAppend, ALateRefusalOfOneThatFollowedIsntTheLastWord) {
     EXPECT_EQ(cluster.log().records(), (Strings{"1", "2", "3"}));
 }
 
-// Under steady load something is always on its way to the old leader, which is up.
-TEST_F(GivenAppend, SteadyLoadGoesOverToANewLeader) {
+// Under steady load, some batch is always in flight to the old leader, which is still reachable.
+TEST_F(SequencedAppend, SwitchesToNewLeaderUnderSteadyLoad) {
     submit(1, "1");
     EXPECT_EQ(wait_for_result(1).outcome, Outcome::committed);
     cluster.set_leader(2);
     for (uint64_t next = 2; next < 4000 && cluster.log().records().size() < 3; ++next) {
         submit(next, std::to_string(next));
-        cluster.run_for(microseconds(50));  // less than an answer takes
+        cluster.run_for(microseconds(50));  // less than a round trip
     }
     EXPECT_EQ(cluster.log().records().size(), 3u);
 }
 
-TEST_F(GivenAppend, SurvivesALostAnswer) {
+TEST_F(SequencedAppend, SurvivesLostResponse) {
     cluster.member(1).responses_left = 0;
     submit(1, "a");
     ASSERT_TRUE(cluster.run_until([&] { return cluster.log().records().size() == 1; }));
@@ -96,8 +96,8 @@ TEST_F(GivenAppend, SurvivesALostAnswer) {
     EXPECT_EQ(cluster.log().records(), Strings{"a"});
 }
 
-// A refusal says that nothing happened. It may not, while an earlier attempt is in doubt.
-TEST_F(GivenAppend, ADoubtStaysADoubt) {
+// `refused` guarantees that the batch was not committed, so it is wrong while an earlier attempt is in doubt.
+TEST_F(SequencedAppend, RefusalAfterUnknownAttemptIsUnknown) {
     cluster.member(1).scripted_codes = {AppendCode::unknown, AppendCode::fenced};
     submit(1, "a");
     EXPECT_EQ(wait_for_result(1).outcome, Outcome::unknown);
@@ -108,7 +108,7 @@ TEST_F(GivenAppend, ADoubtStaysADoubt) {
     EXPECT_EQ(wait_for_result(2).error->code, Errc::conflict);
 }
 
-TEST_F(GivenAppend, EndsByItsTimeOut) {
+TEST_F(SequencedAppend, TimesOutWhenClusterIsUnreachable) {
     for (uint64_t id : {1, 2, 3}) cluster.disconnect(id);
     submit(1, "a");
     EXPECT_EQ(wait_for_result(1).outcome, Outcome::refused);
@@ -116,7 +116,7 @@ TEST_F(GivenAppend, EndsByItsTimeOut) {
     EXPECT_EQ(appender->size(), 0u);
 }
 
-TEST_F(GivenAppend, ACondition) {
+TEST_F(SequencedAppend, FailedConditionReportsNextLsn) {
     submit(1, "a", 1, Lsn{5});
     EXPECT_EQ(wait_for_result(1).refusal, Refusal::condition);
     EXPECT_EQ(wait_for_result(1).observed, Lsn{1});

@@ -1,5 +1,5 @@
-// Tails over a cluster in memory: no gap, no repeat, no other history, bounded bytes, and an end to every
-// wait.
+// Tests tails against an in-memory cluster: no gaps, no duplicates, no records from a different history,
+// bounded buffering and bounded waits.
 #include <gtest/gtest.h>
 
 #include "client/session.h"
@@ -41,7 +41,8 @@ struct ClientTail : ::testing::Test {
     bool read_to_end() {
         return cluster.run_until([&] { return drain(), tail().has_ended(); });
     }
-    /// Entries: no-op, batches of three records t1..t3, t4..t6 ..., a no-op in between.
+    /// Adds a no-op and then `batches` batches of three records (t1..t3, t4..t6, ...), with a no-op after
+    /// every fourth batch.
     void fill(int batches) {
         cluster.log().add_noop(Term{1});
         for (int i = 0; i < batches; ++i) {
@@ -52,7 +53,7 @@ struct ClientTail : ::testing::Test {
         }
         cluster.serve_tails();
     }
-    /// The next reader hears, once, that the first record is `lsn` by now.
+    /// Makes the next tail request fail with `trimmed` and report `lsn` as the first available record.
     void trim_before_next_open(uint64_t lsn) {
         for (uint64_t member = 1; member <= 3; ++member) {
             cluster.member(member).tail_code = proto::TailCode::trimmed;
@@ -75,7 +76,7 @@ struct ClientTail : ::testing::Test {
     }
 };
 
-TEST_F(ClientTail, ReadsAllFromTheFirstAndEnds) {
+TEST_F(ClientTail, ReadsFromFirstRecordToEnd) {
     fill(20);
     start({.from = StartPosition::first});
     ASSERT_TRUE(read_to_end());
@@ -83,30 +84,30 @@ TEST_F(ClientTail, ReadsAllFromTheFirstAndEnds) {
     EXPECT_FALSE(tail().failure());
 }
 
-TEST_F(ClientTail, BeginsInTheMiddleOfABatchAndEndsInOne) {
+TEST_F(ClientTail, StartsAndEndsInsideBatches) {
     fill(20);
     start({.from = StartPosition::lsn, .value = 8, .to = Lsn{32}});
     ASSERT_TRUE(read_to_end());
     expect_records(8, 32);
 }
 
-TEST_F(ClientTail, TheLastNumberOfRecords) {
+TEST_F(ClientTail, ReadsLastNRecords) {
     fill(20);
     start({.from = StartPosition::last_n, .value = 10});
     ASSERT_TRUE(read_to_end());
     expect_records(51, 60);
 }
 
-TEST_F(ClientTail, MoreThanThereAreGivesAll) {
+TEST_F(ClientTail, LastNLargerThanLogReturnsAllRecords) {
     fill(2);
     start({.from = StartPosition::last_n, .value = 10});
     ASSERT_TRUE(read_to_end());
     expect_records(1, 6);
 }
 
-TEST_F(ClientTail, FromATimeBeginsWithTheFirstBatchStampedThen) {
+TEST_F(ClientTail, StartsAtFirstBatchWithGivenTimestamp) {
     fill(20);
-    uint64_t stamp = cluster.log().points[3].timestamp_ms;  // behind the second batch
+    uint64_t stamp = cluster.log().points[3].timestamp_ms;  // the position after the second batch
     start({.from = StartPosition::time_ms, .value = stamp});
     ASSERT_TRUE(read_to_end());
     expect_records(4, 60);
@@ -124,8 +125,9 @@ TEST_F(ClientTail, FollowsFromTheEnd) {
     EXPECT_FALSE(tail().has_ended());
 }
 
-// The end must mean what it meant at first, or what came during the reconnect would be skipped.
-TEST_F(ClientTail, FollowingFromTheEndSkipsNothingOverAReconnect) {
+// `end` must be resolved only once. Otherwise records that are appended during the reconnect would be
+// skipped.
+TEST_F(ClientTail, FollowFromEndSkipsNothingAcrossReconnect) {
     fill(3);
     start({.from = StartPosition::end, .follow = true});
     cluster.run_for(milliseconds(50));
@@ -139,9 +141,9 @@ TEST_F(ClientTail, FollowingFromTheEndSkipsNothingOverAReconnect) {
     expect_records(10, 10);
 }
 
-// Members come back, however long it takes. A certificate that has ended doesn't, and a follower would stand
-// still for ever without a word.
-TEST_F(ClientTail, AFollowerEndsOnlyIfNobodyLetsItIn) {
+// Unreachable members may come back at any time, but an expired certificate stays invalid. Without an error,
+// a following tail would silently hang forever.
+TEST_F(ClientTail, FollowSurvivesOutageButEndsWhenDenied) {
     fill(3);
     options.fail_fast = true;
     start({.from = StartPosition::first, .follow = true});
@@ -156,7 +158,7 @@ TEST_F(ClientTail, AFollowerEndsOnlyIfNobodyLetsItIn) {
     EXPECT_EQ(tail().failure()->code, Errc::denied);
 }
 
-TEST_F(ClientTail, GoesOnAtAnotherMemberWithoutGapOrRepeat) {
+TEST_F(ClientTail, FailsOverWithoutGapsOrDuplicates) {
     fill(400);
     for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).frame_bytes_max = 1000;
     start({.from = StartPosition::first, .window_bytes = 4000});
@@ -175,7 +177,7 @@ TEST_F(ClientTail, UnconsumedBytesStayWithinTheWindow) {
     uint64_t window = 20'000, frame = 2000;
     for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).frame_bytes_max = frame;
     start({.from = StartPosition::first, .window_bytes = window});
-    cluster.run_for(seconds(30));  // nobody reads: no time-out, no more bytes
+    cluster.run_for(seconds(30));  // an idle reader causes no timeout and no more data
     EXPECT_FALSE(tail().has_ended());
     EXPECT_GT(tail().queued_bytes(), window / 2);
     EXPECT_LE(tail().queued_bytes(), window + frame + 200);
@@ -183,8 +185,8 @@ TEST_F(ClientTail, UnconsumedBytesStayWithinTheWindow) {
     expect_records(1, 6000);
 }
 
-// A flipped bit anywhere is found here, and the bytes come from somebody else.
-TEST_F(ClientTail, DamagedBytesAreNotDelivered) {
+// The client detects a flipped bit at any position and reads the data from another member.
+TEST_F(ClientTail, CorruptDataIsNotDelivered) {
     fill(30);
     size_t at = 0;
     cluster.member(1).edit_entries = [&](std::vector<std::byte>& bytes) {
@@ -199,7 +201,7 @@ TEST_F(ClientTail, DamagedBytesAreNotDelivered) {
     EXPECT_GT(at, 10u);
 }
 
-TEST_F(ClientTail, DamageEverywhereIsAnErrorNotAnEndlessLoop) {
+TEST_F(ClientTail, FailsWhenAllMembersSendCorruptData) {
     fill(3);
     for (uint64_t member = 1; member <= 3; ++member)
         cluster.member(member).edit_entries = [](std::vector<std::byte>& bytes) {
@@ -212,13 +214,13 @@ TEST_F(ClientTail, DamageEverywhereIsAnErrorNotAnEndlessLoop) {
     EXPECT_TRUE(texts.empty());
 }
 
-// Members repair their logs from each other's: a reader waits for that, or reads elsewhere.
-TEST_F(ClientTail, DamageThatIsBeingRepairedIsWaitedFor) {
+// Members repair their logs from each other, so a reader waits for the repair or reads from another member.
+TEST_F(ClientTail, WaitsForRepairOfCorruption) {
     fill(3);
     for (uint64_t member = 1; member <= 3; ++member)
         cluster.member(member).tail_code = proto::TailCode::damaged;
     start({.from = StartPosition::first});
-    cluster.run_for(seconds(5));  // and never only the two that are connected already
+    cluster.run_for(seconds(5));  // the client must also try the third member
     EXPECT_FALSE(tail().has_ended());
     cluster.member(3).tail_code.reset();
     ASSERT_TRUE(read_to_end());
@@ -226,7 +228,7 @@ TEST_F(ClientTail, DamageThatIsBeingRepairedIsWaitedFor) {
     EXPECT_FALSE(tail().failure());
 }
 
-TEST_F(ClientTail, DamageThatNoMemberRepairsEndsFollowersToo) {
+TEST_F(ClientTail, UnrepairedCorruptionFailsEvenWhenFollowing) {
     fill(3);
     for (uint64_t member = 1; member <= 3; ++member)
         cluster.member(member).tail_code = proto::TailCode::damaged;
@@ -240,8 +242,8 @@ TEST_F(ClientTail, DamageThatNoMemberRepairsEndsFollowersToo) {
     }
 }
 
-// H24: a restored cluster gives the same numbers to other bytes.
-TEST_F(ClientTail, AnotherHistoryIsAnError) {
+// H24: a restored cluster assigns the same LSNs to different records.
+TEST_F(ClientTail, DivergentHistoryIsAnError) {
     fill(3);
     start({.from = StartPosition::first, .follow = true});
     ASSERT_TRUE(read(9));
@@ -285,9 +287,9 @@ TEST_F(ClientTail, BeyondTheEndIsReportedUnlessFollowing) {
     expect_records(11, 12);
 }
 
-// A member that has just started may not have the committed end in memory; then the end is all that it sends.
-// A client that only asks how far the log is committed must learn it from that.
-TEST_F(ClientTail, AnEndWithoutDataSaysHowFarTheLogIsCommitted) {
+// A member that has just started may not have the last committed entries in memory and then sends only the
+// end frame. A client that only queries the commit LSN must get it from that frame.
+TEST_F(ClientTail, EndFrameWithoutDataReportsCommitLsn) {
     fill(3);
     for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).tail_code = proto::TailCode::end;
     start({.from = StartPosition::end});
@@ -296,8 +298,7 @@ TEST_F(ClientTail, AnEndWithoutDataSaysHowFarTheLogIsCommitted) {
     EXPECT_EQ(tail().commit_lsn(), 9u);
 }
 
-// Every read ends.
-TEST_F(ClientTail, AMuteClusterEndsTheReadInTime) {
+TEST_F(ClientTail, TimesOutWhenClusterIsUnresponsive) {
     fill(3);
     start({.from = StartPosition::first});
     for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).mute = true;
@@ -308,8 +309,8 @@ TEST_F(ClientTail, AMuteClusterEndsTheReadInTime) {
     EXPECT_LT(cluster.now() - before, seconds(11));
 }
 
-// An answer that comes again and again isn't progress.
-TEST_F(ClientTail, AReadThatNobodyCanConfirmEndsInTime) {
+// Repeated `unavailable` responses must not count as progress.
+TEST_F(ClientTail, TimesOutWhenNoLeaderConfirmsRead) {
     fill(3);
     for (uint64_t member = 1; member <= 3; ++member)
         cluster.member(member).tail_code = proto::TailCode::unavailable;
@@ -324,8 +325,9 @@ TEST_F(ClientTail, AReadThatNobodyCanConfirmEndsInTime) {
     EXPECT_LT(opens, 100u);
 }
 
-// Two members that the rest is cut off from: the leader is asked, not the two in turns.
-TEST_F(ClientTail, AReadLeavesTwoMembersThatHaveNoLeader) {
+// Two members are partitioned from the leader. The client must try the leader instead of alternating between
+// them.
+TEST_F(ClientTail, SkipsTwoMembersWithoutLeader) {
     fill(3);
     for (uint64_t member = 1; member <= 2; ++member) {
         cluster.member(member).leader = 0;
@@ -339,8 +341,7 @@ TEST_F(ClientTail, AReadLeavesTwoMembersThatHaveNoLeader) {
     EXPECT_LT(cluster.now() - before, seconds(2));
 }
 
-// Busy at one member, room at another.
-TEST_F(ClientTail, GoesToAnotherMemberWhenOneIsBusy) {
+TEST_F(ClientTail, TriesAnotherMemberWhenOneIsBusy) {
     fill(3);
     cluster.member(1).tail_code = proto::TailCode::busy;
     start({.from = StartPosition::first});
@@ -350,7 +351,7 @@ TEST_F(ClientTail, GoesToAnotherMemberWhenOneIsBusy) {
     EXPECT_LT(cluster.now() - before, seconds(1));
 }
 
-TEST_F(ClientTail, GoesToTheThirdWhenTwoAreBusy) {
+TEST_F(ClientTail, TriesThirdMemberWhenTwoAreBusy) {
     fill(3);
     for (uint64_t member = 1; member <= 2; ++member) cluster.member(member).tail_code = proto::TailCode::busy;
     start({.from = StartPosition::first});
@@ -358,7 +359,7 @@ TEST_F(ClientTail, GoesToTheThirdWhenTwoAreBusy) {
     expect_records(1, 9);
 }
 
-TEST_F(ClientTail, AFollowerOutlivesAMemberThatEndsTheTail) {
+TEST_F(ClientTail, FollowContinuesAfterMemberEndsStream) {
     fill(3);
     cluster.member(1).tail_code = proto::TailCode::end;
     start({.from = StartPosition::first, .follow = true});
@@ -366,8 +367,8 @@ TEST_F(ClientTail, AFollowerOutlivesAMemberThatEndsTheTail) {
     expect_records(1, 9);
 }
 
-// A member that is cut off without a word would leave a follower waiting for ever.
-TEST_F(ClientTail, AFollowerLeavesAMemberThatFellSilent) {
+// Otherwise a following tail would wait forever on a member that is silently partitioned.
+TEST_F(ClientTail, FollowLeavesUnresponsiveMember) {
     fill(3);
     start({.from = StartPosition::first, .follow = true});
     ASSERT_TRUE(read(9));
@@ -378,7 +379,7 @@ TEST_F(ClientTail, AFollowerLeavesAMemberThatFellSilent) {
     expect_records(1, 10);
 }
 
-TEST_F(ClientTail, WithoutAnyMemberItHasntCaughtUp) {
+TEST_F(ClientTail, NotCaughtUpWhileDisconnected) {
     fill(3);
     start({.from = StartPosition::first, .follow = true});
     ASSERT_TRUE(read(9));
@@ -390,8 +391,8 @@ TEST_F(ClientTail, WithoutAnyMemberItHasntCaughtUp) {
     EXPECT_FALSE(tail().is_caught_up());
 }
 
-// What came meanwhile isn't known before the next member has said something.
-TEST_F(ClientTail, AfterAReconnectItHasntCaughtUpYet) {
+// Until the new member responds, the client does not know whether records were appended in the meantime.
+TEST_F(ClientTail, NotCaughtUpRightAfterReconnect) {
     fill(3);
     start({.from = StartPosition::first, .follow = true});
     ASSERT_TRUE(read(9));
@@ -406,8 +407,8 @@ TEST_F(ClientTail, AfterAReconnectItHasntCaughtUpYet) {
     EXPECT_TRUE(tail().is_caught_up());
 }
 
-// The entry after the last record, which says nothing, was trimmed with all records: none is missed.
-TEST_F(ClientTail, ATrimOfWhatWasReadIsNoLoss) {
+// The trim removed all records and the no-op entry after them, so the reader has not missed a record.
+TEST_F(ClientTail, TrimOfConsumedRecordsIsNotAnError) {
     fill(3);
     start({.from = StartPosition::first, .follow = true});
     ASSERT_TRUE(read(9));
@@ -423,8 +424,8 @@ TEST_F(ClientTail, ATrimOfWhatWasReadIsNoLoss) {
     EXPECT_EQ(tail().nearest_lsn(), Lsn{12});
 }
 
-// It asked for what is there, and not for what is gone.
-TEST_F(ClientTail, ATrimWhileTheFirstRecordIsLookedFor) {
+// The caller requested the available records rather than a specific LSN, so the trim is not an error.
+TEST_F(ClientTail, RetriesAfterTrimWhileLocatingFirstRecord) {
     fill(3);
     for (const StartPosition from : {StartPosition::first, StartPosition::last_n}) {
         texts.clear(), lsns.clear();
@@ -436,8 +437,9 @@ TEST_F(ClientTail, ATrimWhileTheFirstRecordIsLookedFor) {
     }
 }
 
-// Cut off from the other members, but not from us: it answers, and never has anything new.
-TEST_F(ClientTail, AFollowerLeavesAMemberThatLostItsLeader) {
+// The member is partitioned from the other members but not from the client. It responds but has no new
+// records.
+TEST_F(ClientTail, FollowLeavesMemberWithoutLeader) {
     fill(3);
     start({.from = StartPosition::first, .follow = true});
     ASSERT_TRUE(read(9));
@@ -450,7 +452,7 @@ TEST_F(ClientTail, AFollowerLeavesAMemberThatLostItsLeader) {
     expect_records(1, 10);
 }
 
-TEST_F(ClientTail, AnIdleFollowerAsksWhetherItsMemberIsThere) {
+TEST_F(ClientTail, IdleFollowPingsItsMember) {
     fill(1);
     start({.from = StartPosition::first, .follow = true});
     cluster.run_for(seconds(60));
@@ -458,7 +460,7 @@ TEST_F(ClientTail, AnIdleFollowerAsksWhetherItsMemberIsThere) {
     EXPECT_EQ(cluster.member(1).tails + cluster.member(2).tails + cluster.member(3).tails, 1u);
 }
 
-TEST_F(ClientTail, AsksOnlyTheMemberNamed) {
+TEST_F(ClientTail, ReadsOnlyFromNamedMember) {
     fill(3);
     start({.from = StartPosition::first, .member = "n3"});
     ASSERT_TRUE(read_to_end());
@@ -472,7 +474,7 @@ TEST_F(ClientTail, AsksOnlyTheMemberNamed) {
     EXPECT_EQ(tail().failure()->code, Errc::not_found);
 }
 
-TEST_F(ClientTail, AClosedTailIsClosedAtTheMember) {
+TEST_F(ClientTail, CloseEndsStreamOnMember) {
     fill(3);
     start({.from = StartPosition::first, .follow = true});
     ASSERT_TRUE(read(9));
@@ -481,9 +483,9 @@ TEST_F(ClientTail, AClosedTailIsClosedAtTheMember) {
     for (uint64_t member = 1; member <= 3; ++member) EXPECT_TRUE(cluster.member(member).streams.empty());
 }
 
-// Members say with the first data which record is the first there is. A trim may come between the member's
-// look at what was asked for and that: who asked for a record that went is told, as ever.
-TEST_F(ClientTail, ARecordThatWentWhileItWasLookedForIsTold) {
+// The first data frame reports the first available LSN. If a trim happens after the member has validated the
+// request but before it sends that frame, a reader that requested a trimmed record must get the usual error.
+TEST_F(ClientTail, ReportsRecordTrimmedWhileOpening) {
     fill(4);
     cluster.edit_frame = [](uint16_t& type, uint32_t&, std::vector<std::byte>& payload) {
         if (static_cast<proto::FrameType>(type) != proto::FrameType::tail_data) return;

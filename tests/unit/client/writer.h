@@ -1,4 +1,4 @@
-// A session that appends to a cluster in memory, and the outcomes it was given.
+// Test helpers: a session that appends to an in-memory cluster and collects the results.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -54,7 +54,7 @@ struct Writer {
     }
 };
 
-/// Sessions with producers, one after the other.
+/// A fixture that runs one producer session at a time.
 struct ProducerTest : ::testing::Test {
     FakeCluster cluster{3};
     std::unique_ptr<Writer> writer;

@@ -1,4 +1,4 @@
-// Certificates of every kind, right and wrong, for tests of which connections are accepted.
+// Generates valid and invalid certificates for TLS tests.
 #pragma once
 
 #include <openssl/evp.h>
@@ -10,16 +10,16 @@
 namespace raftd {
 
 struct CertificateSpec {
-    std::string uri;  // "": none
+    std::string uri;  // subject alternative name; omitted if empty
     std::string usage = "serverAuth,clientAuth";
-    long not_before_s = -3600, not_after_s = 3600;  // from now
-    bool is_ca = false;                             // may sign others
+    long not_before_s = -3600, not_after_s = 3600;  // relative to the current time
+    bool is_ca = false;                             // can sign other certificates
     std::string second_uri{};
 };
 
 class TestCertificate {
 public:
-    /// Signed by `issuer`, or by itself.
+    /// Creates a certificate that is signed by `issuer`, or self-signed if `issuer` is null.
     explicit TestCertificate(const CertificateSpec& spec, const TestCertificate* issuer = nullptr);
     void write(const std::string& certificate_file, const std::string& key_file = {}) const;
 

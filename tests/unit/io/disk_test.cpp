@@ -1,4 +1,5 @@
-// The real disk: order, errors as values, fatal syncs, files that leave nothing behind.
+// Tests the real disk implementation: ordering, error reporting, fatal sync failures and cleanup after
+// errors.
 #include <fcntl.h>
 #include <linux/fiemap.h>
 #include <linux/fs.h>
@@ -44,7 +45,7 @@ struct DiskTest : testing::Test {
         EXPECT_EQ(world.find(token)->error, 0);
         return world.find(token)->file;
     }
-    /// Writes noise in three parts, and the same into `content`.
+    /// Writes random bytes to `file` in three slices and applies the same change to `content`.
     void write_random(FileId file, uint64_t offset, uint32_t bytes, std::string& content) {
         const std::string text = random_content(bytes, offset + bytes);
         const Slice data = make_slice(text);
@@ -74,14 +75,14 @@ TEST_F(DiskTest, CreatesZeroFilledPrivateFiles) {
     struct stat info {};
     ASSERT_EQ(::stat(path.c_str(), &info), 0);
     EXPECT_EQ(info.st_mode & 0777, 0600u);
-    EXPECT_GE(info.st_blocks * 512, 3 << 20);  // not a hole
+    EXPECT_GE(info.st_blocks * 512, 3 << 20);  // not sparse
     disk.create(path, 10, Token{2});
     ASSERT_TRUE(wait_for(Token{2}));
     EXPECT_EQ(world.find(Token{2})->error, EEXIST);
-    EXPECT_EQ(file_content(path).size(), (3u << 20) + 100u);  // the refused one didn't remove it
+    EXPECT_EQ(file_content(path).size(), (3u << 20) + 100u);  // the failed create kept the file
 }
 
-TEST_F(DiskTest, AFileThatNobodyNeedsBecomesANewOne) {
+TEST_F(DiskTest, RecyclesFileUnlessHardLinked) {
     const std::string old_path = dir / "old", new_path = dir / "new", link_path = dir / "name";
     const std::string content(16384, 'x');
     std::ofstream(old_path) << content;
@@ -92,7 +93,7 @@ TEST_F(DiskTest, AFileThatNobodyNeedsBecomesANewOne) {
     EXPECT_TRUE(file_content(new_path) == std::string(4096, '\0') + content.substr(4096));
     EXPECT_FALSE(std::filesystem::exists(old_path));
 
-    // A backup may have a link to it, and keeps what it was.
+    // A backup may hold a hard link to the file, and the backup's contents must not change.
     std::filesystem::create_hard_link(new_path, link_path);
     disk.recycle(new_path, old_path, content.size(), 8192, Token{2});
     ASSERT_TRUE(wait_for(Token{2}));
@@ -102,8 +103,8 @@ TEST_F(DiskTest, AFileThatNobodyNeedsBecomesANewOne) {
     EXPECT_FALSE(std::filesystem::exists(new_path));
 }
 
-// A folder stands for a file that can be neither replaced nor removed.
-TEST_F(DiskTest, NoFileIsMadeWhileAHalfMadeOneCantBeRemoved) {
+// A directory simulates a file that can be neither replaced nor removed.
+TEST_F(DiskTest, CreateFailsUntilPartialFileIsRemoved) {
     const std::string old_path = dir / "old", stuck = dir / "stuck", next = dir / "next";
     std::ofstream(old_path) << std::string(8192, 'x');
     std::filesystem::create_directory(stuck);
@@ -129,8 +130,8 @@ TEST_F(DiskTest, CompletesWritesInOrder) {
     disk.write(file, 0, parts, Token{1});
     Slice overwrite = make_slice("over");
     disk.write(file, 2, {&overwrite, 1}, Token{2});
-    disk.write(file, 5000, {}, Token{3});  // nothing but a sync
-    parts.clear();                         // the request holds them
+    disk.write(file, 5000, {}, Token{3});  // only a sync
+    parts.clear();                         // the request keeps the slices alive
     ASSERT_TRUE(wait_for(Token{3}));
     ASSERT_EQ(world.completed.size(), 3u);
     for (uint64_t i = 0; i < 3; ++i) {
@@ -142,7 +143,7 @@ TEST_F(DiskTest, CompletesWritesInOrder) {
     EXPECT_EQ(content.size(), 8192u);
 }
 
-// What is written to a file without a name is gone when the process ends, so it is never called durable.
+// Data in an unlinked file is lost when the process exits, so the write must not be reported as durable.
 TEST_F(DiskTest, ASyncedWriteToARemovedFileFails) {
     FileId file = create(dir / "a", 8192, Token{100});
     Slice text = make_slice("hello");
@@ -175,14 +176,14 @@ TEST_F(DiskTest, CloseNeverOvertakesAWrite) {
     EXPECT_EQ(file_content(dir / "a").substr(4900, 10), "last words");
 }
 
-/// Takes as long as the test wants.
+/// A job that blocks until the test releases it.
 struct BlockingJob {
     void run(Files&) noexcept { released.wait(); }
     std::shared_future<void> released;
 };
 
-// A full log waits for its next segment, and every append with it: archives and reads must not be in the way.
-TEST_F(DiskTest, FilesAreMadeWhateverThePoolDoes) {
+// When a segment is full, all appends wait for the next segment, so archive and read jobs must not delay it.
+TEST_F(DiskTest, BusyWorkersDoNotBlockFileCreation) {
     std::promise<void> release;
     const std::shared_future<void> released(release.get_future());
     for (WorkQueue lane : {WorkQueue::state, WorkQueue::compact, WorkQueue::read, WorkQueue::transfer})
@@ -197,8 +198,8 @@ TEST_F(DiskTest, FilesAreMadeWhateverThePoolDoes) {
     EXPECT_EQ(world.find(Token{3})->error, 0);
 }
 
-// A client waits for a read, and nobody for an archive, whose sync may take long.
-TEST_F(DiskTest, AReadWaitsForNoArchive) {
+// A client is waiting for the read, whereas archiving is background work with slow syncs.
+TEST_F(DiskTest, BackgroundJobsDoNotBlockReads) {
     std::promise<void> release, ready;
     const std::shared_future<void> released(release.get_future());
     ready.set_value();
@@ -212,8 +213,8 @@ TEST_F(DiskTest, AReadWaitsForNoArchive) {
     release.set_value();
 }
 
-// However much of it was filled by then.
-TEST_F(DiskTest, AFileThatIsWaitedForIsWholeAllTheSame) {
+// The file must be complete regardless of how much was zero-filled before expedite().
+TEST_F(DiskTest, ExpeditedFileIsFullyAllocated) {
     for (const bool is_expedited : {true, false}) {
         const std::string path = dir / (is_expedited ? "at once" : "later");
         disk.create(path, 64u << 20, Token{1});
@@ -226,13 +227,14 @@ TEST_F(DiskTest, AFileThatIsWaitedForIsWholeAllTheSame) {
         struct stat info {};
         ASSERT_EQ(::stat(path.c_str(), &info), 0);
         EXPECT_EQ(info.st_size, 64 << 20);
-        EXPECT_GE(info.st_blocks * 512, 64 << 20);  // not a hole
+        EXPECT_GE(info.st_blocks * 512, 64 << 20);  // not sparse
         EXPECT_EQ(file_content(path).find_first_not_of('\0'), std::string::npos);
         world.completed.clear();
     }
 }
 
-/// Bytes of a file that are allocated and were never written: syncs of those are dear.
+/// Returns the number of bytes that are allocated but unwritten, or UINT64_MAX without FIEMAP. Syncing a
+/// write to such an extent is slow.
 uint64_t unwritten_bytes(const std::string& path) {
     alignas(fiemap) std::array<char, sizeof(fiemap) + 512 * sizeof(fiemap_extent)> buffer{};
     auto* map = reinterpret_cast<fiemap*>(buffer.data());
@@ -261,7 +263,7 @@ bool is_cached(const std::string& path, uint64_t offset) {
     return (residency & 1) != 0;
 }
 
-/// Not where temporary files are kept in memory, or where all data goes through a journal.
+/// Returns true if O_DIRECT bypasses the page cache. It does not on tmpfs or with data journaling.
 bool can_bypass_cache() {
     const TempDir dir;
     const int file = ::open((dir / "probe").c_str(), O_WRONLY | O_CREAT | O_DIRECT | O_CLOEXEC, 0600);
@@ -271,22 +273,24 @@ bool can_bypass_cache() {
     return err == 0 && !is_cached(dir / "probe", 0);
 }
 
-// The log says it again and again until it hears that the file is there.
-TEST_F(DiskTest, HurryIsForOneFileAlone) {
+// The log keeps calling expedite() until it receives the completion, so a late call must not affect the next
+// file.
+TEST_F(DiskTest, ExpediteDoesNotAffectNextFile) {
     create(dir / "waited for", 8u << 20, Token{1});
     disk.expedite();
     create(dir / "next", 8u << 20, Token{2});
     const uint64_t unwritten = unwritten_bytes(dir / "next");
-    if (unwritten == UINT64_MAX) GTEST_SKIP() << "NOT TESTED: that a segment is filled (no FIEMAP here)";
+    if (unwritten == UINT64_MAX)
+        GTEST_SKIP() << "NOT TESTED: zero-filling of segments (FIEMAP is not supported)";
     EXPECT_EQ(unwritten, 0u);
 }
 
-TEST_F(DiskTest, SmallWritesFillAheadWhatAHurryHasLeft) {
+TEST_F(DiskTest, SmallWritesZeroFillAheadInExpeditedFile) {
     constexpr uint32_t kMib = 1u << 20, kBytes = 32 * kMib, kBlock = kDirectAlign;
     const std::string path = dir / "hurried";
     FileId file = kNoFile;
     int tries = 0;
-    do {  // on a busy machine most of it may be filled before the hurry is heard
+    do {  // on a busy machine, most of the file may be filled before expedite() takes effect
         if (file != kNoFile) disk.close(file);
         std::filesystem::remove(path);
         world.completed.clear();
@@ -303,7 +307,7 @@ TEST_F(DiskTest, SmallWritesFillAheadWhatAHurryHasLeft) {
     write_random(file, at + 2 * kMib, kBlock, content);
     write_random(file, at + 2 * kMib + kBlock, kBlock, content);
     const uint64_t after_small = unwritten_bytes(path);
-    // The zeros never land on what was written, in whatever order that came, nor behind the end.
+    // Zero fills must never overwrite data, regardless of the write order, and must not extend the file.
     write_random(file, at + 4 * kMib, kMib, content);
     write_random(file, at + 4 * kMib - kBlock, kBlock, content);
     write_random(file, 0, kBlock, content);
@@ -312,13 +316,13 @@ TEST_F(DiskTest, SmallWritesFillAheadWhatAHurryHasLeft) {
     EXPECT_TRUE(file_content(path) == content);
 
     if (before == UINT64_MAX || before < 8 * kMib || !can_bypass_cache())
-        GTEST_SKIP() << "NOT TESTED: that zeros are written ahead (nothing was left unwritten here)";
+        GTEST_SKIP() << "NOT TESTED: zero-filling ahead of writes (no unwritten extents or no direct I/O)";
     EXPECT_EQ(before - after_large, 2 * kMib);
     EXPECT_EQ(after_large - after_small, kBlock + kMib);
 }
 
-// Readers go through the page cache, and may have read ahead into blocks that are written afterwards.
-TEST_F(DiskTest, SmallWritesPassThePageCacheAndReadersSeeThem) {
+// Readers use the page cache and may have read ahead into blocks that are written later.
+TEST_F(DiskTest, SmallWritesBypassPageCacheAndAreVisibleToReaders) {
     constexpr uint32_t kSmall = 64u << 10, kBlock = kDirectAlign;
     const std::string path = dir / "segment";
     std::string content(1u << 20, '\0');
@@ -334,11 +338,12 @@ TEST_F(DiskTest, SmallWritesPassThePageCacheAndReadersSeeThem) {
         at += bytes;
     }
     EXPECT_TRUE(file_content(path) == content);
-    if (!can_bypass_cache()) GTEST_SKIP() << "NOT TESTED: what is cached (not on this file system)";
+    if (!can_bypass_cache())
+        GTEST_SKIP() << "NOT TESTED: page cache bypass (not supported by this file system)";
 }
 
-TEST_F(DiskTest, ALargeFilePassesThePageCacheFromAnyMemory) {
-    constexpr uint64_t kAlignedBytes = (5u << 20) + kDirectAlign;  // more than goes with one call
+TEST_F(DiskTest, LargeWriteFromUnalignedBufferBypassesPageCache) {
+    constexpr uint64_t kAlignedBytes = (5u << 20) + kDirectAlign;  // too large for a single call
     const std::string text = random_content(1 + kAlignedBytes + 5, 1);
     const ByteView bytes = as_bytes(text).subspan(1);
     Files& files = world.world.files;
@@ -355,7 +360,8 @@ TEST_F(DiskTest, ALargeFilePassesThePageCacheFromAnyMemory) {
         files.close(file);
         EXPECT_TRUE(file_content(path) == as_text(bytes));
     }
-    if (!can_bypass_cache()) GTEST_SKIP() << "NOT TESTED: what is cached (not on this file system)";
+    if (!can_bypass_cache())
+        GTEST_SKIP() << "NOT TESTED: page cache bypass (not supported by this file system)";
 }
 
 TEST_F(DiskTest, DoesNotFollowLinks) {
@@ -371,7 +377,7 @@ TEST_F(DiskTest, DoesNotFollowLinks) {
     EXPECT_EQ(world.find(Token{1})->error, EEXIST);
 }
 
-/// A small file system of its own; only root may mount one.
+/// Mounts a 4 MiB tmpfs, which requires root.
 struct SmallTmpfs {
     explicit SmallTmpfs(const std::string& at) : path(at) {
         std::filesystem::create_directories(at);
@@ -384,7 +390,7 @@ struct SmallTmpfs {
     bool mounted = false;
 };
 
-TEST_F(DiskTest, FullDiskIsAValueAndLeavesNothingBehind) {
+TEST_F(DiskTest, FullDiskReturnsErrorAndLeavesNoPartialFile) {
     SmallTmpfs small(dir / "small");
     if (!small.mounted) GTEST_SKIP() << "NOT TESTED: a full disk (mounting a tmpfs needs root)";
     disk.create(small.path + "/big", 8u << 20, Token{1});
@@ -402,9 +408,9 @@ TEST_F(DiskTest, FullDiskIsAValueAndLeavesNothingBehind) {
     EXPECT_EQ(world.find(Token{4})->error, 0);
 }
 
-// After a failed sync nothing may be retried or acknowledged; the process must end, with the documented
-// code. A pipe stands in for a broken disk: it can be written, and its sync fails.
-TEST(DiskDeathTest, FailedSyncEndsTheProcess) {
+// After a failed sync, nothing may be retried or acknowledged, and the process must exit with the documented
+// exit code. A FIFO simulates a broken disk: writes succeed and syncs fail.
+TEST(DiskDeathTest, FailedSyncTerminatesProcess) {
     GTEST_FLAG_SET(death_test_style, "threadsafe");
     TempDir dir;
     std::string fifo = dir / "fifo";
@@ -417,26 +423,26 @@ TEST(DiskDeathTest, FailedSyncEndsTheProcess) {
         world.world.disk.write(file, 0, {}, Token{1});
         run_until({&world}, [&] { return !world.completed.empty(); });
     };
-    EXPECT_EXIT(run_sync(true), testing::ExitedWithCode(20), "sync failed, .*fifo: ");
-    EXPECT_EXIT(run_sync(false), testing::ExitedWithCode(20), "sync failed, .*fifo: ");
+    EXPECT_EXIT(run_sync(true), testing::ExitedWithCode(20), "sync failed for .*fifo: ");
+    EXPECT_EXIT(run_sync(false), testing::ExitedWithCode(20), "sync failed for .*fifo: ");
 }
 
-TEST_F(DiskTest, KnowsFreeBytes) {
+TEST_F(DiskTest, ReportsFreeBytes) {
     uint64_t free_bytes = std::filesystem::space(dir.path).available;
     EXPECT_GT(disk.free_bytes(), free_bytes / 2);
     EXPECT_NE(disk.free_bytes(), UINT64_MAX);
 }
 
-TEST_F(DiskTest, KnowsWhetherItsFolderIsThere) {
+TEST_F(DiskTest, DetectsMissingDirectory) {
     posix::FreeSpace space;
     space.refresh(dir.path);
     EXPECT_TRUE(space.directory_exists);
     space.refresh(dir / "moved");
     EXPECT_FALSE(space.directory_exists);
-    EXPECT_NE(space.bytes, 0u);  // as it was
+    EXPECT_NE(space.bytes, 0u);  // keeps the previous value
 }
 
-TEST_F(DiskTest, BlockingFilesDoWhatTheirContractSays) {
+TEST_F(DiskTest, BlockingFileOperationsFollowContract) {
     Files& files = world.world.files;
     int error = 0;
     EXPECT_EQ(files.create_dir(dir / "d").error, 0);

@@ -1,4 +1,4 @@
-// FrameReader and SendQueue without sockets: any cutting of a stream into receives gives the same frames.
+// Tests FrameReader and SendQueue without sockets, with streams that are split at arbitrary points.
 #include <array>
 
 #include "base/random.h"
@@ -16,7 +16,7 @@ struct FeedResult {
     std::vector<Slice> kept;
 };
 
-/// Feeds `stream` in pieces of at most `piece_max` bytes, as a socket would.
+/// Feeds `stream` to `reader` in chunks of at most `chunk_max` bytes, as a socket would.
 FeedResult feed(FrameReader& reader, std::string_view stream, size_t chunk_max, bool keep) {
     FeedResult result;
     while (!stream.empty()) {
@@ -58,8 +58,8 @@ FrameStream make_stream(std::initializer_list<size_t> sizes) {
     return stream;
 }
 
-// Without it: frames lost, joined or misaligned at the borders of receives and chunks.
-TEST(FrameReader, GivesTheSameFramesHoweverTheStreamIsCut) {
+// No frame may be lost, merged or misaligned at the boundary of a receive or a chunk.
+TEST(FrameReader, ReturnsSameFramesForAnyFragmentation) {
     FrameStream stream =
         make_stream({0, 1, 3, 100, 65000, 7, 65536, 70000, 5, 300000, 1, 1u << 20, 13, 2500000, 9, 64, 0});
     for (bool steady : {false, true})
@@ -72,14 +72,14 @@ TEST(FrameReader, GivesTheSameFramesHoweverTheStreamIsCut) {
                 ASSERT_EQ(result.bodies.size(), stream.bodies.size()) << chunk_size << steady << keep;
                 EXPECT_TRUE(result.bodies == stream.bodies);
                 EXPECT_TRUE(result.aligned);
-                for (size_t i = 0; i < result.kept.size();
-                     ++i)  // later receives must not write over what is held
+                // Later receives must not overwrite the retained frames.
+                for (size_t i = 0; i < result.kept.size(); ++i)
                     ASSERT_TRUE(body_of(result.kept[i]) == stream.bodies[i]) << i;
             }
     EXPECT_EQ(Chunk::live_bytes(), 0u);
 }
 
-TEST(FrameReader, TakesSingleBytes) {
+TEST(FrameReader, AcceptsOneByteAtATime) {
     FrameStream stream = make_stream({0, 5, 40, 1, 8});
     BlockPool pool;
     FrameReader reader(pool, {17u << 20, false});
@@ -87,22 +87,22 @@ TEST(FrameReader, TakesSingleBytes) {
     EXPECT_TRUE(result.bodies == stream.bodies);
 }
 
-// A header alone must not make us reserve what it promises.
-TEST(FrameReader, HoldsMemoryByWhatCameNotByWhatIsPromised) {
+// A header alone must not make the reader allocate the declared frame length.
+TEST(FrameReader, AllocatesForReceivedBytesNotDeclaredLength) {
     BlockPool pool;
     FrameReader reader(pool, {17u << 20, false});
     const std::string stream =
         frame_header_only(16u << 20) + std::string(1000 - sizeof(proto::FrameHeader), '\0');
     const FeedResult result = feed(reader, stream, 100, false);
-    EXPECT_EQ(result.fault, proto::FrameError::none);  // else nothing would be asked for anyway
+    EXPECT_EQ(result.fault, proto::FrameError::none);  // an invalid frame would pass trivially
     EXPECT_EQ(reader.frame_bytes(), 16u << 20);
-    EXPECT_EQ(reader.buffer_bytes(), 1000u) << "while no more comes";
+    EXPECT_EQ(reader.buffer_bytes(), 1000u) << "an idle reader must hold only the received bytes";
     reader.prepare();
     EXPECT_LE(reader.buffer_bytes(), BlockPool::kBlockBytes);
 }
 
-// Before it has greeted, nobody knows who it is.
-TEST(FrameReader, TheFirstFrameIsSmall) {
+// The peer is unidentified until the handshake, so its first frame has a lower size limit.
+TEST(FrameReader, LimitsSizeOfFirstFrame) {
     BlockPool pool;
     const FrameReader::Options options{
         .frame_bytes_max = 17u << 20, .is_peer_link = true, .first_frame_bytes_max = 4096};
@@ -113,7 +113,7 @@ TEST(FrameReader, TheFirstFrameIsSmall) {
     EXPECT_TRUE(feed(after_hello, stream.bytes, 1000, false).bodies == stream.bodies);
 }
 
-TEST(FrameReader, RefusesTooLongTooShortAndDamaged) {
+TEST(FrameReader, RejectsTooLongTooShortAndCorruptFrames) {
     for (uint32_t length : {UINT32_MAX, (17u << 20) + 1, 0u, 15u, 19u}) {
         proto::FrameHeader header{};
         header.length = length;
@@ -132,8 +132,8 @@ TEST(FrameReader, RefusesTooLongTooShortAndDamaged) {
         FrameReader reader(pool, {17u << 20, true});
         return feed(reader, corrupt, 16, false).fault;
     };
-    EXPECT_EQ(error_at(5), proto::FrameError::unknown_type);       // its type
-    EXPECT_EQ(error_at(8), proto::FrameError::checksum_mismatch);  // its stream
+    EXPECT_EQ(error_at(5), proto::FrameError::unknown_type);       // type field
+    EXPECT_EQ(error_at(8), proto::FrameError::checksum_mismatch);  // stream field
 }
 
 TEST(FrameReader, IdleClientHoldsNoMemory) {
@@ -143,8 +143,9 @@ TEST(FrameReader, IdleClientHoldsNoMemory) {
     EXPECT_EQ(reader.buffer_bytes(), 0u);
 }
 
-// A follower keeps entries in place: many small frames must share chunks, not pin one each.
-TEST(FrameReader, SteadyLinkPacksKeptFramesIntoFewChunks) {
+// A follower retains entries in the receive buffers, so small frames must share chunks instead of pinning one
+// each.
+TEST(FrameReader, PeerLinkPacksRetainedFramesIntoFewChunks) {
     BlockPool pool;
     FrameReader reader(pool, {17u << 20, true});
     std::vector<Slice> kept;
@@ -170,8 +171,8 @@ std::string drain_queue(SendQueue& queue, size_t bytes_per_send, size_t parts_ma
     return output;
 }
 
-// Without it: bytes sent twice, left out or out of order when the kernel takes only a part.
-TEST(SendQueue, SendsAllBytesInOrderHoweverMuchTheKernelTakes) {
+// After a partial send, no bytes may be duplicated, skipped or reordered.
+TEST(SendQueue, PreservesBytesAcrossPartialSends) {
     for (size_t bytes_per_send : {1ul, 700ul, 5000ul, 1ul << 20}) {
         BlockPool pool;
         SendQueue queue(pool);
@@ -190,7 +191,7 @@ TEST(SendQueue, SendsAllBytesInOrderHoweverMuchTheKernelTakes) {
     }
 }
 
-TEST(SendQueue, CopiesSmallPartsTogetherAndHoldsLargeOnes) {
+TEST(SendQueue, CoalescesSmallSlicesAndReferencesLargeSlices) {
     BlockPool pool;
     SendQueue queue(pool);
     Slice large = Slice::copy_of(as_bytes(random_body(10000, 1)));
@@ -198,7 +199,7 @@ TEST(SendQueue, CopiesSmallPartsTogetherAndHoldsLargeOnes) {
     queue.push(large.subslice(0, 5000));
     queue.push(large.suffix(5000));
     std::array<iovec, 8> parts;
-    EXPECT_EQ(queue.gather(parts), 2u);  // one block of copies, one joined slice
+    EXPECT_EQ(queue.gather(parts), 2u);  // one block of copies and one merged slice
     EXPECT_EQ(parts[1].iov_base, large.data());
 }
 

@@ -6,14 +6,15 @@
 
 namespace raftd::io::asio {
 
-/// A server on a free port, whose requests are kept, and a client's socket.
+/// Runs a server on a free port and records its events.
 struct HttpOverSockets : ::testing::Test {
     HttpOverSockets() { open({}); }
     void open(HttpOptions options) {
         server = std::make_unique<HttpServer>(world.loop, options);
         ASSERT_TRUE(server->listen("127.0.0.1:0"));
     }
-    /// Turns until `done`; each request is answered with its target and its body, unless `silent`.
+    /// Runs turns until `done` returns true. Unless `manual_responses` is set, responds to each request with
+    /// its target and body.
     bool run(const std::function<bool()>& done) {
         return run_until({&world}, [&] {
             HttpEvent event;
@@ -41,7 +42,8 @@ struct HttpOverSockets : ::testing::Test {
             ++writable_events;
         }
     }
-    /// What has arrived at that socket by now is added to `text`; false: its end.
+    /// Appends the available bytes from `socket` to `text` without blocking. Returns false at end of
+    /// stream.
     static bool receive(const RawSocket& socket, std::string& text) {
         char bytes[65536];
         const ssize_t count = ::recv(socket.descriptor, bytes, sizeof bytes, MSG_DONTWAIT);

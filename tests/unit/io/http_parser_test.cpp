@@ -1,4 +1,4 @@
-// Requests of HTTP, however the network cuts them: what Boost.Beast lets through, and where bodies end.
+// Tests HTTP request parsing: fragmented input, message framing, and invalid input that Boost.Beast accepts.
 #include "io/asio/http_parser.h"
 
 #include <gtest/gtest.h>
@@ -16,7 +16,8 @@ struct ParsedRequest {
     HttpParseError error = HttpParseError::none;
 };
 
-/// All requests in `bytes`, which arrive in pieces; the last one may be cut off.
+/// Parses all requests in `bytes`, which is fed in chunks of `chunk_size`. The last request may be
+/// incomplete.
 std::vector<ParsedRequest> parse(std::string_view bytes, size_t chunk_size = SIZE_MAX) {
     HttpParser reader(8192);
     std::vector<ParsedRequest> requests;
@@ -53,8 +54,8 @@ HttpParseError header_error(const std::string& headers, const char* version = "1
     return parsed.empty() ? HttpParseError::timed_out : parsed.front().error;
 }
 
-// Where the network cuts must not show, and what follows a body is the next request.
-TEST(HttpReader, PiecesOfAnySizeGiveTheSameRequests) {
+// Fragmentation must not affect the result, and the bytes after a body must start the next request.
+TEST(HttpParser, ReturnsSameRequestsForAnyFragmentation) {
     const std::string bytes =
         "POST /a?b HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhello"
         "\r\nPUT /c HTTP/1.1\r\nhOST: y\r\nTransfer-Encoding: "
@@ -74,9 +75,8 @@ TEST(HttpReader, PiecesOfAnySizeGiveTheSameRequests) {
     }
 }
 
-// A proxy before us may cut such a message in another place, and then somebody's request hides in another's
-// body.
-TEST(HttpReader, RefusesWhatTwoReadersCutInTwoWays) {
+// A proxy could frame such a message differently, which would allow request smuggling.
+TEST(HttpParser, RejectsAmbiguousFraming) {
     EXPECT_EQ(header_error("Content-Length: 3\r\n"), HttpParseError::none);
     for (const char* headers :
          {"Content-Length: 3\r\nTransfer-Encoding: chunked\r\n",
@@ -89,7 +89,7 @@ TEST(HttpReader, RefusesWhatTwoReadersCutInTwoWays) {
     EXPECT_EQ(header_error("Transfer-Encoding: chunked\r\n", "1.0"), HttpParseError::malformed);
 }
 
-TEST(HttpReader, RejectsFoldedHeadersAndBareLineFeeds) {
+TEST(HttpParser, RejectsFoldedHeadersAndBareLineFeeds) {
     const std::string start = "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n";
     for (const char* rest :
          {"X: a\r\n b\r\n\r\n0\r\n\r\n", "X:\r\n\tb\r\n\r\n0\r\n\r\n", "X: a\nY: b\r\n\r\n0\r\n\r\n",
@@ -99,7 +99,7 @@ TEST(HttpReader, RejectsFoldedHeadersAndBareLineFeeds) {
     EXPECT_EQ(parse(start + "\r\n5\r\n\n\r\n \r\r\n0\r\n\r\n").at(0).body, "\n\r\n \r");
 }
 
-TEST(HttpReader, BoundsWhatItKeeps) {
+TEST(HttpParser, EnforcesSizeLimits) {
     std::string tiny;
     for (int i = 0; i < 200; ++i) tiny += "a:\r\n";
     EXPECT_EQ(header_error(tiny), HttpParseError::headers_too_large);

@@ -1,4 +1,4 @@
-// HTTP over real sockets, with and without TLS: answers, streams, and clients that misbehave.
+// Tests the HTTP server on real sockets, with and without TLS: responses, streams and misbehaving clients.
 #include "io/asio/http_server.h"
 
 #include <malloc.h>
@@ -20,8 +20,8 @@ TEST_F(HttpOverSockets, PipelinedRequestsAreAnsweredInOrder) {
     EXPECT_LT(text.find("/b b"), text.find("/c c"));
 }
 
-// curl sends a body over 1 MiB only after this word, or after a second of waiting.
-TEST_F(HttpOverSockets, TellsWhoWaitsToGoOn) {
+// curl sends a body over 1 MiB only after it receives 100 Continue or has waited for one second.
+TEST_F(HttpOverSockets, Sends100Continue) {
     RawSocket client(server->address());
     client.write("POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n");
     std::string text;
@@ -31,14 +31,14 @@ TEST_F(HttpOverSockets, TellsWhoWaitsToGoOn) {
     EXPECT_TRUE(run([&] { return receive(client, text) && text.ends_with("/a ok"); }));
 }
 
-TEST_F(HttpOverSockets, AFaultEndsTheConnectionBehindItsAnswer) {
+TEST_F(HttpOverSockets, ParseErrorClosesConnectionAfterResponse) {
     const std::string text = fetch_response("nonsense\r\n\r\nGET / HTTP/1.1\r\nHost: x\r\n\r\n", {});
     EXPECT_TRUE(text.starts_with("HTTP/1.1 400 ") && text.ends_with("fault")) << text;
     EXPECT_NE(text.find("Connection: close"), std::string::npos);
     EXPECT_EQ(requests.size(), 1u);
 }
 
-TEST_F(HttpOverSockets, AnOldClientGetsNoChunks) {
+TEST_F(HttpOverSockets, Http10ResponseIsNotChunked) {
     manual_responses = true;
     RawSocket client(server->address());
     client.write("GET / HTTP/1.0\r\n\r\n");
@@ -51,14 +51,15 @@ TEST_F(HttpOverSockets, AnOldClientGetsNoChunks) {
     EXPECT_TRUE(text.ends_with("\r\n\r\nabc")) << text;
 }
 
-TEST_F(HttpOverSockets, AHeadAloneIsAnsweredWithoutABody) {
+TEST_F(HttpOverSockets, HeadResponseHasNoBody) {
     const std::string text =
         fetch_response("HEAD /a HTTP/1.1\r\nHost: x\r\n\r\nGET /b HTTP/1.1\r\nHost: x\r\n\r\n", "/b ");
     EXPECT_NE(text.find("Content-Length: 3\r\n\r\nHTTP/1.1 200"), std::string::npos) << text;
 }
 
-// Its answer takes longer than the server's looks at who has gone. Without it, an append would come twice.
-TEST_F(HttpOverSockets, WhoHasSaidAllStillListens) {
+// The response is sent after the server's periodic check for closed connections. If the server dropped a
+// half-closed connection, the client would retry and duplicate its append.
+TEST_F(HttpOverSockets, HalfClosedClientReceivesResponse) {
     open({.body_timeout = milliseconds(1)});
     manual_responses = true;
     RawSocket client(server->address()), slow(server->address());
@@ -69,14 +70,14 @@ TEST_F(HttpOverSockets, WhoHasSaidAllStillListens) {
     ASSERT_TRUE(run([&] { return requests.size() == 2; }));
     server->read_body(requests[1].id);
     std::string text;
-    ASSERT_TRUE(run([&] { return receive(slow, text) && text.ends_with("slow"); }));  // the server has looked
+    ASSERT_TRUE(run([&] { return receive(slow, text) && text.ends_with("slow"); }));  // the check has run
     server->respond(requests[0].id, {200}, "late");
     EXPECT_TRUE(run([&] { return !receive(client, text) || text.ends_with("late"); }));
     EXPECT_TRUE(text.ends_with("late")) << text;
 }
 
-// Somebody who opens connections and sends a byte now and then must not keep them.
-TEST_F(HttpOverSockets, WhoIsTooSlowIsToldAndLeft) {
+// A client must not be able to hold connections open by sending an occasional byte (slowloris).
+TEST_F(HttpOverSockets, SlowRequestGetsErrorAndIsClosed) {
     open({.header_timeout = milliseconds(1), .body_timeout = milliseconds(1)});
     const std::string head = fetch_response("GET / HT", {});
     EXPECT_EQ(requests.at(0).request.parse_error, HttpParseError::timed_out);
@@ -85,7 +86,7 @@ TEST_F(HttpOverSockets, WhoIsTooSlowIsToldAndLeft) {
         fetch_response("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc", {}).ends_with("slow"));
 }
 
-TEST_F(HttpOverSockets, AStreamEndsWithItsReader) {
+TEST_F(HttpOverSockets, StreamEndsWhenClientDisconnects) {
     manual_responses = true;
     RawSocket client(server->address());
     client.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
@@ -96,9 +97,9 @@ TEST_F(HttpOverSockets, AStreamEndsWithItsReader) {
     EXPECT_TRUE(run([&] { return server->is_idle(); }));
 }
 
-// What it still had to say is never read while the answer goes on: the hang-up behind it must show all the
-// same.
-TEST_F(HttpOverSockets, AReaderThatSaidMoreEndsItsStreamToo) {
+// The server does not read pipelined input during a response, but it must still detect the disconnect that
+// follows that input.
+TEST_F(HttpOverSockets, StreamEndsWhenClientDisconnectsWithUnreadInput) {
     manual_responses = true;
     RawSocket client(server->address());
     client.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
@@ -109,21 +110,22 @@ TEST_F(HttpOverSockets, AReaderThatSaidMoreEndsItsStreamToo) {
     EXPECT_TRUE(run([&] { return closed_ids == std::vector{requests[0].id}; }));
 }
 
-TEST_F(HttpOverSockets, AReaderThatTakesNothingIsCutOff) {
+TEST_F(HttpOverSockets, StalledReaderIsDisconnected) {
     open({.write_timeout = milliseconds(1)});
     manual_responses = true;
     RawSocket client(server->address());
     client.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     ASSERT_TRUE(run([&] { return !requests.empty(); }));
     server->begin_response(requests[0].id, {});
-    server->send_body(requests[0].id, std::string(64 << 20, 'x'));  // more than any kernel keeps
+    server->send_body(requests[0].id, std::string(64 << 20, 'x'));  // exceeds any kernel buffer
     EXPECT_GT(server->queued_bytes(requests[0].id), 0u);
     EXPECT_TRUE(run([&] { return !closed_ids.empty(); }));
 }
 
-// A stream that gets more whenever its reader has taken some is never sent to its end.
-TEST_F(HttpOverSockets, WhatHasGoneDoesntStay) {
-    constexpr uint64_t kQueued = 8u << 20, kStreamed = 96u << 20;  // the kernel takes a few MiB at once
+// The send buffer of a stream that is continuously refilled never becomes empty, but sent bytes must be
+// freed.
+TEST_F(HttpOverSockets, SentStreamDataIsFreed) {
+    constexpr uint64_t kQueued = 8u << 20, kStreamed = 96u << 20;  // the kernel buffers a few MiB
     manual_responses = true;
     RawSocket client(server->address());
     const int receive_buffer = 1 << 20;  // otherwise the kernel may grow the buffer beyond kQueued
@@ -148,8 +150,8 @@ TEST_F(HttpOverSockets, WhatHasGoneDoesntStay) {
     EXPECT_LT(heap_bytes(), before + (32u << 20));
 }
 
-// A byte now and then isn't a body: the time counts for all of body_step_bytes.
-TEST_F(HttpOverSockets, ABodyInDropsIsTooSlow) {
+// The timeout applies to each body_step_bytes of the body, so an occasional byte does not reset it.
+TEST_F(HttpOverSockets, TrickledBodyTimesOut) {
     open({.body_timeout = milliseconds(200)});
     RawSocket client(server->address());
     client.write("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 60\r\n\r\n");
@@ -163,15 +165,15 @@ TEST_F(HttpOverSockets, ABodyInDropsIsTooSlow) {
     EXPECT_TRUE(text.ends_with("slow")) << text;
 }
 
-TEST_F(HttpOverSockets, ManyConnectionsPushOutIdleOnes) {
+TEST_F(HttpOverSockets, ConnectionLimitEvictsIdleConnections) {
     open({.connections_max = 2});
     std::vector<std::unique_ptr<RawSocket>> idle;
     for (int i = 0; i < 5; ++i) idle.push_back(std::make_unique<RawSocket>(server->address()));
     EXPECT_TRUE(fetch_response("GET /a HTTP/1.1\r\nHost: x\r\n\r\n", "/a ").ends_with("/a "));
 }
 
-// The limit of connections may be above what the system lets the process open.
-TEST_F(HttpOverSockets, WithoutDescriptorsIdleConnectionsMakeRoom) {
+// The connection limit may exceed the process's limit on open files.
+TEST_F(HttpOverSockets, DescriptorExhaustionEvictsIdleConnections) {
     const std::string request = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
     RawSocket idle(server->address());
     idle.write(request);
@@ -181,7 +183,7 @@ TEST_F(HttpOverSockets, WithoutDescriptorsIdleConnectionsMakeRoom) {
     client.write(request);
     rlimit original_limit{};
     ASSERT_EQ(::getrlimit(RLIMIT_NOFILE, &original_limit), 0);
-    const int lowest_free_fd = ::dup(client.descriptor);  // the lowest number that is
+    const int lowest_free_fd = ::dup(client.descriptor);  // dup() returns the lowest free descriptor
     ::close(lowest_free_fd);
     const rlimit exhausted_limit{static_cast<rlim_t>(lowest_free_fd), original_limit.rlim_max};
     ASSERT_EQ(::setrlimit(RLIMIT_NOFILE, &exhausted_limit), 0);
@@ -190,8 +192,8 @@ TEST_F(HttpOverSockets, WithoutDescriptorsIdleConnectionsMakeRoom) {
     ::setrlimit(RLIMIT_NOFILE, &original_limit);
 }
 
-// Else a few strangers who read nothing would keep everybody out.
-TEST_F(HttpOverSockets, ManyConnectionsPushOutWhoReadsNoAnswer) {
+// Otherwise a few clients that never read could lock out all other clients.
+TEST_F(HttpOverSockets, ConnectionLimitEvictsStalledReaders) {
     open({.connections_max = 2, .unread_bytes_max = UINT64_MAX, .write_timeout = seconds(600)});
     manual_responses = true;
     std::vector<std::unique_ptr<RawSocket>> non_readers;
@@ -205,7 +207,7 @@ TEST_F(HttpOverSockets, ManyConnectionsPushOutWhoReadsNoAnswer) {
         server->respond(request_event.id, {200}, std::string(64 << 20, 'x'));
     }
     manual_responses = false;
-    std::unique_ptr<RawSocket> client;  // is refused, and tries again, until they have had their time
+    std::unique_ptr<RawSocket> client;  // retries until a stalled connection can be evicted
     std::string text;
     EXPECT_TRUE(run([&] {
         if (!client || !receive(*client, text)) {
@@ -216,7 +218,7 @@ TEST_F(HttpOverSockets, ManyConnectionsPushOutWhoReadsNoAnswer) {
     }));
 }
 
-/// The same server with a certificate, and a client that may have one.
+/// Adds a server certificate and a TLS client to HttpOverSockets.
 struct HttpOverTls : HttpOverSockets {
     HttpOverTls() {
         members_ca.write(dir / "members-ca.pem");
@@ -238,7 +240,8 @@ struct HttpOverTls : HttpOverSockets {
         std::string received;
         bool has_sent = false;
 
-        /// Says `text` once, and takes what has come; false: the connection is over.
+        /// Sends `text` once after the handshake and reads the available data. Returns false if the
+        /// connection has closed or failed.
         bool pump(std::string_view text) {
             if (session.is_established() && !std::exchange(has_sent, true)) session.write(as_bytes(text));
             for (ByteView next = session.pending_output(); !next.empty(); next = session.pending_output()) {
@@ -256,7 +259,7 @@ struct HttpOverTls : HttpOverSockets {
             return open && session.failure() == TlsSession::Failure::none;
         }
     };
-    /// What comes back for `text`, up to the end of the connection.
+    /// Sends `text` and returns everything that is received until the connection closes.
     std::string fetch_over_tls(std::string_view text, std::shared_ptr<const TlsKeys> keys) {
         TlsClient client(server->address(), std::move(keys));
         EXPECT_TRUE(run([&] { return !client.pump(text); }));
@@ -267,10 +270,10 @@ struct HttpOverTls : HttpOverSockets {
     const ClusterId kClusterId{1, 2};
     TempDir dir;
     TestCertificate members_ca{{.uri = {}, .is_ca = true}}, clients_ca{{.uri = {}, .is_ca = true}};
-    bool closed_cleanly = false;  // the last answer, by what its sender said
+    bool closed_cleanly = false;  // the last fetch ended with a TLS close_notify
 };
 
-TEST_F(HttpOverTls, CarriesLongBodiesAndWhoSentThem) {
+TEST_F(HttpOverTls, TransfersLargeBodyAndReportsPrincipal) {
     const Principal reader{kClusterId, NodeId{}, {.read = true}, "reader"};
     const std::string body(3u << 20, 'x');
     const std::string response = fetch_over_tls(
@@ -282,7 +285,7 @@ TEST_F(HttpOverTls, CarriesLongBodiesAndWhoSentThem) {
     EXPECT_EQ(requests.at(0).request.principal, reader);
 }
 
-TEST_F(HttpOverTls, AWrongCertificateAsksForNothing) {
+TEST_F(HttpOverTls, InvalidCertificateProducesNoRequest) {
     const std::string request = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
     const Principal same_cluster{kClusterId, NodeId{}, Permissions::all(), "x"},
         other_cluster{ClusterId{1, 3}, NodeId{}, Permissions::all(), "x"};
@@ -294,7 +297,7 @@ TEST_F(HttpOverTls, AWrongCertificateAsksForNothing) {
     EXPECT_TRUE(requests.empty());
 }
 
-TEST_F(HttpOverTls, AReaderThatTakesNothingIsCutOff) {
+TEST_F(HttpOverTls, StalledReaderIsDisconnected) {
     open({.write_timeout = milliseconds(1)});
     server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     manual_responses = true;
@@ -308,7 +311,7 @@ TEST_F(HttpOverTls, AReaderThatTakesNothingIsCutOff) {
     EXPECT_TRUE(run([&] { return !closed_ids.empty(); }));
 }
 
-TEST_F(HttpOverTls, PlainHttpIsToldSo) {
+TEST_F(HttpOverTls, PlainHttpGetsTlsRequiredResponse) {
     open({.tls_required_body = "speaks TLS"});
     server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     const std::string text = fetch_response("GET / HTTP/1.1\r\nHost: x\r\n\r\n", "");
@@ -316,15 +319,16 @@ TEST_F(HttpOverTls, PlainHttpIsToldSo) {
     EXPECT_TRUE(requests.empty());
 }
 
-TEST_F(HttpOverTls, AHandshakeThatDoesntComeIsCutOff) {
+TEST_F(HttpOverTls, IncompleteHandshakeTimesOut) {
     open({.header_timeout = milliseconds(1)});
     server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     EXPECT_EQ(fetch_response("\x16\x03\x01", ""), "");
     EXPECT_TRUE(requests.empty());
 }
 
-// A stolen certificate ends with its authority, also in the middle of a stream; others go on.
-TEST_F(HttpOverTls, AReplacedAuthorityEndsStreams) {
+// Replacing the CA revokes a stolen certificate, even during a stream. Reloading the same CA keeps streams
+// open.
+TEST_F(HttpOverTls, ReplacingCaClosesStreams) {
     manual_responses = true;
     TlsClient client(server->address(),
                      make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
@@ -335,29 +339,29 @@ TEST_F(HttpOverTls, AReplacedAuthorityEndsStreams) {
     server->send_body(requests[0].id, "news");
     EXPECT_TRUE(run([&] { return !client.pump("") || client.received.find("news") != std::string::npos; }));
     EXPECT_TRUE(closed_ids.empty());
-    members_ca.write(dir / "clients-ca.pem");  // another one
+    members_ca.write(dir / "clients-ca.pem");  // replace the client CA
     server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     EXPECT_TRUE(run([&] { return closed_ids == std::vector{requests[0].id}; }));
 }
 
-// What began by the old authority may end only now, and a thief can take his time for it.
-TEST_F(HttpOverTls, AHandshakeUnderWayEndsByTheNewKeys) {
+// An attacker can delay a handshake that started under the old CA until after the CA has been replaced.
+TEST_F(HttpOverTls, HandshakeInProgressIsVerifiedWithNewKeys) {
     TlsClient client(server->address(),
                      make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
     const std::string request = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
     ASSERT_TRUE(run([&] { return !client.pump(request) || client.session.is_established(); }));
-    ASSERT_FALSE(client.session.pending_output().empty()) << "the server has its certificate already";
-    members_ca.write(dir / "clients-ca.pem");  // another one
+    ASSERT_FALSE(client.session.pending_output().empty()) << "the client's certificate was sent too early";
+    members_ca.write(dir / "clients-ca.pem");  // replace the client CA
     server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     EXPECT_TRUE(run([&] { return !client.pump(request); }));
     EXPECT_TRUE(requests.empty());
 }
 
-TEST_F(HttpOverTls, AStreamEndsWithItsCertificate) {
+TEST_F(HttpOverTls, StreamClosesWhenCertificateExpires) {
     manual_responses = true;
     const std::string reader = uri_of({kClusterId, NodeId{}, Permissions::all(), "x"});
-    for (long lifetime_s = 2; requests.empty();
-         lifetime_s *= 2) {  // it may be over before a slow machine asks
+    // On a slow machine, the certificate may expire before the request is sent. Retry with a longer lifetime.
+    for (long lifetime_s = 2; requests.empty(); lifetime_s *= 2) {
         TlsClient client(server->address(), make_keys(reader, clients_ca, lifetime_s));
         run([&] { return !client.pump("GET /a HTTP/1.1\r\nHost: x\r\n\r\n") || !requests.empty(); });
         if (requests.empty()) continue;
@@ -366,8 +370,8 @@ TEST_F(HttpOverTls, AStreamEndsWithItsCertificate) {
     }
 }
 
-// Who has said all, and says so at once, still listens.
-TEST_F(HttpOverTls, LastWordsAreAnswered) {
+// A client that sends close_notify right after a complete request must still get the response.
+TEST_F(HttpOverTls, RespondsToCompleteRequestBeforeCloseNotify) {
     for (const char* body : {"hello", "hel"}) {
         TlsClient client(server->address(),
                          make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
@@ -381,8 +385,8 @@ TEST_F(HttpOverTls, LastWordsAreAnswered) {
     }
 }
 
-// Who had a connection was let in by the authorities of before.
-TEST_F(HttpOverTls, NewKeysEndIdleConnections) {
+// Existing connections were authenticated with the previous CAs.
+TEST_F(HttpOverTls, NewKeysCloseIdleConnections) {
     const auto reader = make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca);
     TlsClient idle(server->address(), reader), new_client(server->address(), reader);
     const std::string request = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
@@ -390,8 +394,8 @@ TEST_F(HttpOverTls, NewKeysEndIdleConnections) {
     server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     EXPECT_TRUE(run([&] { return !idle.pump(request); }));
     EXPECT_TRUE(run([&] { return !new_client.pump(request); }));
-    EXPECT_TRUE(new_client.received.ends_with("/a "))
-        << new_client.received;  // one more, and then it is over
+    // The new connection serves one request before it is closed.
+    EXPECT_TRUE(new_client.received.ends_with("/a ")) << new_client.received;
 }
 
 }  // namespace

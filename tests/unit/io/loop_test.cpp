@@ -1,4 +1,4 @@
-// Timer, signals, worker lanes, foreign descriptors; and starting and stopping a thousand times.
+// Tests the event loop: timers, signals, work queues, the wait descriptor, and repeated startup and shutdown.
 #include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
@@ -10,7 +10,7 @@
 namespace raftd::io::asio {
 namespace {
 
-TEST(Loop, WakesAtTheEarliestInstantAskedFor) {
+TEST(Loop, WakesAtEarliestRequestedTime) {
     TestWorld world;
     Clock& clock = world.world.clock;
     Instant start = clock.now();
@@ -19,17 +19,17 @@ TEST(Loop, WakesAtTheEarliestInstantAskedFor) {
     clock.wake_at(start + milliseconds(90));
     ASSERT_TRUE(run_until({&world}, [&] { return !world.wakeups.empty(); }));
     EXPECT_GE(world.wakeups[0], start + milliseconds(30));
-    clock.wake_at(Instant{1});  // long past: the next turn
+    clock.wake_at(Instant{1});  // in the past, so it fires in the next turn
     ASSERT_TRUE(run_until({&world}, [&] { return world.wakeups.size() == 2; }));
     Instant later = clock.now() + milliseconds(20);
     clock.wake_at(later + milliseconds(20));
     world.loop.turn(world, clock.now() + milliseconds(1));
-    clock.wake_at(later);  // earlier than the armed one
+    clock.wake_at(later);  // earlier than the armed timer
     ASSERT_TRUE(run_until({&world}, [&] { return world.wakeups.size() == 3; }));
     EXPECT_GE(world.wakeups[2], later);
 }
 
-TEST(Loop, ATurnWithoutEventsCallsNobody) {
+TEST(Loop, TurnWithoutEventsDoesNotCallHandler) {
     TestWorld world;
     EXPECT_FALSE(world.loop.turn(world, Instant{0}));
     EXPECT_FALSE(world.loop.turn(world, world.world.clock.now() + milliseconds(5)));
@@ -59,7 +59,7 @@ struct RecordingJob {
 };
 void ignore_completion(std::unique_ptr<RecordingJob>) {}
 
-TEST(Loop, JobsOfALaneRunInOrderBesideTheLoopAndComeBack) {
+TEST(Loop, JobsOfAQueueRunInOrderOnWorkerThread) {
     TestWorld world;
     std::vector<int> state, read, returned;
     for (int i = 0; i < 50; ++i) {
@@ -73,7 +73,7 @@ TEST(Loop, JobsOfALaneRunInOrderBesideTheLoopAndComeBack) {
                                   ignore_completion);
     }
     ASSERT_TRUE(run_until({&world}, [&] { return world.completed.size() == 100; }));
-    EXPECT_TRUE(returned.empty()) << "only who takes the completion tells";
+    EXPECT_TRUE(returned.empty()) << "callbacks must not run before on_done()";
     for (const Completed& completion : world.completed) completion.job->on_done();
     for (int i = 0; i < 50; ++i) {
         EXPECT_EQ(state[static_cast<size_t>(i)], i);
@@ -82,9 +82,9 @@ TEST(Loop, JobsOfALaneRunInOrderBesideTheLoopAndComeBack) {
     }
 }
 
-// A program with an event loop of its own relies on it: it must tell of data and of timers, and fall silent
-// after.
-TEST(Loop, WaitDescriptorTellsWhenThereIsWork) {
+// A program with its own event loop polls this descriptor. It must become readable for data and for timers,
+// and must not stay readable afterward.
+TEST(Loop, WaitDescriptorIsReadableWhenWorkIsPending) {
     TestWorld server, client;
     auto is_readable = [](TestWorld& world, int wait_ms) {
         pollfd poll_fd{world.loop.wait_descriptor(), POLLIN, 0};
@@ -114,8 +114,8 @@ TEST(Loop, WaitDescriptorTellsWhenThereIsWork) {
     while (server.wakeups.empty()) drain(server);
 }
 
-// One side has waited for its connection to come up, the other for room to send.
-TEST(Loop, AFrameWakesItOnce) {
+// Both sides have previously waited for writability: one to connect, and the other for send buffer space.
+TEST(Loop, FrameCausesSingleWakeup) {
     TestWorld server, client;
     server.world.network.listen(ConnClass::peer_bulk, "127.0.0.1:0");
     const ConnId dialed =
@@ -136,8 +136,8 @@ TEST(Loop, AFrameWakesItOnce) {
     }
 }
 
-// Handlers that outlive what they point to show up here, under the sanitizers above all.
-TEST(Loop, EndsCleanlyInTheMiddleOfEverything) {
+// Detects handlers that outlive the objects that they refer to, especially under the sanitizers.
+TEST(Loop, ShutsDownCleanlyWithOperationsInProgress) {
     TempDir dir;
     for (int round = 0; round < 200; ++round) {
         std::vector<int> done;  // outlives the jobs that write to it

@@ -1,4 +1,5 @@
-// A client that takes much memory and many connections doesn't harm the others: over real sockets.
+// Tests, on real sockets, that a client cannot harm other clients by using too much memory or too many
+// connections.
 #include "io/asio/frame_reader.h"
 #include "io/asio/process.h"
 #include "tests/unit/io/test_world.h"
@@ -8,12 +9,12 @@ namespace {
 
 constexpr uint64_t kOneMiB = 1u << 20;
 
-/// A member's end, with clients that have greeted.
+/// A server with helpers that connect clients and send their first frame.
 struct QuotaServer {
     explicit QuotaServer(const LoopOptions& options) : server(options) {
         EXPECT_EQ(server.world.network.listen(ConnClass::client, "127.0.0.1:0"), 0);
     }
-    /// The connection as the server knows it.
+    /// Connects `client`, sets `to_server`, and returns the server's ID for the connection.
     ConnId connect_client(TestWorld& client, ConnId& to_server) {
         const size_t before = server.frames.size();
         to_server = client.world.network.connect(ConnClass::client, server.loop.listen_addresses()[0]);
@@ -40,8 +41,8 @@ LoopOptions options_with_quota(uint64_t bytes) {
     return options;
 }
 
-// Questions of 22 bytes, answers of some KiB that nobody reads: the member's memory was the requester's.
-TEST(NetworkShare, WhoDoesNotReadIsNotReadFrom) {
+// Without backpressure, small requests with large unread responses would exhaust the member's memory.
+TEST(NetworkQuota, UnreadResponsesPauseReading) {
     QuotaServer rig({});
     TestWorld client;
     ConnId to_server{};
@@ -65,8 +66,8 @@ TEST(NetworkShare, WhoDoesNotReadIsNotReadFrom) {
     ASSERT_TRUE(run_until({&rig.server, &client}, [&] { return client.frames.size() == kRequests; }));
 }
 
-// Many that don't read: together they stay below one bound, and a newcomer always has room.
-TEST(NetworkShare, WhatIsQueuedForAllClientsIsBounded) {
+// Clients that do not read share one memory limit, and a new client always has send capacity.
+TEST(NetworkQuota, TotalQueuedBytesAreBounded) {
     QuotaServer rig(options_with_quota(8 * kOneMiB));
     Network& network = rig.server.world.network;
     std::vector<std::unique_ptr<RawSocket>> idle_clients;
@@ -85,8 +86,8 @@ TEST(NetworkShare, WhatIsQueuedForAllClientsIsBounded) {
     for (ConnId conn : conns) queued += network.queued_bytes(conn);
     EXPECT_LE(queued, 8 * kOneMiB);
     EXPECT_TRUE(rig.server.closed.empty());
-    // Answers that were under way come even without room for them: the client that leaves most of them unread
-    // is hung up on.
+    // Responses that are already in progress are queued even beyond the limit. The server then disconnects
+    // the client with the most unread data.
     TestWorld reader;
     ConnId to_server{};
     const ConnId to_reader = rig.connect_client(reader, to_server);
@@ -101,8 +102,8 @@ TEST(NetworkShare, WhatIsQueuedForAllClientsIsBounded) {
     EXPECT_TRUE(reader.closed.empty());
 }
 
-// Large frames have room one after another, and those that never end give theirs back.
-TEST(NetworkShare, HalvesOfLargeFramesEndAndOthersHaveTheirTurn) {
+// Large frames take turns using the quota, and incomplete frames release their share when they time out.
+TEST(NetworkQuota, PartialLargeFramesTimeOutAndReleaseQuota) {
     LoopOptions options = options_with_quota(3 * kOneMiB);
     options.partial_frame_timeout = seconds(1);
     QuotaServer rig(options);
@@ -133,8 +134,8 @@ TEST(NetworkShare, HalvesOfLargeFramesEndAndOthersHaveTheirTurn) {
     for (const auto& client : clients) EXPECT_TRUE(client->closed.empty());
 }
 
-// Frames that would be small enough to need no room, by the thousand.
-TEST(NetworkShare, HalvesOfSmallFramesMakeWayForThoseThatGrow) {
+// Each frame is too small to need a reservation, but thousands of them could exhaust the memory.
+TEST(NetworkQuota, StalledSmallFramesAreEvictedBeforeActiveFrames) {
     LoopOptions options = options_with_quota(8 * BlockPool::kBlockBytes);
     options.partial_frame_timeout = seconds(1000);
     QuotaServer rig(options);
@@ -159,8 +160,9 @@ TEST(NetworkShare, HalvesOfSmallFramesMakeWayForThoseThatGrow) {
     EXPECT_EQ(body_of(rig.server.frames.back().bytes), body);
 }
 
-// What one reads on takes more room than what others let lie; they are the ones to go.
-TEST(NetworkShare, WhoReadsOnIsNotHungUpOn) {
+// The active reader has more data queued than any stalled client, but only the stalled clients may be
+// dropped.
+TEST(NetworkQuota, ActiveReaderIsNotDisconnected) {
     QuotaServer rig(options_with_quota(8 * kOneMiB));
     std::vector<std::unique_ptr<RawSocket>> idle_clients;
     TestWorld reader;
@@ -184,8 +186,8 @@ TEST(NetworkShare, WhoReadsOnIsNotHungUpOn) {
     EXPECT_FALSE(rig.server.closed.empty());
 }
 
-// A crowd at the door holds no more memory than its share, and who speaks gets in behind it.
-TEST(NetworkShare, StrangersWaitToBeLetInWhenThereAreMany) {
+// Connections that have not sent a frame stay within their memory quota, and a real client is still accepted.
+TEST(NetworkQuota, UnidentifiedConnectionsAreLimited) {
     QuotaServer rig(options_with_quota(8 * BlockPool::kBlockBytes));
     std::vector<std::unique_ptr<RawSocket>> unidentified;
     for (int i = 0; i < 20; ++i)
@@ -198,7 +200,7 @@ TEST(NetworkShare, StrangersWaitToBeLetInWhenThereAreMany) {
     EXPECT_LE(rig.server.opened.size() - rig.server.closed.size(), 9u);
 }
 
-TEST(NetworkShare, AdminsGetInWhenClientsHaveAllPlaces) {
+TEST(NetworkQuota, AdminCanConnectAtClientLimit) {
     TempDir dir;
     LoopOptions options;
     options.connections_max = 3;
@@ -214,8 +216,8 @@ TEST(NetworkShare, AdminsGetInWhenClientsHaveAllPlaces) {
     ASSERT_TRUE(run_until({&rig.server, &admin}, [&] { return rig.server.frames.back().stream == 7; }));
 }
 
-// Without certificates too, strangers that say nothing can't keep the members apart.
-TEST(NetworkShare, WhoSaysNothingMakesWay) {
+// Even without TLS, silent connections must not prevent members from connecting to each other.
+TEST(NetworkQuota, SilentPeerConnectionIsEvicted) {
     LoopOptions options;
     options.peer_connections_max = 2;
     TestWorld server(options), member;
@@ -235,8 +237,8 @@ TEST(NetworkShare, WhoSaysNothingMakesWay) {
     }));
 }
 
-// Nor can those that were refused, and don't hang up.
-TEST(NetworkShare, WhoIsLetGoMakesWay) {
+// Rejected connections that the other end keeps open must not prevent members from connecting either.
+TEST(NetworkQuota, ClosingPeerConnectionIsEvicted) {
     LoopOptions options;
     options.peer_connections_max = 2;
     TestWorld server(options), member;
@@ -252,8 +254,8 @@ TEST(NetworkShare, WhoIsLetGoMakesWay) {
     EXPECT_FALSE(server.frames.empty());
 }
 
-// A peak of memory is over: it is worth a walk through the heap once, and not while it only dips.
-TEST(Ebb, SaysSoOnceAfterAPeakThatIsOver) {
+// Trimming walks the heap, so it should run once after a peak in memory use and not during a brief dip.
+TEST(HeapTrimmer, TrimsOnceAfterPeak) {
     HeapTrimmer trimmer;
     Instant now{seconds(100).ns};
     auto update_after = [&](Duration time, uint64_t used) {
@@ -263,12 +265,12 @@ TEST(Ebb, SaysSoOnceAfterAPeakThatIsOver) {
     EXPECT_EQ(trimmer.next_check_at(), kNever);
     EXPECT_FALSE(update_after(seconds(1), 10 * kOneMiB));
     EXPECT_LT(trimmer.next_check_at(), now + seconds(10));
-    EXPECT_FALSE(update_after(seconds(1), 90 * kOneMiB)) << "it rises again";
+    EXPECT_FALSE(update_after(seconds(1), 90 * kOneMiB)) << "memory use rose again";
     EXPECT_FALSE(update_after(seconds(5), 10 * kOneMiB));
     now = trimmer.next_check_at();
     EXPECT_TRUE(trimmer.should_trim(now, 10 * kOneMiB));
     EXPECT_EQ(trimmer.next_check_at(), kNever);
-    EXPECT_FALSE(update_after(seconds(60), 1 * kOneMiB)) << "too little";
+    EXPECT_FALSE(update_after(seconds(60), 1 * kOneMiB)) << "the decrease is too small to trim";
 }
 
 }  // namespace

@@ -1,4 +1,4 @@
-// Two worlds in one process over loopback sockets, and raw sockets that misbehave.
+// Tests the network with two worlds that are connected over loopback, and with misbehaving raw sockets.
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
@@ -49,7 +49,7 @@ TEST(Network, CarriesFramesBothWaysInOrder) {
     EXPECT_TRUE(pair.server.opened[0].peer.starts_with("127.0.0.1:"));
 }
 
-TEST(Network, ConnectsByNameToo) {
+TEST(Network, ConnectsByHostName) {
     TestWorld server, client;
     ASSERT_EQ(server.world.network.listen(ConnClass::client, "127.0.0.1:0"), 0);
     std::string port = server.loop.listen_addresses()[0].substr(10);
@@ -57,7 +57,7 @@ TEST(Network, ConnectsByNameToo) {
     EXPECT_TRUE(run_until({&server, &client}, [&] { return !client.opened.empty(); }));
 }
 
-TEST(Network, SaysWhyAConnectionDidNotComeUp) {
+TEST(Network, ReportsListenAndConnectErrors) {
     TestWorld world;
     ASSERT_EQ(world.world.network.listen(ConnClass::client, "127.0.0.1:0"), 0);
     std::string used_address = world.loop.listen_addresses()[0];
@@ -76,7 +76,7 @@ TEST(Network, SaysWhyAConnectionDidNotComeUp) {
     EXPECT_TRUE(world.opened.empty());
 }
 
-// A socket that listens with a full queue never answers: only our own timer ends the attempt.
+// A listening socket with a full backlog never responds, so only the connect timeout ends the attempt.
 TEST(Network, GivesUpConnectingAfterTheTimeout) {
     int listener = ::socket(AF_INET, SOCK_STREAM, 0);
     sockaddr_in at{};
@@ -96,18 +96,18 @@ TEST(Network, GivesUpConnectingAfterTheTimeout) {
     ::close(listener);
 }
 
-TEST(Network, WhatIsQueuedBeforeCloseStillArrives) {
+TEST(Network, CloseFlushesQueuedFrames) {
     ConnectedPair pair;
     std::string body = random_body(3u << 20, 5);
     send_frame(pair.server, pair.to_client, 1, body);
-    send_frame(pair.client, pair.to_server, 2,
-               "unread");  // unread input must not turn the close into a reset
+    // Unread input must not turn the close into a reset.
+    send_frame(pair.client, pair.to_server, 2, "unread");
     pair.server.world.network.close(pair.to_client);
     ASSERT_TRUE(pair.run([&] { return !pair.client.closed.empty(); }));
     ASSERT_EQ(pair.client.frames.size(), 1u);
     EXPECT_TRUE(body_of(pair.client.frames[0].bytes) == body);
     EXPECT_EQ(pair.client.closed[0].close_reason, CloseReason::remote);
-    EXPECT_TRUE(pair.server.closed.empty());  // closed here: no event
+    EXPECT_TRUE(pair.server.closed.empty());  // a local close produces no event
     EXPECT_TRUE(pair.server.frames.empty());
 }
 
@@ -122,7 +122,7 @@ TEST(Network, ClosingInsideAnEventIsSafe) {
     EXPECT_EQ(pair.server.world.network.queued_bytes(pair.to_client), 0u);
 }
 
-TEST(Network, GarbageClosesTheConnectionAndNothingElse) {
+TEST(Network, GarbageClosesOnlyItsConnection) {
     ConnectedPair pair;
     uint64_t live = Chunk::live_bytes();
     std::string huge_length("\xff\xff\xff\xff", 4);  // a frame of 4 GiB
@@ -139,8 +139,8 @@ TEST(Network, GarbageClosesTheConnectionAndNothingElse) {
     ASSERT_TRUE(pair.run([&] { return pair.server.frames.size() == 1; }));
 }
 
-// Half a frame, and then nothing (slow loris): holds one small block, and the others are served.
-TEST(Network, HalfAFrameHoldsLittleAndHurtsNobody) {
+// A client that stalls in the middle of a frame (slowloris) holds one small block and does not affect others.
+TEST(Network, PartialFramesUseLittleMemoryAndDoNotBlockOthers) {
     ConnectedPair pair;
     std::vector<std::unique_ptr<RawSocket>> slow;
     for (int i = 0; i < 20; ++i) {
@@ -150,10 +150,10 @@ TEST(Network, HalfAFrameHoldsLittleAndHurtsNobody) {
     }
     ASSERT_TRUE(pair.run([&] { return pair.server.frames.size() == 20; }));
     pair.server.frames.clear();
-    for (const auto& socket : slow) socket->write("more");  // now memory for the rest would be asked for
+    for (const auto& socket : slow) socket->write("more");  // makes the reader prepare a buffer
     send_frame(pair.client, pair.to_server, 1, "fine");
     ASSERT_TRUE(pair.run([&] { return pair.server.frames.size() == 1; }));
-    EXPECT_TRUE(pair.server.closed.empty());  // what they began is a frame that could come
+    EXPECT_TRUE(pair.server.closed.empty());  // the partial frames are valid so far
     EXPECT_LE(Chunk::live_bytes(), 25u * kBlock);
     slow.clear();
     ASSERT_TRUE(pair.run([&] { return pair.server.closed.size() == 20; }));
@@ -167,7 +167,7 @@ TEST(Network, PausedConnectionKeepsItsFramesForLater) {
     for (uint32_t i = 0; i < 10; ++i) send_frame(pair.client, pair.to_server, i, "x");
     ASSERT_TRUE(pair.run([&] { return pair.server.frames.size() == 4; }));
     send_frame(pair.client, pair.to_server, 10, "x");
-    // A second connection shows that turns go on while the first one keeps silent.
+    // A second connection shows that the loop keeps running while the first connection is paused.
     ConnId second_conn =
         pair.client.world.network.connect(ConnClass::client, pair.server.loop.listen_addresses()[0]);
     send_frame(pair.client, second_conn, 99, "y");
@@ -178,8 +178,9 @@ TEST(Network, PausedConnectionKeepsItsFramesForLater) {
     EXPECT_EQ(pair.server.frames.back().stream, 10u);
 }
 
-// Back-pressure: a reader that stops makes the sender's queue grow; when it reads again, Writable comes once.
-TEST(Network, WritableComesWhenALongQueueHasGone) {
+// Backpressure: the sender's queue grows while the reader is paused. Writable fires once after the reader
+// resumes.
+TEST(Network, WritableFiresWhenSendQueueDrains) {
     ConnectedPair pair;
     send_frame(pair.client, pair.to_server, 0, "hello");
     ASSERT_TRUE(pair.run([&] { return pair.server.frames.size() == 1; }));
@@ -199,7 +200,7 @@ TEST(Network, WritableComesWhenALongQueueHasGone) {
     EXPECT_EQ(pair.client.writable, 1);
 }
 
-TEST(Network, ResetOfTheOtherEndIsTold) {
+TEST(Network, ReportsResetByPeer) {
     ConnectedPair pair;
     auto raw = std::make_unique<RawSocket>(pair.server.loop.listen_addresses()[0]);
     ASSERT_TRUE(pair.run([&] { return pair.server.opened.size() == 2; }));
@@ -210,7 +211,8 @@ TEST(Network, ResetOfTheOtherEndIsTold) {
     EXPECT_EQ(pair.server.closed[0].close_reason, CloseReason::reset);
 }
 
-// A turn ends after its budget even when more is ready, and a flood on one connection doesn't starve another.
+// A turn ends at its event budget even if more input is ready, and a flooded connection cannot starve
+// another.
 TEST(Network, TurnsAreBoundedAndFair) {
     ConnectedPair pair;
     ConnId second_conn =
@@ -235,8 +237,8 @@ TEST(Network, TurnsAreBoundedAndFair) {
     EXPECT_LT(arrival_position, 10000u);
 }
 
-// Whatever they cost: heartbeats and acknowledgements go between them.
-TEST(Network, ClientsRequestsThatTakeLongEndTheTurn) {
+// Heartbeats and acknowledgments must be able to run between expensive client requests.
+TEST(Network, SlowClientRequestEndsTurn) {
     ConnectedPair pair;
     size_t max_per_turn = 0, before = 0;
     pair.server.on_turn_end = [&] {
@@ -258,7 +260,7 @@ TEST(Network, ClientsRequestsThatTakeLongEndTheTurn) {
 TEST(Network, UnixSocketsArePrivateAndReplaceAStaleFile) {
     TempDir dir;
     std::string deep_dir = dir.path;
-    while (deep_dir.size() < 150) deep_dir += "/a-long-folder-name";  // beyond what a socket address holds
+    while (deep_dir.size() < 150) deep_dir += "/a-long-folder-name";  // too long for sockaddr_un
     std::filesystem::create_directories(deep_dir);
     for (const std::string& path : {dir / "admin.sock", deep_dir + "/admin.sock"}) {
         std::string address = "unix:" + path;
@@ -278,7 +280,7 @@ TEST(Network, UnixSocketsArePrivateAndReplaceAStaleFile) {
         }
         EXPECT_FALSE(std::filesystem::exists(path));
         if (path.size() > 100) continue;
-        int stale_socket = ::socket(AF_UNIX, SOCK_STREAM, 0);  // what a killed process leaves
+        int stale_socket = ::socket(AF_UNIX, SOCK_STREAM, 0);  // as left behind by a killed process
         sockaddr_un at{};
         at.sun_family = AF_UNIX;
         std::strncpy(at.sun_path, path.c_str(), sizeof at.sun_path - 1);
@@ -289,8 +291,8 @@ TEST(Network, UnixSocketsArePrivateAndReplaceAStaleFile) {
     }
 }
 
-// At the limit of connections the acceptor neither spins nor goes deaf, and peers still get in.
-TEST(Network, AtTheLimitOfClientsPeersStillGetInAndServiceComesBack) {
+// At the connection limit, the acceptor must not busy-loop or stop permanently, and peers can still connect.
+TEST(Network, ClientLimitAdmitsPeersAndRecovers) {
     LoopOptions options;
     options.connections_max = 3;
     TestWorld server(options), client;
@@ -309,10 +311,10 @@ TEST(Network, AtTheLimitOfClientsPeersStillGetInAndServiceComesBack) {
     ASSERT_TRUE(run_until({&server, &client}, [&] { return server.frames.size() == 1; }));
     int turns = server.turns;
     for (int i = 0; i < 20; ++i) server.loop.turn(server, server.world.clock.now() + milliseconds(1));
-    EXPECT_EQ(server.turns, turns);  // nothing happens: no spinning
+    EXPECT_EQ(server.turns, turns);  // no busy loop
     clients.clear();
     ASSERT_TRUE(run_until({&server, &client}, [&] { return server.closed.size() == 3; }));
-    // Dead ones may still be ahead in the queue of the system: a client tries again, as ours does.
+    // Closed connections may still be ahead in the accept backlog, so retry as the real client does.
     size_t tries = client.closed.size();
     auto try_again = [&] {
         ConnId retry_conn =
@@ -330,7 +332,7 @@ TEST(Network, AtTheLimitOfClientsPeersStillGetInAndServiceComesBack) {
     }));
 }
 
-TEST(Network, OutOfDescriptorsAcceptsAgainOnceThereAreSome) {
+TEST(Network, ResumesAcceptingAfterDescriptorExhaustion) {
     TestWorld server, client;
     ASSERT_EQ(server.world.network.listen(ConnClass::client, "127.0.0.1:0"), 0);
     RawSocket raw(server.loop.listen_addresses()[0]);

@@ -1,4 +1,4 @@
-// Log lines and files, the lock on a data directory, and what a service manager is told.
+// Tests log formatting, log files, the data directory lock, the PID file and service manager notifications.
 #include <fcntl.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
@@ -29,30 +29,30 @@ std::string read_whole_file(const std::string& path) {
     return text.str();
 }
 
-/// The line that LogLine makes of these values, as the file would have it.
+/// Returns the line that the log file would contain for a LogLine with these values.
 std::string format_test_line(bool json, std::string_view text, int number) {
     CapturingLog log;
     LogLine(log, LogLevel::warn, "went_wrong")("why", text)("count", number)("fatal", false)("peer", "");
     return format_log_line(json, 1795266000123, LogLevel::warn, log.lines.at(0));
 }
 
-TEST(LogFile, WritesLinesThatPeopleAndProgramsRead) {
+TEST(LogFile, FormatsTextAndJsonLines) {
     EXPECT_EQ(format_test_line(false, "no disk", 7),
               "2026-11-21T13:00:00.123Z warn went_wrong why=\"no disk\" count=7 fatal=false peer=\"\"\n");
     EXPECT_EQ(format_test_line(true, "no disk", -7),
               "{\"time\":\"2026-11-21T13:00:00.123Z\",\"level\":\"warn\",\"event\":\"went_wrong\","
               "\"why\":\"no disk\",\"count\":-7,\"fatal\":false,\"peer\":\"\"}\n");
-    // Bytes of a hostile peer's name must not break the line, nor make invalid JSON.
+    // A malicious peer name must not break the line or produce invalid JSON.
     EXPECT_NE(format_test_line(true, "a\"b\\c\n\xff=d", 1)
                   .find("\"why\":\"a\\\"b\\\\c\\u000a\\u00ff=d\",\"count\":1"),
               std::string::npos);
-    // A hex id that looks like a number, and one too long for a double, stay text.
+    // A hex ID that looks like a number and a number that is too long for a double must remain strings.
     EXPECT_NE(format_test_line(true, "0123", 1).find("\"why\":\"0123\""), std::string::npos);
     EXPECT_NE(format_test_line(true, "12345678901234567890", 1).find("\"why\":\"12345678901234567890\""),
               std::string::npos);
 }
 
-TEST(LogFile, IsCappedKeepsOneOldFileAndCanBeMovedAway) {
+TEST(LogFile, RotatesAtSizeLimitAndReopensAfterRename) {
     TempDir dir;
     LogFileOptions options;
     options.path = dir / "raftd.log";
@@ -72,7 +72,7 @@ TEST(LogFile, IsCappedKeepsOneOldFileAndCanBeMovedAway) {
     EXPECT_EQ(read_whole_file(options.path).find("unwanted"), std::string::npos);
 }
 
-/// A standard descriptor that leads elsewhere for a while.
+/// Redirects a file descriptor for the lifetime of this object.
 class ScopedRedirect {
 public:
     ScopedRedirect(int fd, int to) : fd_(fd), saved_fd_(::dup(fd)) { ::dup2(to, fd); }
@@ -118,9 +118,9 @@ struct StalledReader : testing::TestWithParam<std::tuple<std::string, bool>> {
     }
 };
 
-// The loop thread writes the log: were it to wait, the member would neither vote nor lead (all members, if
-// they share a collector).
-TEST_P(StalledReader, CostsLinesAndNeverTime) {
+// The loop thread writes the log. If a write blocked, the member could neither vote nor lead, and a shared
+// log collector would stall all members.
+TEST_P(StalledReader, LogDropsLinesInsteadOfBlocking) {
     constexpr int kLines = 5000;
     std::string output;
     {
@@ -139,7 +139,8 @@ TEST_P(StalledReader, CostsLinesAndNeverTime) {
     }
     int lines = 0, lost = 0;
     for (size_t at = 0; (at = output.find("number", at)) != std::string::npos; ++at) ++lines;
-    // In a pipe there may still be room for this short line where a longer one had none.
+    // A pipe may have space for this short line even after a longer line was dropped, so it can occur
+    // repeatedly.
     for (size_t at = 0; (at = output.find("log_lines_lost", at)) != std::string::npos; ++at)
         lost += std::atoi(output.c_str() + output.find_first_of("0123456789", at));
     EXPECT_GT(lines, 10);
@@ -152,7 +153,7 @@ INSTANTIATE_TEST_SUITE_P(All, StalledReader,
                          testing::Combine(testing::Values("pipe", "socket", "fifo", "terminal"),
                                           testing::Bool()));
 
-TEST(LogFile, WaitsForNoReaderOfAFifo) {
+TEST(LogFile, DoesNotBlockOnFifoWithoutReader) {
     TempDir dir;
     LogFileOptions options;
     options.path = dir / "fifo";
@@ -161,7 +162,7 @@ TEST(LogFile, WaitsForNoReaderOfAFifo) {
     LogFile log(options);
     ASSERT_EQ(log.open(), 0);
     for (int i = 0; i < 3; ++i) LogLine(log, LogLevel::info, "event")("number", i);
-    EXPECT_FALSE(std::filesystem::exists(options.path + ".1")) << "only a file is capped";
+    EXPECT_FALSE(std::filesystem::exists(options.path + ".1")) << "only regular files may be rotated";
     const int reader = ::open(options.path.c_str(), O_RDONLY | O_NONBLOCK);
     char text[1000] = {};
     EXPECT_GT(::read(reader, text, sizeof text - 1), 0);
@@ -169,8 +170,8 @@ TEST(LogFile, WaitsForNoReaderOfAFifo) {
     ::close(reader);
 }
 
-// Else the disk space of a log that was turned over, and removed, is held until the member ends.
-TEST(LogFile, TakesBothStandardDescriptorsAlong) {
+// Otherwise a rotated and deleted log file would occupy disk space until the member exits.
+TEST(LogFile, ReopenRedirectsStderrAndSharedStdout) {
     const auto inode_of = [](int descriptor) {
         struct stat info {};
         ::fstat(descriptor, &info);
@@ -200,15 +201,15 @@ TEST(LogFile, TakesBothStandardDescriptorsAlong) {
     }
 }
 
-TEST(LogFile, KnowsItsLevels) {
+TEST(LogFile, ParsesLogLevels) {
     LogLevel level{};
     EXPECT_TRUE(parse_log_level("debug", level));
     EXPECT_EQ(level, LogLevel::debug);
     EXPECT_FALSE(parse_log_level("loud", level));
 }
 
-// Two processes on one directory would write over each other's log.
-TEST(DirectoryLock, IsHeldByOneAndNamesTheHolder) {
+// Two processes that use the same directory would overwrite each other's log.
+TEST(DirectoryLock, IsExclusiveAndReportsHolder) {
     TempDir dir;
     {
         auto lock = DirectoryLock::acquire(dir.path);
@@ -223,11 +224,11 @@ TEST(DirectoryLock, IsHeldByOneAndNamesTheHolder) {
     auto missing = DirectoryLock::acquire(dir / "none");
     ASSERT_FALSE(missing);
     EXPECT_EQ(missing.error().code, Errc::not_found);
-    EXPECT_FALSE(std::filesystem::exists(dir / "none"));  // never made
+    EXPECT_FALSE(std::filesystem::exists(dir / "none"));  // acquire() does not create it
 }
 
-// After `kill -9` the first thread may be gone, and another still hold what the process had open.
-TEST(DirectoryLock, WaitsForAProcessThatIsEnding) {
+// After `kill -9`, the main thread may have exited while another thread still keeps the process's files open.
+TEST(DirectoryLock, WaitsForExitingProcess) {
     TempDir dir;
     int exit_pipe[2];
     ASSERT_EQ(::pipe(exit_pipe), 0);
@@ -240,7 +241,7 @@ TEST(DirectoryLock, WaitsForAProcessThatIsEnding) {
             char byte = 0;
             ::_exit(::read(exit_pipe[0], &byte, 1) == 1 ? 0 : 1);
         }).detach();
-        ::syscall(SYS_exit, 0);  // this thread alone
+        ::syscall(SYS_exit, 0);  // exits only this thread
     }
     const std::string path = "/proc/" + std::to_string(child) + "/stat";
     while (read_whole_file(path).find(") Z ") == std::string::npos) std::this_thread::yield();
@@ -249,7 +250,7 @@ TEST(DirectoryLock, WaitsForAProcessThatIsEnding) {
         return std::filesystem::read_symlink(file, closed_meanwhile) == dir / "LOCK";
     };
     std::atomic<bool> is_acquired = false;
-    std::thread releaser([&] {  // once take() has come as far as the lock
+    std::thread releaser([&] {  // lets the child exit once acquire() has opened the lock file
         while (!is_acquired &&
                std::ranges::none_of(std::filesystem::directory_iterator("/proc/self/fd"), is_lock_file))
             std::this_thread::yield();
@@ -265,8 +266,8 @@ TEST(DirectoryLock, WaitsForAProcessThatIsEnding) {
     ::close(exit_pipe[0]), ::close(exit_pipe[1]);
 }
 
-// Somebody else's directory, or the empty folder under a disk that isn't mounted.
-TEST(DirectoryLock, LeavesARefusedDirectoryAsItWas) {
+// The directory may belong to another program, or it may be the empty mount point of an unmounted disk.
+TEST(DirectoryLock, LeavesDirectoryUnchangedUnlessKept) {
     TempDir dir;
     const std::string path = dir / "LOCK";
     EXPECT_TRUE(DirectoryLock::acquire(dir.path));
@@ -277,7 +278,8 @@ TEST(DirectoryLock, LeavesARefusedDirectoryAsItWas) {
     {
         auto lock = DirectoryLock::acquire(dir.path);
         ASSERT_TRUE(lock);
-        EXPECT_EQ(read_whole_file(path), std::to_string(::getpid()) + "\n") << "it is in use all the same";
+        EXPECT_EQ(read_whole_file(path), std::to_string(::getpid()) + "\n")
+            << "the holder's PID must be written even without keep()";
     }
     EXPECT_EQ(read_whole_file(path), "77\n");
     EXPECT_EQ(std::filesystem::last_write_time(path), written);
@@ -288,7 +290,7 @@ TEST(DirectoryLock, LeavesARefusedDirectoryAsItWas) {
     EXPECT_EQ(read_whole_file(path), std::to_string(::getpid()) + "\n");
 }
 
-TEST(PidFile, ComesAndGoes) {
+TEST(PidFile, IsCreatedAndRemoved) {
     TempDir dir;
     {
         PidFile file(dir / "raftd.pid");
@@ -297,7 +299,7 @@ TEST(PidFile, ComesAndGoes) {
     EXPECT_FALSE(std::filesystem::exists(dir / "raftd.pid"));
 }
 
-TEST(ServiceManager, IsToldByOneDatagram) {
+TEST(ServiceManager, IsNotifiedWithOneDatagram) {
     TempDir dir;
     std::string path = dir / "notify";
     int socket = ::socket(AF_UNIX, SOCK_DGRAM, 0);
@@ -305,7 +307,7 @@ TEST(ServiceManager, IsToldByOneDatagram) {
     at.sun_family = AF_UNIX;
     std::strncpy(at.sun_path, path.c_str(), sizeof at.sun_path - 1);
     ASSERT_EQ(::bind(socket, reinterpret_cast<sockaddr*>(&at), sizeof at), 0);
-    EXPECT_FALSE(notify_service_manager("READY=1"));  // nobody to tell: nothing happens
+    EXPECT_FALSE(notify_service_manager("READY=1"));  // NOTIFY_SOCKET is not set
     ::setenv("NOTIFY_SOCKET", path.c_str(), 1);
     EXPECT_TRUE(notify_service_manager("READY=1"));
     ::unsetenv("NOTIFY_SOCKET");

@@ -1,5 +1,5 @@
-// Removed files shrink piece by piece beside a log that is written, and never under anybody who can still
-// read them.
+// Tests FileRemover, which truncates removed files incrementally while the log is being written. It must
+// never truncate a file that can still be read.
 #include <fcntl.h>
 #include <sys/stat.h>
 
@@ -16,13 +16,15 @@ constexpr uint64_t kFileBytes = 3 * FileRemover::kTruncateStepBytes + 1;
 struct RemoverTest : testing::Test {
     RemoverTest() { stats.writing = true; }
 
-    /// A descriptor by which the file's size can be seen when it has no name. The file isn't open by that.
+    /// Creates a file and returns an O_PATH descriptor, which gives the file's size after the file is
+    /// unlinked but does not count as an open file.
     std::unique_ptr<OpenFile> create_file(const std::string& name) {
         std::ofstream(dir / name) << std::string(kFileBytes, 'x');
         return std::make_unique<OpenFile>(::open((dir / name).c_str(), O_PATH), name);
     }
     static uint64_t size(const OpenFile& file) { return posix::size_of(file.descriptor).bytes; }
-    /// Files go in order, so all that were removed before this one have gone then.
+    /// Removes another file and waits until it is truncated. Files are processed in order, so all earlier
+    /// removals are then complete.
     bool wait_for_earlier_removals() {
         const auto file = create_file("another");
         EXPECT_EQ(remover.remove(dir / "another"), 0);
@@ -35,12 +37,12 @@ struct RemoverTest : testing::Test {
     FileRemover remover{stats};
 };
 
-TEST_F(RemoverTest, TheNameGoesAtOnceAndTheBlocksLater) {
+TEST_F(RemoverTest, UnlinksImmediatelyAndTruncatesLater) {
     EXPECT_TRUE(wait_for_earlier_removals());
     EXPECT_EQ(remover.remove(dir / "another"), ENOENT);
 }
 
-TEST_F(RemoverTest, LeavesAFileWholeThatIsOpenOrHasAnotherName) {
+TEST_F(RemoverTest, DoesNotTruncateOpenOrLinkedFiles) {
     const auto read = create_file("read"), linked = create_file("linked"), target = create_file("target");
     const std::ifstream reader(dir / "read");
     ASSERT_EQ(::link((dir / "linked").c_str(), (dir / "backup").c_str()), 0);
@@ -50,7 +52,7 @@ TEST_F(RemoverTest, LeavesAFileWholeThatIsOpenOrHasAnotherName) {
     for (const auto* file : {&read, &linked, &target}) EXPECT_EQ(size(**file), kFileBytes) << (*file)->path;
 }
 
-TEST_F(RemoverTest, TakesNoTimeWhileRoomIsShortOrTheLogIsIdle) {
+TEST_F(RemoverTest, SkipsTruncationWhenSpaceIsLowOrLogIsIdle) {
     const auto low_space = create_file("tight"), idle = create_file("idle");
     stats.free_space.bytes = 10 * kFileBytes;
     EXPECT_EQ(remover.remove(dir / "tight"), 0);
@@ -62,8 +64,8 @@ TEST_F(RemoverTest, TakesNoTimeWhileRoomIsShortOrTheLogIsIdle) {
     for (const auto* file : {&low_space, &idle}) EXPECT_EQ(size(**file), kFileBytes) << (*file)->path;
 }
 
-// A machine that stands still makes the log look idle, so each way is tried until it works.
-TEST_F(RemoverTest, SegmentsAndArchivesBothGoThisWay) {
+// A stalled machine makes the log look idle, so each kind of removal is retried until it truncates the file.
+TEST_F(RemoverTest, TruncatesBothSegmentsAndArchives) {
     create_file("log");
     int error = 0;
     Disk& disk = world.world.disk;

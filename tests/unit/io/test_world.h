@@ -1,5 +1,5 @@
-// What the tests of lib/io/asio share: a handler that keeps what it is given, a temporary folder, two loops
-// driven by one thread until a condition holds.
+// Shared helpers for the tests of lib/io/asio: a handler that records events, a temporary directory, and a
+// function that drives several loops from one thread until a condition holds.
 #pragma once
 
 #include <arpa/inet.h>
@@ -35,7 +35,7 @@ struct TempDir {
     std::string path;
 };
 
-/// A world and everything it has reported.
+/// An event loop and a record of all events that it has delivered.
 class TestWorld final : public Handler {
 public:
     explicit TestWorld(LoopOptions options = {}) : loop(options, log), world(loop.world()) {}
@@ -77,7 +77,7 @@ public:
     int writable = 0, stops = 0, reloads = 0, turns = 0;
 };
 
-/// A plain blocking socket, for what no world of ours would do.
+/// A plain blocking socket, for simulating peers that misbehave.
 struct RawSocket {
     RawSocket(const RawSocket&) = delete;
     explicit RawSocket(const std::string& address) : descriptor(::socket(AF_INET, SOCK_STREAM, 0)) {
@@ -101,7 +101,8 @@ struct RawSocket {
     bool connected = false;
 };
 
-/// Turns of all worlds until `done`; false (and the test is to fail) after a time that no healthy run needs.
+/// Runs turns of all `worlds` until `done` returns true. Returns false after 60 seconds, which no passing
+/// test needs.
 inline bool run_until(std::initializer_list<TestWorld*> worlds, const std::function<bool()>& done) {
     Clock& clock = (*worlds.begin())->world.clock;
     Instant deadline = clock.now() + seconds(60);
@@ -114,7 +115,7 @@ inline bool run_until(std::initializer_list<TestWorld*> worlds, const std::funct
     return true;
 }
 
-/// The header of a frame of `length`, and nothing behind it.
+/// Returns the header of a frame of `length` bytes, without the payload.
 inline std::string frame_header_only(uint32_t length) {
     proto::FrameHeader header{};
     header.length = length;
@@ -131,7 +132,7 @@ inline void send_frame(TestWorld& world, ConnId conn, uint32_t stream, const std
     Slice frame = make_append_frame(stream, body);
     world.world.network.send(conn, {&frame, 1});
 }
-/// Distinct, not compressible text of a length.
+/// Returns `bytes` pseudorandom bytes that are determined by `seed`.
 inline std::string random_body(size_t bytes, uint64_t seed) {
     std::string text(bytes, '\0');
     uint64_t state = seed * 0x9e3779b97f4a7c15 + 1;

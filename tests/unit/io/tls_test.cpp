@@ -1,5 +1,5 @@
-// Only the right certificate is let in: either end refuses each wrong one, and a peer that doesn't speak TLS.
-// What is sent over it arrives complete.
+// Tests TLS connections. Both ends must reject invalid certificates and peers that do not use TLS, and data
+// must arrive intact.
 #include "io/asio/tls.h"
 
 #include <openssl/ssl.h>
@@ -53,14 +53,14 @@ struct TlsPair {
         : server(options_with_tls(std::move(server_keys))), client(options_with_tls(std::move(dialer_keys))) {
         EXPECT_EQ(server.world.network.listen(kind, "127.0.0.1:0"), 0);
         to_server = client.world.network.connect(kind, server.loop.listen_addresses().at(0));
-        send_frame(client, to_server, 1, "hello");  // before it is open, as one may
+        send_frame(client, to_server, 1, "hello");  // sending before the connection is open is allowed
     }
     bool run(const std::function<bool()>& done) { return run_until({&server, &client}, done); }
     TestWorld server, client;
     ConnId to_server{};
 };
 
-TEST_F(Tls, BothEndsKnowWhoTheOtherIs) {
+TEST_F(Tls, BothEndsReportPeerPrincipal) {
     TlsPair peers(member_keys(kMember1Uri), member_keys(kMember2Uri), ConnClass::peer_control);
     ASSERT_TRUE(peers.run([&] { return !peers.server.frames.empty(); }));
     EXPECT_EQ(peers.server.opened.at(0).principal, (Principal{kCluster, NodeId{2}}));
@@ -88,7 +88,8 @@ TEST_F(Tls, CarriesFramesBothWaysInOrder) {
         EXPECT_TRUE(body_of(link.server.frames[i + 1].bytes) == bodies[i]) << i;
         EXPECT_TRUE(body_of(link.client.frames[i].bytes) == bodies[bodies.size() - 1 - i]) << i;
     }
-    // The last words come through, and the end is told as without TLS.
+    // A frame that is sent just before close() arrives, and the close is reported in the same way as without
+    // TLS.
     send_frame(link.client, link.to_server, 99, "bye");
     link.client.world.network.close(link.to_server);
     ASSERT_TRUE(link.run([&] { return !link.server.closed.empty(); }));
@@ -96,32 +97,33 @@ TEST_F(Tls, CarriesFramesBothWaysInOrder) {
     EXPECT_EQ(link.server.closed[0].close_reason, CloseReason::remote);
 }
 
-/// Who is wrong finds out, and the other end never hears of a connection.
-TEST_F(Tls, EachWrongCertificateIsRefusedByEitherEnd) {
+// The end with the invalid certificate sees the connection close, and the other end never gets an Opened
+// event.
+TEST_F(Tls, BothEndsRejectInvalidCertificates) {
     const TestCertificate unknown_ca({.uri = {}, .is_ca = true});
     const struct {
         const char* description;
         CertificateSpec spec;
         const TestCertificate* issuer;
     } cases[] = {
-        {"signed by itself", {.uri = kMember2Uri}, nullptr},
-        {"signed by a stranger", {.uri = kMember2Uri}, &unknown_ca},
-        {"signed by the clients' authority", {.uri = kMember2Uri}, &clients_ca},
-        {"over", {.uri = kMember2Uri, .not_before_s = -7200, .not_after_s = -60}, &members_ca},
-        {"not begun", {.uri = kMember2Uri, .not_before_s = 3000}, &members_ca},
-        {"of another cluster", {.uri = uri_of({kOtherCluster, NodeId{2}})}, &members_ca},
-        {"of a client", {.uri = kClientUri}, &members_ca},
-        {"for something else", {.uri = kMember2Uri, .usage = "codeSigning"}, &members_ca},
-        {"of two members", {.uri = kMember2Uri, .second_uri = kMember1Uri}, &members_ca},
-        {"of nobody", {.uri = "https://example.org"}, &members_ca},
+        {"self-signed", {.uri = kMember2Uri}, nullptr},
+        {"signed by an unknown CA", {.uri = kMember2Uri}, &unknown_ca},
+        {"signed by the client CA", {.uri = kMember2Uri}, &clients_ca},
+        {"expired", {.uri = kMember2Uri, .not_before_s = -7200, .not_after_s = -60}, &members_ca},
+        {"not yet valid", {.uri = kMember2Uri, .not_before_s = 3000}, &members_ca},
+        {"wrong cluster", {.uri = uri_of({kOtherCluster, NodeId{2}})}, &members_ca},
+        {"client identity", {.uri = kClientUri}, &members_ca},
+        {"wrong key usage", {.uri = kMember2Uri, .usage = "codeSigning"}, &members_ca},
+        {"two member identities", {.uri = kMember2Uri, .second_uri = kMember1Uri}, &members_ca},
+        {"no identity", {.uri = "https://example.org"}, &members_ca},
     };
     for (const auto& test_case : cases) {
         TestCertificate(test_case.spec, test_case.issuer).write(dir / "wrong.pem", dir / "wrong.key");
         const TlsFiles files{dir / "wrong.pem", dir / "wrong.key", dir / "members-ca.pem",
                              dir / "clients-ca.pem"};
         auto loaded = TlsKeys::load(files);
-        if (!loaded) {  // said to who has it, before anybody else sees it
-            EXPECT_NE(loaded.error().message.find("which member or client"), std::string::npos)
+        if (!loaded) {  // the owner rejects the certificate before any peer sees it
+            EXPECT_NE(loaded.error().message.find("does not identify a member or client"), std::string::npos)
                 << test_case.description;
             continue;
         }
@@ -139,7 +141,7 @@ TEST_F(Tls, EachWrongCertificateIsRefusedByEitherEnd) {
     }
 }
 
-TEST_F(Tls, MembersAndClientsHaveListenersOfTheirOwn) {
+TEST_F(Tls, ListenersRejectCertificatesOfWrongRole) {
     TlsPair client_at_peers(member_keys(kMember1Uri), client_keys(), ConnClass::peer_control);
     ASSERT_TRUE(client_at_peers.run([&] { return !client_at_peers.client.closed.empty(); }));
     EXPECT_EQ(client_at_peers.client.closed[0].close_reason, CloseReason::certificate_rejected);
@@ -148,7 +150,7 @@ TEST_F(Tls, MembersAndClientsHaveListenersOfTheirOwn) {
     EXPECT_TRUE(member_at_clients.server.opened.empty());
 }
 
-TEST_F(Tls, WhoSpeaksInTheClearIsTurnedAway) {
+TEST_F(Tls, RejectsPlaintextPeers) {
     TlsPair plain_client(member_keys(kMember1Uri), nullptr, ConnClass::client);
     ASSERT_TRUE(plain_client.run([&] { return !plain_client.client.closed.empty(); }));
     EXPECT_TRUE(plain_client.server.opened.empty());
@@ -158,7 +160,7 @@ TEST_F(Tls, WhoSpeaksInTheClearIsTurnedAway) {
     EXPECT_EQ(plain_server.client.closed[0].close_reason, CloseReason::no_tls);
 }
 
-TEST_F(Tls, AUnixSocketNeedsNone) {
+TEST_F(Tls, UnixSocketDoesNotRequireTls) {
     TestWorld server(options_with_tls(member_keys(kMember1Uri))), client;
     const std::string address = "unix:" + dir / "admin.sock";
     ASSERT_EQ(server.world.network.listen(ConnClass::admin, address), 0);
@@ -167,7 +169,7 @@ TEST_F(Tls, AUnixSocketNeedsNone) {
     EXPECT_FALSE(server.opened[0].principal);
 }
 
-TEST_F(Tls, NewKeysCountForNewConnections) {
+TEST_F(Tls, NewKeysApplyToNewConnections) {
     TlsPair link(member_keys(kMember1Uri), member_keys(kMember2Uri), ConnClass::peer_control);
     ASSERT_TRUE(link.run([&] { return !link.server.frames.empty(); }));
     link.server.loop.set_tls_keys(member_keys(uri_of({kCluster, NodeId{7}})));
@@ -178,9 +180,9 @@ TEST_F(Tls, NewKeysCountForNewConnections) {
     EXPECT_TRUE(link.run([&] { return link.server.frames.size() == 2; }));
 }
 
-// A stolen certificate ends with its authority, also where it is in use, and on a connection that is about to
-// be made. Other clients stay.
-TEST_F(Tls, AReplacedAuthorityEndsItsClients) {
+// Replacing the CA revokes a stolen certificate, both on open connections and during a handshake. Reloading
+// the same CA keeps clients connected.
+TEST_F(Tls, ReplacingCaDisconnectsItsClients) {
     TlsPair link(member_keys(kMember1Uri), client_keys(), ConnClass::client);
     ASSERT_TRUE(link.run([&] { return !link.server.frames.empty(); }));
     link.server.loop.set_tls_keys(member_keys(kMember1Uri));
@@ -188,8 +190,8 @@ TEST_F(Tls, AReplacedAuthorityEndsItsClients) {
     ASSERT_TRUE(link.run([&] { return link.server.frames.size() == 2; }));
     TlsPair late(member_keys(kMember1Uri), client_keys(), ConnClass::client);
     ASSERT_TRUE(late.run([&] { return late.server.loop.counters().send_calls != 0; }));
-    ASSERT_TRUE(late.server.opened.empty()) << "it has the client's certificate already";
-    members_ca.write(dir / "clients-ca.pem");  // another one
+    ASSERT_TRUE(late.server.opened.empty()) << "the handshake finished too early";
+    members_ca.write(dir / "clients-ca.pem");  // replace the client CA
     for (TlsPair* pair : {&link, &late}) {
         pair->server.loop.set_tls_keys(member_keys(kMember1Uri));
         EXPECT_TRUE(pair->run([&] { return !pair->client.closed.empty(); }));
@@ -197,9 +199,9 @@ TEST_F(Tls, AReplacedAuthorityEndsItsClients) {
     EXPECT_TRUE(late.server.opened.empty());
 }
 
-// What a certificate allows ends with it, and many clients stay connected for good. A cluster whose members'
-// certificates nobody has renewed works on.
-TEST_F(Tls, ClientsEndWithTheirCertificatesAndMembersDont) {
+// Many clients stay connected indefinitely, so their permissions must end when their certificates expire. A
+// cluster whose member certificates were not renewed must keep working.
+TEST_F(Tls, CertificateExpiryDisconnectsClientsButNotMembers) {
     for (long lifetime_s = 2;; lifetime_s *= 2) {
         TlsPair peers(member_keys(kMember1Uri),
                       make_keys({.uri = kMember2Uri, .not_after_s = lifetime_s}, members_ca),
@@ -211,7 +213,7 @@ TEST_F(Tls, ClientsEndWithTheirCertificatesAndMembersDont) {
         for (TlsPair* pair : {&peers, &reader})
             ASSERT_TRUE(
                 pair->run([&] { return !pair->server.frames.empty() || !pair->client.closed.empty(); }));
-        if (peers.server.frames.empty() || reader.server.frames.empty()) continue;  // a slow machine
+        if (peers.server.frames.empty() || reader.server.frames.empty()) continue;  // expired too early
         ASSERT_TRUE(reader.run([&] { return !reader.server.closed.empty(); }));
         send_frame(peers.client, peers.to_server, 2, "still here");
         EXPECT_TRUE(peers.run([&] { return peers.server.frames.size() == 2; }));
@@ -219,7 +221,7 @@ TEST_F(Tls, ClientsEndWithTheirCertificatesAndMembersDont) {
     }
 }
 
-TEST_F(Tls, SilentStrangersDontKeepMembersOut) {
+TEST_F(Tls, SilentConnectionsDoNotLockOutMembers) {
     LoopOptions options = options_with_tls(member_keys(kMember1Uri));
     options.peer_connections_max = 2;
     TestWorld server(options), idle_clients, member_world(options_with_tls(member_keys(kMember2Uri)));
@@ -233,7 +235,7 @@ TEST_F(Tls, SilentStrangersDontKeepMembersOut) {
     EXPECT_EQ(member_world.opened.size(), 1u);
 }
 
-/// What each says comes to the other, once.
+/// Delivers the pending output of each session to the other session once.
 void exchange_bytes(TlsSession& a, TlsSession& b) {
     for (auto [from, to] : {std::pair{&a, &b}, std::pair{&b, &a}}) {
         to->feed(from->pending_output());
@@ -241,7 +243,7 @@ void exchange_bytes(TlsSession& a, TlsSession& b) {
     }
 }
 
-TEST_F(Tls, ABacklogThatNeverEndsTakesNoMoreMemory) {
+TEST_F(Tls, PersistentBacklogUsesBoundedMemory) {
     TlsSession sender(member_keys(kMember1Uri), TlsSession::Role::connects);
     TlsSession slow(member_keys(kMember2Uri), TlsSession::Role::accepts_members);
     for (int i = 0; i < 3; ++i) exchange_bytes(sender, slow);
@@ -249,14 +251,14 @@ TEST_F(Tls, ABacklogThatNeverEndsTakesNoMoreMemory) {
     const std::vector<std::byte> part(64u << 10);
     for (int i = 0; i < 300; ++i) {
         sender.write(part);
-        sender.consume_output(sender.pending_output().size() - 1000);  // the network never takes all
+        sender.consume_output(sender.pending_output().size() - 1000);  // the backlog never drains
     }
     EXPECT_LT(sender.buffer_bytes(), 1u << 20);
 }
 
-/// A client that does what none of ours does.
+/// A raw OpenSSL client, for behavior that raftd's own client never shows.
 struct OpenSslClient {
-    /// Without a name it shows no certificate.
+    /// If `certificate` is empty, the client presents no certificate.
     OpenSslClient(const std::string& certificate, const std::string& key, int version_max = TLS1_3_VERSION)
         : context(SSL_CTX_new(TLS_client_method()), SSL_CTX_free), ssl(nullptr, SSL_free) {
         SSL_CTX_set_max_proto_version(context.get(), version_max);
@@ -286,19 +288,18 @@ struct OpenSslClient {
     std::unique_ptr<SSL, void (*)(SSL*)> ssl;
 };
 
-// It speaks TLS as it should, and says nothing of who it is.
-TEST_F(Tls, WithoutACertificateNobodyGetsIn) {
+TEST_F(Tls, RejectsPeerWithoutCertificate) {
     for (auto role : {TlsSession::Role::accepts_clients, TlsSession::Role::accepts_members}) {
         TlsSession server(member_keys(kMember1Uri), role);
         OpenSslClient anonymous({}, {});
         for (int i = 0; i < 3; ++i) anonymous.exchange_with(server);
         EXPECT_FALSE(server.is_established());
         EXPECT_EQ(server.failure(), TlsSession::Failure::peer_untrusted);
-        EXPECT_EQ(server.failure_message(), "shows no certificate");
+        EXPECT_EQ(server.failure_message(), "presented no certificate");
     }
 }
 
-// With the right certificate, but the version before: what is said over it isn't what the rest counts on.
+// The certificate is valid, but the rest of the code relies on the behavior of TLS 1.3.
 TEST_F(Tls, OlderVersionsAreRefused) {
     client_keys();
     for (const auto& [version, is_accepted] : {std::pair{TLS1_2_VERSION, false}, {TLS1_3_VERSION, true}}) {
@@ -311,8 +312,8 @@ TEST_F(Tls, OlderVersionsAreRefused) {
     }
 }
 
-// What the others would turn away is found before it is used.
-TEST_F(Tls, OwnCertificatesAreLookedAtAsTheOthersWould) {
+// A certificate that peers would reject must be detected before it is used.
+TEST_F(Tls, VerifiesOwnCertificateAsPeersWould) {
     const TestCertificate unknown_ca({.uri = {}, .is_ca = true});
     EXPECT_TRUE(member_keys(kMember1Uri)->check_trusted(true));
     EXPECT_FALSE(make_keys({.uri = kMember1Uri}, unknown_ca)->check_trusted(false));
@@ -329,8 +330,8 @@ TEST_F(Tls, OwnCertificatesAreLookedAtAsTheOthersWould) {
     }
 }
 
-// To ask for it is cheap, to do it is dear: a member would do nothing else.
-TEST_F(Tls, WhoChangesKeysWithoutEndIsHungUpOn) {
+// Key updates are cheap to request and expensive to process, so a flood of them could monopolize a member.
+TEST_F(Tls, KeyUpdateFloodClosesConnection) {
     TlsSession server(member_keys(kMember1Uri), TlsSession::Role::accepts_clients);
     client_keys();
     OpenSslClient hostile(dir / "own.pem", dir / "own.key");
@@ -340,7 +341,7 @@ TEST_F(Tls, WhoChangesKeysWithoutEndIsHungUpOn) {
     for (int i = 0; i < 10; ++i) hostile.request_key_update();
     SSL_write(hostile.ssl.get(), "data", 4);
     hostile.exchange_with(server);
-    EXPECT_EQ(server.read(buffer), 4u) << "some changes are fine";
+    EXPECT_EQ(server.read(buffer), 4u) << "a few key updates must be allowed";
     for (int i = 0; i < 1000; ++i) {
         hostile.request_key_update();
         SSL_write(hostile.ssl.get(), "x", 1);
@@ -350,7 +351,7 @@ TEST_F(Tls, WhoChangesKeysWithoutEndIsHungUpOn) {
     EXPECT_EQ(server.failure(), TlsSession::Failure::protocol) << server.failure_message();
 }
 
-TEST_F(Tls, FilesThatAreWrongAreNamed) {
+TEST_F(Tls, LoadErrorsNameTheFile) {
     const auto load_error = [&](const TlsFiles& files) { return TlsKeys::load(files).error(); };
     TestCertificate({.uri = kMember1Uri}, &members_ca).write(dir / "member.pem", dir / "member.key");
     EXPECT_TRUE(TlsKeys::load(member_tls_files(dir.path)));
@@ -363,7 +364,8 @@ TEST_F(Tls, FilesThatAreWrongAreNamed) {
     EXPECT_EQ(load_error(files).code, Errc::bad_input);
     TestCertificate({.uri = kMember1Uri}, &members_ca).write(dir / "another.pem", dir / "another.key");
     files.key = dir / "another.key";
-    EXPECT_NE(load_error(files).message.find("another.key"), std::string::npos) << "of another certificate";
+    EXPECT_NE(load_error(files).message.find("another.key"), std::string::npos)
+        << "the key belongs to another certificate";
 }
 
 }  // namespace
