@@ -14,7 +14,8 @@
 
 namespace raftd::daemon {
 
-/// Cumulative statistics since process start, reported by `raftctl debug dump` and in the status.
+/// Statistics since process start. All except `rounds` are reported by `raftctl debug dump` and in the
+/// status.
 struct Counters {
     uint64_t turns = 0, events = 0, rounds = 0;
     uint64_t appends = 0, append_bytes = 0, appends_refused = 0, appends_unknown = 0;

@@ -62,8 +62,9 @@ public:
     void clear_alarm();
     /// Returns the deviating clock if skew has lasted for at least `reading_age_max`, otherwise std::nullopt.
     const std::optional<ClockSkew>& alarm() const { return alarm_; }
-    /// Returns true if the voters' clocks agreed at the last next_timestamp() or update_alarm(). Nothing may
-    /// be expired by age while this is false.
+    /// Returns true if, at the last next_timestamp() or update_alarm(), there were recent clock readings from
+    /// a majority of the voters and all recent readings agreed. Nothing may be expired by age while this is
+    /// false.
     bool clocks_agree() const { return agreement_ == Agreement::agreed; }
 
 private:

@@ -50,17 +50,18 @@ public:
     ~Node() override;
 
     /// Returns the peer address and the client address that start() listens on. Fails with Errc::conflict if
-    /// this node is no longer a member, or with Errc::bad_input if an address would be exposed without TLS.
+    /// no peer address is known, as for a removed member. Fails with Errc::bad_input for a non-loopback
+    /// address without TLS, unless `[listen] exposure` is "unencrypted".
     Result<std::vector<std::string>> listen_addresses() const;
-    /// Starts listening, records this boot in the data directory, and connects to the peers. Fails with
-    /// Errc::conflict if this node is no longer a member, Errc::bad_input if an address cannot be used, or
-    /// Errc::io.
+    /// Starts listening, records this boot in the data directory, and starts connecting to the peers. Fails
+    /// with Errc::conflict if no peer address is known, Errc::bad_input if an address cannot be used, or
+    /// Errc::io. A failure to listen on admin.sock is only logged.
     Result<void> start();
     /// Applies the changed settings that can be reloaded at run time. Returns which settings were applied and
     /// which require a restart.
     conf::ReloadResult reload(const conf::NodeSettings& new_settings);
-    /// Records the identity and expiry (Unix time) of a reloaded certificate. Fails with Errc::bad_input if
-    /// the certificate belongs to another member.
+    /// Checks the identity of a reloaded certificate and records its expiry, in seconds since the Unix epoch.
+    /// Fails with Errc::bad_input unless the certificate identifies this member.
     Result<void> set_certificate(const Principal& principal, int64_t expiry_s);
     /// Sets the errors of the last reload. Each error is reported as an alarm until the next call.
     void set_reload_errors(std::vector<std::string> errors);

@@ -27,9 +27,11 @@ public:
     /// Collects and executes the core's output. Call this once per turn, after all ready events were handled.
     void turn();
     /// Notifies the core that all writes up to `id` are synced, then sends the messages that waited for them.
+    /// Waiting messages from an earlier term are dropped.
     void on_durable(WriteId id);
-    /// Handles an AppendEntries message from a peer. The message is deferred if the entry that precedes the
-    /// new entries must first be read from disk.
+    /// Handles an AppendEntries message from a peer. If the entry that precedes the new entries must first be
+    /// read from disk, the message is deferred, or dropped if another message is already deferred. A message
+    /// with invalid checksums is dropped and reported to the DivergenceDetector.
     void on_append_entries(NodeId from, PeerMessage message);
 
     /// Returns and clears the result of the last leadership transfer, or std::nullopt if none has finished.

@@ -30,7 +30,8 @@ std::vector<ConfigEntry> to_core_configs(const std::vector<ClusterConfig>& confi
 /// Returns 0 if there is no snapshot.
 Index snapshot_commit_index(const snapshot::CurrentManifest& current, Index last);
 /// Returns the highest index that the data directory proves to be committed: by its snapshot, by its recorded
-/// durable end, or by `applied`, the index that the state store has reached.
+/// durable end, or by `applied`, the index that the state store has reached. The last two count only up to
+/// the first corrupt range of the log. The result never exceeds the end of the log.
 Index recover_commit_index(const snapshot::DataDir& dir, const wal::RecoveryResult& recovered, Index applied);
 /// Checks that the data directory and the certificate belong to the member and cluster named in `options`.
 /// Fails with Errc::conflict or Errc::bad_input otherwise.
@@ -42,7 +43,8 @@ using snapshot::check_certificate;
 snapshot::AddressHints address_hints_of(const std::optional<conf::ClusterSpec>& spec,
                                         const ClusterConfig& config);
 /// Returns this member's name and addresses from the active configuration, or else from the command line or
-/// cluster.toml. Fails with Errc::conflict if no peer address is known.
+/// cluster.toml. If these have no peer address, returns an empty address if a peer listen address is set, and
+/// fails with Errc::conflict otherwise.
 Result<MemberInfo> resolve_self(const Context& context);
 
 }  // namespace raftd::daemon

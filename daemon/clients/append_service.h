@@ -53,8 +53,9 @@ public:
         Histogram<3> commits, turns;
     };
     const Latencies& latencies() const { return latencies_; }
-    /// Returns a keyword, such as "disk_full", for the reason why this leader refuses all appends. Returns an
-    /// empty string if it accepts appends or this member is not the leader.
+    /// Returns the reason why this leader refuses all appends: "stopping", "log_removed", "transfer",
+    /// "disk_stalled" or "disk_full". Returns an empty string if this member is not the leader or none of
+    /// these applies, even if backpressure is rejecting appends as `busy`.
     std::string_view refusal_reason() const;
 
 private:

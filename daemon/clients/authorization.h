@@ -19,7 +19,8 @@ class RetentionState;
 /// which RequestRouter authorizes individually.
 Permission required_permission(proto::FrameType type);
 /// Returns the permission that the client named `client` needs for `change`. This is `admin` if the cursor
-/// has or gains a hold, unless the client only advances the cursor of its own name. Otherwise it is `read`.
+/// has or gains a hold, which protects records from trimming, unless the client only advances the cursor that
+/// has the client's own name. Otherwise it is `read`.
 Permission required_permission(const pb::CursorChange& change, const RetentionState& retention,
                                std::string_view client);
 

@@ -81,7 +81,8 @@ public:
     /// Closes `conn`. Frames that are already queued are still sent.
     void close(io::ConnId conn);
     void close_all();
-    /// Sends the current membership and `leader` to every client, as another hello_accept frame.
+    /// Sends the current membership and `leader`, as another hello_accept frame, to every client that has
+    /// completed its handshake.
     void broadcast_cluster_info(NodeId leader);
     size_t count() const { return conns_.size(); }
     size_t tail_count() const;

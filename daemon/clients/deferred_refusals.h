@@ -33,8 +33,8 @@ public:
     void on_read_failed(ReadId read);
     void on_committed(Index upto) { commit_ = upto; }
     void on_leadership_lost();
-    /// Moves a refusal that is ready to be sent into `out`, or returns false if there is none. The code is
-    /// `retry` if the refusal could not be confirmed.
+    /// Moves a refusal that is ready to be sent into `out` and returns true, or returns false if there is
+    /// none. The refusal's code is replaced with `retry` if leadership was lost or could not be confirmed.
     bool take_ready(Refusal& out);
 
 private:

@@ -20,8 +20,8 @@ public:
     FaultRequests(Context& context, Replica& replica, Peers& peers, Clients& clients)
         : context_(context), replica_(replica), peers_(peers), clients_(clients) {}
 
-    /// Executes a fault request and responds with the active faults. Responds with Errc::denied unless
-    /// `[debug] faults` is enabled.
+    /// Executes a fault request and responds with the active faults, or with an error if the request is
+    /// invalid or cannot be executed. The error is Errc::denied if `[debug] faults` is disabled.
     void handle_fault(const Requester& from, const pb::Request& request);
 
 private:

@@ -24,7 +24,8 @@ public:
     /// Responds with the current feature level and the highest level that each member supports.
     void handle_show(const Requester& from, const pb::Request& request);
     /// Raises the feature level to the requested level or, if that is 0, to the highest level that all
-    /// members support. Responds with Errc::conflict if a member is disconnected or too old.
+    /// members support. Succeeds without a change if the cluster already has that level or a higher level.
+    /// Responds with Errc::conflict if a disconnected or outdated member prevents the raise.
     void handle_raise(const Requester& from, const pb::Request& request);
 
 private:

@@ -36,6 +36,8 @@ public:
     /// one change can be pending at a time.
     void handle_change(const Requester& from, const pb::Request& request);
     /// Starts a leadership transfer to the requested voter and responds without waiting for the result.
+    /// Succeeds without a transfer if the target is this member. Responds with Errc::bad_input if the target
+    /// is not a voter.
     void handle_transfer(const Requester& from, const pb::Request& request);
     /// Processes finished probes and retries a blocked change.
     void begin_turn() override;

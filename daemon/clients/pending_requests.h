@@ -33,9 +33,10 @@ public:
     /// If the command cannot be accepted, sends an error to the client and returns std::nullopt.
     std::optional<EntryHeader> propose(const Requester& from, const pb::Command& command,
                                        std::function<void(const Requester&, const ApplyResult&)> callback);
-    /// Checks the precondition of a request that is about to change `subject`. If the precondition is valid
-    /// or absent, invalidates all preconditions for `subject` and returns true. Otherwise refuses the request
-    /// with a new precondition and returns false.
+    /// Checks the precondition of a request that is about to change `subject`, such as "cursor NAME". A
+    /// precondition is a single-use token from the leader that keeps a delayed request from overwriting a
+    /// later change. If the precondition is valid or absent, invalidates all preconditions for `subject` and
+    /// returns true. Otherwise responds with Errc::conflict and a new precondition, and returns false.
     bool check_precondition(const Requester& from, const pb::Request& request, const std::string& subject);
     /// Starts a linearizable read. Once the read index is applied, `callback` is called with that index and
     /// must send the response. If the read fails, the client gets Errc::unavailable instead.

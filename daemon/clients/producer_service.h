@@ -18,29 +18,31 @@ class SequenceInfo;
 
 namespace raftd::daemon {
 
-/// Keeps the projected producer table in sync with the leader's log, and handles requests to open, close and
-/// query producers.
+/// Handles requests to open, close and query producers. Also maintains the projected producer table: the
+/// state that the producers will have once the leader's entire log is applied.
 class ProducerService final : public Component, public LogListener {
 public:
     ProducerService(Context& context, Replica& replica, const State& state, Clients& clients,
                     PendingRequests& pending);
 
-    /// Adds new log entries to the projected table. Returns true if this member is the leader and the table
-    /// covers its entire log.
+    /// Adds new log entries to the leader's ProducerTable. Returns true if this member is the leader and the
+    /// table covers its entire log. Does nothing on other members.
     bool catch_up();
     /// Classifies the batch `draft` as its producer's next batch, a duplicate or an error. Requires that
     /// catch_up() has returned true.
     DedupResult look_up(const EntryHeader& draft) const {
         return table_.look_up(draft.producer, draft.producer_epoch, draft.sequence, draft.body_checksum);
     }
-    /// Adds a newly proposed batch to the projected table. Requires that catch_up() returned true before the
-    /// proposal.
+    /// Adds a newly proposed batch to the ProducerTable, so that retries of the batch are detected. Requires
+    /// that catch_up() returned true before the proposal.
     void on_proposed(const EntryHeader& header) { table_.push(header, {}); }
 
-    /// Registers or reopens a producer and responds with its id, epoch and last sequence number. Evicts other
-    /// producers if the table is full.
+    /// Registers or reopens a producer and responds with its id, epoch and last sequence number. If the
+    /// producer limit is reached, evicts idle or over-quota producers, or responds with Errc::unavailable if
+    /// there are none. A request with an outdated epoch changes nothing and gets a response marked `fenced`.
     void handle_open(const Requester& from, const pb::Request& request);
-    /// Closes the producer with the requested id and epoch, and responds once the entry is applied.
+    /// Closes the producer with the requested id and epoch, and responds once the entry is applied. Responds
+    /// with Errc::not_found if no producer has that id and epoch.
     void handle_close(const Requester& from, const pb::Request& request);
     /// Responds, after a linearizable read, with a producer's state and the results of the requested sequence
     /// numbers.
@@ -52,8 +54,8 @@ public:
 
 private:
     bool check_ready(const Requester& from);
-    /// `client` identifies the quota to charge. `time` must not be later than the timestamp that the entry
-    /// will get.
+    /// Adds to `command` the evictions that make room for one new producer of `client`. Returns false if too
+    /// few producers can be evicted. `time` must not be later than the timestamp that the entry will get.
     bool plan_evictions(const std::string& client, pb::Command& command, LogTime time);
     uint64_t pick_own_victim(const std::string& client, uint64_t now_ms) const;
     uint64_t pick_over_quota_victim(const std::string& client) const;

@@ -19,14 +19,16 @@ public:
                       PendingRequests& pending)
         : context_(context), replica_(replica), state_(state), clients_(clients), pending_(pending) {}
 
-    /// Trims the records before the requested LSN, as far as holds allow. Refuses while a member is known to
-    /// have diverged.
+    /// Trims the records before the requested LSN. If a cursor's hold protects some of those records, trims
+    /// up to that cursor and still succeeds; the response names the cursor. Responds with Errc::conflict
+    /// while a member is known to have diverged.
     void handle_trim(const Requester& from, const pb::Request& request);
     /// Responds with the retention policy and the size of the retained records.
     void handle_get_policy(const Requester& from, const pb::Request& request);
     /// Changes the retention policy and responds with the new policy.
     void handle_set_policy(const Requester& from, const pb::Request& request);
-    /// Responds with the requested cursor, or with all cursors if the request has no name.
+    /// Responds with the requested cursor, or with all cursors if the request has no name. An unknown name
+    /// yields an empty list, not an error.
     void handle_list_cursors(const Requester& from, const pb::Request& request);
     /// Creates, moves or deletes a cursor. Changes that involve a hold may require the admin permission.
     void handle_change_cursor(const Requester& from, const pb::Request& request);

@@ -28,8 +28,8 @@ public:
     void handle_status(const Requester& from, const pb::Request& request);
     /// Responds with the latency histograms for log writes, commits and followers.
     void handle_latencies(const Requester& from, const pb::Request& request);
-    /// Responds with a page of the events after the requested number. Starts from the oldest event if the
-    /// member has restarted since.
+    /// Responds with a page of the events after the requested event number. Starts from the oldest retained
+    /// event if the request's boot nonce is not the current one, for example after a restart.
     void handle_events(const Requester& from, const pb::Request& request);
     /// Responds with dump_text().
     void handle_dump(const Requester& from, const pb::Request& request);

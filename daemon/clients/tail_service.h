@@ -18,8 +18,8 @@ class TailService final : public Component, public LogListener {
 public:
     TailService(Context& context, Replica& replica, LogReader& reader, Clients& clients, const State& state);
 
-    /// Opens a tail. Returns false if the frame is malformed or its stream is in use, in which case the
-    /// caller closes the connection.
+    /// Opens a tail, or refuses the request with a tail_end frame. Returns false only if the frame is
+    /// malformed or its stream is in use, in which case the caller closes the connection.
     bool on_open(ClientConn& conn, const io::Frame& frame);
     /// Refuses the tail on `stream` because the client lacks the read permission.
     void deny(const ClientConn& conn, uint32_t stream) {

@@ -27,8 +27,9 @@ public:
     /// Responds with the chain checksum at the requested index or LSN, which identifies the entire log up to
     /// that entry. If the entry is unavailable, the response gives the reason.
     void handle_chain(const Requester& from, const pb::Request& request);
-    /// Starts the verification run with the requested number unless it has already started, and responds with
-    /// its progress. Responds with Errc::conflict if another requested run is in progress.
+    /// Starts the verification run with the requested number unless it is the current or most recent run, and
+    /// responds with its progress. Responds with Errc::bad_input if the number is 0, and with Errc::conflict
+    /// if another requested run is in progress.
     void handle_verify(const Requester& from, const pb::Request& request);
 
 private:

@@ -60,8 +60,8 @@ public:
     ~Applier() override;
 
     const State& state() const { return state_; }
-    /// Returns how long disk reads of entries needed by the applier or a follower have made no progress, or
-    /// zero if no such read is outstanding.
+    /// Returns how long the applier has made no progress on waiting entries, or how long outstanding segment
+    /// reads have made no progress, whichever is longer. Returns zero if there are no such entries or reads.
     Duration stuck_for() const {
         return std::max(reader_.stalled_for(),
                         state_.applied() < target_ ? context_.now - last_progress_at_ : Duration{});
@@ -100,7 +100,7 @@ public:
     /// Suppresses the state file for index `at`. Call this while installing another member's snapshot at that
     /// index, because a local save would overwrite the fetched file.
     void skip_save_at(Index at) { skipped_save_ = at; }
-    /// Returns the index of the last entry that is reflected in the store.
+    /// Returns the index of the last entry whose effects were written to the state store.
     Index stored_index() const { return stored_index_; }
     /// Returns the index of the last archive boundary that a client or the retention age limit requested.
     Index awaited_boundary() const { return awaited_boundary_; }

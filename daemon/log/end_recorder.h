@@ -25,8 +25,9 @@ public:
     Instant deadline() const override { return is_writing_ ? kNever : due_at_; }
     void add_alarms(std::vector<std::string>& alarms) const override;
 
-    /// Records the current end without the delay. Returns true once it is recorded or the attempt has failed.
-    /// Call this in every turn of a shutdown until it returns true.
+    /// Starts recording the durable end of the log without waiting for kDelay. Returns true once the record
+    /// is up to date, the write has failed, or the log has been removed. Call this in every turn of a
+    /// shutdown until it returns true.
     bool flush();
 
 private:

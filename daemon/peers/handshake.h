@@ -85,8 +85,8 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
 /// client if `claimed_id` is 0. Returns the error, or std::nullopt on success or if there is no certificate.
 std::optional<HandshakeError> authenticate(const Context& context, NodeId claimed_id,
                                            const std::optional<Principal>& principal);
-/// Returns true if `remote` is a member whose boot is newer than any recorded for it. Such a boot must be
-/// made durable before the handshake completes.
+/// Returns true if `remote` is a member whose boot (process start) is newer than any recorded for it, or that
+/// has no recorded boot. Returns false for a client.
 bool is_new_boot(const Context& context, const HelloInfo& remote);
 
 }  // namespace raftd::daemon

@@ -52,7 +52,8 @@ public:
     /// Adopts the active configuration from the Context. Dials new members, and forgets removed members once
     /// they disconnect.
     void update_members();
-    /// Sets the members of the latest committed configuration, and records any boots that awaited the commit.
+    /// Sets the members of the latest committed configuration. Starts writing to the `boots` file the boot
+    /// IDs of members that connected before their addition was committed.
     void set_committed_members(const MemberInfos& members);
     /// Starts a handshake with `address` to check that member `id` is running there, and disconnects
     /// afterward. Returns a unique probe number that identifies the result in take_probe_result(). The same
@@ -111,7 +112,8 @@ public:
 
     /// Returns the fault injector for the peer links, which `raftctl fault` controls.
     FaultInjector& faults() { return faults_; }
-    /// Restarts pending handshakes and resets the reconnect backoff. Call this after changing the faults.
+    /// Closes the connections that are still in their handshake, except probes, and resets the reconnect
+    /// backoff. Call this after changing the faults.
     void on_faults_changed();
     /// Returns one line per active fault kind and direction, such as `fault disconnect to n2`.
     std::vector<std::string> fault_lines() const;

@@ -38,14 +38,15 @@ struct ArchiveLimits {
     /// An archive also ends after this many entries, which bounds the replay at startup. Records of 256 bytes
     /// reach the size limit first, so this limit does not cause extra snapshots under heavy load.
     uint64_t entries = 262'144;
-    /// The maximum number of marks in memory. Above this limit, every other mark is dropped.
+    /// The maximum number of archive start positions (ArchiveMark) in memory. Above this limit, every other
+    /// position is dropped.
     uint64_t marks_max = 16'384;
     /// The leader ends an archive early when its entries use this many bytes of any member's log files. Block
     /// usage differs between members, so this limit is not part of the replicated state.
     uint64_t log_bytes = 96u << 20;
 
-    /// Returns true if this many entries can reach `log_bytes`. In the worst case, each entry is padded to a
-    /// whole block and followed by a closing marker.
+    /// Returns true if `entry_count` entries with a total size of `entry_bytes` could use `log_bytes` of the
+    /// log files. In the worst case, each entry is padded to a whole block and followed by a closing marker.
     bool can_fill_log(uint64_t entry_bytes, uint64_t entry_count) const {
         return entry_bytes + entry_count * (8u << 10) >= log_bytes;
     }

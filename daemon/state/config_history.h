@@ -26,8 +26,8 @@ public:
 
     /// Appends `config` and makes it active. Its index must exceed that of the active configuration.
     void push(ClusterConfig config);
-    /// Inserts a configuration whose log entry was corrupt. Does nothing if the configuration is already
-    /// present or is older than committed().
+    /// Inserts a configuration that was recovered by a log repair or from a snapshot, in index order. Does
+    /// nothing if the configuration is already present or is older than committed().
     void insert(ClusterConfig config);
     /// Removes the uncommitted configurations after `index`, following a truncation of the log.
     void truncate_after(Index index);

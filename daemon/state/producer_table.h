@@ -40,11 +40,13 @@ class ProducerTable {
 public:
     explicit ProducerTable(const State& state) : state_(state) { reset(); }
 
-    /// Discards the tail and restarts from the applied state. Call this at the start of a term.
+    /// Discards the unapplied entries and restarts from the applied state. Call this at the start of a term.
     void reset();
-    /// Adds the entry at last_index() + 1 to the tail. `body` is needed only for command entries.
+    /// Adds the unapplied log entry at last_index() + 1 to the table. `body` is needed only for command
+    /// entries.
     void push(const EntryHeader& header, ByteView body);
-    /// Drops the entries up to `upto` from the tail, after they have been applied to the state.
+    /// Drops the entries up to `upto` from the table, after they have been applied to the state. Resets the
+    /// table if `upto` is beyond last_index().
     void on_applied(Index upto);
     /// Returns the index of the last entry in the table. The table is complete when this is the end of the
     /// log.

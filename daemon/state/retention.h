@@ -109,8 +109,8 @@ public:
         : limits_(limits), first_lsn_(first_lsn) {
         set_feature_level(feature_level);
     }
-    /// Sets the feature level. From level 2 on, an exceeded hold stays inactive once a trim has passed its
-    /// cursor (lib/base/features.h).
+    /// Sets the feature level. From level 2 on, a hold that exceeded its hold_bytes_max stays inactive once a
+    /// trim has passed its cursor (lib/base/features.h).
     void set_feature_level(uint32_t feature_level) { hold_expiry_is_final_ = feature_level >= 2; }
 
     /// Applies the next log entry and returns its effect. `command` is empty if the entry is not a command.
@@ -136,11 +136,12 @@ public:
     /// size and age limits trim only whole archives, so they keep at least the configured amount. There is
     /// nothing to trim if `before` is at most first_lsn().
     TrimTarget policy_trim_target(const ArchiveBounds& archives, const LogPoint& end, uint64_t now_ms) const;
-    /// Returns the highest LSN to which the log can be trimmed: the lowest active hold, or else `lsn_next`,
-    /// the end of the log.
+    /// Returns the highest LSN to which the log can be trimmed: the position of the lowest cursor whose hold
+    /// is still within its byte limit, or else `lsn_next`, the end of the log.
     TrimFloor trim_floor(const ArchiveBounds& archives, Lsn lsn_next) const;
-    /// Returns true if the cursor's hold retains more than its hold_bytes_max and therefore no longer
-    /// prevents trimming.
+    /// Returns true if the cursor's hold no longer prevents trimming, because the records after the cursor's
+    /// archive exceed hold_bytes_max or, from feature level 2 on, a trim has already passed the cursor.
+    /// Returns false if the cursor has no hold or the hold has no limit.
     bool is_hold_exceeded(const Cursor& cursor, const ArchiveBounds& archives) const;
 
     uint64_t memory_bytes() const;  // estimated

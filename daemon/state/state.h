@@ -46,7 +46,8 @@ struct StateLimits {
     bool operator==(const StateLimits&) const = default;
 };
 
-/// The minimum per-client quota of producers. A client within its quota need not give up producers to others.
+/// The minimum per-client quota of producers. The producers of a client within its quota are evicted only
+/// when they are idle.
 inline constexpr uint64_t kProducerQuotaMin = 16;
 
 using BatchResult = snapshot::BatchResultRecord;

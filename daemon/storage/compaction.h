@@ -47,7 +47,8 @@ public:
     /// Returns true if the current snapshot needs the file `name` and no job is deleting it. A missing live
     /// file indicates corruption.
     bool is_live_file(const std::string& name) const;
-    /// Returns the error of the last snapshot attempt, or an empty string if that attempt succeeded.
+    /// Returns the error of the last failed snapshot attempt, or an empty string if there was none or the
+    /// failure has since been resolved.
     const std::string& last_error() const { return last_error_; }
     /// Returns true if archiving lags so much that appends are throttled.
     bool is_far_behind() const { return throttle_.has_backpressure(); }
@@ -59,8 +60,8 @@ public:
     /// Returns true if the disk is almost full and a backlog of the log is being archived. The member then
     /// accepts no entries, because they would take the space that the archives need.
     bool needs_remaining_space() const;
-    /// If the open archive uses too much of this member's log files and should end, returns the index of the
-    /// entry before that archive.
+    /// Returns the index of the last archive boundary if the entries after it use so much of this member's
+    /// log files that the open archive should end. Otherwise returns std::nullopt.
     std::optional<Index> oversized_after() const { return oversized_after_; }
     /// Reports that the cluster has trimmed the archives before entry `first`, although this member has not
     /// applied that trim. Its own copies of those archives are then removed.

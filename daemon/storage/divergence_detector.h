@@ -33,18 +33,22 @@ public:
     /// or fail their checksums. Later responses report the disputed position to the leader. Exits if the
     /// local entries turn out to be corrupt in memory.
     void on_append_rejected(NodeId from, const PeerMessage& message, Replica::AcceptResult outcome);
-    /// Clears the disputed position after new entries from the leader were accepted.
+    /// Stops reporting a chain mismatch to the leader. Call this after new entries from the leader were
+    /// accepted.
     void on_append_accepted() { dispute_.reset(); }
 
-    /// Adds the local chain checksum and the latest state digest to a response's trailer. The checksum is
-    /// taken at the disputed position if there is one, and at `committed` otherwise.
+    /// Adds the local chain checksum and the latest state digest to a response's trailer. If the leader's
+    /// entries were last rejected in this term, the checksum is taken at the entry that they failed to
+    /// continue. Otherwise it is taken at `committed`.
     void fill_trailer(proto::Trailer& trailer, const LogPoint& committed) const;
     /// Compares the trailer of a response that `from` sent in `term` with the local log and state.
-    /// `committed` is the local commit point. Returns false if the logs are known to have diverged.
+    /// `committed` is the local commit point. Returns false if the trailer shows that the logs have diverged,
+    /// and true otherwise, even if they cannot be compared. A state mismatch raises an alarm but does not
+    /// affect the result.
     bool check_trailer(NodeId from, Term term, const proto::Trailer& trailer, const LogPoint& committed);
 
     /// Returns false, and reports divergence, if the snapshot offered by `from` contradicts the end of the
-    /// local snapshot.
+    /// local snapshot. Returns true otherwise, including when there is nothing to compare.
     bool check_snapshot(NodeId from, const snapshot::SnapshotManifest& offered);
 
     void add_alarms(std::vector<std::string>& alarms) const override;

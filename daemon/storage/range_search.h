@@ -12,7 +12,8 @@
 
 namespace raftd::daemon {
 
-/// Chooses which member to request a hole's entries from, and from which position.
+/// Chooses which member to ask for the entries of a hole (a corrupt range of the log), and from which
+/// position.
 class RangeSearch {
 public:
     explicit RangeSearch(const EntryRange& empty) : furthest_(empty.at) { attempts_.push_back({empty, {}}); }

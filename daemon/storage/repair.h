@@ -22,7 +22,7 @@ namespace raftd::daemon {
 /// entry, and the index from which terms are known. Clears both fields if there are no holes.
 void set_hole_limits(raft::Health& health, const std::vector<wal::Hole>& holes);
 
-/// Repairs holes in the log and corrupt snapshot files while the member is running.
+/// Repairs holes (corrupt ranges of the log) and corrupt snapshot files while the member is running.
 class Repair final : public Component {
 public:
     Repair(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Peers& peers,
@@ -37,7 +37,8 @@ public:
         fetcher_.on_frame(conn, frame);
         file_repair_.on_frame(conn, frame);
     }
-    /// Schedules the repair of the file `name` in the snapshot directory.
+    /// Schedules the repair of the file `name` in the snapshot directory. Does nothing if the file is already
+    /// scheduled or the current snapshot does not need it.
     void report_corrupt_file(const std::string& name) { file_repair_.report_corrupt(name); }
     /// Returns true if the snapshot file `name` is known to be corrupt and has not been repaired yet.
     bool is_repairing(const std::string& name) const { return file_repair_.corrupt_files().contains(name); }

@@ -57,7 +57,7 @@ struct AppendRequest {
 static_assert(sizeof(AppendRequest) == 112);
 
 /// The results of `count` appends, which follow as AppendResponseItems and are included in `size`. The items
-/// are in request order, except for rejections that had to wait for a commit.
+/// are not necessarily in request order, so match them to requests by `stream`.
 struct AppendResponse {
     uint32_t size;
     uint32_t count;
@@ -117,8 +117,8 @@ struct TailClose {
     uint32_t reserved;
 };
 inline constexpr uint32_t kTailCaughtUp = 1;  // TailData flag: all locally committed entries were sent
-/// The requested LSN or time is in the future, and the entries before it will not be sent. The frame has no
-/// entries and does not set the stream's position, so the next frame counts as the first.
+/// TailData flag: the requested LSN or time is in the future, and the entries before it will not be sent. The
+/// frame has no entries and does not set the stream's position, so the next frame counts as the first.
 inline constexpr uint32_t kTailWaiting = 2;
 
 /// Carries complete log entries, including internal entries, so that the client can verify the chain starting

@@ -64,7 +64,8 @@ enum class FrameError : uint8_t { none, too_long, too_short, unknown_type, check
 /// Returns a short description of `frame_error` for use in messages.
 const char* text_of(FrameError frame_error);
 /// Validates the length and type in `header`. Call this before allocating memory for the payload. Returns
-/// FrameError::none if both are valid.
+/// FrameError::none if both are in range. Every type from 1 to kFrameTypeMax passes, even if FrameType does
+/// not define it.
 FrameError check_header(const FrameHeader& header, uint32_t length_max);
 /// Validates the size of the fixed part of `payload` and the frame checksum. Returns FrameError::none if both
 /// are valid.

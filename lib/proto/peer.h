@@ -25,14 +25,15 @@ inline constexpr uint32_t kTrailerDiskFull = 1;     // free space is below disk_
 inline constexpr uint32_t kTrailerDiskStalled = 2;  // oldest unsynced write is older than disk_stall_max
 inline constexpr uint32_t kTrailerCorrupt = 4;
 inline constexpr uint32_t kTrailerStopping = 8;  // the sender is shutting down and will not become leader
-/// The entries received in this term do not continue the sender's chain. `chain_index` and `chain` then
-/// describe the entry that they should follow. Without this flag, `chain_index` is committed on the sender.
+/// Trailer flag: the entries received in this term do not continue the sender's chain or fail their
+/// checksums. `chain_index` and `chain` then describe the entry that they should follow. Without this flag,
+/// `chain_index` is committed on the sender.
 inline constexpr uint32_t kTrailerChainMismatch = 16;
 inline constexpr uint32_t kTrailerArchiveLag = 32;    // archiving lags, so appends should be throttled
 inline constexpr uint32_t kTrailerPauseAppends = 64;  // appends should pause until archiving catches up
 inline constexpr uint32_t kTrailerDirRemoved = 128;   // the sender's data directory was removed
-/// The entries after `archive_end` use too much of the sender's log files, so the leader should end the
-/// archive.
+/// Trailer flag: the entries after `archive_end` use too much of the sender's log files, so the leader should
+/// end the archive.
 inline constexpr uint32_t kTrailerEndArchive = 256;
 /// The flags that make the sender ineligible for leadership.
 inline constexpr uint32_t kTrailerCannotLead =
@@ -97,7 +98,8 @@ struct InstallSnapshot {
     uint64_t term, last_included_term, last_included_index;
 };
 
-/// Requests a byte range of a file in the receiver's latest snapshot.
+/// Requests a byte range of a file in the receiver's latest snapshot. The name `entries-FIRST-LAST` requests
+/// that range of log entries instead.
 struct FileRequest {
     uint32_t size;
     uint32_t bytes_max;

@@ -11,17 +11,18 @@
 
 namespace raftd::proto {
 
+/// A member's response to one request, or the reason why there is no response.
 struct Reply {
     std::optional<pb::Response> response;
-    std::string failure;  // why there is none: "connection refused", "no response", ...
-    /// Of the failure: conflict (the member is of another cluster), denied (one end doesn't take the other's
-    /// certificate), else unavailable.
+    std::string failure;  // set if there is no response, for example "connection refused"
+    /// The error code of `failure`: Errc::conflict if the member belongs to another cluster, Errc::denied if
+    /// either side rejects the other's certificate, and Errc::unavailable otherwise.
     Errc code = Errc::ok;
-    Reason reason = Reason::none;  // of the failure
-    bool timed_out = false;        // the failure is that it took too long
-    NodeId member{};               // this and the name are of the handshake
+    Reason reason = Reason::none;  // the specific cause of `failure`
+    bool timed_out = false;        // true if the failure was a timeout
+    NodeId member{};               // the member's ID; like `cluster_name`, from the handshake
     std::string cluster_name;
-    Duration rtt{};  // of the request alone
+    Duration rtt{};  // round-trip time of the request, excluding the handshake
 };
 
 }  // namespace raftd::proto
