@@ -48,7 +48,7 @@ std::vector<std::string> find_reverted_changes(const TargetMembers& before,
 std::vector<std::string> describe_edit(const pb::MemberList& list, const MemberEdit& edit);
 /// For each member that cannot help to commit an append, a sentence that says why.
 using Impairments = std::map<NodeId, std::string>;
-/// Returns a warning such as "2 voters: the cluster no longer survives the loss of one" if changing the
+/// Returns a warning such as "2 voters: the cluster can no longer tolerate a voter failure" if changing the
 /// voters of `list` to those of `after` leaves fewer than three voters, or reduces the unimpaired voters to a
 /// bare majority or less. Returns an empty string otherwise, and also if `list` already has fewer than three
 /// voters.
