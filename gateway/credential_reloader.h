@@ -47,8 +47,8 @@ public:
     CertificateReloader(io::asio::HttpServer& http, const conf::GatewaySettings& settings, LogSink& log)
         : http_(http), log_(log), chain_(settings.certificate), key_(settings.key), files_({chain_, key_}) {}
 
-    /// Loads the certificate, if one is configured. Fails if the files are invalid or if `has_authentication`
-    /// is false.
+    /// Loads the configured certificate. Succeeds without effect if none is configured. Otherwise fails if
+    /// the files are invalid or if `has_authentication` is false.
     Result<void> start(bool has_authentication) {
         if (chain_.empty()) return {};
         if (has_authentication) return load();

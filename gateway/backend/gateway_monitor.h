@@ -28,8 +28,9 @@ class GatewayMonitor {
 public:
     explicit GatewayMonitor(MonitorOptions options) : options_(std::move(options)) {}
 
-    /// Starts a health check of each gateway that has no check in flight. A gateway keeps its previous state
-    /// until the check completes.
+    /// Refreshes the list of gateways, and starts a health check of each gateway that is listed with an
+    /// address and an unknown state and has no check in flight. A gateway keeps its previous state until the
+    /// check completes.
     void start_checks(Instant now);
     /// Advances the checks, and fails those that have timed out.
     void poll(Instant now);

@@ -34,8 +34,8 @@ struct AuthConfig {
 };
 /// Authenticates the caller of a gateway that uses TLS, and checks that both the caller and the gateway have
 /// the permission that the route requires. Returns an error if the request is rejected. Otherwise returns
-/// std::nullopt and fills in parsed.permissions and parsed.caller. Sets `token` only if the caller
-/// authenticated with a bearer token.
+/// std::nullopt and fills in parsed.permissions and parsed.caller. A public route needs no authentication and
+/// gets no permissions. Sets `token` only if the caller authenticated with a bearer token.
 std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest& request,
                                    ParsedRequest& parsed, conf::Token& token);
 

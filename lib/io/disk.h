@@ -39,15 +39,15 @@ public:
     /// named `path` + kUnfinishedSuffix.
     virtual void recycle(std::string_view old_path, std::string_view path, uint64_t bytes,
                          uint64_t zeroed_bytes, Token token) = 0;
-    /// Hints that the caller is blocked on its latest create(). The rest of that file may then be allocated
-    /// without being written.
+    /// Hints that the caller is blocked on its latest create() or recycle(). The rest of that file may then
+    /// be allocated without being written.
     virtual void expedite() = 0;
     /// Removes the file and syncs its directory. Reports the result in a Completed event with `token`.
     virtual void remove(std::string_view path, Token token) = 0;
     /// Closes `file` once all earlier requests have completed.
     virtual void close(FileId file) = 0;
-    /// Returns the free space of the data directory's file system. The value is cached and refreshed in the
-    /// background.
+    /// Returns the free space of the data directory's file system in bytes, or UINT64_MAX if it is unknown.
+    /// The value is cached and refreshed in the background.
     virtual uint64_t free_bytes() = 0;
     /// Returns false if the file system has run out of inodes, so that no file can be created.
     virtual bool has_free_inodes() { return true; }

@@ -33,7 +33,8 @@ enum class OpenMode : uint8_t {
 enum class CacheMode : uint8_t { bypass, keep };
 
 /// Blocking file operations, implemented by POSIX calls and by the simulator. A failed sync(), sync_dir() or
-/// rename() of a synced file terminates the process with exit code 20.
+/// rename() of a synced file terminates the process with exit code 20, unless the program has called
+/// posix::return_sync_errors().
 class Files {
 public:
     virtual ~Files() = default;
@@ -49,7 +50,8 @@ public:
     virtual FileResult write_through(FileId file, uint64_t offset, ByteView bytes, CacheMode) {
         return write(file, offset, bytes);
     }
-    /// Makes the file's content durable. A failure terminates the process with exit code 20.
+    /// Makes the file's content durable. A failure terminates the process with exit code 20, unless the
+    /// program has called posix::return_sync_errors().
     virtual FileResult sync(FileId file) = 0;
     virtual FileResult sync_dir(std::string_view path) = 0;
     virtual FileResult rename(std::string_view from, std::string_view to) = 0;

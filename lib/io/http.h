@@ -102,7 +102,8 @@ public:
     /// is closed afterwards.
     virtual void respond(HttpId id, const HttpResponse& response, std::string body) = 0;
     /// Starts a streamed response, to be followed by any number of send_body() calls and end_response().
-    /// `response` may include a Content-Length header.
+    /// `response` may include a Content-Length header. For a HEAD request, the response ends with its headers
+    /// and an HttpClosed event follows.
     virtual void begin_response(HttpId id, const HttpResponse& response) = 0;
     virtual void send_body(HttpId id, std::string_view bytes) = 0;
     virtual void end_response(HttpId id) = 0;

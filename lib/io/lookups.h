@@ -29,7 +29,8 @@ public:
     [[nodiscard]] bool start(const std::string& host, Instant now);
     /// Records the result of the lookup of `host`. If `error` is not empty, `addresses` is ignored.
     void complete(const std::string& host, std::vector<std::string> addresses, std::string error);
-    /// Returns the current record of `host`. A lookup that has stalled is reported as an error.
+    /// Returns the current record of `host`. A lookup in flight is reported as an error if the host has no
+    /// known addresses yet, or if the lookup has taken more than a second.
     HostRecord find(const std::string& host, Instant now) const;
 
 private:

@@ -74,12 +74,12 @@ public:
     /// value.
     virtual int listen(ConnClass kind, std::string_view address) = 0;
     /// Queues `parts`, which must form complete frames including their headers, and references them until
-    /// they are sent. The data is sent at the end of the turn, with one sendmsg() per connection. Data for a
-    /// closed connection is dropped.
+    /// they are sent. The data is sent at the end of the turn, usually with one sendmsg() per connection.
+    /// Data for a closed connection is dropped.
     virtual void send(ConnId conn, std::span<const Slice> parts) = 0;
-    /// Returns the number of queued bytes that have not been written to the socket. When the queue falls back
-    /// below the high-water mark, a Writable event follows. An accepted client is not read from while its
-    /// queue is above the mark.
+    /// Returns the number of queued bytes that have not been written to the socket. Once the queue has
+    /// reached the high-water mark, a Writable event follows when the queue has drained to below half of the
+    /// mark. An accepted client is not read from until then.
     virtual uint64_t queued_bytes(ConnId conn) = 0;
     /// Returns how many more bytes can be queued before the high-water mark is reached. Clients share a
     /// memory budget, so the mark is lower when many of them read slowly.

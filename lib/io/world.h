@@ -51,7 +51,8 @@ struct Closed {
     Reason reason() const { return cause != Reason::none ? cause : error_reason(close_reason); }
     std::string text() const { return detail.empty() ? std::string(text_of(close_reason)) : detail; }
 };
-/// Reports that the connection's send queue has fallen below the high-water mark.
+/// Reports that the connection's send queue has drained after reaching the high-water mark, so more data can
+/// be sent.
 struct Writable {
     ConnId conn;
 };

@@ -15,7 +15,8 @@ namespace raftd::sim {
 /// does not exist. The kind "end" is a range of blocks that extends to the end of the log.
 std::optional<std::string> inject_bit_rot(SimStorage& storage, const std::string& dir, Random& random);
 
-/// Returns the synced content of the file `boots` in `dir`, or an empty value if the file is corrupt.
+/// Returns the synced content of the file `boots` in `dir`, or an empty value if the file is missing or
+/// corrupt.
 snapshot::BootState synced_boots(const SimStorage& storage, const std::string& dir);
 
 }  // namespace raftd::sim

@@ -45,8 +45,9 @@ struct ClusterOptions {
 /// Starts, stops, kills and pauses the members of a simulated cluster, and checks them with an
 /// InvariantChecker. Members are numbered from 1, and a member's ID is the number of its machine.
 ///
-/// A member that the caller takes down stays down until it is started again. A member that exits on its own
-/// is restarted if an injected fault explains the exit. Any other exit fails the run.
+/// After kill() or cut_power(), a member stays down until it is started again. A member that exits after
+/// stop() or because of an injected fault is restarted if `auto_restart` is true, unless corruption has
+/// retired the member. Any other exit fails the run.
 class Cluster : public SimActor {
 public:
     /// Creates the data directories of a new cluster, as `raftctl init` does. No member is started.
@@ -78,7 +79,7 @@ public:
     /// Configures the member to listen on `peer` from its next start.
     void set_peer_address(uint32_t member, const std::string& peer);
     /// Returns true if the member's peer address matches both the committed configuration and the member's
-    /// active configuration.
+    /// active configuration. A configuration that does not list the member is ignored.
     bool is_reachable(uint32_t member) const;
     /// Returns the configurations that can still determine a quorum: the latest committed configuration, and
     /// any later ones in the logs of machines that are not retired.
@@ -104,7 +105,8 @@ public:
     void kill(uint32_t member);
     /// Simulates a power loss on the member's machine. `policy` determines which unsynced writes survive.
     void cut_power(uint32_t member, const CrashPolicy& policy);
-    /// Begins a graceful shutdown, like SIGTERM. The member stays up until the shutdown completes.
+    /// Begins a graceful shutdown, like SIGTERM. The member stays up until the shutdown completes, and is
+    /// then restarted if `auto_restart` is true. Does nothing if the member is down or already stopping.
     void stop(uint32_t member);
     /// Suspends or resumes the member's process, like SIGSTOP and SIGCONT.
     void set_paused(uint32_t member, bool paused);
@@ -151,7 +153,8 @@ public:
     bool auto_restart = true;
 
     /// Simulates a power loss on a copy of the member's disk and runs recovery on the copy. Throws Violation
-    /// if recovery fails or loses a term, vote or entry that the member promised.
+    /// if recovery fails or loses a term, vote or entry that the member promised. Does nothing if
+    /// is_corrupt_or_stale() is true for the member.
     void check_recovery(uint32_t member);
     /// Calls check_recovery() with a probability of at most `chance`. The probability decreases with the
     /// number of files, because more files make the check more expensive.

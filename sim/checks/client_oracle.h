@@ -45,7 +45,7 @@ public:
     /// that acked_end() had when the append was sent.
     void on_acked(RecordId first, uint32_t count, Lsn lsn, Lsn lsn_min);
     /// Records an append that was acknowledged as committed at LSNs that the cluster no longer remembers.
-    /// check_complete() requires that a reader has seen its records.
+    /// check_complete() requires that a reader has seen its records, unless the log was trimmed.
     void on_acked_without_lsn(RecordId first, uint32_t count);
     /// Records that the cluster refused an append. Its records must never appear in the log.
     void on_refused(RecordId first, uint32_t count);
@@ -57,7 +57,8 @@ public:
     /// Returns the first LSN that every member must still be able to serve. Earlier records were trimmed.
     Lsn first_lsn() const { return checker_.first_lsn(); }
     /// Throws Violation unless the record at every untrimmed LSN below `end` is known and every acknowledged
-    /// record is in the log. Call at the end of a run.
+    /// record is in the log. Records that were acknowledged without an LSN are checked only if the log was
+    /// never trimmed. Call at the end of a run.
     void check_complete(Lsn end) const;
 
 private:

@@ -60,9 +60,11 @@ public:
     /// Starts tracking one more member, which gets the next host number.
     void add_member();
 
-    /// Checks a member's recovered state against its promises. Call before `node` handles its first event.
+    /// Checks a member's recovered state against its promises: the terms, votes and acknowledgments that the
+    /// member has sent. Call before `node` handles its first event. Does nothing after mark_stale().
     void on_started(uint32_t member, const daemon::Node& node);
-    /// Checks the changes that the member's last turn made to its log, role, commit index and state.
+    /// Checks the changes that the member's last turn made to its log, role, commit index and state. Does
+    /// nothing after mark_stale().
     void after_turn(uint32_t member, const daemon::Node& node);
     /// Records that the member's process ended.
     void on_stopped(uint32_t member);
@@ -71,7 +73,8 @@ public:
     void mark_stale(uint32_t member) { members_[member].stale = true; }
     /// Adds the terms without an election winner to the coverage counters. Call once, at the end of a run.
     void count_lost_terms();
-    /// Throws Violation if `state` differs from the state that any member had at the same applied index.
+    /// Throws Violation if `state` has applied an uncommitted entry, or differs from the state that any
+    /// member had at the same applied index.
     void check_state(uint32_t member, const daemon::State& state);
     /// Throws Violation if an archive differs from another member's archive with the same first entry (H13).
     void check_archives(uint32_t member, const std::vector<snapshot::ArchiveInfo>& archives);

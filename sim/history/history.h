@@ -28,7 +28,7 @@ public:
     /// Records that the process of member `node` was paused (`on` is true) or resumed.
     void on_paused(Instant at, uint32_t node, bool on);
     /// Records changes to the role, log, configuration and commit index of a running member. Call after each
-    /// turn. Returns true if the highest commit index of the cluster advanced.
+    /// turn. Returns true if the member is a leader and has advanced the highest commit index of the cluster.
     bool on_turn(Instant at, uint32_t node, const raft::Core& core);
     /// Sets the total number of records committed as of the latest commit. Call after on_turn() returned
     /// true.

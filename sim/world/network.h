@@ -99,8 +99,8 @@ public:
     void slow_link(uint32_t from, uint32_t to, Duration extra);
     /// Sets whether a host has power. A host without power neither responds nor resets connections.
     void set_host_up(uint32_t host, bool up);
-    /// Resets all connections between hosts `a` and `b`. If `a` equals `b`, resets all connections of that
-    /// host.
+    /// Resets the established connections between hosts `a` and `b`. If `a` equals `b`, resets all
+    /// established connections of that host.
     void reset_between(uint32_t a, uint32_t b);
 
 private:

@@ -155,12 +155,13 @@ public:
     /// Makes reads of the sectors in this range fail with EIO until the sectors are overwritten.
     void make_unreadable(std::string_view path, uint64_t offset, uint64_t bytes);
     /// Replaces the files in `directory` with those that `image` has there, as an operator would from a
-    /// backup.
+    /// backup. Requires: !has_unsynced().
     void copy_directory(const SimStorage& image, const std::string& directory);
     /// Flips one bit in both the visible and the durable contents of a file. Returns false if the file does
     /// not exist or `byte` is past its end.
     bool flip_bit(std::string_view path, uint64_t byte, int bit);
     /// Overwrites a range in both the visible and the durable contents of a file. Never extends the file.
+    /// Does nothing if the file does not exist.
     void overwrite(std::string_view path, uint64_t offset, ByteView bytes);
     void set_capacity(uint64_t bytes) { capacity_ = bytes; }
     bool has_capacity_limit() const { return capacity_ != UINT64_MAX; }

@@ -102,7 +102,9 @@ void FileThread::execute(DiskRequest& request) {
 }
 
 /// Recycles the old file. Each step is synced before the next, so a crash leaves the old file, the new file,
-/// or a file that is named as unfinished. Returns false if the old file was unsuitable and has been removed.
+/// or a file that is named as unfinished. Returns true if the request is finished, successfully or with
+/// `request.error` set. Returns false if recycling failed and the old file has been removed, so that the
+/// caller must create a new file.
 bool FileThread::recycle(DiskRequest& request) {
     const std::string unfinished = request.path + kUnfinishedSuffix, dir = posix::parent_of(request.path);
     int error_number = 0;

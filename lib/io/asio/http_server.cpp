@@ -537,7 +537,7 @@ uint64_t HttpServer::queued_bytes(HttpId id) {
     return conn ? conn->queued_bytes() : 0;
 }
 
-// Decides which connections an HttpServer keeps, and shares each turn of the loop among them.
+// The functions below accept and evict connections, and share each turn of the loop among the connections.
 
 void HttpServer::Impl::wait_to_accept() {
     if (std::exchange(is_waiting_to_accept, true)) return;

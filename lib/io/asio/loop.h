@@ -37,7 +37,7 @@ struct LoopOptions {
     std::shared_ptr<const TlsKeys> tls = {};  // null disables TLS; Unix sockets never use it
     Slice tls_mismatch_frame = {};            // sent unencrypted before closing if only one peer uses TLS
     bool trims_heap = false;                  // return memory to the system after a peak
-    bool signals = false;                     // SIGTERM, SIGINT and SIGHUP become events; SIGPIPE is ignored
+    bool signals = false;                     // SIGTERM, SIGINT and SIGHUP become events
 };
 
 /// Cumulative I/O counters since the loop was created, for metrics and benchmarks.
@@ -50,7 +50,7 @@ struct LoopCounters {
 };
 
 /// The event loop. A program passes world() to a Node or a client session and then calls turn() repeatedly.
-/// Use it only on the loop thread.
+/// Use it only on the loop thread. Creating a Loop makes the process ignore SIGPIPE.
 class Loop {
 public:
     Loop(const LoopOptions& options, LogSink& log);

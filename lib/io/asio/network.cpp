@@ -317,7 +317,7 @@ bool RealNetwork::clear_write_interest(Connection& conn) {
 
 void RealNetwork::flush() {
     disconnect_expired();
-    // Iterate by index: connections that are added during this loop are flushed in the next turn.
+    // flush_connection() must not call schedule_flush(), because the list is cleared after this loop.
     for (size_t i = 0, count = flush_list_.size(); i < count; ++i) {
         Connection* conn = find(flush_list_[i]);
         if (conn == nullptr) continue;

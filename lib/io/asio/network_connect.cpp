@@ -196,9 +196,10 @@ bool RealNetwork::has_capacity(ConnClass kind) const {
            (kind == ConnClass::admin && accepted_admins_ < kReservedAdminConnections);
 }
 
-/// Evicts the oldest closing connection or else the oldest unidentified one, to make room for a new
-/// connection. Without eviction, unauthenticated connections could block the members from connecting to each
-/// other.
+/// Evicts the oldest closing connection or else the oldest unidentified one, to free a slot for a new
+/// connection of class `kind`. A connection that only lacks its first frame is spared for kFirstFrameGrace.
+/// Returns false if no connection can be evicted. Without eviction, unauthenticated connections could block
+/// the members from connecting to each other.
 bool RealNetwork::evict_connection(ConnClass kind) {
     using State = Connection::State;
     const Instant cutoff = now() - kFirstFrameGrace;

@@ -20,7 +20,8 @@ bool is_quota_limited(const Connection& conn) { return conn.accepted && conn.kin
 
 }  // namespace
 
-/// Returns the connection's high-water mark. A client may queue no more than remains for all other clients.
+/// Returns the connection's high-water mark. For a client, the mark is the unused part of the shared budget,
+/// but at least kQueuedBytesMin and at most kHighWaterBytes.
 uint64_t RealNetwork::high_water(const Connection& conn) const {
     if (!is_quota_limited(conn)) return kHighWaterBytes;
     const uint64_t limit = options_.client_bytes_max / 4 * 3;  // the rest is for large responses
@@ -38,8 +39,8 @@ void RealNetwork::update_queued_total(Connection& conn) {
     conn.accounted_bytes = queued;
 }
 
-/// Drops the connection that has left the most data unread for the longest time, when in-flight responses
-/// exceed the budget. A client that keeps reading is not chosen, however much is queued for it.
+/// Drops the client with the largest product of queued bytes and time since its queue last made progress,
+/// which favors clients that keep reading. Called when the queued responses exceed the budget.
 void RealNetwork::drop_slowest_reader() {
     const Instant at = now();
     auto backlog_score = [at](const Connection& conn) {

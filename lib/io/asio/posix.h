@@ -38,12 +38,14 @@ bool is_unlinked(int descriptor);
 bool has_size_and_single_link(int descriptor, uint64_t bytes);
 /// Calls fsync() and returns 0. A failure is fatal unless return_sync_errors() was called.
 int sync_all(int descriptor, std::string_view path);
-/// Syncs a directory. Returns an errno value if the directory cannot be opened; a failed sync is fatal.
+/// Syncs a directory. Returns an errno value if the directory cannot be opened; a failed sync is fatal unless
+/// return_sync_errors() was called. Returns 0 on success.
 int sync_dir(std::string_view path);
-/// Renames a file, replacing `to`. File system failures (EIO, EROFS, ENOSPC) are fatal. Other errors, such as
-/// ENOENT, are returned.
+/// Renames a file, replacing `to`. File system failures (EIO, EROFS, ENOSPC, EDQUOT) are fatal unless
+/// return_sync_errors() was called. Other errors, such as ENOENT, are returned.
 int rename_file(std::string_view from, std::string_view to);
-/// Like rename_file(), but returns EEXIST if `to` exists.
+/// Renames a file and returns 0 or an errno value, which is EEXIST if `to` exists. File system failures are
+/// fatal, as in rename_file().
 int rename_no_replace(std::string_view from, std::string_view to);
 /// Emulates rename_no_replace() with link() and unlink(), for file systems without RENAME_NOREPLACE. A
 /// directory is renamed normally and may replace an empty directory.

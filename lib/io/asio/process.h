@@ -61,7 +61,7 @@ private:
 };
 
 /// Sends `state`, such as `READY=1` or `STATUS=...`, to the service manager at $NOTIFY_SOCKET. Returns false
-/// if there is no service manager.
+/// if the variable is unset or invalid. Returns true otherwise, even if sending fails.
 bool notify_service_manager(std::string_view state);
 /// Tunes malloc so that it does not retain large temporary allocations. Call once, before starting any
 /// thread.
@@ -85,7 +85,7 @@ private:
 void trim_heap();
 /// Raises the soft limit on open files to the hard limit. Fails with `failed` if the hard limit is too low.
 Result<void> raise_descriptor_limit();
-/// Returns true if standard error refers to the file at `path`.
+/// Returns true if standard error refers to the file at `path` and that file is a regular file.
 bool is_stderr_file(const std::string& path);
 /// Writes a file with plain system calls and ignores errors. Intended for a process that is about to abort.
 void write_file_best_effort(const std::string& path, std::string_view bytes);

@@ -34,8 +34,9 @@ public:
     static Result<std::shared_ptr<const TlsKeys>> load(const TlsFiles& files);
     ~TlsKeys();
     const Principal& principal() const;
-    /// Fails with bad_input if peers that trust the same CAs would reject this certificate. The validity
-    /// period is checked only if `checks_expiry` is true.
+    /// Fails with bad_input if this certificate does not verify against the members' certificate authority
+    /// (CA), so that peers would reject the certificate. The validity period is checked only if
+    /// `checks_expiry` is true.
     Result<void> check_trusted(bool checks_expiry) const;
     /// Returns the earliest expiry time of the loaded certificates, in Unix seconds.
     int64_t expiry_s() const;
@@ -64,8 +65,8 @@ private:
     std::unique_ptr<Impl> impl_;
 };
 
-/// Returns true if `bytes` start like a TLS handshake or alert record. A raftd frame starts with its length
-/// and cannot be mistaken for one.
+/// Returns true if `bytes`, which must not be empty, start like a TLS handshake or alert record. A raftd
+/// frame starts with its length and cannot be mistaken for one.
 bool is_tls_record_start(ByteView bytes);
 
 /// The TLS state of one connection. Pass received bytes to feed() and send pending_output(). Not thread-safe.
