@@ -39,7 +39,7 @@ def terms(text, indent=2, column=0):
             items.append(re.split(r"  +", line.strip(), maxsplit=1) + [""])
         elif items and line.strip():
             items[-1][1] += " " + line.strip()
-    return "".join(f"`{term}`\n\n: {escaped(what.strip()) or '&nbsp;'}\n\n" for term, what, *_ in items)
+    return "".join(f"`{term}`\n\n: {escaped(description.strip()) or '&nbsp;'}\n\n" for term, description, *_ in items)
 
 
 def section(document, heading):
@@ -53,9 +53,9 @@ def section(document, heading):
     return re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", text)
 
 
-def write(name, number, what, body, see):
+def write(name, number, description, body, see):
     others = ", ".join(f"**{other}**({at})" for other, at in see if other != name)
-    text = f"# NAME\n\n{name} - {what}\n\n{body}\n# SEE ALSO\n\n{others}\n"
+    text = f"# NAME\n\n{name} - {description}\n\n{body}\n# SEE ALSO\n\n{others}\n"
     about = {"title": name, "section": number, "source": f"raftd {run('raftctl', '--version').split()[1]}"}
     command = ["lowdown", "-s", "-Tman", "--out-no-smarty"]
     for key, value in about.items():
@@ -68,7 +68,7 @@ def write(name, number, what, body, see):
 
 def command_page(words, heading="#"):
     """Returns the summary and the body of the man page for the raftctl command `words`."""
-    examples, what, rest = run("raftctl", *words, "--help").split("\n\n", 2)
+    examples, description, rest = run("raftctl", *words, "--help").split("\n\n", 2)
     usage, *lists = re.split(r"^(\w+):\n", rest, flags=re.M)
     body = f"{heading} SYNOPSIS\n\n`{usage.strip().removeprefix('Usage: ')}`\n\n"
     parts = []
@@ -80,9 +80,9 @@ def command_page(words, heading="#"):
             body += f"{heading} {'ARGUMENTS' if kind == 'Positionals' else kind.upper()}\n\n{terms(text)}"
     body += f"{heading} EXAMPLES\n\n" + re.sub("^ *", "    ", examples, flags=re.M) + "\n\n"
     for part in parts:
-        does, more = command_page([*words, part], "##")
-        body += f"# {' '.join(words[1:] + [part])}\n\n{escaped(does)}\n\n{more}"
-    return " ".join(what.split()), body
+        summary, more = command_page([*words, part], "##")
+        body += f"# {' '.join(words[1:] + [part])}\n\n{escaped(summary)}\n\n{more}"
+    return " ".join(description.split()), body
 
 
 def main():
@@ -100,17 +100,17 @@ def main():
     for command in commands:
         write(f"raftctl-{command}", 1, *command_page([command]), see)
 
-    for program, number, what in (("raftd", 8, "one member of a replicated log"),
-                                  ("raftgate", 8, "HTTP gateway for a raftd cluster"),
-                                  ("raftsim", 1, "deterministic simulator for raftd clusters")):
-        usage, does, *rest = run(program, "--help").split("\n\n")
+    for program, number, description in (("raftd", 8, "one member of a replicated log"),
+                                         ("raftgate", 8, "HTTP gateway for a raftd cluster"),
+                                         ("raftsim", 1, "deterministic simulator for raftd clusters")):
+        usage, summary, *rest = run(program, "--help").split("\n\n")
         usage = re.sub("^(usage:)? *", "    ", usage, flags=re.M)
-        body = f"# SYNOPSIS\n\n{usage}\n\n# DESCRIPTION\n\n{escaped(does)}\n\n"
+        body = f"# SYNOPSIS\n\n{usage}\n\n# DESCRIPTION\n\n{escaped(summary)}\n\n"
         body += "".join(terms(text) if text.startswith(" ") else escaped(text) + "\n\n" for text in rest)
         if program == "raftd":
             for heading in ("Files", "Exit codes", "Signals"):
                 body += f"# {heading.upper()}\n{section('reference.md', heading)}"
-        write(program, number, what, body, see)
+        write(program, number, description, body, see)
 
     settings = (DOCS / "settings.md").read_text(encoding="utf-8").split("\n\n", 2)[2]
     settings = re.sub("^## ", "# ", settings, flags=re.M)

@@ -47,7 +47,7 @@ from collections.abc import Iterable, Iterator
 __all__ = ["Committed", "Error", "Log", "Record", "Refused", "Unknown"]
 
 _ATTEMPT_S = 12  # After this time without a response, the next gateway is tried. A gateway gives up after 10 s.
-_SILENCE_S = 40  # A stream has a heartbeat every 15 s.
+_STREAM_IDLE_S = 40  # A stream has a heartbeat every 15 s.
 _CLOSE_S = 1  # the time that close() waits for the cluster
 _PAUSE_MIN_S, _PAUSE_MAX_S = 0.05, 1.0
 _LOOKUP_S, _FRESH_LOOKUP_S = 2.0, 0.1  # wait for a name without, and with, a last known address
@@ -137,8 +137,8 @@ def _open_socket(address, timeout, *_):
     for ip in _addresses.get(host, []):
         try:
             return socket.create_connection((ip, port), timeout)
-        except OSError as why:
-            failure = why
+        except OSError as reason:
+            failure = reason
     raise failure
 
 
@@ -271,9 +271,9 @@ class _Gateways:
             if response.status >= 500:
                 self._current = (index + 1) % len(self._targets)
             is_reusable = response.isclosed() and not response.will_close and not headers
-        except (OSError, http.client.HTTPException) as why:
+        except (OSError, http.client.HTTPException) as reason:
             self._current = (index + 1) % len(self._targets)
-            raise _NoResponse(why, was_sent=connection is not None) from why
+            raise _NoResponse(reason, was_sent=connection is not None) from reason
         finally:
             self._reading.discard(sock)
             if is_reusable and not self.is_closed:
@@ -298,13 +298,13 @@ class _Gateways:
                 lost += status >= 500 and not (status in (503, 507) and "schema" in document)
                 if (retry_after := response.headers.get("Retry-After", "")).isdecimal():
                     wait = max(wait, int(retry_after))
-            except _NoResponse as why:
-                lost += why.was_sent
+            except _NoResponse as reason:
+                lost += reason.was_sent
                 if not lost:
-                    why.raise_if_permanent()
+                    reason.raise_if_permanent()
                 status, document = 503, _error_document(
                     "unavailable",
-                    f"no response from a gateway (it may be down, or the cluster may have no quorum): {why}")
+                    f"no response from a gateway (it may be down, or the cluster may have no quorum): {reason}")
             if time.monotonic() + wait >= end:
                 return status, document, lost
             self.sleep(wait)
@@ -355,7 +355,7 @@ class _Producer:
         self._is_open = False  # The next sequence number is known.
         self._fenced = None  # the refusal, once another Log has taken the name
         self._lost_openings = 0  # Each of them may have raised the epoch.
-        self._unsettled = None  # the Unknown for the last batch
+        self._unresolved = None  # the Unknown for the last batch
         self._body = b""  # the last batch
 
     def send(self, state, sequence, body, end, expect_lsn=None):
@@ -370,24 +370,24 @@ class _Producer:
             state = self._state
             sequence = state["last_sequence"] + 1
             self._is_open, self._body = False, body
-            self._unsettled = Unknown("the call was interrupted", state["id"], sequence)
+            self._unresolved = Unknown("the call was interrupted", state["id"], sequence)
             status, document, lost = self.send(state, sequence, body, end, expect_lsn)
             if status == 200 and document.get("repeated") and not lost:
-                self._unsettled = None
+                self._unresolved = None
                 raise Unknown("a proxy repeated the request, or another process uses this producer", state["id"],
                               sequence, "read the log to find out")
             if status == 200:
-                self._state, self._unsettled, self._is_open = {**state, "last_sequence": sequence}, None, True
+                self._state, self._unresolved, self._is_open = {**state, "last_sequence": sequence}, None, True
                 return Committed(document["first_lsn"], document["last_lsn"], document["count"])
             refusal = _refused(document)
             if lost and refusal.code != "sequence_reused":
-                unknown = self._unsettled = Unknown(str(refusal), state["id"], sequence)
+                unknown = self._unresolved = Unknown(str(refusal), state["id"], sequence)
                 if _is_temporary(status):
                     raise unknown
                 with contextlib.suppress(Refused):  # The lost attempts failed too, so the refusal stands.
                     return self.resolve(unknown, end)
             else:
-                self._unsettled = None
+                self._unresolved = None
                 self._is_open = status != 409  # A conflict means that `_state` is out of date.
             if refusal.code == "expired":
                 self._state = None
@@ -397,18 +397,18 @@ class _Producer:
                 raise refusal
 
     def resolve(self, unknown, end):
-        why = None
+        reason = None
         try:
-            if unknown.landed is None and unknown is self._unsettled:
+            if unknown.landed is None and unknown is self._unresolved:
                 self._open(end)
             found = unknown.landed and self.gateways.get(f"/v1/producers/{unknown.details['producer']}",
                                                          {"sequence": unknown.details["sequence"]}, end)
         except Refused as refusal:  # This refusal says nothing about the append.
-            why = refusal
+            reason = refusal
         if unknown.landed is False:
             raise Refused("never", "the append was not committed and never will be")
-        if unknown.landed is None or why:
-            raise unknown from why
+        if unknown.landed is None or reason:
+            raise unknown from reason
         first, count = found.get("first_lsn"), found.get("count") or 0
         return Committed(first, first + count - 1 if first else None, count)
 
@@ -416,10 +416,10 @@ class _Producer:
         """Opens the producer, even if another Log has its name, and returns its state."""
         try:
             state = self._open(end)
-        except Refused as why:
-            if why.code not in ("fenced", "not_found"):
+        except Refused as reason:
+            if reason.code not in ("fenced", "not_found"):
                 raise
-            self._state = self._unsettled = self._fenced = None
+            self._state = self._unresolved = self._fenced = None
             state = self._open(end)
         if state["unsure"]:
             raise Refused("unsure", f"the cluster no longer knows how many records {self._name} has appended: it "
@@ -429,7 +429,7 @@ class _Producer:
     def close(self):
         """Frees an anonymous producer's slot in the cluster, if a gateway responds at once."""
         state, self._is_open = self._state, False
-        if state and not self._name and not self._unsettled:
+        if state and not self._name and not self._unresolved:
             self._state = None
             with contextlib.suppress(Refused):
                 self.gateways.call("DELETE", f"/v1/producers/{state['id']}",
@@ -452,9 +452,9 @@ class _Producer:
             status, document, _ = self.gateways.call("POST", "/v1/producers", {}, end)
         if status == 200:
             self.gateways.check_cluster(document["key"])
-            if self._unsettled and self._state:
-                self._unsettled.landed = document["last_sequence"] >= self._unsettled.details["sequence"]
-            self._unsettled, self._state, self._lost_openings, self._is_open = None, document, 0, True
+            if self._unresolved and self._state:
+                self._unresolved.landed = document["last_sequence"] >= self._unresolved.details["sequence"]
+            self._unresolved, self._state, self._lost_openings, self._is_open = None, document, 0, True
             return document
         self._lost_openings += lost - 1
         refusal = _refused(document)
@@ -464,11 +464,11 @@ class _Producer:
                 self._state = {**self._state, "epoch": current["epoch"]}
                 return self._open(end)
             # Otherwise the batch with that sequence number may be the other Log's.
-            if self._unsettled and current["last_sequence"] < self._unsettled.details["sequence"]:
-                self._unsettled.landed = False
-            self._fenced, self._unsettled = refusal, None
+            if self._unresolved and current["last_sequence"] < self._unresolved.details["sequence"]:
+                self._unresolved.landed = False
+            self._fenced, self._unresolved = refusal, None
         elif refusal.code == "not_found" and self._state:  # The cluster has dropped the producer.
-            self._state = self._unsettled = None
+            self._state = self._unresolved = None
             if not self._name:
                 return self._open(end)
         raise refusal
@@ -479,7 +479,7 @@ class _Producer:
             return True
         new_epochs = current["epoch"] - self._state["epoch"]
         new_batches = current["last_sequence"] - self._state["last_sequence"]
-        if new_epochs > self._lost_openings or new_batches > (self._unsettled is not None):
+        if new_epochs > self._lost_openings or new_batches > (self._unresolved is not None):
             return False
         if new_batches:  # Sending a committed sequence number again only compares the bytes.
             state = {**self._state, "epoch": current["epoch"]}
@@ -751,7 +751,7 @@ def _stream(gateways, start, last_event_id):
     headers = {"Accept": "text/event-stream", **({"Last-Event-ID": last_event_id} if last_event_id else {})}
     path = "/v1/records?from=" + urllib.parse.quote(str(start))
     try:
-        with gateways.request("GET", path, None, _SILENCE_S, headers) as response:
+        with gateways.request("GET", path, None, _STREAM_IDLE_S, headers) as response:
             if response.status != 200:
                 document = _read_document(response)
                 if not _is_temporary(response.status):
@@ -771,8 +771,8 @@ def _stream(gateways, start, last_event_id):
                     yield event_id, _record(json.loads(event[b"data"])) if b"data" in event else None
                 event = {}
             raise http.client.HTTPException("the gateway ended the stream")
-    except _NoResponse as why:
-        why.raise_if_permanent()
+    except _NoResponse as reason:
+        reason.raise_if_permanent()
 
 
 def _record(document) -> Record:

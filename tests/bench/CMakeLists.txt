@@ -1,10 +1,10 @@
 # Benchmark programs. scripts/bench builds them on demand.
 
-# bench_floor replicates records without Raft, as a baseline. bench_load generates load for raftd or the baseline.
+# bench_baseline replicates records without Raft, as a baseline. bench_load generates load for raftd or the baseline.
 add_library(raftd_load STATIC EXCLUDE_FROM_ALL load.cpp)
 target_link_libraries(raftd_load PUBLIC raftd_proto fmt::fmt Threads::Threads)
-add_executable(bench_floor EXCLUDE_FROM_ALL floor.cpp)
-target_link_libraries(bench_floor PRIVATE raftd_load)
+add_executable(bench_baseline EXCLUDE_FROM_ALL baseline.cpp)
+target_link_libraries(bench_baseline PRIVATE raftd_load)
 add_executable(bench_load EXCLUDE_FROM_ALL load_main.cpp)
 target_link_libraries(bench_load PRIVATE raftd_load)
 

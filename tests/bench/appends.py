@@ -12,11 +12,11 @@ import time
 from pathlib import Path
 
 from common import ROOT, fail, run, run_json
-from disk import sync_us, wait_for_calm
+from disk import sync_us, wait_for_idle
 
-PROGRAMS = ["raftd", "raftctl", "bench_floor", "bench_load", "bench_archive"]
+PROGRAMS = ["raftd", "raftctl", "bench_baseline", "bench_load", "bench_archive"]
 CLOSED = [(1, 1), (64, 4), (1000, 4), (64, 4, 0, 64 << 10)]  # requests in flight, connections, rate, record size
-WHO = {"floor": "baseline", "keeps": "baseline retaining data", "ours": "raftd"}
+LABELS = {"floor": "baseline", "keeps": "baseline retaining data", "ours": "raftd"}
 OPEN_PARTS = [0.50, 0.80, 0.95]  # open-loop rates, as fractions of raftd's peak rate
 SMALL = 256
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -33,14 +33,14 @@ def add_arguments(add):
     add("--retained", type=int, default=2 << 30, help="snapshots: bytes retained during `snapshot take` (2 GiB)")
 
 
-def build_type(folder):
-    wanted = {"CMAKE_BUILD_TYPE": "?", "CMAKE_CXX_FLAGS_RELWITHDEBINFO": "", "RAFTD_SANITIZE": "", "RAFTD_DCHECK": ""}
-    cache = folder / "CMakeCache.txt"
+def build_type(directory):
+    expected = {"CMAKE_BUILD_TYPE": "?", "CMAKE_CXX_FLAGS_RELWITHDEBINFO": "", "RAFTD_SANITIZE": "", "RAFTD_DCHECK": ""}
+    cache = directory / "CMakeCache.txt"
     for line in cache.read_text().splitlines() if cache.exists() else []:
         name, _, value = line.partition("=")
-        if name.split(":")[0] in wanted:
-            wanted[name.split(":")[0]] = value
-    return " ".join(f"{name}={value}" for name, value in wanted.items() if value)
+        if name.split(":")[0] in expected:
+            expected[name.split(":")[0]] = value
+    return " ".join(f"{name}={value}" for name, value in expected.items() if value)
 
 
 def file_system(path):
@@ -61,24 +61,24 @@ def file_system(path):
 
 class Cluster:
     def __init__(self, programs, work):
-        self.programs, self.folder = programs, work / "bench"
-        self.ctl("init", self.folder, "--nodes", 3, cwd=work)
+        self.programs, self.directory = programs, work / "bench"
+        self.ctl("init", self.directory, "--nodes", 3, cwd=work)
         self.ctl("start", "--wait", "leader")
         self.ctl("wait", "healthy")
         status = json.loads(self.ctl("status", "-o", "json"))
         self.names = [member["name"] for member in status["members"]]
         self.addresses, name = {}, None
-        for line in (self.folder / "cluster.toml").read_text().splitlines():
+        for line in (self.directory / "cluster.toml").read_text().splitlines():
             key, _, value = (part.strip() for part in line.partition("="))
             if key == "name":
                 name = value.strip('"')
             if key == "client":
                 self.addresses[name] = value.split('"')[1]
-        self.processes = {name: int((self.folder / name / "raftd.pid").read_text()) for name in self.names}
+        self.processes = {name: int((self.directory / name / "raftd.pid").read_text()) for name in self.names}
 
     def ctl(self, *arguments, cwd=None):
         environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTCTL_")}
-        return run(self.programs / "raftctl", *arguments, cwd=cwd or self.folder, env=environment)
+        return run(self.programs / "raftctl", *arguments, cwd=cwd or self.directory, env=environment)
 
     def leader(self):
         return json.loads(self.ctl("status", "-o", "json"))["leader"]
@@ -88,22 +88,22 @@ class Cluster:
         exclude send and receive calls), and the highest peak memory of any member."""
         total = {"cpu_s": 0.0, "written": self.written(), "switches": 0, "file_calls": 0, "peak_mib": 0.0}
         for process in self.processes.values():
-            folder = Path(f"/proc/{process}")
-            fields = (folder / "stat").read_text().rsplit(")", 1)[1].split()
+            directory = Path(f"/proc/{process}")
+            fields = (directory / "stat").read_text().rsplit(")", 1)[1].split()
             total["cpu_s"] += (int(fields[11]) + int(fields[12])) / TICKS
-            for task in (folder / "task").iterdir():
+            for task in (directory / "task").iterdir():
                 total["switches"] += sum(int(line.split()[1]) for line in (task / "status").read_text().splitlines()
                                          if "ctxt_switches" in line)
-            counts = dict(line.split(": ") for line in (folder / "io").read_text().splitlines())
+            counts = dict(line.split(": ") for line in (directory / "io").read_text().splitlines())
             total["file_calls"] += int(counts["syscr"]) + int(counts["syscw"])
             total["peak_mib"] = max(total["peak_mib"], next(int(line.split()[1]) / 1024 for line in (
-                folder / "status").read_text().splitlines() if line.startswith("VmHWM")))
+                directory / "status").read_text().splitlines() if line.startswith("VmHWM")))
         return total
 
     def written(self):
         """Returns the bytes written to the block device so far, or 0 if unknown. The per-process counters in /proc are
         unsuitable because they count whole folios."""
-        device = os.stat(self.folder).st_dev
+        device = os.stat(self.directory).st_dev
         counts = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
         return 512 * int(counts.read_text().split()[6]) if counts.exists() else 0
 
@@ -123,7 +123,7 @@ class Cluster:
     def leader_events(self):
         """Returns log lines that may explain a failed run, such as a leader stepping down after a disk stall."""
         found = [f"  {name}: {line}" for name in self.names
-                 for line in (self.folder / name / "raftd.log").read_text().splitlines()
+                 for line in (self.directory / name / "raftd.log").read_text().splitlines()
                  if " disk_stalled " in line or " became_leader " in line]
         return "\n".join(["", "bench: related events in the members' logs:", *found])
 
@@ -131,7 +131,7 @@ class Cluster:
         """Returns the counters that each member logged when it stopped."""
         found = {}
         for name in self.names:
-            line = next((each for each in reversed((self.folder / name / "raftd.log").read_text().splitlines())
+            line = next((each for each in reversed((self.directory / name / "raftd.log").read_text().splitlines())
                          if " stopped " in each), "")
             found[name] = dict(pair.split("=", 1) for pair in line.split() if "=" in pair)
         return found
@@ -143,17 +143,17 @@ class Bench:
         self.cluster = Cluster(programs, work)
         self.appended, self.content, self.seed = 0, 0, 0
         self.singles = 0  # appends that each required a separate sync
-        self.restless = 0  # runs that started while the disk was still stalling
+        self.noisy_runs = 0  # runs that started while the disk was still stalling
 
     def load(self, in_flight, connections, rate=0.0, record_bytes=SMALL):
         return ["--in-flight", in_flight, "--connections", connections, "--rate", rate, "--bytes", record_bytes,
                 "--seconds", self.options.seconds, "--seed", self.seed]
 
-    def floor(self, *load, keep=0):
-        self.restless += not wait_for_calm(self.work)
+    def run_baseline(self, *load, keep=0):
+        self.noisy_runs += not wait_for_idle(self.work)
         self.cluster.pause()
         try:
-            result = run_json(self.programs / "bench_floor", "--dir", self.work, "--keep", keep, *self.load(*load))
+            result = run_json(self.programs / "bench_baseline", "--dir", self.work, "--keep", keep, *self.load(*load))
         finally:
             self.cluster.resume()
         return self.each(result, result)
@@ -166,7 +166,7 @@ class Bench:
         result["written_ratio"] = used["written"] / appends / result["record_bytes"]
         return result
 
-    def settle(self):
+    def wait_for_archiving(self):
         """Waits until the members finish archiving, so that the cost is attributed to the run that caused it."""
         before, end, quiet = self.cluster.written(), time.monotonic() + 30, 0
         while quiet < 2:
@@ -177,14 +177,14 @@ class Bench:
             quiet = quiet + 1 if now - before < 2 << 20 else 0
             before = now
 
-    def ours(self, *load):
+    def run_raftd(self, *load):
         self.seed += 1
-        self.restless += not wait_for_calm(self.work)
+        self.noisy_runs += not wait_for_idle(self.work)
         before = self.cluster.usage()
         result = run_json(self.programs / "bench_load", "append", "--address",
                           self.cluster.addresses[self.cluster.leader()], *self.load(*load),
                           explain=self.cluster.leader_events)
-        self.settle()
+        self.wait_for_archiving()
         after = self.cluster.usage()
         self.appended += result["acknowledged"]
         self.content = (self.content + int(result["content"], 16)) % 2**64
@@ -200,10 +200,10 @@ class Bench:
         found = {"in_flight": load[0], "rate": load[2] if len(load) > 2 else 0,
                  "record_bytes": load[3] if len(load) > 3 else SMALL, "floor": [], "keeps": [], "ours": []}
         for _ in range(self.options.rounds):
-            found["floor"].append(self.floor(*load))
+            found["floor"].append(self.run_baseline(*load))
             if found["record_bytes"] != SMALL:  # With large records, block allocation limits the throughput.
-                found["keeps"].append(self.floor(*load, keep=1))
-            found["ours"].append(self.ours(*load))
+                found["keeps"].append(self.run_baseline(*load, keep=1))
+            found["ours"].append(self.run_raftd(*load))
         return found
 
     def read_back(self):
@@ -244,23 +244,23 @@ def rows(measured):
         load = f"{each['rate']:,.0f}/s open" if each["rate"] else f"{each['in_flight']:,} in flight"
         if each["record_bytes"] != SMALL:
             load += f", {each['record_bytes'] >> 10} KiB"
-        for who, name in WHO.items():
-            results = each[who]
+        for system, name in LABELS.items():
+            results = each[system]
             if not results:
                 continue
-            switches = f"{median(results, 'switches_each'):.2f}" if who == "ours" else ""
+            switches = f"{median(results, 'switches_each'):.2f}" if system == "ours" else ""
             yield (f"| {load} | {name} | {median(results, 'per_second'):,.0f} "
                    f"| {spread(results, 'per_second')} | {median(results, 'p50_us'):,.0f} "
                    f"| {median(results, 'p99_us'):,.0f} | {median(results, 'p999_us'):,.0f} "
                    f"| {median(results, 'cpu_s_each') * 1e6:.1f} | {median(results, 'written_ratio'):.1f} "
                    f"| {switches} |")
-        for who in ("floor", "keeps"):
-            if not each[who]:
+        for system in ("floor", "keeps"):
+            if not each[system]:
                 continue
-            ratios = [median(each["ours"], name) / median(each[who], name)
+            ratios = [median(each["ours"], name) / median(each[system], name)
                       for name in ("per_second", "p50_us", "p99_us", "p999_us", "cpu_s_each", "written_ratio")]
             rate, *others = (f"{ratio:.2f} x" for ratio in ratios)
-            yield f"| | ratio to {WHO[who]} | {rate} | | {' | '.join(others)} | |"
+            yield f"| | ratio to {LABELS[system]} | {rate} | | {' | '.join(others)} | |"
 
 
 def missed_targets(closed, tails):
@@ -279,10 +279,10 @@ def describe(options, programs, work):
                             check=False).stdout.strip()
     model = next((line.split(":")[1].strip() for line in Path("/proc/cpuinfo").read_text().splitlines()
                   if line.startswith("model name")), platform.machine())
-    quickest, middle = sync_us(work)
+    fastest, middle = sync_us(work)
     return {"commit": commit or "?", "build": build_type(programs), "kernel": platform.release(),
             "cores": f"{os.cpu_count()} x {model}", "host": socket.gethostname(), "disk": file_system(work),
-            "sync alone": f"p10 {quickest:.0f} us, p50 {middle:.0f} us", "sync_p10_us": quickest,
+            "sync alone": f"p10 {fastest:.0f} us, p50 {middle:.0f} us", "sync_p10_us": fastest,
             "each": f"{options.seconds:g} s after 1 s of warm-up, {options.rounds} rounds, random records of 256 bytes",
             "load before": "%.1f %.1f %.1f" % os.getloadavg()}
 
@@ -291,7 +291,7 @@ def measure_appends(options, programs, work):
     facts = describe(options, programs, work)
     bench = Bench(options, programs, work)
     try:
-        bench.ours(*CLOSED[-1])  # Warm up until segments are recycled, as in a long-running cluster.
+        bench.run_raftd(*CLOSED[-1])  # Warm up until segments are recycled, as in a long-running cluster.
         closed = [bench.compare(*load) for load in CLOSED]
         peak = median(closed[2]["ours"], "per_second")
         opened = [bench.compare(20000, 4, round(peak * part)) for part in OPEN_PARTS]
@@ -299,7 +299,7 @@ def measure_appends(options, programs, work):
     finally:
         bench.cluster.stop()
     counters = bench.check_syncs()
-    facts["runs that began on a restless machine"] = bench.restless
+    facts["runs that began on a restless machine"] = bench.noisy_runs
     facts["load after"] = "%.1f %.1f %.1f" % os.getloadavg()
     quick = min(result["p50_us"] for result in closed[0]["ours"])
     if quick < facts["sync_p10_us"]:

@@ -96,7 +96,7 @@ private:
     static constexpr uint64_t kWriteBytes = 1u << 20;  // the same as in the daemon
 
     void write() {
-        const std::string path = dir_ + "/floor";
+        const std::string path = dir_ + "/baseline";
         int error = 0;
         io::FileId file = files_.open(path, io::OpenMode::truncate, error);
         CHECK(file != io::kNoFile);

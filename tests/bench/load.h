@@ -12,7 +12,7 @@ namespace raftd::bench {
 
 struct LoadOptions {
     std::string address;     // 127.0.0.1:PORT
-    bool hello = true;       // perform the handshake; bench_floor has none
+    bool hello = true;       // perform the handshake; bench_baseline has none
     uint32_t in_flight = 1;  // appends in flight; in an open loop, the maximum
     uint32_t connections = 1;
     uint32_t record_bytes = 256;
@@ -31,7 +31,7 @@ struct LoadResult {
     double seconds = 0;
     double per_second = 0, p50_us = 0, p99_us = 0, p999_us = 0, max_us = 0, mean_us = 0;
     double cpu_seconds = 0;  // CPU time of the generator
-    // Only bench_floor sets these fields, which include the warm-up. raftd is measured externally.
+    // Only bench_baseline sets these fields, which include the warm-up. raftd is measured externally.
     double servers_cpu_seconds = 0;
     uint64_t servers_written = 0;  // bytes written to disk
 };

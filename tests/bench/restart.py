@@ -20,7 +20,7 @@ def add_arguments(add):
 
 def measure(options, programs, work):
     member = Member(programs, work / "one", options.port)
-    data, original = member.folder / "data", work / "original"
+    data, original = member.directory / "data", work / "original"
     member.fill(options.records, options, "--unstored", options.unstored, "--producers", options.producers)
     result = {"sizes": run("du", "-sh", "wal", "state", cwd=data), "starts": []}
     run("cp", "-r", data, original)

@@ -45,13 +45,13 @@ def read_log(path):
 class Member:
     """A single-member cluster whose raftd runs as a child process."""
 
-    def __init__(self, programs, folder, port):
-        self.programs, self.folder, self.port = programs, folder / "n1", port
-        self.process, self.log = None, self.folder / "bench.log"
-        run(programs / "raftctl", "init", folder, "--nodes", 1, "--base-port", port)
+    def __init__(self, programs, directory, port):
+        self.programs, self.directory, self.port = programs, directory / "n1", port
+        self.process, self.log = None, self.directory / "bench.log"
+        run(programs / "raftctl", "init", directory, "--nodes", 1, "--base-port", port)
 
     def fill(self, records, options, *flags):
-        return run_json(self.programs / "bench_long_log", self.folder / "data", "--records", records,
+        return run_json(self.programs / "bench_long_log", self.directory / "data", "--records", records,
                         "--record-bytes", options.record_bytes, *flags)
 
     def start(self, until="became_leader"):
@@ -60,7 +60,7 @@ class Member:
         self.log.unlink(missing_ok=True)
         begin = time.time()
         self.process = subprocess.Popen([self.programs / "raftd", "--config", "raftd.toml", "--log-file", self.log],
-                                        cwd=self.folder)
+                                        cwd=self.directory)
         while until not in read_log(self.log):
             if self.process.poll() is not None:
                 fail(f"raftd exited: {self.log.read_text()}")
@@ -119,11 +119,11 @@ def compare_appends(full, empty, in_flight, options):
         order = ["empty", "full"] if number % 2 == 0 else ["full", "empty"]
         rounds.append({name: members[name].append(in_flight, options) for name in order})
     result = {"in_flight": in_flight, "rounds": rounds}
-    for what in ("cpu_us", "wall_us", "p50_us", "p99_us"):
-        ratios = [each["full"][what] / each["empty"][what] for each in rounds]
-        result[what] = {name: statistics.median(each[name][what] for each in rounds) for name in members}
-        result[what]["ratio"] = statistics.median(ratios)
-        result[what]["spread"] = [min(ratios), max(ratios)]
+    for metric in ("cpu_us", "wall_us", "p50_us", "p99_us"):
+        ratios = [each["full"][metric] / each["empty"][metric] for each in rounds]
+        result[metric] = {name: statistics.median(each[name][metric] for each in rounds) for name in members}
+        result[metric]["ratio"] = statistics.median(ratios)
+        result[metric]["spread"] = [min(ratios), max(ratios)]
     for name, member in members.items():
         counters = member.stop()
         appends = sum(each[name]["count"] for each in rounds)
@@ -133,12 +133,12 @@ def compare_appends(full, empty, in_flight, options):
 
 
 def raftctl_ms(full, arguments, times=20):
-    took = []
+    elapsed = []
     for _ in range(times):
         begin = time.monotonic()
-        run(full.programs / "raftctl", *arguments, cwd=full.folder.parent)
-        took.append((time.monotonic() - begin) * 1000)
-    return statistics.median(took)
+        run(full.programs / "raftctl", *arguments, cwd=full.directory.parent)
+        elapsed.append((time.monotonic() - begin) * 1000)
+    return statistics.median(elapsed)
 
 
 def measure(options, programs, work):
@@ -149,12 +149,12 @@ def measure(options, programs, work):
     try:
         result = {"options": vars(options).copy()}
         begin = time.monotonic()
-        result["made"] = made = full.fill(options.records, options, "--archived-fraction", options.archived_fraction)
+        result["made"] = created = full.fill(options.records, options, "--archived-fraction", options.archived_fraction)
         result["made_seconds"] = time.monotonic() - begin
         empty.fill(0, options)
-        usage = run("du", "-sk", full.folder / "data").split()[0]
+        usage = run("du", "-sk", full.directory / "data").split()[0]
         result["disk_mib"] = int(usage) / 1024
-        print(f"bench: {made['entries']} entries, {result['disk_mib']:.0f} MiB in {result['made_seconds']:.0f} s",
+        print(f"bench: {created['entries']} entries, {result['disk_mib']:.0f} MiB in {result['made_seconds']:.0f} s",
               file=sys.stderr)
         for name, member in (("full", full), ("empty", empty)):
             starts = []
@@ -165,11 +165,11 @@ def measure(options, programs, work):
                     member.stop()
             result[f"start_{name}"] = starts
         result["memory_at_start"] = full.memory_mib()
-        middle = made["records"] // 2
-        result["get"] = full.reads("get", 1, made["records"], options)
-        result["time"] = full.reads("time", made["first_ms"] + 1, made["last_ms"], options)
+        middle = created["records"] // 2
+        result["get"] = full.reads("get", 1, created["records"], options)
+        result["time"] = full.reads("time", created["first_ms"] + 1, created["last_ms"], options)
         result["raftctl_get_ms"] = raftctl_ms(full, ["get", middle])
-        middle_s = (made["first_ms"] + middle) // 1000
+        middle_s = (created["first_ms"] + middle) // 1000
         result["raftctl_tail_ms"] = raftctl_ms(full, ["tail", "--from", f"@{middle_s}", "--count", 1])
         result["memory_after_reads"] = full.memory_mib()
         full.stop()
@@ -181,10 +181,10 @@ def measure(options, programs, work):
 
 
 def report(result):
-    made = result["made"]
-    print(f"{made['entries']:,} entries of {result['options']['record_bytes']}-byte records, "
-          f"{made['archived_records']:,} of them in {made['archives']:,} archives; {result['disk_mib']:,.0f} MiB, "
-          f"generated in {result['made_seconds']:.0f} s\n")
+    created = result["made"]
+    print(f"{created['entries']:,} entries of {result['options']['record_bytes']}-byte records, "
+          f"{created['archived_records']:,} of them in {created['archives']:,} archives; "
+          f"{result['disk_mib']:,.0f} MiB, generated in {result['made_seconds']:.0f} s\n")
     print("| | long log | empty log |\n|---|---|---|")
     for label, event in (("start: log recovered", "wal_recovered"), ("start: state loaded, listening", "recovered"),
                          ("start: leader", "became_leader")):
@@ -200,8 +200,8 @@ def report(result):
         print(f"| {label}: p50, p99, max | {one['p50_us'] / 1000:.2f}, {one['p99_us'] / 1000:.2f}, "
               f"{one['max_us'] / 1000:.2f} ms; through raftctl {result[command]:.1f} ms | |")
     for one in result["appends"]:
-        for what, label in (("cpu_us", "CPU per append"), ("wall_us", "wall time per append"), ("p50_us", "p50")):
-            each = one[what]
+        for metric, label in (("cpu_us", "CPU per append"), ("wall_us", "wall time per append"), ("p50_us", "p50")):
+            each = one[metric]
             print(f"| {one['in_flight']} in flight: {label} | {each['full']:.2f} us, {each['ratio']:.3f} x "
                   f"({each['spread'][0]:.2f} to {each['spread'][1]:.2f}) | {each['empty']:.2f} us |")
         calls = one["calls"]

@@ -16,7 +16,7 @@ sys.path.insert(0, str(ROOT / "tests" / "e2e" / "lib"))
 
 import bounded
 import cluster as clusters
-from disk import sequential_mb_per_s, wait_for_calm
+from disk import sequential_mb_per_s, wait_for_idle
 
 MIB = 1 << 20
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -33,8 +33,8 @@ def span(values, digits=0):
     return f"{min(values):,.{digits}f}..{max(values):,.{digits}f}"
 
 
-def row(what, measured, spread, goal, ratio, met):
-    return {"what": what, "measured": measured, "range": spread, "goal": goal, "ratio": ratio, "met": bool(met)}
+def row(description, measured, spread, goal, ratio, met):
+    return {"what": description, "measured": measured, "range": spread, "goal": goal, "ratio": ratio, "met": bool(met)}
 
 
 def rows_as_markdown(rows):
@@ -48,11 +48,11 @@ def rows_as_markdown(rows):
 class Members(clusters.Cluster):
     """A cluster on its own ports, so that several can run at once, with access to its members' statistics."""
 
-    made = 0
+    created = 0
 
     def __init__(self, nodes, **settings):
-        Members.made += 1
-        super().__init__(nodes, start=False, flags=["--base-port", clusters.BASE_PORT + 20 * Members.made])
+        Members.created += 1
+        super().__init__(nodes, start=False, flags=["--base-port", clusters.BASE_PORT + 20 * Members.created])
         self.settings = settings
 
     def __enter__(self):
@@ -84,10 +84,10 @@ class Members(clusters.Cluster):
         return bounded.disk_usage(self.dir / name / "data" / "wal")
 
     def append(self, count_bytes, record=16 << 10):
-        pour = bounded.BulkWriter(self, record)
-        pour.write(count_bytes)
-        pour.end()
-        return pour.given
+        writer = bounded.BulkWriter(self, record)
+        writer.write(count_bytes)
+        writer.end()
+        return writer.bytes_sent
 
     def load(self, seconds, *flags):
         done = self.run("bench", "append", "--duration", f"{seconds:g}s", "-o", "json", *flags,
@@ -116,7 +116,7 @@ def archiving(options, programs, work):
 
 # ---- Archiving during appends ----
 
-class Beside:
+class Comparison:
     """Runs the same load alternately on a cluster that archives and on a cluster that cannot archive."""
 
     def __init__(self, options, archiving_one, other):
@@ -153,22 +153,22 @@ class Beside:
         shares = [(low[name][0] - before[name][1]) / (low[name][1] - begin) for name in names if name in low]
         result["pool_share"] = median(shares) if shares else None
         result["wal_bytes"] = max(map(cluster.wal_bytes, names))
-        self.settle(cluster)
+        self.wait_for_archiving(cluster)
         return result
 
-    def settle(self, cluster):
+    def wait_for_archiving(self, cluster):
         """Waits until archiving stops, so that each round starts in the same state."""
-        def stands():
+        def is_idle():
             before = [cluster.counters(name)["archived_bytes"] for name in cluster.names]
             time.sleep(0.5)
             return before == [cluster.counters(name)["archived_bytes"] for name in cluster.names]
-        clusters.until(stands, "the end of archiving")
+        clusters.until(is_idle, "the end of archiving")
 
 
-def beside_appends(options):
+def archiving_with_appends(options):
     settings = {"log": {"scrub_rate": "0"}}
     with Members(3, **settings) as one, Members(3, **settings) as other:
-        beside = Beside(options, one, other)
+        beside = Comparison(options, one, other)
         steady = beside.rounds("--size", "4096", "--rate", str(25_000_000 // 4096))
         ratios = [on["bytes_per_s"] / off["bytes_per_s"] for on, off in steady]
         archived = sum(on["archived"] for on, _ in steady)
@@ -198,7 +198,7 @@ def beside_appends(options):
 
 # ---- Catch-up after downtime ----
 
-def away(cluster, count_bytes):
+def make_follower_lag(cluster, count_bytes):
     """Kills a follower, and then appends and archives `count_bytes`. Returns the follower's name."""
     leader = cluster.wait_leader()
     name = [each for each in cluster.names if each != leader][-1]
@@ -208,14 +208,14 @@ def away(cluster, count_bytes):
     return name
 
 
-def sent(cluster, but):
-    return sum(cluster.counters(name)["files_sent_bytes"] for name in cluster.names if name != but)
+def sent(cluster, exclude):
+    return sum(cluster.counters(name)["files_sent_bytes"] for name in cluster.names if name != exclude)
 
 
 def catch_up(options, cluster, work):
     rates, floors, ratios = [], [], []
     for _ in range(options.rounds):
-        name = away(cluster, options.away)
+        name = make_follower_lag(cluster, options.away)
         floors.append(sequential_mb_per_s(work, options.away))
         before = len(cluster.log(name, "snapshot_installed"))
         cluster.run("start", name, "--wait", "none")
@@ -229,7 +229,7 @@ def catch_up(options, cluster, work):
               f"{median(ratios):.2f} ({span(ratios, 2)})", median(ratios) >= 0.5)
 
 
-def catch_up_beside_appends(options, programs, cluster, work):
+def catch_up_with_appends(options, programs, cluster, work):
     """Measures appends during a catch-up. The load must not outlast the transfer, which would dilute its p99."""
     def p99_ms(seconds):
         address = cluster.addresses()[cluster.wait_leader()]
@@ -243,8 +243,8 @@ def catch_up_beside_appends(options, programs, cluster, work):
         disk = sequential_mb_per_s(work, options.away)
         seconds = options.away / 1e6 / disk
         usual.append(median(p99_ms(seconds) for _ in range(3)))
-        name = away(cluster, options.away)
-        wait_for_calm(work)
+        name = make_follower_lag(cluster, options.away)
+        wait_for_idle(work)
         fetching, installed = (len(cluster.log(name, event)) for event in ("snapshot_fetching", "snapshot_installed"))
         cluster.run("start", name, "--wait", "none")
         clusters.until(lambda: cluster.log(name, "snapshot_fetching")[fetching:], f"{name} fetches")
@@ -262,16 +262,16 @@ def catch_up_beside_appends(options, programs, cluster, work):
               "at most twice the normal p99", f"{median(ratios):.2f} ({span(ratios, 2)})", median(ratios) <= 2)
 
 
-def killed_thrice(options, cluster):
+def interrupted_catch_up(options, cluster):
     """Kills a member three times during catch-up, and measures how much snapshot data is sent more than once."""
-    name = away(cluster, options.away)
-    folder = cluster.dir / name / "data" / "snapshot"
-    here = {file.name for file in folder.iterdir()}
+    name = make_follower_lag(cluster, options.away)
+    directory = cluster.dir / name / "data" / "snapshot"
+    here = {file.name for file in directory.iterdir()}
     before = sent(cluster, name)
 
     def fetched():
         total = 0
-        for file in folder.iterdir():
+        for file in directory.iterdir():
             with contextlib.suppress(FileNotFoundError):
                 total += file.stat().st_size if file.name not in here and file.suffix in (".zst", ".part") else 0
         return total
@@ -286,11 +286,12 @@ def killed_thrice(options, cluster):
     if len(cluster.log(name, "snapshot_installed")) != installed:
         raise AssertionError("the snapshot was installed before the last kill")
     clusters.until(lambda: len(cluster.log(name, "snapshot_installed")) > installed, f"{name} caught up")
-    lacked = sum(file.stat().st_size for file in folder.iterdir()
-                 if file.name not in here and (file.suffix == ".zst" or file.name.startswith("state-")))
-    again = (sent(cluster, name) - before - lacked) / 3
+    missing_size = sum(file.stat().st_size for file in directory.iterdir()
+                       if file.name not in here and (file.suffix == ".zst" or file.name.startswith("state-")))
+    again = (sent(cluster, name) - before - missing_size) / 3
     cluster.run("wait", "healthy")
-    yield row(f"resent per kill (3 kills during a {lacked / MIB:,.0f} MiB transfer)", f"{again / MIB:.2f} MiB", "",
+    yield row(f"resent per kill (3 kills during a {missing_size / MIB:,.0f} MiB transfer)", f"{again / MIB:.2f} MiB",
+              "",
               "at most 8 MiB", f"{again / WINDOW:.2f} of the window", again <= WINDOW)
 
 
@@ -310,7 +311,7 @@ def tails(options, programs, cluster, expected):
 
 # ---- snapshot take ----
 
-def take(options):
+def measure_snapshot(options):
     """Measures `snapshot take` with all retained data in archives. Uses one member, to model one member per machine."""
     found = {}
     with Members(1, snapshot={"wal_keep_bytes": "0"}) as cluster:
@@ -325,9 +326,9 @@ def take(options):
                 cluster.run("snapshot", "take")
                 times.append(time.monotonic() - begin)
             found[goal] = times
-    little, much = found[ARCHIVE], found[options.retained]
-    yield row(f"`snapshot take`, {options.retained / (1 << 30):g} GiB retained, 63 MiB new", f"{median(much):.2f} s",
-              span(much, 2), "1 s", f"{median(much) / median(little):.2f} x with 64 MiB retained", median(much) < 1)
+    small, large = found[ARCHIVE], found[options.retained]
+    yield row(f"`snapshot take`, {options.retained / (1 << 30):g} GiB retained, 63 MiB new", f"{median(large):.2f} s",
+              span(large, 2), "1 s", f"{median(large) / median(small):.2f} x with 64 MiB retained", median(large) < 1)
 
 
 def measure(options, programs, work):
@@ -342,18 +343,18 @@ def measure(options, programs, work):
     if "archiving" in parts:
         show(archiving(options, programs, work))
     if "beside" in parts:
-        show(beside_appends(options))
+        show(archiving_with_appends(options))
     if "away" in parts:
         # Keep no log, so that every catch-up requires a snapshot.
         settings = {"log": {"segment_bytes": "16MiB", "scrub_rate": "0"},
                     "snapshot": {"wal_keep_bytes": "0", "transfer_keep_bytes": "0"}}
         with Members(3, **settings) as cluster:
             show(catch_up(options, cluster, work))
-            show(killed_thrice(options, cluster))
+            show(interrupted_catch_up(options, cluster))
             show(tails(options, programs, cluster, options.away * (options.rounds + 1)))
         # Keep the default amount of log. Otherwise, archiving never pauses, which inflates the normal p99.
         with Members(3, log={"scrub_rate": "0"}, snapshot={"transfer_keep_bytes": "0"}) as cluster:
-            show(catch_up_beside_appends(options, programs, cluster, work))
+            show(catch_up_with_appends(options, programs, cluster, work))
     if "take" in parts:
-        show(take(options))
+        show(measure_snapshot(options))
     return rows

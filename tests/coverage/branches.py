@@ -29,7 +29,7 @@ CODE, EXPANSION = 0, 1
 
 
 @dataclasses.dataclass(frozen=True, order=True)
-class Place:
+class Location:
     file: str
     line: int
     what: str
@@ -87,8 +87,8 @@ def plain_names(symbols):
         yield "::".join(parts[-2:] if len(parts) > 1 and parts[-2][:1].isupper() else parts[-1:])
 
 
-class Found:
-    """Branch coverage. `ways` tells whether each outcome was taken, and `untaken` lists the outermost gaps."""
+class Findings:
+    """Branch coverage. `outcomes` tells whether each outcome was taken, and `untaken` lists the outermost gaps."""
 
     def __init__(self, functions):
         # Templates and inline functions appear many times, so counts are summed by source location.
@@ -98,9 +98,9 @@ class Found:
         functions = [each for each in functions if of_product(each["filenames"][0])]
         for function, name in zip(functions, plain_names(each["name"] for each in functions)):
             self.add(function, name)
-        self.ways, untaken = {}, set()
-        for place, counts in self.branches.items():
-            untaken.update(self.judge(*place, counts))
+        self.outcomes, untaken = {}, set()
+        for location, counts in self.branches.items():
+            untaken.update(self.classify(*location, counts))
         untaken.update(self.never_called())
         self.untaken = sorted(untaken)
 
@@ -120,44 +120,44 @@ class Found:
             counts[0] += branch.count
             counts[1] += branch.false
 
-    def was_run(self, file, at, besides=None):
-        around = [span for span in self.runs[file] if span[0] <= at < span[1] and span != besides]
+    def was_run(self, file, at, excluded=None):
+        around = [span for span in self.runs[file] if span[0] <= at < span[1] and span != excluded]
         return not around or self.runs[file][max(around, key=lambda span: (span[0], -span[1][0], -span[1][1]))] > 0
 
-    def place(self, file, at, what):
+    def locate(self, file, at, subject):
         outermost = min(span for span in self.bodies[file] if span[0] <= at < span[1])
-        return Place(file, at[0], f"{self.bodies[file][outermost]}: {what}")
+        return Location(file, at[0], f"{self.bodies[file][outermost]}: {subject}")
 
-    def judge(self, file, begin, end, in_macro, counts):
+    def classify(self, file, begin, end, in_macro, counts):
         text = text_between(file, begin, end)
         before = text_between(file, (begin[0], 1), begin)
         if in_macro and re.match(r"D?CHECK", text) or before.endswith("switch ("):
             return  # The compiler checks that a switch without a default is exhaustive.
         if counts == [0, 0] and self.was_run(file, begin):
             return  # a constant, as in `while (true)`
-        ways = {"is never true": counts[0], "is never false": counts[1]}
+        outcomes = {"is never true": counts[0], "is never false": counts[1]}
         if re.match(r"case\b|default\b", text):
-            ways = {"is never taken": counts[0]}
+            outcomes = {"is never taken": counts[0]}
         elif in_macro and text.startswith("TRY"):
             text = text_between(file, begin, (begin[0], len(lines_of(file)[begin[0] - 1]) + 1)).partition(";")[0]
-            ways = {"never fails": counts[0], "always fails": counts[1]}
+            outcomes = {"never fails": counts[0], "always fails": counts[1]}
         elif text == ":":
             text = before.rpartition("for (")[2]
             text = f"for ({text} :"
-            ways = {"is always empty": counts[0], "never runs to its end": counts[1]}
-        for way, count in ways.items():
-            self.ways[file, begin, end, in_macro, way] = count > 0
+            outcomes = {"is always empty": counts[0], "never runs to its end": counts[1]}
+        for outcome, count in outcomes.items():
+            self.outcomes[file, begin, end, in_macro, outcome] = count > 0
             if count == 0 and counts != [0, 0]:
-                yield self.place(file, begin, f"{quoted(text)} {way}")
+                yield self.locate(file, begin, f"{quoted(text)} {outcome}")
 
     def never_called(self):
         for file, bodies in self.bodies.items():
             for span in bodies:
-                if self.runs[file][span] > 0 or not self.was_run(file, span[0], besides=span):
+                if self.runs[file][span] > 0 or not self.was_run(file, span[0], excluded=span):
                     continue
                 inner = any(other[0] < span[0] < other[1] for other in bodies)
-                what = f"{quoted(text_between(file, *span))} is never called" if inner else "is never called"
-                yield self.place(file, span[0], what)
+                subject = f"{quoted(text_between(file, *span))} is never called" if inner else "is never called"
+                yield self.locate(file, span[0], subject)
 
 
 def reasons():
@@ -172,16 +172,16 @@ def reasons():
     return found
 
 
-def gone(file, what):
+def is_stale(file, subject):
     """Returns True if the file no longer contains the function or the condition."""
     if not (ROOT / file).is_file():
         return True
     source = " ".join((ROOT / file).read_text().split())
-    function, _, rest = what.partition(": ")
+    function, _, rest = subject.partition(": ")
     condition = re.search("`(.*?)…?`(?!.*`)", rest)
     return function.split("::")[-1] not in source or bool(condition) and condition[1] not in source
 
 
 if __name__ == "__main__":
-    stale = [f"{file}: {what}" for file, what in sorted(reasons()) if gone(file, what)]
+    stale = [f"{file}: {subject}" for file, subject in sorted(reasons()) if is_stale(file, subject)]
     sys.exit("tests/coverage refers to code that no longer exists:\n" + "\n".join(stale) if stale else 0)

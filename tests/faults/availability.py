@@ -64,11 +64,11 @@ class Availability:
         """Returns True if members without faults, and without cuts among them, are a majority of each voter set."""
         with self.lock:
             healthy = set().union(*self.voter_sets) - {fault[1] for fault in self.faults if fault[0] != "cut"}
-            cuts = [set(fault[1:]) for fault in self.faults if fault[0] == "cut"]
+            links = [set(fault[1:]) for fault in self.faults if fault[0] == "cut"]
             groups = (set(group) for size in range(len(healthy), 0, -1)
                       for group in itertools.combinations(healthy, size))
             return any(all(2 * len(group & voters) > len(voters) for voters in self.voter_sets)
-                       and not any(cut <= group for cut in cuts) for group in groups)
+                       and not any(cut <= group for cut in links) for group in groups)
 
     def _update(self, event):
         if not self.has_healthy_majority():

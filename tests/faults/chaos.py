@@ -29,8 +29,8 @@ from workload import Job, Producer, Reader, Oracle, check_backup
 HOSTS = [f"n{number}" for number in range(1, 8)]
 SMALL = {"n1": 200, "n2": 200}  # disk sizes in MiB of members on a tmpfs; they are never removed
 LONG = 10  # seconds without an acknowledgment after which the logs are kept
-TROUBLE = {0, 3, 4, 5, 7, 8, 10}  # exit codes allowed during a fault; rerunning the command completes it
-BRIEFLY = ("--timeout", "2s")  # the fault lasts until the command exits, and a majority may be paused
+FAULT_EXIT_CODES = {0, 3, 4, 5, 7, 8, 10}  # exit codes allowed during a fault; rerunning the command completes it
+SHORT_TIMEOUT = ("--timeout", "2s")  # the fault lasts until the command exits, and a majority may be paused
 SHIM = BUILD / "libraftd_disk_shim.so"
 
 
@@ -43,10 +43,10 @@ class World(Cluster):
         self.keep = keep
         self.random = random.Random(seed)
         self.hosts = namespaces.Hosts(HOSTS)
-        self.truth, self.jobs = Oracle(), {}
+        self.oracle, self.jobs = Oracle(), {}
         self.availability = Availability()
         self.probe = MachineProbe(self.availability, self.work / "probe", self.measured_pids)
-        self.witnesses, self.servers, self.clients = [], [], []
+        self.workers, self.servers, self.clients = [], [], []
         self.counts = collections.Counter()
         self.judged = 0
 
@@ -62,7 +62,7 @@ class World(Cluster):
                 self.prepare_member(name)
                 self.start(name)
             self.run("wait", "healthy", "--timeout", "60s")
-            self.begin_witnesses()
+            self.start_workers()
         except BaseException:
             self.__exit__(*sys.exc_info())
             raise
@@ -70,15 +70,15 @@ class World(Cluster):
 
     def __exit__(self, kind, error, trace):
         self.probe.stopping.set()
-        for witness in self.witnesses + self.clients:
-            witness.stopping.set()
-        for witness in self.witnesses:
-            witness.kill_process()
+        for worker in self.workers + self.clients:
+            worker.stopping.set()
+        for worker in self.workers:
+            worker.kill_process()
         for server in self.servers:
             with contextlib.suppress(OSError):
                 server.process.kill()
         self.names = HOSTS
-        if self.keep and (kind is not None or self.truth.silence > LONG or any(self.bugs())):
+        if self.keep and (kind is not None or self.oracle.longest_gap > LONG or any(self.bugs())):
             self.keep.mkdir(parents=True, exist_ok=True)
             (self.keep / "timeline").write_text("\n".join(self.availability.timeline) + "\n")
             for log in self.dir.glob("n*/raftd.log*"):
@@ -127,7 +127,7 @@ class World(Cluster):
 
     def measured_pids(self):
         """Returns the PIDs of the processes that an append depends on: the members and the producers."""
-        pids = [witness.process.pid for witness in self.witnesses if isinstance(witness, Producer) and witness.process]
+        pids = [worker.process.pid for worker in self.workers if isinstance(worker, Producer) and worker.process]
         for name in self.names:
             with contextlib.suppress(OSError, ValueError, IndexError):  # the member is starting
                 pids.append(self.pid(name))
@@ -137,34 +137,34 @@ class World(Cluster):
         blocks = (self.dir / "cluster.toml").read_text().split("[[member]]")[1:]
         return {re.search(r'name = "(.*?)"', block)[1] for block in blocks if '"learner"' not in block}
 
-    def begin_witnesses(self):
+    def start_workers(self):
         self.availability.set_voters(self.voters_in_file())
         self.probe.start()
-        self.truth.answered_at = time.monotonic()
+        self.oracle.last_ack_at = time.monotonic()
         self.servers = [Kvd(self, number, "--checkpoint-every", 2000).start() for number in range(2)]
         self.clients = [Client(number, self.servers) for number in range(3)]
-        self.witnesses = [*(Reader(self, f"r{number}") for number in range(5)),
-                          *(Producer(self, f"p{number}") for number in range(6)),
-                          *(Job(self, str(number)) for number in range(2))]
-        for witness in self.witnesses + self.clients:
-            witness.start()
+        self.workers = [*(Reader(self, f"r{number}") for number in range(5)),
+                        *(Producer(self, f"p{number}") for number in range(6)),
+                        *(Job(self, str(number)) for number in range(2))]
+        for worker in self.workers + self.clients:
+            worker.start()
 
     def diagnostics(self):
         """Returns the output of `status`, `member list` and `why`, for a failure message."""
-        said = [self.run(*words, check=False) for words in (("status",), ("member", "list"), ("why",))]
-        return "\n".join(done.stdout + done.stderr for done in said)
+        output = [self.run(*words, check=False) for words in (("status",), ("member", "list"), ("why",))]
+        return "\n".join(done.stdout + done.stderr for done in output)
 
-    def command(self, *words, on=None, wanted=TROUBLE):
-        """Runs raftctl and returns True if it succeeded. Raises if the exit code is not in `wanted`."""
+    def command(self, *words, on=None, expected=FAULT_EXIT_CODES):
+        """Runs raftctl and returns True if it succeeded. Raises if the exit code is not in `expected`."""
         done = self.on(on, *words) if on else self.run(*words, check=False, timeout=2 * TIMEOUT)
-        if done.returncode not in wanted:
+        if done.returncode not in expected:
             raise AssertionError(f"{' '.join(map(str, words))}: exit {done.returncode}\n{done.stdout}{done.stderr}")
         return done.returncode == 0
 
     # Faults. Each begins when its `with` block is entered; heal() repairs those that outlast the block.
 
-    def some(self, most=2):
-        return self.random.sample(self.names, self.random.randint(1, most))
+    def some(self, limit=2):
+        return self.random.sample(self.names, self.random.randint(1, limit))
 
     @contextlib.contextmanager
     def killed(self):
@@ -183,8 +183,8 @@ class World(Cluster):
 
     @contextlib.contextmanager
     def cut(self):
-        ways = [(one, other) for one in self.names for other in self.names if one != other]
-        for one, other in self.random.sample(ways, self.random.randint(1, 6)):
+        links = [(one, other) for one in self.names for other in self.names if one != other]
+        for one, other in self.random.sample(links, self.random.randint(1, 6)):
             self.availability.add_fault("cut", one, other)
             self.hosts.cut(one, other)
         yield
@@ -204,7 +204,7 @@ class World(Cluster):
                 self.availability.note(" ".join(map(str, words)))
                 # Exit code 9 means that the member is not up yet. Waiting for more timeouts of an unresponsive member
                 # would prolong the other faults of this step.
-                if not self.command("fault", *words, "--for", "10s", *BRIEFLY, wanted=TROUBLE | {9}):
+                if not self.command("fault", *words, "--for", "10s", *SHORT_TIMEOUT, expected=FAULT_EXIT_CODES | {9}):
                     break
         yield
 
@@ -241,8 +241,8 @@ class World(Cluster):
 
     @contextlib.contextmanager
     def clients_killed(self):
-        for witness in self.random.sample(self.witnesses, 4):
-            witness.kill_process()
+        for worker in self.random.sample(self.workers, 4):
+            worker.kill_process()
         server = self.random.choice(self.servers)
         server.kill()
         yield
@@ -253,7 +253,8 @@ class World(Cluster):
     @contextlib.contextmanager
     def transfer(self):
         name = self.random.choice(self.names)
-        self.command("transfer-leader", name, *BRIEFLY, wanted=TROUBLE | {2})  # 2: the member is not a voter
+        self.command("transfer-leader", name, *SHORT_TIMEOUT,
+                     expected=FAULT_EXIT_CODES | {2})  # 2: the member is not a voter
         yield
 
     @contextlib.contextmanager
@@ -300,7 +301,7 @@ class World(Cluster):
 
     def wait_for_producers(self):
         """Waits until each producer has an acknowledgment for a record that it sent after this call began."""
-        marks = [(witness, witness.sent) for witness in self.witnesses if isinstance(witness, Producer)]
+        marks = [(worker, worker.sent) for worker in self.workers if isinstance(worker, Producer)]
         until(lambda: self.failure() or all(producer.newest_acknowledged > mark for producer, mark in marks),
               "a new acknowledgment for each producer")
         self.check()
@@ -323,23 +324,23 @@ class World(Cluster):
             raise AssertionError(f"the cluster did not become healthy\n{self.diagnostics()}")
 
     def progress(self):
-        marks = [(witness, witness.done) for witness in self.witnesses if not isinstance(witness, Job)]
-        answers = [(client, client.counts["done"]) for client in self.clients]
+        marks = [(worker, worker.done) for worker in self.workers if not isinstance(worker, Job)]
+        responses = [(client, client.counts["done"]) for client in self.clients]
 
-        def all_got_on():
-            return self.failure() or (all(witness.done > mark for witness, mark in marks)
-                                      and all(client.counts["done"] > mark for client, mark in answers))
+        def all_progressed():
+            return self.failure() or (all(worker.done > mark for worker, mark in marks)
+                                      and all(client.counts["done"] > mark for client, mark in responses))
 
         try:
-            until(all_got_on, "progress of every worker")
+            until(all_progressed, "progress of every worker")
         except AssertionError as error:
-            stuck = [witness.name_ for witness, mark in marks if witness.done <= mark]
-            stuck += [f"client {client.number}" for client, mark in answers if client.counts["done"] <= mark]
+            stuck = [worker.name_ for worker, mark in marks if worker.done <= mark]
+            stuck += [f"client {client.number}" for client, mark in responses if client.counts["done"] <= mark]
             raise AssertionError(f"{error}: no progress by {', '.join(stuck)}\n{self.diagnostics()}") from None
         self.check()
 
     def failure(self):
-        return next((source.failure for source in (self.truth, *self.clients, self.availability) if source.failure),
+        return next((source.failure for source in (self.oracle, *self.clients, self.availability) if source.failure),
                     None)
 
     def check(self):
@@ -363,26 +364,26 @@ class World(Cluster):
                       re.sub("|".join(roles), lambda role: roles[role[0]], block))
             self.apply(self.names[0])
         else:
-            leaves, comes = one if kind != "comes" else None, other if kind != "goes" else None
-            self.edit(lambda block: "" if f'name = "{leaves}"' in block else block, comes)
-            self.apply(comes or self.names[0], leaves)
-            self.names = sorted((set(self.names) - {leaves}) | ({comes} - {None}))
-            if comes:
-                self.prepare_member(comes)
+            removed, added = one if kind != "comes" else None, other if kind != "goes" else None
+            self.edit(lambda block: "" if f'name = "{removed}"' in block else block, added)
+            self.apply(added or self.names[0], removed)
+            self.names = sorted((set(self.names) - {removed}) | ({added} - {None}))
+            if added:
+                self.prepare_member(added)
         self.availability.set_voters(self.voters_in_file())
         self.availability.end_faults("joining")
         self.heal()
 
-    def edit(self, change, comes=None):
-        """Applies `change` to each [[member]] block of cluster.toml, and adds a block for `comes` if it is given."""
+    def edit(self, change, added=None):
+        """Applies `change` to each [[member]] block of cluster.toml, and adds a block for `added` if it is given."""
         file, old_voters = self.dir / "cluster.toml", self.voters_in_file()
         head, *blocks = file.read_text().split("[[member]]")
         blocks = [block for block in map(change, blocks) if block]
-        if comes:
-            self.availability.add_fault("joining", comes)
-            shutil.rmtree(self.dir / comes, ignore_errors=True)  # left over from an earlier membership
-            blocks.append(f'\nname = "{comes}"\npeer = "{self.hosts.address[comes]}:7101"\n'
-                          f'client = "{self.hosts.address[comes]}:7201"\ndata = "{comes}"\n')
+        if added:
+            self.availability.add_fault("joining", added)
+            shutil.rmtree(self.dir / added, ignore_errors=True)  # left over from an earlier membership
+            blocks.append(f'\nname = "{added}"\npeer = "{self.hosts.address[added]}:7101"\n'
+                          f'client = "{self.hosts.address[added]}:7201"\ndata = "{added}"\n')
         new = file.with_suffix(".new")
         new.write_text("[[member]]".join([head, *blocks]))
         new.replace(file)
@@ -392,33 +393,33 @@ class World(Cluster):
         """Runs `member apply` on the host `on` until it succeeds, and kills a random member in the meantime."""
         victim = threading.Timer(self.random.random(), self.kill_quietly, [self.random.choice(self.names)])
         victim.start()
-        self.repeat(on, "member", "apply", "--yes", leaves=leaves)
+        self.repeat(on, "member", "apply", "--yes", removed=leaves)
         victim.join()
 
     def lose_disk(self, name):
         self.availability.add_fault("joining", name)
         self.kill(name)
         shutil.rmtree(self.dir / name / "data")
-        self.repeat(name, "member", "replace", name, "--local", "--yes", leaves=name)
+        self.repeat(name, "member", "replace", name, "--local", "--yes", removed=name)
 
-    def repeat(self, on, *words, leaves):
-        """Reruns a command until it succeeds, and restarts every killed member except `leaves`."""
-        said = [""]
+    def repeat(self, on, *words, removed):
+        """Reruns a command until it succeeds, and restarts every killed member except `removed`."""
+        output = [""]
 
         def done():
             ended = self.on(on, *words)
-            said[0] = f"exit {ended.returncode}: {ended.stdout}{ended.stderr}"
-            if ended.returncode not in TROUBLE:
-                raise AssertionError(f"{' '.join(words)}: {said[0]}")
+            output[0] = f"exit {ended.returncode}: {ended.stdout}{ended.stderr}"
+            if ended.returncode not in FAULT_EXIT_CODES:
+                raise AssertionError(f"{' '.join(words)}: {output[0]}")
             for name in self.names:
-                if name != leaves:
+                if name != removed:
                     self.restart_if_killed(name)
             return ended.returncode == 0
 
         try:
             until(done, " ".join(words))
         except AssertionError as error:
-            raise AssertionError(f"{error}\n{said[0]}\n{self.diagnostics()}") from None
+            raise AssertionError(f"{error}\n{output[0]}\n{self.diagnostics()}") from None
 
     def kill_quietly(self, name):
         self.availability.add_fault("killed", name)
@@ -438,17 +439,17 @@ class World(Cluster):
 
     def finish(self):
         """Stops the workload, and checks that every reader and every member has all acknowledged records."""
-        for witness in self.witnesses:
-            if not isinstance(witness, Reader):
-                witness.finish()
+        for worker in self.workers:
+            if not isinstance(worker, Reader):
+                worker.finish()
         for client in self.clients:
             client.stopping.set()
             client.join(TIMEOUT)
         self.check()
         self.check_run(older_than=0)
-        readers = [witness for witness in self.witnesses if isinstance(witness, Reader)]
-        until(lambda: self.truth.failure or (
-            not self.truth.told and all(reader.next > self.truth.newest_told for reader in readers)),
+        readers = [worker for worker in self.workers if isinstance(worker, Reader)]
+        until(lambda: self.oracle.failure or (
+            not self.oracle.unread_acks and all(reader.next > self.oracle.highest_acked for reader in readers)),
             "all acknowledged records at each reader")
         for reader in readers:
             reader.stopping.set()
@@ -456,8 +457,9 @@ class World(Cluster):
             reader.finish()
         self.check()
         for name, count in self.jobs.items():
-            if self.truth.last[name] != count:
-                raise AssertionError(f"{name} has finished, but the log has {self.truth.last[name]} of {count} records")
+            if self.oracle.last[name] != count:
+                raise AssertionError(
+                    f"{name} has finished, but the log has {self.oracle.last[name]} of {count} records")
         self.run("wait", "healthy")
         for name in self.names:
             self.run("wait", "caught-up", name)
@@ -465,16 +467,17 @@ class World(Cluster):
             if [lsn for lsn, _ in stream] != list(range(stream[0][0], stream[-1][0] + 1)):
                 raise AssertionError(f"{name} has a missing or duplicate LSN")
             for lsn, text in stream:
-                if self.truth.records.get(lsn, text) != text:
-                    raise AssertionError(f"{name} has {text} at LSN {lsn}, but readers got {self.truth.records[lsn]}")
-            if stream[-1][0] < self.truth.newest_told:
-                raise AssertionError(f"{name} ends at {stream[-1][0]}, but {self.truth.newest_told} was acknowledged")
+                if self.oracle.records.get(lsn, text) != text:
+                    raise AssertionError(f"{name} has {text} at LSN {lsn}, but readers got {self.oracle.records[lsn]}")
+            if stream[-1][0] < self.oracle.highest_acked:
+                raise AssertionError(
+                    f"{name} ends at {stream[-1][0]}, but {self.oracle.highest_acked} was acknowledged")
 
     def summary(self):
         """Returns the results as one line of name=number pairs, for the ledger."""
-        numbers = {"appends": self.truth.acknowledged, "commands": self.judged, "jobs": len(self.jobs), **self.counts}
+        numbers = {"appends": self.oracle.acknowledged, "commands": self.judged, "jobs": len(self.jobs), **self.counts}
         counts = " ".join(f"{name}={count}" for name, count in numbers.items())
-        return f"{counts} silence_s={self.truth.silence:.1f} {self.availability.summary()}"
+        return f"{counts} silence_s={self.oracle.longest_gap:.1f} {self.availability.summary()}"
 
 
 def skip_reason():
@@ -493,8 +496,8 @@ def run(seconds, seed, say, keep=None, enough=None):
                 deck += world.random.sample(World.KINDS, len(World.KINDS))
             kinds = [deck.pop() for _ in range(world.random.randint(1, 2))]
             world.step(dict.fromkeys(kinds))
-            say(f"{', '.join(dict.fromkeys(kinds))}: {world.truth.acknowledged} appends, members "
-                f"{' '.join(world.names)}, longest silence {world.truth.silence:.1f} s, "
+            say(f"{', '.join(dict.fromkeys(kinds))}: {world.oracle.acknowledged} appends, members "
+                f"{' '.join(world.names)}, longest silence {world.oracle.longest_gap:.1f} s, "
                 f"longest stall {world.availability.longest_stall:.2f} s")
         world.finish()
         return world.summary()

@@ -20,16 +20,16 @@ SECONDS = float(os.environ.get("RAFTD_CHAOS_SECONDS", "60"))
 class OracleChecks(unittest.TestCase):
     """Tests which histories the oracle accepts and rejects."""
 
-    def judge(self, *steps):
-        truth = workload.Oracle()
+    def replay(self, *steps):
+        oracle = workload.Oracle()
         for step, *values in steps:
-            getattr(truth, step)(*values)
-        return truth.failure
+            getattr(oracle, step)(*values)
+        return oracle.failure
 
     def test_accepts_valid_histories(self):
-        self.assertIsNone(self.judge(("sends", "a-1"), ("sends", "a-2"), ("read", 1, "a-1"), ("acknowledge", "a-2", 2),
-                                     ("acknowledge", "a-1", 1), ("read", 2, "a-2"), ("read", 1, "a-1"),
-                                     ("sends", "a-5"), ("read", 3, "a-5"), ("read", 4, '{"op": "set-1"}')))
+        self.assertIsNone(self.replay(("sends", "a-1"), ("sends", "a-2"), ("read", 1, "a-1"), ("acknowledge", "a-2", 2),
+                                      ("acknowledge", "a-1", 1), ("read", 2, "a-2"), ("read", 1, "a-1"),
+                                      ("sends", "a-5"), ("read", 3, "a-5"), ("read", 4, '{"op": "set-1"}')))
 
     def test_rejects_invalid_histories(self):
         for words, steps in (
@@ -42,7 +42,7 @@ class OracleChecks(unittest.TestCase):
                 ("acknowledged for another record", [("acknowledge", "a-1", 1), ("read", 1, "b-1")]),
                 ("was acknowledged at LSN 1", [("read", 1, "b-1"), ("acknowledge", "a-1", 1)]),
                 ("precedes a record", [("acknowledge", "a-1", 2), ("sends", "b-1"), ("read", 1, "b-1")])):
-            self.assertIn(words, self.judge(*steps) or "", steps)
+            self.assertIn(words, self.replay(*steps) or "", steps)
 
 
 class Stalls(unittest.TestCase):
@@ -98,8 +98,8 @@ class Stalls(unittest.TestCase):
 
 class Chaos(unittest.TestCase):
     def setUp(self):
-        if why := chaos.skip_reason() or mount_skip_reason():
-            self.skipTest(f"NOT TESTED: a cluster under random faults ({why})")
+        if reason := chaos.skip_reason() or mount_skip_reason():
+            self.skipTest(f"NOT TESTED: a cluster under random faults ({reason})")
 
     def test_an_outage_without_a_reported_fault_fails_the_run(self):
         with chaos.World(seed=0) as world:

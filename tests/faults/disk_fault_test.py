@@ -14,7 +14,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "e2e/lib"))
 from cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 
 SHIM = BUILD / "libraftd_disk_shim.so"
-SAME = {"fill": "write", "sync_dir": "sync", "resize": "write", "make_dir": "create"}
+CALL_ALIASES = {"fill": "write", "sync_dir": "sync", "resize": "write", "make_dir": "create"}
 KINDS = ["create", "write", "sync", "rename", "remove", "read"]
 # Each row has the call, the fault, its duration and the allowed exit codes. Exit code 20 means that a sync or any call
 # during startup failed, 21 that a file was unreadable at startup, and 23 that the data directory is unusable.
@@ -34,13 +34,13 @@ class DiskFaults(unittest.TestCase):
         self.outcomes = collections.Counter()
 
     def start(self, cluster, fault=""):
-        folder = cluster.dir / "n1"
+        directory = cluster.dir / "n1"
         trace = cluster.work / "calls"
         trace.unlink(missing_ok=True)
-        shim = {"LD_PRELOAD": str(SHIM), "RAFTD_SHIM_DIR": str(folder / "data"), "RAFTD_SHIM_TRACE": str(trace)}
+        shim = {"LD_PRELOAD": str(SHIM), "RAFTD_SHIM_DIR": str(directory / "data"), "RAFTD_SHIM_TRACE": str(trace)}
         if fault:
             shim["RAFTD_SHIM_FAULT"] = fault
-        return subprocess.Popen(["raftd", "--config", str(folder / "raftd.toml")], cwd=folder,
+        return subprocess.Popen(["raftd", "--config", str(directory / "raftd.toml")], cwd=directory,
                                 env={**ENVIRONMENT, **shim}, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
                                 stderr=subprocess.DEVNULL)
 
@@ -50,7 +50,7 @@ class DiskFaults(unittest.TestCase):
         with contextlib.suppress(FileNotFoundError):
             for line in (cluster.work / "calls").read_text().splitlines():
                 kind = line.split("|")[0]
-                counted[SAME.get(kind, kind)] += 1
+                counted[CALL_ALIASES.get(kind, kind)] += 1
         return counted
 
     def append(self, cluster, process, count):
@@ -105,15 +105,15 @@ class DiskFaults(unittest.TestCase):
             clean = self.calls(cluster)
             for kind in KINDS:
                 self.assertGreater(clean[kind], 1, f"the shim traced too few {kind} calls")
-            for number, (kind, what, how, ends) in enumerate(FAULTS):
+            for number, (kind, description, mode, ends) in enumerate(FAULTS):
                 nth = 1 + (number * 7 + 3) % max(1, clean[kind] * 6 // 10)
-                fault = f"{kind}:{nth}:{what}:{how}"
+                fault = f"{kind}:{nth}:{description}:{mode}"
                 process = self.start(cluster, fault)
                 ended = self.use(cluster, process)
                 met = self.calls(cluster)["fault"] > 0
                 if met:
                     self.assertIn(ended, ends, fault)
-                    self.outcomes[f"{kind} {what} {how}: {ended}"] += 1
+                    self.outcomes[f"{kind} {description} {mode}: {ended}"] += 1
                 process = self.check(cluster)
                 process.send_signal(signal.SIGTERM)
                 self.assertEqual(process.wait(TIMEOUT), 0)

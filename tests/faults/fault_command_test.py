@@ -55,8 +55,8 @@ class Faults(unittest.TestCase):
         return next(member for member in members if member["name"] == name)["alarms"]
 
     def test_a_disconnected_leader_is_replaced_and_comes_back(self):
-        said = self.fault("disconnect", self.leader, "--for", "1h").stdout
-        self.assertEqual([line.rsplit(",", 1)[0] for line in said.splitlines()],
+        output = self.fault("disconnect", self.leader, "--for", "1h").stdout
+        self.assertEqual([line.rsplit(",", 1)[0] for line in output.splitlines()],
                          [f"{self.leader}: disconnect to all", f"{self.leader}: disconnect from all"])
         new = self.cluster.wait_leader(other_than=self.leader)
         self.assertEqual(self.alarms(self.leader), ["fault disconnect to all", "fault disconnect from all"])
@@ -110,8 +110,8 @@ class Faults(unittest.TestCase):
     def test_timeout_starts_an_election(self):
         before = self.cluster.status()["term"]
         one = self.others[0]
-        said = self.fault("timeout", one).stdout
-        self.assertEqual(said, f"{one} started an election in term {before + 1}\n")
+        output = self.fault("timeout", one).stdout
+        self.assertEqual(output, f"{one} started an election in term {before + 1}\n")
         self.assertEqual(self.cluster.wait_leader(other_than=self.leader), one)
         self.assertEqual(self.cluster.status()["term"], before + 1)
         done = self.fault("timeout", one, check=7)
@@ -120,25 +120,25 @@ class Faults(unittest.TestCase):
     def test_bench_identifies_the_member_with_a_slow_link(self):
         late = self.others[0]
         self.fault("delay", late, "200ms", "--to", self.leader, "--for", "10m")
-        said = self.cluster.run("bench", "append", "--rate", 100, "--duration", "2s", "--warm-up", "0s", "-o", "json")
-        members = {member["name"]: member for member in json.loads(said.stdout)["members"]}
+        output = self.cluster.run("bench", "append", "--rate", 100, "--duration", "2s", "--warm-up", "0s", "-o", "json")
+        members = {member["name"]: member for member in json.loads(output.stdout)["members"]}
         for step in ("follower", "network"):
             self.assertGreaterEqual(members[late][f"{step}_p50_ms"], 199, members)
             self.assertIsNotNone(members[self.others[1]][f"{step}_p50_ms"], members)
 
     def test_invalid_arguments_are_rejected(self):
-        for words, code, says in ((("drop", self.leader), 2, "PERCENT"),
-                                  (("drop", self.leader, 0), 2, "between 0.0001 and 100"),
-                                  (("drop", self.leader, 101), 2, "between 0.0001 and 100"),
-                                  (("delay", self.leader, "soon"), 2, "not a duration"),
-                                  (("delay", self.leader, "2m"), 2, "delay must be between 1us and 1m"),
-                                  (("disconnect", self.leader, "--for", "2h"), 2, "between 10ms and 1h"),
-                                  (("disconnect", self.leader, "--to", "n9"), 6, "no member is named `n9`"),
-                                  (("disconnect", self.leader, "--to", self.leader), 2, "no link to itself"),
-                                  (("disconnect", "n9"), 6, "no member is named `n9`"),
-                                  (("disconect", self.leader), 2, "did you mean disconnect?")):
+        for words, code, message in ((("drop", self.leader), 2, "PERCENT"),
+                                     (("drop", self.leader, 0), 2, "between 0.0001 and 100"),
+                                     (("drop", self.leader, 101), 2, "between 0.0001 and 100"),
+                                     (("delay", self.leader, "soon"), 2, "not a duration"),
+                                     (("delay", self.leader, "2m"), 2, "delay must be between 1us and 1m"),
+                                     (("disconnect", self.leader, "--for", "2h"), 2, "between 10ms and 1h"),
+                                     (("disconnect", self.leader, "--to", "n9"), 6, "no member is named `n9`"),
+                                     (("disconnect", self.leader, "--to", self.leader), 2, "no link to itself"),
+                                     (("disconnect", "n9"), 6, "no member is named `n9`"),
+                                     (("disconect", self.leader), 2, "did you mean disconnect?")):
             done = self.fault(*words, check=code)
-            self.assertIn(says, done.stderr, words)
+            self.assertIn(message, done.stderr, words)
         self.assertEqual(self.fault("show", self.leader).stdout, f"{self.leader}: no faults\n")
         self.cluster.kill(self.leader)
         self.fault("show", self.leader, check=3)

@@ -34,19 +34,19 @@ class FullDisk(unittest.TestCase):
             self.skipTest(f"NOT TESTED: full disks on {cluster.kind} (cannot mount this file system)")
         return cluster
 
-    def heals(self, cluster):
+    def wait_recovered(self, cluster):
         for name in cluster.names:
             cluster.free_space(name)
-        said = {}
+        output = {}
 
         def quiet():
-            said.update({name: (cluster.alarms(name), cluster.free(name)) for name in cluster.names})
-            return not any(alarms for alarms, _ in said.values())
+            output.update({name: (cluster.alarms(name), cluster.free(name)) for name in cluster.names})
+            return not any(alarms for alarms, _ in output.values())
 
         try:
             until(quiet, "all alarms are cleared")
         except AssertionError as error:
-            raise AssertionError(f"{error}: {said}") from None
+            raise AssertionError(f"{error}: {output}") from None
         cluster.run("wait", "healthy", "--timeout", "60s")
 
     def test_leader_with_a_full_disk_steps_down_and_appends_continue(self):
@@ -58,15 +58,15 @@ class FullDisk(unittest.TestCase):
             until(lambda: "disk_full" in cluster.alarms(full), "the alarm")
             leader = cluster.wait_leader(other_than=full)
             load.progress(100)
-            why = json.loads(cluster.run("why", "-o", "json", check=False).stdout)["findings"]
-            mine = [finding for finding in why if finding["cause"] == "disk_full"]
-            self.assertEqual([finding["member"] for finding in mine], [full])
-            self.assertFalse(mine[0]["blocks"])
+            reason = json.loads(cluster.run("why", "-o", "json", check=False).stdout)["findings"]
+            own = [finding for finding in reason if finding["cause"] == "disk_full"]
+            self.assertEqual([finding["member"] for finding in own], [full])
+            self.assertFalse(own[0]["blocks"])
             self.assertNotEqual(cluster.run("transfer-leader", full, "--timeout", "2s", check=False).returncode, 0)
             self.assertEqual(cluster.leader(), leader)
             for _ in range(6):  # must work whichever member is contacted first
                 cluster.run("tail", "-n", 1)
-            self.heals(cluster)
+            self.wait_recovered(cluster)
             load.progress(100)
             load.finish()
         cluster.run("wait", "caught-up", full)
@@ -133,7 +133,7 @@ class FullDisk(unittest.TestCase):
         waits = subprocess.Popen(["raftctl", "append", "waited", "--timeout", "60s"], cwd=cluster.dir,
                                  env=ENVIRONMENT, stdout=subprocess.PIPE, text=True)
         self.addCleanup(waits.communicate)
-        self.heals(cluster)
+        self.wait_recovered(cluster)
         self.assertEqual(waits.wait(TIMEOUT), 0)
         self.assertEqual(waits.stdout.read(), "201\n")
 
@@ -158,26 +158,26 @@ class FullDisk(unittest.TestCase):
                     cluster.kill(name)
                     cluster.wait_leader(other_than=name)
                     cluster.run("start", name)
-                self.heals(cluster)
+                self.wait_recovered(cluster)
                 cluster.run("append", "-q", "--timeout", "30s", stdin=records)
 
     def test_kills_with_full_disks_lose_no_records(self):
         cluster = self.cluster()
-        draw = random.Random(5)
+        rng = random.Random(5)
         with Load(cluster, writer_type=SlowWriter) as load:
             for _ in range(3):
                 load.progress(10)
-                hit = draw.sample(cluster.names, draw.choice((1, 1, 2, 3)))
+                hit = rng.sample(cluster.names, rng.choice((1, 1, 2, 3)))
                 for name in hit:
-                    cluster.fill(name, leave=draw.choice((0, 0, 1 << 16, 5 << 20)))
-                dead = draw.sample(cluster.names, draw.choice((1, 2)))
+                    cluster.fill(name, leave=rng.choice((0, 0, 1 << 16, 5 << 20)))
+                dead = rng.sample(cluster.names, rng.choice((1, 2)))
                 cluster.kill(*dead)
                 cluster.run("start", *dead, "--wait", "none")
                 until(lambda dead=dead: all(cluster.alive(name) for name in dead), "the restarted members run")
                 cluster.wait_leader()
                 for name in hit:
                     cluster.free_space(name)
-            self.heals(cluster)
+            self.wait_recovered(cluster)
             load.progress(50)
             load.finish()
         for name in cluster.names:
@@ -196,7 +196,7 @@ class FullDisk(unittest.TestCase):
             cluster.run("wait", "caught-up", name, "--timeout", "60s")
         self.assertEqual(len(cluster.records(cluster.names[0])), 100)
         cluster.run("append", "refused", "--timeout", "1s", check=4)
-        self.heals(cluster)
+        self.wait_recovered(cluster)
         self.assertEqual(cluster.run("append", "again", "--timeout", "60s").stdout, "101\n")
 
 

@@ -21,8 +21,8 @@ DISK = "raftd-disk"
 
 class HungDisk(unittest.TestCase):
     def setUp(self):
-        if why := stopped_thread.skip_reason():
-            self.skipTest(f"NOT TESTED: hung disks (cannot stop a thread: {why})")
+        if reason := stopped_thread.skip_reason():
+            self.skipTest(f"NOT TESTED: hung disks (cannot stop a thread: {reason})")
         self.cluster = Cluster(3, start=False).__enter__()
         self.addCleanup(lambda: self.cluster.__exit__(None, None, None))
         for name in self.cluster.names:
@@ -35,7 +35,7 @@ class HungDisk(unittest.TestCase):
         return stopped_thread.held(self.cluster.pid(name), DISK)
 
     def member(self, name):
-        return next((one for one in self.cluster.status().get("members", []) if one["name"] == name), {})
+        return next((item for item in self.cluster.status().get("members", []) if item["name"] == name), {})
 
     def stalled(self, name):
         return "disk_stalled" in self.member(name).get("alarms", [])
@@ -68,10 +68,10 @@ class HungDisk(unittest.TestCase):
                 load.progress(50)
                 until(lambda: self.stalled(old), "the alarm")
                 self.assertGreaterEqual(self.member(old)["unsynced_ms"], 1000)
-                why = json.loads(cluster.run("why", "-o", "json", check=False).stdout)["findings"]
-                mine = next(finding for finding in why if finding["cause"] == "disk_stalled")
-                self.assertEqual((mine["member"], mine["blocks"]), (old, False))
-                self.assertRegex(mine["what"], r"a write has been waiting [\d.]+ s for fsync")
+                reason = json.loads(cluster.run("why", "-o", "json", check=False).stdout)["findings"]
+                own = next(finding for finding in reason if finding["cause"] == "disk_stalled")
+                self.assertEqual((own["member"], own["blocks"]), (old, False))
+                self.assertRegex(own["what"], r"a write has been waiting [\d.]+ s for fsync")
             until(lambda: not self.stalled(old), "the alarm is cleared")
             load.progress(50)
             load.finish()

@@ -10,7 +10,7 @@ from cluster import Cluster, Load, long_tier, main, verify
 
 
 class Kill(unittest.TestCase):
-    def leaders_die(self, nodes, times):
+    def kill_leaders(self, nodes, times):
         with Cluster(nodes) as cluster, Load(cluster) as load:
             for _ in range(times):
                 load.progress()
@@ -25,17 +25,17 @@ class Kill(unittest.TestCase):
                   f"{load.unknown()} of unknown outcome")
 
     def test_leader_of_three_dies_5_times(self):
-        self.leaders_die(3, 5)
+        self.kill_leaders(3, 5)
 
     @long_tier
     def test_leader_of_three_dies_20_times(self):
-        self.leaders_die(3, 20)
+        self.kill_leaders(3, 20)
 
     @long_tier
     def test_leader_of_five_dies_10_times(self):
-        self.leaders_die(5, 10)
+        self.kill_leaders(5, 10)
 
-    def all_die(self, nodes, times):
+    def kill_all(self, nodes, times):
         with Cluster(nodes) as cluster, Load(cluster) as load:
             for _ in range(times):
                 load.progress()
@@ -48,14 +48,14 @@ class Kill(unittest.TestCase):
                   f"{load.unknown()} of unknown outcome")
 
     def test_single_member_dies(self):
-        self.all_die(1, 5)
+        self.kill_all(1, 5)
 
     def test_all_of_three_die_at_once(self):
-        self.all_die(3, 5)
+        self.kill_all(3, 5)
 
     @long_tier
     def test_all_of_five_die_at_once(self):
-        self.all_die(5, 3)
+        self.kill_all(5, 3)
 
 
 if __name__ == "__main__":

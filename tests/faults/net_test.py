@@ -16,9 +16,9 @@ import namespaces
 from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, raftctl, until, verify
 
 TERMS_MAX = 3  # maximum growth of the term during one partition and its healing
-CUT_MS = 1500  # duration of a partition: three election timeouts
-LONG_CUT_MS = 6000  # long enough for connections to time out and be reopened
-WHY_NOT = namespaces.skip_reason()
+PARTITION_MS = 1500  # duration of a partition: three election timeouts
+LONG_PARTITION_MS = 6000  # long enough for connections to time out and be reopened
+SKIP_REASON = namespaces.skip_reason()
 REQUIRED = "--require-net" in sys.argv or os.environ.get("RAFTD_REQUIRE_NET") == "1"
 if "--require-net" in sys.argv:
     sys.argv.remove("--require-net")
@@ -62,10 +62,10 @@ class NetCluster(Cluster):
         return max((m["term"] for m in self.status()["members"] if m["reachable"]), default=0)
 
 
-@unittest.skipIf(WHY_NOT and not REQUIRED, f"NOT TESTED: members in network namespaces ({WHY_NOT})")
+@unittest.skipIf(SKIP_REASON and not REQUIRED, f"NOT TESTED: members in network namespaces ({SKIP_REASON})")
 class Net(unittest.TestCase):
     def setUp(self):
-        self.assertIsNone(WHY_NOT, "network namespaces are required but not available on this machine")
+        self.assertIsNone(SKIP_REASON, "network namespaces are required but not available on this machine")
 
     def newest_ms(self, cluster):
         leader = cluster.leader()
@@ -79,24 +79,24 @@ class Net(unittest.TestCase):
         cluster.run("wait", "healthy", "--timeout", "30s")
         load.progress()
 
-    def bear(self, cluster, load, what, cuts, lasts=CUT_MS):
-        """Cuts the (sender, receiver) links in `cuts` for `lasts` ms, and then heals them. Checks that appends
+    def check_partition(self, cluster, load, description, links, duration_ms=PARTITION_MS):
+        """Cuts the (sender, receiver) pairs in `links` for `duration_ms`, and then heals them. Checks that appends
         continue, and returns the growth of the term."""
         before = cluster.term()
-        for sender, receiver in cuts:
+        for sender, receiver in links:
             cluster.hosts.cut(sender, receiver)
         # Wait long enough for an isolated member to campaign several times, measured by record timestamps.
-        begin = until(lambda: self.newest_ms(cluster), f"a leader with {what}")
-        until(lambda: self.newest_ms(cluster) > begin + lasts, f"appends continue with {what}")
+        begin = until(lambda: self.newest_ms(cluster), f"a leader with {description}")
+        until(lambda: self.newest_ms(cluster) > begin + duration_ms, f"appends continue with {description}")
         self.heal(cluster, load)
         grown = cluster.term() - before
-        self.assertLessEqual(grown, TERMS_MAX, f"{what}: the term grew by {grown}")
+        self.assertLessEqual(grown, TERMS_MAX, f"{description}: the term grew by {grown}")
         return grown
 
-    def each_way(self, nodes):
+    def check_partitions(self, nodes):
         with NetCluster(nodes) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             load.progress()
-            grown = [self.bear(cluster, load, f"no link from {one} to {other}", [(one, other)])
+            grown = [self.check_partition(cluster, load, f"no link from {one} to {other}", [(one, other)])
                      for one, other in itertools.permutations(cluster.names, 2)]
             load.finish()
             count = verify(cluster, load.writers)
@@ -104,12 +104,12 @@ class Net(unittest.TestCase):
                   f"{sum(grown)} in total; {count} records, {load.unknown()} unknown", file=sys.stderr)
 
     def test_tolerates_each_one_way_partition_of_three(self):
-        self.each_way(3)
+        self.check_partitions(3)
 
     def test_tolerates_each_one_way_partition_of_five(self):
-        self.each_way(5)
+        self.check_partitions(5)
 
-    def shape(self, nodes, links, what):
+    def shape(self, nodes, links, description):
         """Tests a topology in which only the pairs in `links` can communicate."""
         with NetCluster(nodes) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             load.progress()
@@ -118,11 +118,11 @@ class Net(unittest.TestCase):
             grown = []
             for leader in cluster.names:  # try the leader at every position
                 cluster.run("transfer-leader", leader)
-                lasts = CUT_MS if grown else LONG_CUT_MS
-                grown.append(self.bear(cluster, load, f"{what}, led by {leader}", apart, lasts))
+                duration_ms = PARTITION_MS if grown else LONG_PARTITION_MS
+                grown.append(self.check_partition(cluster, load, f"{description}, led by {leader}", apart, duration_ms))
             load.finish()
             count = verify(cluster, load.writers)
-            print(f"{what}: terms grew by {grown}; {count} records, {load.unknown()} unknown", file=sys.stderr)
+            print(f"{description}: terms grew by {grown}; {count} records, {load.unknown()} unknown", file=sys.stderr)
 
     def test_tolerates_chain_of_three(self):
         self.shape(3, {("n1", "n2"), ("n2", "n3")}, "a chain of 3")

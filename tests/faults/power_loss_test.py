@@ -212,8 +212,8 @@ class Machine(Cluster):
 class PowerLoss(unittest.TestCase):
     @contextlib.contextmanager
     def machine(self, has_journal):
-        if why := mount_skip_reason():
-            self.skipTest(f"NOT TESTED: power loss on a real file system ({why})")
+        if reason := mount_skip_reason():
+            self.skipTest(f"NOT TESTED: power loss on a real file system ({reason})")
         with Machine(has_journal) as machine:
             if not machine.install_disk():
                 self.skipTest("NOT TESTED: power loss on a real file system (cannot mount an ext4 image)")
@@ -239,8 +239,8 @@ class PowerLoss(unittest.TestCase):
                 machine.verify()
                 machine.count_calls()
             print(f"{len(machine.acknowledged)} acknowledged records, {dict(machine.counts)}", file=sys.stderr)
-            for what in ("recycled segments", "direct writes to recycled segments", "deleted archives"):
-                self.assertGreater(machine.counts[what], 0, what)
+            for description in ("recycled segments", "direct writes to recycled segments", "deleted archives"):
+                self.assertGreater(machine.counts[description], 0, description)
 
     def test_survives_power_loss_with_a_journal(self):
         self.survive_each_kill_point(has_journal=True)

@@ -41,14 +41,14 @@ def soak_chaos(options):
     import chaos
     import small_disk
     small_disk.enter_own_mounts()
-    if why := chaos.skip_reason() or small_disk.mount_skip_reason():
-        sys.exit(f"chaos: cannot run on this machine: {why}")
+    if reason := chaos.skip_reason() or small_disk.mount_skip_reason():
+        sys.exit(f"chaos: cannot run on this machine: {reason}")
     revision = subprocess.run(["git", "-C", ROOT, "rev-parse", "--short", "HEAD"], capture_output=True, text=True,
                               check=False).stdout.strip() or "?"
-    begun = time.monotonic()
+    started = time.monotonic()
 
-    def say(line):
-        print(f"{time.monotonic() - begun:7.0f} s  {line}", flush=True)
+    def log(line):
+        print(f"{time.monotonic() - started:7.0f} s  {line}", flush=True)
 
     print(f"seed {options.seed}", flush=True)
     kept = options.build / f"chaos-{options.seed}"
@@ -56,15 +56,15 @@ def soak_chaos(options):
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: enough.set())
     try:
-        summary = chaos.run(60 * (options.minutes or 10), options.seed, say, kept, enough)
-        why = None
+        summary = chaos.run(60 * (options.minutes or 10), options.seed, log, kept, enough)
+        reason = None
     except AssertionError as error:
-        summary, why = "failed=1", error
+        summary, reason = "failed=1", error
     with open(options.ledger, "a") as file:
         file.write(f"{time.strftime('%FT%TZ', time.gmtime())} revision={revision} seed={options.seed} "
-                   f"minutes={(time.monotonic() - begun) / 60:.1f} {summary}\n")
-    if why:
-        sys.exit(f"chaos: {why}\nseed {options.seed}; the members' logs are in {kept}")
+                   f"minutes={(time.monotonic() - started) / 60:.1f} {summary}\n")
+    if reason:
+        sys.exit(f"chaos: {reason}\nseed {options.seed}; the members' logs are in {kept}")
     print(summary)
     totals = collections.Counter()
     for line in options.ledger.read_text().splitlines():
@@ -83,11 +83,12 @@ def soak_kv(options):
     kv_test.unittest.main(module=kv_test, argv=[sys.argv[0], "Checker", "Linearizable"], verbosity=2)
 
 
-def show(watch, given, began, restarts):
-    print(f"{given / (1 << 30):6.2f} GiB  {given / MIB / (time.monotonic() - began):4.0f} MiB/s  "
+def show(watch, given, started, restarts):
+    print(f"{given / (1 << 30):6.2f} GiB  {given / MIB / (time.monotonic() - started):4.0f} MiB/s  "
           f"peak per member: disk {watch.largest('disk') / MIB:.0f} MiB, log {watch.largest('wal') / MIB:.0f} MiB, "
           f"RSS {watch.largest('rss') / MIB:.0f} MiB, {watch.largest('descriptors')} descriptors; "
-          f"slowest of {len(restarts)} restarts: {max((one.seconds for one in restarts), default=0):.2f} s", flush=True)
+          f"slowest of {len(restarts)} restarts: {max((item.seconds for item in restarts), default=0):.2f} s",
+          flush=True)
 
 
 def soak_bounded(options):
@@ -97,36 +98,37 @@ def soak_bounded(options):
     bound = settings.disk_max()
     print(f"limits per member: {bound / MIB:.0f} MiB of disk, {bounded.RSS_MAX / MIB:.0f} MiB of memory, "
           f"{bounded.DESCRIPTORS_MAX} descriptors, {RESTART_SECONDS_MAX} s for a restart")
-    restarts, began = [], time.monotonic()
-    end = began + 60 * (options.minutes or 30)
+    restarts, started = [], time.monotonic()
+    end = started + 60 * (options.minutes or 30)
     with Cluster(3, start=False) as cluster:
         bounded.set_up(cluster, settings)
-        watch, pour = bounded.ResourceMonitor(cluster, every_s=0.5), bounded.BulkWriter(cluster, options.record)
+        watch, writer = bounded.ResourceMonitor(cluster, every_s=0.5), bounded.BulkWriter(cluster, options.record)
         reader = bounded.SleepingReader(cluster)
         watch.start()
         part = 0
-        while pour.given < options.write and time.monotonic() < end:
+        while writer.bytes_sent < options.write and time.monotonic() < end:
             part += 1
-            pour.write(min(PART, options.write - pour.given), end)
+            writer.write(min(PART, options.write - writer.bytes_sent), end)
             if part % RESTART_EVERY == 0:
                 leader = cluster.wait_leader()
                 member = next(name for name in cluster.names if (name == leader) == (part % (4 * RESTART_EVERY) == 0))
                 restarts.append(bounded.restart(cluster, member))
                 print("  ", restarts[-1])
-                show(watch, pour.given, began, restarts)
-        pour.end()
+                show(watch, writer.bytes_sent, started, restarts)
+        writer.end()
         reader.end()
         watch.stop()
-        show(watch, pour.given, began, restarts)
+        show(watch, writer.bytes_sent, started, restarts)
         until(lambda: bounded.retained(cluster)["kept_bytes"] <= settings.kept_max(), "the retention trim")
         kept = bounded.retained(cluster)
     print(f"retained at the end: {kept['kept_bytes'] / MIB:.0f} MiB from LSN {kept['first_lsn']} on")
-    over = [what for what, is_over in (
+    over = [description for description, is_over in (
         ("disk", watch.largest("disk") > bound), ("memory", watch.largest("rss") > bounded.RSS_MAX),
         ("descriptors", watch.largest("descriptors") > bounded.DESCRIPTORS_MAX),
-        ("restart", any(one.seconds > RESTART_SECONDS_MAX for one in restarts))) if is_over]
-    if pour.given < options.write:
-        print(f"reached the time limit after {pour.given / (1 << 30):.1f} GiB of {options.write / (1 << 30):.1f} GiB")
+        ("restart", any(item.seconds > RESTART_SECONDS_MAX for item in restarts))) if is_over]
+    if writer.bytes_sent < options.write:
+        print(f"reached the time limit after {writer.bytes_sent / (1 << 30):.1f} GiB "
+              f"of {options.write / (1 << 30):.1f} GiB")
     sys.exit(f"soak: limits exceeded: {', '.join(over)}" if over else 0)
 
 

@@ -24,29 +24,29 @@ class Oracle:
         self.lock = threading.Lock()
         self.records = {}  # LSN -> text
         self.newest = 0  # the highest LSN that has been read
-        self.told = {}  # LSN -> text, for records that are acknowledged but not read yet
+        self.unread_acks = {}  # LSN -> text, for records that are acknowledged but not read yet
         self.floors = {}  # text -> the highest LSN acknowledged before it was sent; its own LSN must be higher
         self.last = collections.Counter()  # producer -> number of its newest record in the log
-        self.acknowledged = self.newest_told = 0
-        self.answered_at, self.silence = time.monotonic(), 0.0  # silence: the longest time without an acknowledgment
+        self.acknowledged = self.highest_acked = 0
+        self.last_ack_at, self.longest_gap = time.monotonic(), 0.0  # the longest time between acknowledgments
         self.failure = None
 
-    def fail(self, what):
-        self.failure = self.failure or what
+    def fail(self, description):
+        self.failure = self.failure or description
 
     def sends(self, text):
         with self.lock:
-            self.floors[text] = self.newest_told
+            self.floors[text] = self.highest_acked
 
     def acknowledge(self, text, lsn):
         with self.lock:
             now = time.monotonic()
-            self.silence, self.answered_at = max(self.silence, now - self.answered_at), now
+            self.longest_gap, self.last_ack_at = max(self.longest_gap, now - self.last_ack_at), now
             self.acknowledged += 1
-            self.newest_told = max(self.newest_told, lsn)
+            self.highest_acked = max(self.highest_acked, lsn)
             if lsn > self.newest:
-                if self.told.setdefault(lsn, text) != text:
-                    self.fail(f"LSN {lsn} was assigned to both {text} and {self.told[lsn]}")
+                if self.unread_acks.setdefault(lsn, text) != text:
+                    self.fail(f"LSN {lsn} was assigned to both {text} and {self.unread_acks[lsn]}")
             elif self.records.get(lsn) != text:
                 self.fail(f"{text} was acknowledged at LSN {lsn}, but the log has {self.records.get(lsn)}")
 
@@ -61,7 +61,7 @@ class Oracle:
             self.newest = lsn
             self.records[lsn] = text
             self.records.pop(lsn - self.WINDOW, None)
-            if self.told.pop(lsn, text) != text:
+            if self.unread_acks.pop(lsn, text) != text:
                 self.fail(f"LSN {lsn} has {text}, but was acknowledged for another record")
             producer, _, number = text.rpartition("-")
             if not producer or text.startswith("{"):
@@ -80,32 +80,32 @@ class Worker(threading.Thread):
 
     def __init__(self, world, name):
         super().__init__(daemon=True)
-        self.world, self.truth, self.name_ = world, world.truth, name
+        self.world, self.oracle, self.name_ = world, world.oracle, name
         self.process, self.done = None, 0
         self.stopping = threading.Event()
 
     def run(self):
         try:
-            while not self.stopping.is_set() and not self.truth.failure:
+            while not self.stopping.is_set() and not self.oracle.failure:
                 self.session()
                 self.stopping.wait(self.REST)
         except Exception as error:  # reported by the test's main thread
-            self.truth.fail(f"{self.name_}: {error!r}")
+            self.oracle.fail(f"{self.name_}: {error!r}")
 
     def open(self, *words):
         self.process = subprocess.Popen(["raftctl", *words], cwd=self.world.dir, env=ENVIRONMENT, text=True,
                                         stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         return self.process
 
-    def close(self, allowed, said=""):
+    def close(self, allowed, output=""):
         with contextlib.suppress(BrokenPipeError):
             self.process.stdin.close()
-        said += self.process.stderr.read()
+        output += self.process.stderr.read()
         self.process.stdout.close()
         self.process.stderr.close()
         code = self.process.wait(TIMEOUT)
         if code not in allowed | {-signal.SIGKILL, -signal.SIGINT}:
-            self.truth.fail(f"{self.name_} exited with code {code}: {said[-500:]}")
+            self.oracle.fail(f"{self.name_} exited with code {code}: {output[-500:]}")
         return code
 
     def kill_process(self):
@@ -139,11 +139,11 @@ class Producer(Worker):
                 for _ in range(count):
                     self.sent += 1
                     unanswered.append(f"{self.name_}-{self.sent}")
-                    self.truth.sends(unanswered[-1])
+                    self.oracle.sends(unanswered[-1])
                     process.stdin.write(unanswered[-1] + "\n")
                 process.stdin.flush()
                 while unanswered and (line := process.stdout.readline()):
-                    self.take(unanswered.popleft(), line)
+                    self.handle_line(unanswered.popleft(), line)
                 if unanswered:
                     break
                 self.world.availability.end_wait(self.name_)
@@ -151,12 +151,12 @@ class Producer(Worker):
         with contextlib.suppress(BrokenPipeError):
             process.stdin.close()
         for line in process.stdout:
-            self.take(unanswered.popleft(), line)
+            self.handle_line(unanswered.popleft(), line)
         self.close({0, 3, 4, 5})
 
-    def take(self, text, line):
+    def handle_line(self, text, line):
         if line.endswith("\n"):  # an incomplete line means that the process was killed
-            self.truth.acknowledge(text, int(line))
+            self.oracle.acknowledge(text, int(line))
             self.newest_acknowledged = int(text.rpartition("-")[2])
             self.done += 1
 
@@ -172,7 +172,7 @@ class Job(Worker):
         name = f"j{self.name_}.{self.number}"
         lines = "".join(f"{name}-{number}\n" for number in range(1, self.RECORDS + 1))
         code = None
-        while code != 0 and not self.truth.failure:
+        while code != 0 and not self.oracle.failure:
             self.open("append", "-q", "--producer", name, "--resume", "--batch", "7")
             with contextlib.suppress(BrokenPipeError):
                 self.process.stdin.write(lines)
@@ -192,30 +192,30 @@ class Reader(Worker):
         world.run("cursor", "set", name, 1, "--hold")
 
     def session(self):
-        process, first, said = self.open("tail", "-f", "--cursor", self.name_, "--commit", "-o", "jsonl"), True, ""
+        process, first, output = self.open("tail", "-f", "--cursor", self.name_, "--commit", "-o", "jsonl"), True, ""
         for line in process.stdout:
             if not line.endswith("\n"):
                 break
             record = json.loads(line)
             if "error" in record:
-                said = line  # raftctl exits after printing an error
+                output = line  # raftctl exits after printing an error
                 continue
             if "lsn" not in record:
-                self.truth.fail(f"{self.name_} read an unexpected line: {line}")
+                self.oracle.fail(f"{self.name_} read an unexpected line: {line}")
                 break
             lsn = record["lsn"]
             if lsn > self.next or (lsn < self.next and not first and lsn != before + 1):
-                self.truth.fail(f"{self.name_} read LSN {lsn}, expected {self.next}")
+                self.oracle.fail(f"{self.name_} read LSN {lsn}, expected {self.next}")
             first, before = False, lsn
             self.next = max(self.next, lsn + 1)
-            self.truth.read(lsn, record["data"])
+            self.oracle.read(lsn, record["data"])
             self.done += 1
-        self.close({0, 3, 4}, said)
+        self.close({0, 3, 4}, output)
 
 
 def check_backup(world):
     """Saves a backup, restores it as a new cluster, and checks that it has every record acknowledged so far."""
-    told = world.truth.newest_told
+    acked_lsn = world.oracle.highest_acked
     backup, copy = world.work / "backup.tar", world.work / "copy"
     world.run("snapshot", "save", backup, "--force", timeout=2 * TIMEOUT)
     world.run("snapshot", "verify", backup)
@@ -225,10 +225,10 @@ def check_backup(world):
         raftctl("start", "--wait", "leader", cwd=copy, timeout=2 * TIMEOUT)
         shown = raftctl("tail", "-n", 1000, "-o", "jsonl", cwd=copy).stdout.splitlines()
         for record in map(json.loads, shown):
-            if world.truth.records.get(record["lsn"], record["data"]) != record["data"]:
+            if world.oracle.records.get(record["lsn"], record["data"]) != record["data"]:
                 raise AssertionError(f"the backup differs at LSN {record['lsn']}")
-        if not shown or json.loads(shown[-1])["lsn"] < told:
-            raise AssertionError(f"the backup ends with {shown[-1:]}, but LSN {told} was acknowledged earlier")
+        if not shown or json.loads(shown[-1])["lsn"] < acked_lsn:
+            raise AssertionError(f"the backup ends with {shown[-1:]}, but LSN {acked_lsn} was acknowledged earlier")
     finally:
         raftctl("stop", cwd=copy, check=False)
         shutil.rmtree(copy, ignore_errors=True)

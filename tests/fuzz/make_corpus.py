@@ -59,7 +59,7 @@ def store(applied, keys):
 
 
 def state_store():
-    answers = b"".join(struct.pack("<QQQQQII", 3 + n, 1 + n, 1, 1000, 77, 1, 1 + n) for n in range(3))
+    responses = b"".join(struct.pack("<QQQQQII", 3 + n, 1 + n, 1, 1000, 77, 1, 1 + n) for n in range(3))
     return store(9, [
         (b"f", struct.pack("<II18Q", 1, 1, 4, 8, 70, 10, 1000, 5, 4, 2, 2, 2, 500, 300, 2, 2, 200, 3, 2, 1)),
         (state_key(b"m", 1), struct.pack("<QQQQ", 1, 0, 0, 0)),
@@ -70,7 +70,7 @@ def state_store():
         (state_key(b"k", 7), struct.pack("<QQQQQQ", 6, 10, 4, 0, 950, 1000) + bytes(32)),
         (state_key(b"p", 2), struct.pack("<QQQQII", 3, 3, 2, 1000, 1, 0) + b"jobs"),
         (state_key(b"g", 2), struct.pack("<QQQ", 99, 4, 7) + bytes(48)),
-        (state_key(b"a", 2) + bytes(8), answers),
+        (state_key(b"a", 2) + bytes(8), responses),
         (state_key(b"u", 1), b""),
         (state_key(b"c", 1), configuration()),
     ])
@@ -139,9 +139,9 @@ def identity():
             % (7, 5))
 
 
-def change(file, block, within, how, value):
-    """Encodes a mutation for tests/fuzz/wal_fuzz.cpp. `how` is 0 to zero a block, 1 to copy one, 2 to flip bits."""
-    return struct.pack("<BBHBB", file, block, within, how, value)
+def change(file, block, within, mode, value):
+    """Encodes a mutation for tests/fuzz/wal_fuzz.cpp. `mode` is 0 to zero a block, 1 to copy one, 2 to flip bits."""
+    return struct.pack("<BBHBB", file, block, within, mode, value)
 
 
 def group(entries, count):

@@ -31,8 +31,8 @@ def macros(text):
     """Returns {macro: header} for the unprefixed macros that raftd's headers leave defined."""
     file, found = "", {}
     for line in text.splitlines():
-        if place := re.match(r'# \d+ "([^"]*)"', line):
-            file = place[1]
+        if location := re.match(r'# \d+ "([^"]*)"', line):
+            file = location[1]
         elif file.startswith(HEADERS) and (macro := re.match(r"#(define|undef) (\w+)", line)):
             found[macro[2]] = file.removeprefix(HEADERS) if macro[1] == "define" else None
     return {name: header for name, header in found.items()
@@ -109,12 +109,12 @@ def check_link(package, loads):
             subprocess.run([COMPILER, "-std=c++20", "-Wall", "-Wextra", source, "-o", output, *flags], check=True)
         needed = re.findall(r"NEEDED.*\[(libraftd.*)\]", output_of("readelf", "-d", program))
         assert needed == loads, f"built with {package}, the program needs {needed}"
-        there = dict(os.environ, LD_LIBRARY_PATH=str(SHARED.parent))
+        environment = dict(os.environ, LD_LIBRARY_PATH=str(SHARED.parent))
         subprocess.run([f"{PREFIX}/bin/raftctl", "init", "demo", "--tls"], cwd=into, capture_output=True, check=True)
-        done = subprocess.run([asio, f"{into}/demo/tls"], text=True, capture_output=True, check=False, env=there)
+        done = subprocess.run([asio, f"{into}/demo/tls"], text=True, capture_output=True, check=False, env=environment)
         assert (done.returncode, done.stdout) == (0, "timer\n"), f"Asio application with {package}: {done}"
         for nowhere in ("nowhere", "127.0.0.1", "127.0.0.1:0", "127.0.0.1:x", "::1:7201", "unix:"):
-            done = subprocess.run([program, nowhere, "x"], text=True, capture_output=True, check=False, env=there)
+            done = subprocess.run([program, nowhere, "x"], text=True, capture_output=True, check=False, env=environment)
             assert done.returncode == 2 and "expected HOST:PORT" in done.stderr, f"{nowhere}: {done}"
 
 

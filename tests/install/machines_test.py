@@ -29,7 +29,7 @@ import namespaces  # noqa: E402
 PAGES = "".join((TREE / "docs" / name).read_text(encoding="utf-8") for name in ("three-machines.md", "running.md"))
 HOME = "/var/lib/raftd/demo"
 PORTS = 65536
-AT_ONCE = 512  # The number of ports that are probed concurrently.
+PROBE_BATCH = 512  # The number of ports that are probed concurrently.
 
 
 def blocks_of(heading):
@@ -114,37 +114,37 @@ class Appending:
     def finish(self):
         self.machine.run("touch", "/run/enough")
         until(lambda: self.machine.run("test", "-s", "/run/ended", check=False).returncode == 0, "the last append")
-        said = self.machine.run("cat", "/run/ended", "/run/appended").stdout.split("\n")
-        assert said[0] == "0" and all(map(str.isdigit, said[1:-1])), said[:1] + said[-5:]
+        output = self.machine.run("cat", "/run/ended", "/run/appended").stdout.split("\n")
+        assert output[0] == "0" and all(map(str.isdigit, output[1:-1])), output[:1] + output[-5:]
 
 
 def reachable_ports(hosts, sender, address):
     """Returns the ports of `address` that accept or refuse a connection from `sender` instead of dropping it."""
-    def ask():
+    def query():
         os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})  # Packets stay in order on a single CPU.
         found = set()
-        for first in range(1, PORTS, AT_ONCE):
-            asked, sockets = select.poll(), {}
-            for port in range(first, min(first + AT_ONCE, PORTS)):
+        for first in range(1, PORTS, PROBE_BATCH):
+            requested, sockets = select.poll(), {}
+            for port in range(first, min(first + PROBE_BATCH, PORTS)):
                 one = socket.socket()
                 one.setblocking(False)
                 one.connect_ex((address, port))
                 sockets[one.fileno()] = one, port
-                asked.register(one, select.POLLOUT)
+                requested.register(one, select.POLLOUT)
             socket.create_connection((address, 22)).close()  # All earlier probes complete before this one.
-            found |= {sockets[number][1] for number, _ in asked.poll(0)}
+            found |= {sockets[number][1] for number, _ in requested.poll(0)}
             for one, _ in sockets.values():
                 one.close()
         return found
-    return hosts.on(sender, ask)
+    return hosts.on(sender, query)
 
 
 def check_firewall(hosts):
     step("ports that are open")
-    for sender, wanted in (("n2", {22, 7101, 7201, 7301}), ("app", {22, 7201, 7301}),
-                           ("monitoring", {22, 7201, 7301, 9100})):
+    for sender, expected in (("n2", {22, 7101, 7201, 7301}), ("app", {22, 7201, 7301}),
+                             ("monitoring", {22, 7201, 7301, 9100})):
         found = reachable_ports(hosts, sender, "10.0.0.1")
-        assert found == wanted, f"from {sender}: {sorted(found)}, not {sorted(wanted)}"
+        assert found == expected, f"from {sender}: {sorted(found)}, not {sorted(expected)}"
 
 
 def check_metrics(machines, name):
@@ -225,8 +225,8 @@ def follow_page(machines, hosts):
     check_gateways(machines, "n5", 5)
     machines.raftctl("n5", "verify")
     assert machines.raftctl("n5", "tail", "-n", "all").startswith("first\n")
-    there = {heading for heading in re.findall("^##+ (.*)", PAGES, re.M) if blocks_of(heading)}
-    assert machines.followed == there, machines.followed ^ there
+    headings = {heading for heading in re.findall("^##+ (.*)", PAGES, re.M) if blocks_of(heading)}
+    assert machines.followed == headings, machines.followed ^ headings
 
 
 def main():
@@ -242,8 +242,8 @@ def main():
         try:
             with namespaces.Hosts(names, "10.0.0") as hosts, Machines(hosts, packages) as machines:
                 follow_page(machines, hosts)
-        except Unavailable as why:
-            print(f"NOT TESTED: docs/three-machines.md ({why})")
+        except Unavailable as reason:
+            print(f"NOT TESTED: docs/three-machines.md ({reason})")
 
 
 if __name__ == "__main__":

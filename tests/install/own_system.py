@@ -53,13 +53,13 @@ SERVICE_MANAGER = ("/lib/systemd/systemd", "--system", "--unit=basic.target", "-
 NO_MANAGER = ("env", "--ignore-signal=CHLD", "sleep", "infinity")
 
 
-def until(condition, what):
+def until(condition, description):
     end = time.monotonic() + TIMEOUT_SECONDS
     while time.monotonic() < end:
         if found := condition():
             return found
         time.sleep(0.05)
-    raise AssertionError(f"timed out after {TIMEOUT_SECONDS} s waiting until {what}")
+    raise AssertionError(f"timed out after {TIMEOUT_SECONDS} s waiting until {description}")
 
 
 class Unavailable(Exception):

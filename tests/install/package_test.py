@@ -17,17 +17,17 @@ import time
 from own_system import OwnSystem, Unavailable, until
 
 TREE, PRESET = pathlib.Path(sys.argv[1]).resolve(), sys.argv[2]
-UNIT, GATE, BACKUP = (TREE / "debian" / f"raftd@.{name}service" for name in ("", "raftgate.", "raftd-backup."))
+UNIT, GATEWAY, BACKUP = (TREE / "debian" / f"raftd@.{name}service" for name in ("", "raftgate.", "raftd-backup."))
 HOME = "/var/lib/raftd/demo"
 # The end-to-end tests that run in the unit's sandbox. In other tests, raftctl performs operations that the sandbox
 # forbids, such as changing a file's owner.
-UNDER_THE_UNIT = ("snapshot", "reload", "failover")
+SANDBOXED_TESTS = ("snapshot", "reload", "failover")
 FIVE_MINUTES = ('raftctl init demo && cd demo && raftctl start && test "$(raftctl append hello)" = 1 && '
                 'raftctl status --check | grep "^gateways up" && raftctl stop')
 
 
-def step(what):
-    print(f"{time.strftime('%H:%M:%S')} {what}", flush=True)
+def step(description):
+    print(f"{time.strftime('%H:%M:%S')} {description}", flush=True)
 
 
 def package(into):
@@ -37,7 +37,7 @@ def package(into):
 
 
 def check_units():
-    for unit in (UNIT, GATE, BACKUP):
+    for unit in (UNIT, GATEWAY, BACKUP):
         exposure = subprocess.run(["systemd-analyze", "security", "--offline=yes", "--threshold=15", unit], text=True,
                                   stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
         assert exposure.returncode == 0, exposure.stdout
@@ -82,8 +82,8 @@ def check_members(members):
     assert system.run("stat", "-c", "%U %a", f"{HOME}/n1/raftd.log").stdout == "raftd 600\n"
 
     step("each member has a gateway, which runs as a separate user")
-    ask = "import raftd; print(next(iter(raftd.Log('http://127.0.0.1:7301').tail('first'))).data)"
-    until(lambda: "hello" in system.run("/usr/bin/python3", "-c", ask, check=False).stdout,
+    query = "import raftd; print(next(iter(raftd.Log('http://127.0.0.1:7301').tail('first'))).data)"
+    until(lambda: "hello" in system.run("/usr/bin/python3", "-c", query, check=False).stdout,
           "the gateway of n1 responds")
     gateways = [f"raftgate@demo-n{n}" for n in (1, 2, 3)]
     until(lambda: system.run("systemctl", "is-active", *gateways, check=False).stdout == "active\n" * 3,
@@ -133,7 +133,7 @@ def check_sandbox(system):
     system.run("mkdir", "-p", "/srv/raftd/tests")
     system.run("cp", "-r", TREE / "tests" / "e2e", TREE / "tests" / "faults", "/srv/raftd/tests/")
     section = re.sub(r"^(Exec\w+|Type|Restart\w*|WatchdogSec)=.*\n", "", UNIT.read_text(), flags=re.M)
-    for test in UNDER_THE_UNIT:
+    for test in SANDBOXED_TESTS:
         [script] = [*TREE.glob(f"tests/e2e/*/{test}_test.py"), *TREE.glob(f"tests/faults/{test}_test.py")]
         step(f"e2e.{test} under the unit's filter")
         text = section.replace("[Service]\n", "[Service]\nType=oneshot\nEnvironment=RAFTD_BUILD=/usr/bin\n"
@@ -218,8 +218,8 @@ def main():
                 check_library(system)
                 check_sandbox(system)
                 check_removal(members)
-        except Unavailable as why:
-            print(f"NOT TESTED: members as services ({why})")
+        except Unavailable as reason:
+            print(f"NOT TESTED: members as services ({reason})")
 
 
 if __name__ == "__main__":

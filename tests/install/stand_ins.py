@@ -49,14 +49,15 @@ class Unit:
             return None
 
     def spawn(self, line, **options):
-        user, rights = self.one("User"), {}
+        user, permissions = self.one("User"), {}
         prefix, line = re.fullmatch(r"([-+]*)(.*)", line).groups()
         if user and "+" not in prefix:
-            who = pwd.getpwnam(user)
-            rights = {"user": who.pw_uid, "group": who.pw_gid, "extra_groups": self.one("SupplementaryGroups").split()}
+            identity = pwd.getpwnam(user)
+            permissions = {"user": identity.pw_uid, "group": identity.pw_gid,
+                           "extra_groups": self.one("SupplementaryGroups").split()}
         environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8", **options.pop("environment", {})}
         return subprocess.Popen(shlex.split(line), env=environment, umask=int(self.one("UMask", "0022"), 8), cwd="/",
-                                stdin=subprocess.DEVNULL, start_new_session=True, **rights, **options)
+                                stdin=subprocess.DEVNULL, start_new_session=True, **permissions, **options)
 
     def start(self):
         if self.name.endswith(".timer"):

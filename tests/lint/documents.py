@@ -42,10 +42,10 @@ def links(tree):
     for path, text in tree.matching("*.md"):
         for number, line in enumerate(text.splitlines(), 1):
             for target, anchor in re.findall(r"\]\((?!https?:|mailto:)([^)#]*)#?([^)]*)\)", line):
-                there = ((tree.root / path).parent / target).resolve() if target else tree.root.resolve() / path
-                if not there.exists():
+                present = ((tree.root / path).parent / target).resolve() if target else tree.root.resolve() / path
+                if not present.exists():
                     yield path, number, f"no file {target}"
-                elif anchor and anchor not in anchors(there.read_text(encoding="utf-8")):
+                elif anchor and anchor not in anchors(present.read_text(encoding="utf-8")):
                     yield path, number, f"no heading #{anchor}"
 
 
@@ -112,7 +112,7 @@ def marks(tree):
 
 @rule("torn", "clang-format left a single word on a comment line, so reflow the comment",
       {"wal/a.cpp": "// " + "a" * 100 + "\n// lonely\n// and so on\n"})
-def torn(tree):
+def bad_wrapping(tree):
     alone = re.compile(r"^( *///?) [^\n]{85,}\n\1 {1,4}\S{1,12}\n\1 +[a-z`(]", re.M)
     for path, text in tree.matching("*.h", "*.cpp", "*.proto"):
         yield from ((path, text.count("\n", 0, found.start()) + 2, "one word alone") for found in alone.finditer(text))

@@ -339,8 +339,8 @@ def check(root):
     tree = Tree(root)
     count = 0
     for name, reason, _, function in RULES:
-        for path, number, what in function(tree):
-            print(f"{path}:{number}: {name}: {what} ({reason})")
+        for path, number, description in function(tree):
+            print(f"{path}:{number}: {name}: {description} ({reason})")
             count += 1
     print(f"lint: {len(tree.text)} files, {len(RULES)} rules, {count} findings")
     return 1 if count else 0
@@ -361,7 +361,7 @@ def self_test():
             clean = pathlib.Path(root) / "wal" / "a.h"
             clean.parent.mkdir()
             clean.write_text('// A.\n#pragma once\n#include "io/disk.h"\n// std::mutex appears only in a comment\n')
-            found = [what for _, _, what in function(Tree(root))]
+            found = [description for _, _, description in function(Tree(root))]
             if found:
                 bad.append(f"{name}: false positive: {found}")
     with tempfile.TemporaryDirectory() as root:

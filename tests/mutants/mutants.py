@@ -62,9 +62,9 @@ class Mutant:
         text = (ROOT / self.file).read_text()
         tokens = code_tokens(text)
         words = [token[0] for token in tokens]
-        wanted = [token[0] for token in code_tokens("\n".join(self.before))]
-        spans = [(tokens[at].start(), tokens[at + len(wanted) - 1].end())
-                 for at, word in enumerate(words) if word == wanted[0] and words[at:at + len(wanted)] == wanted]
+        expected = [token[0] for token in code_tokens("\n".join(self.before))]
+        spans = [(tokens[at].start(), tokens[at + len(expected) - 1].end())
+                 for at, word in enumerate(words) if word == expected[0] and words[at:at + len(expected)] == expected]
         if len(spans) > 1:  # Prefer a match that consists of complete lines.
             spans = [(begin, end) for begin, end in spans
                      if not text[:begin].rpartition("\n")[2].strip() and re.match(r" *(//|\n)", text[end:])]
@@ -119,17 +119,17 @@ class Build:
     def compiled(self, mutant, into):
         """Compiles the mutated file. Returns the new object file and the object file that it overrides."""
         command = list(self.compile[str(ROOT / mutant.file)])
-        copy, made = into / pathlib.Path(mutant.file).name, into / "mutant.o"
+        copy, object_file = into / pathlib.Path(mutant.file).name, into / "mutant.o"
         copy.write_text(mutant.mutated_source())
         output, source = command.index("-o") + 1, command.index("-c") + 1
-        replaced, command[output], command[source] = command[output], str(made), str(copy)
+        replaced, command[output], command[source] = command[output], str(object_file), str(copy)
         command = [word for word in command if word != "-Werror"] + ["-w"]
         done = subprocess.run(command, cwd=self.directory, capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise MutantError(f"{mutant.name} doesn't compile:\n{done.stderr[:2000]}")
-        return made, replaced
+        return object_file, replaced
 
-    def link(self, program, made, replaced, into):
+    def link(self, program, object_file, replaced, into):
         """Links `program` with the mutated object first. Returns False if the program does not use the file."""
         if program not in self.linked:
             self.linked[program] = (self.ninja("inputs", program).splitlines(),
@@ -140,7 +140,7 @@ class Build:
         words = shlex.split(command.split("&& ")[1])
         first = next(at for at, word in enumerate(words) if word.endswith(".o"))
         words[words.index("-o") + 1] = str(into / program)
-        words[first:first] = [str(made), "-Wl,--allow-multiple-definition"]
+        words[first:first] = [str(object_file), "-Wl,--allow-multiple-definition"]
         done = subprocess.run(words, cwd=self.directory, capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise MutantError(f"{program} doesn't link:\n{done.stderr[:2000]}")
@@ -182,9 +182,9 @@ class Runs:
         """Returns (is_detected, details). is_detected is None if this machine cannot run the test."""
         with tempfile.TemporaryDirectory(prefix="raftd-mutant-") as temporary:
             directory = pathlib.Path(temporary)
-            made, replaced = self.build.compiled(mutant, directory)
+            object_file, replaced = self.build.compiled(mutant, directory)
             programs = programs_of([mutant])
-            if not [program for program in programs if self.build.link(program, made, replaced, directory)]:
+            if not [program for program in programs if self.build.link(program, object_file, replaced, directory)]:
                 raise MutantError(f"{mutant.name}: {mutant.file} is not linked into {' or '.join(programs)}")
             for program in programs:  # raftctl resolves symbolic links to find raftd, so copy the programs.
                 if not (directory / program).exists():
@@ -211,8 +211,8 @@ def smallest(build, mutant, into):
         if not build.link("raftsim", *build.compiled(mutant, directory), directory):
             return None, "the file is not linked into the simulator"
 
-        def raftsim(place, *arguments):
-            return subprocess.run([place / "raftsim", *arguments], capture_output=True, text=True, errors="replace",
+        def raftsim(location, *arguments):
+            return subprocess.run([location / "raftsim", *arguments], capture_output=True, text=True, errors="replace",
                                   timeout=3 * TIMEOUT_SECONDS, check=False)
 
         batch = mutant.test if mutant.test.startswith("raftsim ") else BATCH
@@ -303,27 +303,27 @@ def main():
         return 0
     if options.shrink:
         return shrink(Build(options.build), mutants)
-    runs, begun, missed, skipped = Runs(Build(options.build)), time.monotonic(), 0, 0
+    runs, started, missed, skipped = Runs(Build(options.build)), time.monotonic(), 0, 0
 
     def try_mutant(mutant):
         since = time.monotonic()
         try:
-            is_detected, why = runs.detects(mutant)
+            is_detected, cause = runs.detects(mutant)
         except MutantError as error:
-            is_detected, why = False, str(error)
-        return mutant, is_detected, why, time.monotonic() - since
+            is_detected, cause = False, str(error)
+        return mutant, is_detected, cause, time.monotonic() - since
 
     with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
-        for mutant, is_detected, why, took in pool.map(try_mutant, mutants):
+        for mutant, is_detected, reason, elapsed in pool.map(try_mutant, mutants):
             if is_detected is None:
                 skipped += 1
                 print(f"NOT TESTED: the mutant {mutant.name} (its test can't run here: {mutant.test})", flush=True)
                 continue
             missed += not is_detected
-            print(f"{'detected' if is_detected else 'SURVIVED'} {took:6.1f} s  {mutant.file}  {mutant.name}"
-                  + ("" if is_detected else f"\n    {mutant.why}; {mutant.test}\n    {why}"), flush=True)
+            print(f"{'detected' if is_detected else 'SURVIVED'} {elapsed:6.1f} s  {mutant.file}  {mutant.name}"
+                  + ("" if is_detected else f"\n    {mutant.why}; {mutant.test}\n    {reason}"), flush=True)
     tried = len(mutants) - skipped
-    print(f"{tried - missed} of {tried} mutants were detected in {time.monotonic() - begun:.0f} s")
+    print(f"{tried - missed} of {tried} mutants were detected in {time.monotonic() - started:.0f} s")
     return 1 if missed or not mutants else 0
 
 

@@ -15,8 +15,10 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from cluster import Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
 from terminal import run_on_tty
 
-AWKWARD = ["[1,2]", "[INFO] port 80, ok [x]", "[]", "{}", "a,b", "a=b", "=", "x y", " ", "", "'", '"q"', "\\n", "a\nb",
-           "\n", "%%", "@x", "++", "~", "$HOME", "status", "stop", "ä", b"\xff\xfe", "\t", "/etc", "-1", "x" * 100_000]
+SPECIAL_VALUES = ["[1,2]", "[INFO] port 80, ok [x]", "[]", "{}", "a,b", "a=b", "=", "x y", " ", "", "'", '"q"', "\\n",
+                  "a\nb",
+                  "\n", "%%", "@x", "++", "~", "$HOME", "status", "stop", "ä", b"\xff\xfe", "\t", "/etc", "-1",
+                  "x" * 100_000]
 DASHED = ["-", "--", "-x", "--file", "--file=x", "-o", "--help", "-V", "- item", "--=", "-n3", "-[1,2]"]
 
 
@@ -39,7 +41,7 @@ class Arguments(unittest.TestCase):
         self.assertEqual(done.returncode, wanted, f"{arguments}: {done.stderr[-500:]}")
         return done
 
-    def back(self, count):
+    def read_last(self, count):
         """Returns the last `count` records as bytes."""
         data, records = self.ctl("tail", "-n", str(count), "--format", "length").stdout, []
         while data:
@@ -49,18 +51,19 @@ class Arguments(unittest.TestCase):
         return records
 
     def test_record_arguments_are_stored_verbatim(self):
-        for text in AWKWARD:
+        for text in SPECIAL_VALUES:
             self.ctl("append", text)
-            self.assertEqual(self.back(1), [as_bytes(text)])
-        for text in AWKWARD + DASHED:
+            self.assertEqual(self.read_last(1), [as_bytes(text)])
+        for text in SPECIAL_VALUES + DASHED:
             self.ctl("append", "--", text)
-            self.assertEqual(self.back(1), [as_bytes(text)])
-        self.ctl("append", "--", *AWKWARD, *DASHED)
-        self.assertEqual(self.back(len(AWKWARD + DASHED)), [as_bytes(text) for text in AWKWARD + DASHED])
+            self.assertEqual(self.read_last(1), [as_bytes(text)])
+        self.ctl("append", "--", *SPECIAL_VALUES, *DASHED)
+        self.assertEqual(self.read_last(len(SPECIAL_VALUES + DASHED)),
+                         [as_bytes(text) for text in SPECIAL_VALUES + DASHED])
 
     @long_tier
     def test_names_are_used_verbatim_and_must_not_be_empty(self):
-        for text in AWKWARD + DASHED:
+        for text in SPECIAL_VALUES + DASHED:
             if text == "" or len(text) > 100:
                 continue
             option = b"=" + as_bytes(text)
@@ -78,23 +81,23 @@ class Arguments(unittest.TestCase):
 
     def test_dash_reads_standard_input(self):
         self.ctl("append", "-", stdin=b"one\ntwo\n")
-        self.assertEqual(self.back(2), [b"one", b"two"])
+        self.assertEqual(self.read_last(2), [b"one", b"two"])
         for line in (["append", "a", "-"], ["append", "-", "--file", "/dev/null"]):
             self.assertEqual(self.ctl(*line, stdin=b"lost?\n", wanted=2).stdout, b"")
         hint = self.ctl("append", "-.5 x", wanted=2).stderr.split(b"hint: ")[1]
         subprocess.run(["bash", "-c", hint], cwd=self.cluster.dir, env=ENVIRONMENT, check=True,
                        stdout=subprocess.DEVNULL)
-        self.assertEqual(self.back(1), [b"-.5 x"])
+        self.assertEqual(self.read_last(1), [b"-.5 x"])
 
     def test_file_name_is_appended_literally_with_a_hint(self):
         (self.cluster.dir / "a file").write_text("what is in it\n")
         done = self.ctl("append", "a file")
-        self.assertEqual(self.back(1), [b"a file"])
+        self.assertEqual(self.read_last(1), [b"a file"])
         hint = done.stderr.split(b"hint: ")[1].strip()
         self.assertEqual(hint, b"raftctl append --file 'a file'")
         subprocess.run(["bash", "-c", hint], cwd=self.cluster.dir, env=ENVIRONMENT, check=True,
                        stdout=subprocess.DEVNULL)
-        self.assertEqual(self.back(1), [b"what is in it"])
+        self.assertEqual(self.read_last(1), [b"what is in it"])
         self.assertEqual(self.ctl("append", "no file").stderr, b"")
 
 
@@ -109,7 +112,7 @@ class TailFlags(unittest.TestCase):
         cls.cluster.__exit__(None, None, None)
 
     def test_flag_combinations_select_the_right_range(self):
-        for line, wanted in {
+        for line, expected in {
                 "-n 3 --to 55": [53, 54, 55], "-n 3 --to 68": [66, 67, 68], "-n 3 --to 900": [66, 67, 68],
                 "-n 3 --to 2": [1, 2], "-n 0 --to 5": [], "-n all --to 3": [1, 2, 3], "--to 3": [1, 2, 3],
                 "-n 3 --to end": [66, 67, 68], "-n 3 --to -0s": [66, 67, 68], "-n 3 --to -7d": [],
@@ -119,7 +122,8 @@ class TailFlags(unittest.TestCase):
                 "--count 0 -f": [], "-n 3 --to 55 --local": [53, 54, 55], "-n 0": [], "--from end": [],
                 "-n 2 --to 55 --strict": [54, 55]}.items():
             with self.subTest(line):
-                self.assertEqual([int(text) for text in self.cluster.run("tail", *line.split()).stdout.split()], wanted)
+                self.assertEqual([int(text) for text in self.cluster.run("tail", *line.split()).stdout.split()],
+                                 expected)
 
     def test_invalid_arguments_are_rejected_before_connecting(self):
         for line in ("tail -n many", "tail -n -1", "tail --from @nonsense", "tail --to nonsense", "tail -n 3 --from 5",
@@ -143,19 +147,19 @@ class TailFlags(unittest.TestCase):
             self.assertIn("cannot resolve the host name", done.stderr)
 
     def test_bundle_unpacks_into_its_own_directory(self):
-        folder = self.cluster.dir
-        before = (folder / "cluster.toml").read_bytes()
+        directory = self.cluster.dir
+        before = (directory / "cluster.toml").read_bytes()
         for name, inside in (("raftd-bundle.tar", "raftd-bundle"), ("x/report.tar", "report"), ("plain", "plain-files"),
                              ("..tar", "raftd-bundle")):
-            (folder / "x").mkdir(exist_ok=True)
-            said = json.loads(self.cluster.run("debug", "bundle", name, "-o", "json").stdout)
-            with tarfile.open(folder / name) as tar:
+            (directory / "x").mkdir(exist_ok=True)
+            output = json.loads(self.cluster.run("debug", "bundle", name, "-o", "json").stdout)
+            with tarfile.open(directory / name) as tar:
                 self.assertEqual({path.split("/")[0] for path in tar.getnames()}, {inside})
-                self.assertEqual([one["name"] for one in said["files"]], tar.getnames())
-        (folder / "cluster.toml").write_text("mine")
-        subprocess.run(["tar", "xf", "raftd-bundle.tar"], cwd=folder, check=True)
-        self.assertEqual((folder / "cluster.toml").read_text(), "mine")
-        (folder / "cluster.toml").write_bytes(before)
+                self.assertEqual([item["name"] for item in output["files"]], tar.getnames())
+        (directory / "cluster.toml").write_text("mine")
+        subprocess.run(["tar", "xf", "raftd-bundle.tar"], cwd=directory, check=True)
+        self.assertEqual((directory / "cluster.toml").read_text(), "mine")
+        (directory / "cluster.toml").write_bytes(before)
 
 
 class Errors(unittest.TestCase):
@@ -167,25 +171,25 @@ class Errors(unittest.TestCase):
     def tearDownClass(cls):
         cls.cluster.__exit__(None, None, None)
 
-    def refused(self, *arguments, code, says, stdin=""):
+    def refused(self, *arguments, code, message, stdin=""):
         done = self.cluster.run(*arguments, check=code, stdin=stdin)
         self.assertTrue(done.stderr.startswith("raftctl: "), done.stderr)
-        for text in (says, "hint: "):
+        for text in (message, "hint: "):
             self.assertIn(text, done.stderr)
         self.assertEqual(done.stdout, "")
 
     def test_unknown_command_suggests_closest_match(self):
-        self.refused("stauts", code=2, says="status")
+        self.refused("stauts", code=2, message="status")
 
     def test_unknown_flag_suggests_closest_match(self):
-        self.refused("tail", "--folow", code=2, says="--follow")
+        self.refused("tail", "--folow", code=2, message="--follow")
 
     def test_lsn_0_is_rejected(self):
         done = self.cluster.run("get", "0", check=2)
         self.assertRegex(done.stderr, "^raftctl: .*is not an LSN: expected a positive integer")
 
     def test_lsn_past_the_end_is_not_found(self):
-        self.refused("get", "999999", code=6, says="999999")
+        self.refused("get", "999999", code=6, message="999999")
 
     def test_oversized_record_reports_limit_and_line(self):
         done = self.cluster.run("append", stdin="fits\n" + "x" * ((1 << 20) + 1) + "\n", check=2)
@@ -229,9 +233,9 @@ class Errors(unittest.TestCase):
         data = bytes(range(256)) * 100
         done = subprocess.run(["raftctl", "append", "--format", "raw"], cwd=self.cluster.dir, env=ENVIRONMENT,
                               input=data, capture_output=True, timeout=TIMEOUT, check=True)
-        got = subprocess.run(["raftctl", "get", done.stdout.strip().decode()], cwd=self.cluster.dir,
-                             env=ENVIRONMENT, capture_output=True, timeout=TIMEOUT, check=True)
-        self.assertEqual(got.stdout, data)
+        result = subprocess.run(["raftctl", "get", done.stdout.strip().decode()], cwd=self.cluster.dir,
+                                env=ENVIRONMENT, capture_output=True, timeout=TIMEOUT, check=True)
+        self.assertEqual(result.stdout, data)
 
 
 class Messages(unittest.TestCase):
@@ -240,21 +244,21 @@ class Messages(unittest.TestCase):
             cluster.run("append", *range(3))
             cluster.run("trim", "--before", 4, "--yes")
             for lsn in (3, 4):
-                said = cluster.run("get", lsn, check=6).stderr
+                output = cluster.run("get", lsn, check=6).stderr
                 self.assertIn("all records were trimmed; the next record will get LSN 4\n"
-                              "hint: raftctl retention show\n", said)
+                              "hint: raftctl retention show\n", output)
             self.assertIn("save.tar: 0 records, ", cluster.run("snapshot", "save", "save.tar").stdout)
             self.assertIn("and 0 records from demo", cluster.run("snapshot", "restore", "save.tar", "../new").stderr)
 
     def test_retention_set_reports_removed_or_retained_records(self):
         with Cluster(1) as cluster:
             cluster.run("append", stdin="".join(f"{n}\n" for n in range(1, 1001)))
-            said = cluster.run("retention", "set", "--records", 10, "--age", "100h", "--yes")
-            self.assertIn("age      4 d 4 h\n", said.stdout)
-            self.assertRegex(said.stderr, r"^this will remove about .* LSN 1 to 990\n$")
+            output = cluster.run("retention", "set", "--records", 10, "--age", "100h", "--yes")
+            self.assertIn("age      4 d 4 h\n", output.stdout)
+            self.assertRegex(output.stderr, r"^this will remove about .* LSN 1 to 990\n$")
             until(lambda: '"kept_records":10,' in cluster.run("retention", "show", "-o", "json").stdout, "a trim")
-            said = cluster.run("retention", "set", "--records", 20).stderr
-            self.assertRegex(said, "^retained: 10 records from LSN 991, ")
+            output = cluster.run("retention", "set", "--records", 20).stderr
+            self.assertRegex(output, "^retained: 10 records from LSN 991, ")
 
     def test_bench_warns_that_its_records_are_permanent(self):
         with Cluster(1) as cluster:

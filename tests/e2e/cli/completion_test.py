@@ -55,9 +55,9 @@ class Bash(unittest.TestCase):
         """Returns the completions for the last word of `line`. As in readline, `=` is a separate word."""
         words = re.sub("=", " = ", line).split(" ")
         words = [word for i, word in enumerate(words) if word or i == len(words) - 1]
-        ask = ('source "$1"; shift; COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1)); _raftctl; '
-               'printf "%s\\n" "${COMPREPLY[@]}"')
-        done = subprocess.run(["bash", "--norc", "-c", ask, "bash", str(self.dir / "completion"), *words],
+        query = ('source "$1"; shift; COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1)); _raftctl; '
+                 'printf "%s\\n" "${COMPREPLY[@]}"')
+        done = subprocess.run(["bash", "--norc", "-c", query, "bash", str(self.dir / "completion"), *words],
                               cwd=self.dir / where, env=ENVIRONMENT, capture_output=True, text=True, check=True,
                               timeout=TIMEOUT)
         self.assertEqual(done.stderr, "")
@@ -100,11 +100,11 @@ class Bash(unittest.TestCase):
             os.execvpe("bash", ["bash", "--norc", "--noprofile", "-i"], environment)
         shown = b""
 
-        def until(wanted):
+        def until(expected):
             nonlocal shown
             end = time.monotonic() + TIMEOUT
-            while wanted not in shown:
-                self.assertLess(time.monotonic(), end, f"{wanted} in {shown}")
+            while expected not in shown:
+                self.assertLess(time.monotonic(), end, f"{expected} in {shown}")
                 if select.select([terminal], [], [], 1)[0]:
                     shown += os.read(terminal, 4096)
 
@@ -161,10 +161,10 @@ class EveryShell(unittest.TestCase):
         """When zsh autoloads the script from fpath, the very first completion must already work."""
         if shutil.which("zsh") is None:
             self.skipTest("NOT TESTED: completion in zsh (zsh is not installed)")
-        with tempfile.TemporaryDirectory() as folder:
-            (pathlib.Path(folder) / "_raftctl").write_text(script("zsh"))
-            begin = f"PS1=; fpath=({folder} $fpath); autoload -U compinit; compinit -D -u; echo ready$((40+2))"
-            lines = ["zmodload zsh/zpty", f"zpty z 'cd {folder}; zsh -f -i'", f"zpty -w z '{begin}'",
+        with tempfile.TemporaryDirectory() as directory:
+            (pathlib.Path(directory) / "_raftctl").write_text(script("zsh"))
+            begin = f"PS1=; fpath=({directory} $fpath); autoload -U compinit; compinit -D -u; echo ready$((40+2))"
+            lines = ["zmodload zsh/zpty", f"zpty z 'cd {directory}; zsh -f -i'", f"zpty -w z '{begin}'",
                      "zpty -r z said '*ready42*'", "zpty -w -n z $'raftctl tail --with\\t'",
                      "zpty -r z said '*--with-lsn*'", "print found", "zpty -d z"]
             done = subprocess.run(["zsh", "-f", "-c", "\n".join(lines)], env=ENVIRONMENT, text=True, check=True,

@@ -38,13 +38,13 @@ class Settings(unittest.TestCase):
     def test_invalid_address_flags_are_rejected(self):
         with Cluster(1, start=False) as cluster:
             file = cluster.dir / "n1" / "raftd.toml"
-            for given, says in ((["--peer", "foo", "--client", "h:1"], "invalid address foo: expected HOST:PORT"),
-                                (["--peer", "h:1", "--client", "h:0"], "invalid address h:0: expected HOST:PORT"),
-                                (["--peer", "h:1"], "--peer and --client must be used together")):
+            for given, message in ((["--peer", "foo", "--client", "h:1"], "invalid address foo: expected HOST:PORT"),
+                                   (["--peer", "h:1", "--client", "h:0"], "invalid address h:0: expected HOST:PORT"),
+                                   (["--peer", "h:1"], "--peer and --client must be used together")):
                 done = subprocess.run(["raftd", "--config", file, *given], env=ENVIRONMENT, text=True,
                                       capture_output=True, timeout=5, check=False)
                 self.assertEqual(done.returncode, 2, done.stderr)
-                self.assertIn(says, done.stderr)
+                self.assertIn(message, done.stderr)
 
     def daemon(self, cluster, *given, limit=None):
         """Runs the daemon of n1 with at most `limit` open files and waits until it exits."""
@@ -59,31 +59,31 @@ class Settings(unittest.TestCase):
                         (self.daemon(cluster, limit=40), "ulimit -n")]
             (cluster.dir / "cluster.toml").write_text("[[")
             refusals.append((self.daemon(cluster), "cluster.toml:1:"))
-            for done, says in refusals:
+            for done, message in refusals:
                 self.assertEqual(done.returncode, 2, done.stderr)
-                self.assertIn(says, done.stderr)
+                self.assertIn(message, done.stderr)
 
     def test_unusable_file_gives_specific_exit_code_and_hint(self):
-        def of_clients(file):
+        def use_client_ca(file):
             file.write_bytes(file.with_name("clients-ca.pem").read_bytes())
         with Cluster(1, start=False, flags=["--tls"]) as cluster:
             cluster.run("start")
             cluster.run("stop")
-            for name, spoil, code, says in (
+            for name, corrupt, code, message in (
                     ("data/boots", lambda file: file.write_text("x"), 21, "raftctl member replace n1 --local"),
                     ("data/boots", lambda file: file.symlink_to(file), 20, "raftctl doctor"),
                     ("tls/member.pem", lambda file: file.symlink_to(file), 23, "member.pem"),
-                    ("tls/members-ca.pem", of_clients, 2, "member.pem")):
+                    ("tls/members-ca.pem", use_client_ca, 2, "member.pem")):
                 with self.subTest(name=name, code=code):
                     file = cluster.dir / "n1" / name
                     kept = file.read_bytes()
                     file.unlink()
-                    spoil(file)
+                    corrupt(file)
                     done = self.daemon(cluster)
                     file.unlink()
                     file.write_bytes(kept)
                     self.assertEqual(done.returncode, code, done.stderr)
-                    self.assertIn(says, done.stderr)
+                    self.assertIn(message, done.stderr)
 
     def test_daemon_honors_log_file_and_format_flags(self):
         """Runs without a cluster.toml, as in a container. A risky but valid setting causes only a warning."""

@@ -30,36 +30,37 @@ class Records(unittest.TestCase):
     def first(self):
         return json.loads(self.cluster.run("retention", "show", "-o", "json").stdout)["first_lsn"]
 
-    def asks(self, says, *command):
+    def check_confirmation(self, message, *command):
         """Checks that the command is refused without --yes, and that --dry-run reports the loss without causing it."""
         policy = self.cluster.run("retention", "show", "-o", "json").stdout
         refused = self.cluster.run(*command, check=2)
-        self.assertRegex(refused.stderr, says)
+        self.assertRegex(refused.stderr, message)
         self.assertIn("--yes", refused.stderr.split("hint: ")[1])
-        self.assertRegex(self.cluster.run(*command, "--dry-run").stdout, says)
+        self.assertRegex(self.cluster.run(*command, "--dry-run").stdout, message)
         self.assertEqual(self.cluster.run("retention", "show", "-o", "json").stdout, policy)
 
     def test_trim_and_retention_confirm_only_if_records_are_lost(self):
-        folder = self.cluster.dir
-        (folder / "state.bin").write_text("state")
-        self.asks(r"about [\d.]+ KiB, LSN 1 to 899\b", "trim", "--before", 900)
-        self.asks(r"LSN 1 to 990\b", "retention", "set", "--records", 10)
-        self.asks(r"about [\d.]+ KiB, LSN 1 to 9\d\d\b", "retention", "set", "--bytes", 10)  # a typo for 10GiB
+        directory = self.cluster.dir
+        (directory / "state.bin").write_text("state")
+        self.check_confirmation(r"about [\d.]+ KiB, LSN 1 to 899\b", "trim", "--before", 900)
+        self.check_confirmation(r"LSN 1 to 990\b", "retention", "set", "--records", 10)
+        self.check_confirmation(r"about [\d.]+ KiB, LSN 1 to 9\d\d\b", "retention", "set", "--bytes",
+                                10)  # a typo for 10GiB
         self.cluster.run("append", "young")
-        self.asks(r"LSN 1 to 100[01]\b", "retention", "set", "--age", "1ms")
-        self.asks(r"LSN 1 to 500\b", "checkpoint", "put", "state.bin", "--upto", 500, "--trim")
+        self.check_confirmation(r"LSN 1 to 100[01]\b", "retention", "set", "--age", "1ms")
+        self.check_confirmation(r"LSN 1 to 500\b", "checkpoint", "put", "state.bin", "--upto", 500, "--trim")
         self.assertEqual(self.cluster.run("checkpoint", "list").stdout, "")
         # Records that a cursor holds are kept, so they are not counted.
         self.cluster.run("cursor", "set", "audit", 301, "--hold")
-        self.asks(r"LSN 1 to 300\b", "trim", "--before", 900)
+        self.check_confirmation(r"LSN 1 to 300\b", "trim", "--before", 900)
         self.cluster.run("cursor", "delete", "audit")
         # Trimming past a checkpoint also deletes the checkpoint.
         self.cluster.run("checkpoint", "put", "state.bin", "--upto", 5)
-        self.asks("the newest checkpoint, for LSN 5", "trim", "--before", 900)
+        self.check_confirmation("the newest checkpoint, for LSN 5", "trim", "--before", 900)
 
-        code, seen = run_on_tty(folder, "n", "trim", "--before", 11)
+        code, seen = run_on_tty(directory, "n", "trim", "--before", 11)
         self.assertEqual((code, self.first()), (1, 1), seen)
-        code, seen = run_on_tty(folder, "y", "-q", "trim", "--before", 11)
+        code, seen = run_on_tty(directory, "y", "-q", "trim", "--before", 11)
         self.assertEqual((code, self.first()), (0, 11), seen)
         self.assertIn("LSN 1 to 10", seen)
 
@@ -149,9 +150,9 @@ class Clusters(unittest.TestCase):
         with Cluster(1, start=False) as cluster:
             raftctl("init", "prod", "--nodes", 1, cwd=cluster.work)
             prod = cluster.work / "prod"
-            meant = dict(ENVIRONMENT, RAFTCTL_CLUSTER=str(prod))
+            intended = dict(ENVIRONMENT, RAFTCTL_CLUSTER=str(prod))
             for command in (["destroy", "--yes"], ["stop"], ["restart"], ["tls", "init"]):
-                done = subprocess.run(["raftctl", *command], cwd=cluster.dir, env=meant, text=True,
+                done = subprocess.run(["raftctl", *command], cwd=cluster.dir, env=intended, text=True,
                                       capture_output=True, timeout=TIMEOUT, check=False)
                 self.assertEqual(done.returncode, 2, done.stderr)
                 self.assertIn("names a different cluster", done.stderr)
@@ -159,20 +160,20 @@ class Clusters(unittest.TestCase):
             # The target is unambiguous if the variable is unset or names the cluster in the working directory.
             code, seen = run_on_tty(cluster.dir, "demo", "destroy")
             self.assertEqual(code, 0, seen)
-            subprocess.run(["raftctl", "destroy", "--yes"], cwd=prod, env=meant, check=True, timeout=TIMEOUT,
+            subprocess.run(["raftctl", "destroy", "--yes"], cwd=prod, env=intended, check=True, timeout=TIMEOUT,
                            capture_output=True)
             self.assertFalse(prod.exists())
 
     def test_commands_in_copied_directory_spare_the_original(self):
         """The settings or symbolic links in the copy still point to the original's data."""
-        for how in ("link", "settings"):
-            with self.subTest(how), Cluster(1) as cluster:
+        for mode in ("link", "settings"):
+            with self.subTest(mode), Cluster(1) as cluster:
                 data = cluster.dir / "n1" / "data"
                 cluster.run("append", "one")
                 cluster.run("stop")
                 elsewhere = cluster.work / "disk"
                 data.rename(elsewhere)
-                if how == "link":
+                if mode == "link":
                     data.symlink_to(elsewhere)
                 else:
                     settings = data.parent / "raftd.toml"

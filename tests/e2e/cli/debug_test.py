@@ -97,13 +97,13 @@ class Bundle(unittest.TestCase):
 
     def bundle(self, cluster, name):
         """Creates a bundle and returns its contents as {file name: bytes}."""
-        said = json.loads(cluster.run("debug", "bundle", name, "-o", "json").stdout)
+        output = json.loads(cluster.run("debug", "bundle", name, "-o", "json").stdout)
         path = cluster.dir / name
         self.assertNotIn(self.SECRET.encode(), path.read_bytes())
         self.assertEqual(path.stat().st_mode & 0o777, 0o600)
         with tarfile.open(path) as tar:
-            files = {one.name: tar.extractfile(one).read() for one in tar.getmembers()}
-        self.assertEqual({one["name"]: one["bytes"] for one in said["files"]},
+            files = {item.name: tar.extractfile(item).read() for item in tar.getmembers()}
+        self.assertEqual({item["name"]: item["bytes"] for item in output["files"]},
                          {name: len(data) for name, data in files.items()})
         return {name.removeprefix(path.stem + "/"): data for name, data in files.items()}
 
@@ -111,9 +111,9 @@ class Bundle(unittest.TestCase):
         with Cluster(3) as cluster:
             cluster.run("append", "--producer", "job", self.SECRET, self.SECRET * 100)
             cluster.run("snapshot", "take")
-            for place in (cluster.dir / "n1" / "tls", cluster.dir / "n1" / "data" / "tls"):
-                place.mkdir()
-                (place / "n1.pem").write_text(self.SECRET)
+            for location in (cluster.dir / "n1" / "tls", cluster.dir / "n1" / "data" / "tls"):
+                location.mkdir()
+                (location / "n1.pem").write_text(self.SECRET)
             (cluster.dir / "n1" / "n1.key").write_text(self.SECRET)
             (cluster.dir / "n1" / "blackbox-1700000000.bin").write_bytes(b"\0box")
             cluster.run("stop", "n3")

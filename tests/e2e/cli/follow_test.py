@@ -27,14 +27,14 @@ def pipe():
 
 def socket_pair():
     """Node.js connects the standard streams of child processes to socket pairs."""
-    mine, theirs = socket.socketpair()
-    return mine, theirs.detach()
+    own, peer = socket.socketpair()
+    return own, peer.detach()
 
 
 def tcp():
     with socket.create_server(("127.0.0.1", 0)) as server:
-        theirs = socket.create_connection(server.getsockname())
-        return server.accept()[0], theirs.detach()
+        peer = socket.create_connection(server.getsockname())
+        return server.accept()[0], peer.detach()
 
 
 class ClosedOutput(unittest.TestCase):
@@ -112,23 +112,23 @@ class Interrupted(unittest.TestCase):
         with Cluster(1) as cluster:
             cluster.run("append", "first")
             for command in ("tail -f", "events -f", "logs -f", "status --watch", "append"):
-                mine, theirs = pty.openpty()
+                own, peer = pty.openpty()
                 shell = subprocess.Popen(["bash", "-c", f"for i in 1 2 3; do echo round $i; raftctl {command}; done"],
-                                         cwd=cluster.dir, env=ENVIRONMENT, stdin=theirs, stdout=theirs,
-                                         stderr=theirs, start_new_session=True,
+                                         cwd=cluster.dir, env=ENVIRONMENT, stdin=peer, stdout=peer,
+                                         stderr=peer, start_new_session=True,
                                          preexec_fn=lambda: os.close(os.open(os.ttyname(0), os.O_RDWR)))
-                os.close(theirs)
+                os.close(peer)
                 seen = b""
                 awaited = {"append": b"round 1"}.get(command, b"\n")
                 while seen.count(b"\n") < 2 and not (command == "append" and awaited in seen):
-                    seen += os.read(mine, 4096)
+                    seen += os.read(own, 4096)
                 if command == "append":  # wait until append reads its input
-                    os.write(mine, b"typed\n")
+                    os.write(own, b"typed\n")
                     while b"\n2\r" not in seen:  # the LSN of the typed record
-                        seen += os.read(mine, 4096)
-                os.write(mine, b"\x03")
+                        seen += os.read(own, 4096)
+                os.write(own, b"\x03")
                 self.assertEqual(shell.wait(TIMEOUT), -signal.SIGINT, command)
-                os.close(mine)
+                os.close(own)
                 self.assertNotIn(b"round 2", seen)
 
     def test_shell_sees_exit_code_130(self):

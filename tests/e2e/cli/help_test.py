@@ -61,15 +61,15 @@ class Usage(unittest.TestCase):
                 self.assertNotIn(noise, text, command)
 
     def test_invalid_values_give_short_errors(self):
-        for line, says in ((["trim", "--before", "x"], "`x` is not a number of 1 or more"),
-                           (["init", "x", "--max-members", "99"], "`99` is not a number from 1 to 16"),
-                           (["init", "x", "--nodes", "x"], "--nodes: `x` is not a number"),
-                           (["tail", "--count", "-1"], "`-1` is not a number"),
-                           (["status", "--timeout", "0s"], "--timeout"),
-                           (["status", "--endpoint"], "--endpoint needs a value: HOST:PORT")):
-            said = raftctl(*line, check=2).stderr
-            self.assertIn(says, said)
-            self.assertLess(len(said), 200, said)
+        for line, message in ((["trim", "--before", "x"], "`x` is not a number of 1 or more"),
+                              (["init", "x", "--max-members", "99"], "`99` is not a number from 1 to 16"),
+                              (["init", "x", "--nodes", "x"], "--nodes: `x` is not a number"),
+                              (["tail", "--count", "-1"], "`-1` is not a number"),
+                              (["status", "--timeout", "0s"], "--timeout"),
+                              (["status", "--endpoint"], "--endpoint needs a value: HOST:PORT")):
+            output = raftctl(*line, check=2).stderr
+            self.assertIn(message, output)
+            self.assertLess(len(output), 200, output)
 
     def test_version_flags_match_version_command(self):
         for flag in ("--version", "-V"):
@@ -165,12 +165,12 @@ class Aliases(unittest.TestCase):
     def test_terms_of_other_tools_suggest_valid_commands(self):
         with Cluster(1) as cluster:
             cluster.run("append", *range(10))
-            for line, meant in self.LINES.items():
+            for line, intended in self.LINES.items():
                 with self.subTest(line):
                     done = cluster.run(*line.split(), check=2)
                     self.assertIn("did you mean ", done.stderr)
                     hint = done.stderr.split("hint: ")[1].strip()
-                    self.assertEqual(hint.partition(" --base-port")[0], f"raftctl {meant}")
+                    self.assertEqual(hint.partition(" --base-port")[0], f"raftctl {intended}")
                     if "--watch" in hint:
                         hint = f"{hint} | head -1"
                     again = subprocess.run(["bash", "-c", hint], cwd=cluster.dir, env=ENVIRONMENT, text=True,
@@ -194,8 +194,8 @@ class QuotedCommands(unittest.TestCase):
         return raftctl(*command, "--help").stdout
 
     def phrases(self):
-        for file in sorted(path for folder in ("cli", "conf", "daemon", "snapshot", "lib/view")
-                           for path in (ROOT / folder).rglob("*.cpp")):
+        for file in sorted(path for directory in ("cli", "conf", "daemon", "snapshot", "lib/view")
+                           for path in (ROOT / directory).rglob("*.cpp")):
             text = re.sub(r"//[^\n]*", "", file.read_text())
             text = re.sub(r'"\s*\n\s*"', "", text)  # join adjacent literals
             text = re.sub(r'"\s*\+\s*[^";{}]+?\s*\+\s*"', "VALUE", text)

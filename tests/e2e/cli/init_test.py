@@ -113,13 +113,13 @@ class Directories(unittest.TestCase):
 
     def test_exactly_one_concurrent_init_succeeds(self):
         for turn in range(12):
-            folder = self.work / f"new{turn}"
-            calls = [subprocess.Popen(["raftctl", "init", folder, "--base-port", str(BASE_PORT)], env=ENVIRONMENT,
+            directory = self.work / f"new{turn}"
+            calls = [subprocess.Popen(["raftctl", "init", directory, "--base-port", str(BASE_PORT)], env=ENVIRONMENT,
                                       stderr=subprocess.PIPE, text=True) for _ in range(4)]
-            said = [call.communicate()[1] for call in calls]
-            self.assertEqual(sorted(call.returncode for call in calls), [0, 7, 7, 7], said)
-            self.assertEqual(sorted(os.listdir(folder)), ["cluster.toml", "n1", "n2", "n3"])
-            raftctl("fsck", cwd=folder)
+            output = [call.communicate()[1] for call in calls]
+            self.assertEqual(sorted(call.returncode for call in calls), [0, 7, 7, 7], output)
+            self.assertEqual(sorted(os.listdir(directory)), ["cluster.toml", "n1", "n2", "n3"])
+            raftctl("fsck", cwd=directory)
 
     def test_deleted_working_directory_is_an_error(self):
         done = run_hint("mkdir gone && cd gone && rmdir ../gone && raftctl init x -o json", self.work)
@@ -167,8 +167,8 @@ class Destinations(unittest.TestCase):
 
     @long_tier
     def test_restore_onto_mount_point_is_rejected(self):
-        if why := small_disk.mount_skip_reason():
-            self.skipTest(f"NOT TESTED: a restore into a mount point ({why})")
+        if reason := small_disk.mount_skip_reason():
+            self.skipTest(f"NOT TESTED: a restore into a mount point ({reason})")
         at = self.cluster.work / "mount"
         small_disk.mount("tmpfs", at, 200, self.cluster.work)
         try:
@@ -182,14 +182,14 @@ class Destinations(unittest.TestCase):
 
     @long_tier
     def test_insufficient_disk_space_is_rejected(self):
-        if why := small_disk.mount_skip_reason():
-            self.skipTest(f"NOT TESTED: a backup that does not fit ({why})")
+        if reason := small_disk.mount_skip_reason():
+            self.skipTest(f"NOT TESTED: a backup that does not fit ({reason})")
         at = self.cluster.work / "small"
         small_disk.mount("tmpfs", at, 2, self.cluster.work)
         try:
             for command in (["save", at / "x"], ["restore", "../backup.tar", at / "x"]):
-                said = self.cluster.run("snapshot", *command, check=1).stderr
-                self.assertRegex(said, r"not enough disk space in .*: 2 MiB available, .* required")
+                output = self.cluster.run("snapshot", *command, check=1).stderr
+                self.assertRegex(output, r"not enough disk space in .*: 2 MiB available, .* required")
                 self.assertEqual(os.listdir(at), [])
         finally:
             subprocess.run(["umount", "-l", at], check=False)

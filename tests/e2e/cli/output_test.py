@@ -86,15 +86,15 @@ class Inspection(unittest.TestCase):
     def test_output_that_cannot_be_written_is_an_error(self):
         for target in (">&-", ">/dev/full"):
             # In a coverage build, the profile file would otherwise be opened as descriptor 1.
-            code, _, said = shell(f"LLVM_PROFILE_FILE=/dev/null raftctl status {target}", self.cluster.dir)
+            code, _, output = shell(f"LLVM_PROFILE_FILE=/dev/null raftctl status {target}", self.cluster.dir)
             self.assertEqual(code, 1)
-            self.assertIn("standard output", said)
+            self.assertIn("standard output", output)
         code, out, _ = shell("raftctl status | head -1; echo ${PIPESTATUS[0]}", self.cluster.dir)
         self.assertTrue(out.endswith("\n0\n"), out)
         # A closed pipe must not hide the exit code of a failure.
         (self.cluster.work / "bad.toml").write_text("formatt = 1\n")
-        gone, unread = os.pipe()
-        os.close(gone)
+        removed, unread = os.pipe()
+        os.close(removed)
         done = subprocess.run(["raftctl", "config", "check", self.cluster.work / "bad.toml"], env=ENVIRONMENT,
                               stdout=unread, stderr=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
         os.close(unread)
@@ -181,10 +181,10 @@ class Streams(unittest.TestCase):
                               ("debug dump n1", 0), ("events", 0), ("cursor list", 0)):
             words = command.split() + ([name] if command.endswith("producer") else [])
             done = self.cluster.run(*words, check=code, stdin="1\n2\n3\n")
-            said = done.stdout + done.stderr
-            self.assertNotIn("\x1b", said, command)
-            self.assertNotIn("\nhint: rm", said, command)
-            self.assertTrue("a\\x1b[2J" in said or command == "events", command)
+            output = done.stdout + done.stderr
+            self.assertNotIn("\x1b", output, command)
+            self.assertNotIn("\nhint: rm", output, command)
+            self.assertTrue("a\\x1b[2J" in output or command == "events", command)
         hint = self.cluster.run("trim", "--before", 3, check=7).stderr.partition("\nhint: ")[2]
         hint = hint.removeprefix("move the cursor with ").partition(" LSN; omit --hold")[0] + " 3"
         self.assertEqual(run_hint(hint + " --yes", self.cluster.dir).returncode, 0, hint)
@@ -192,11 +192,11 @@ class Streams(unittest.TestCase):
         self.cluster.run("retention", "set", "--records", "off")
 
     def test_daemon_inherits_no_file_descriptors(self):
-        with tempfile.TemporaryFile() as mine:
-            subprocess.run(["raftctl", "restart"], cwd=self.cluster.dir, env=ENVIRONMENT, pass_fds=[mine.fileno()],
+        with tempfile.TemporaryFile() as own:
+            subprocess.run(["raftctl", "restart"], cwd=self.cluster.dir, env=ENVIRONMENT, pass_fds=[own.fileno()],
                            capture_output=True, timeout=TIMEOUT, check=True)
             daemon = pathlib.Path(f"/proc/{self.cluster.pid('n1')}/fd")
-            self.assertNotIn(os.fstat(mine.fileno()).st_ino, [file.stat().st_ino for file in daemon.iterdir()])
+            self.assertNotIn(os.fstat(own.fileno()).st_ino, [file.stat().st_ino for file in daemon.iterdir()])
 
     def test_foreground_start_rejects_running_member(self):
         self.assertIn("n1 is already running", self.cluster.run("start", "--foreground", check=7).stderr)
@@ -261,12 +261,12 @@ class JsonDocuments(unittest.TestCase):
         with Cluster(1) as cluster:
             cluster.run("append", "-q", stdin=("x" * 999 + "\n") * 40_000)
             command = ["raftctl", "tail", "-n", "all", "-o", "json", "--timeout", "1s"]
-            whole = subprocess.run(command, cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, check=True)
-            self.assertEqual(len(json.loads(whole.stdout)["records"]), 40_000)
+            complete = subprocess.run(command, cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, check=True)
+            self.assertEqual(len(json.loads(complete.stdout)["records"]), 40_000)
             with subprocess.Popen(command, cwd=cluster.dir, env=ENVIRONMENT, stdout=subprocess.PIPE) as tail:
-                begun = os.read(tail.stdout.fileno(), 10_000)
+                started = os.read(tail.stdout.fileno(), 10_000)
                 cluster.kill("n1")
-                document = json.loads(begun + tail.stdout.read())
+                document = json.loads(started + tail.stdout.read())
                 self.assertEqual(tail.wait(TIMEOUT), document["error"]["exit"])
             self.assertLess(len(document["records"]), 40_000)
             failed = subprocess.run(command, cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, check=False)

@@ -28,18 +28,18 @@ class Terminal:
     """Runs raftctl on its own pseudoterminal."""
 
     def __init__(self, cluster, *words, columns=80):
-        self.ours, self.its = pty.openpty()
-        fcntl.ioctl(self.its, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
-        self.before = termios.tcgetattr(self.its)
+        self.master, self.slave = pty.openpty()
+        fcntl.ioctl(self.slave, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
+        self.before = termios.tcgetattr(self.slave)
         self.text = ""
-        self.process = subprocess.Popen(["raftctl", *words], cwd=cluster.dir, env=TERMINAL, stdin=self.its,
-                                        stdout=self.its, stderr=self.its, start_new_session=True,
+        self.process = subprocess.Popen(["raftctl", *words], cwd=cluster.dir, env=TERMINAL, stdin=self.slave,
+                                        stdout=self.slave, stderr=self.slave, start_new_session=True,
                                         preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0))
 
     def read(self):
-        os.set_blocking(self.ours, False)
+        os.set_blocking(self.master, False)
         with contextlib.suppress(OSError):  # no new output, or the program has exited
-            self.text += os.read(self.ours, 1 << 16).decode()
+            self.text += os.read(self.master, 1 << 16).decode()
         return self.text
 
     def wait(self):
@@ -50,8 +50,8 @@ class Terminal:
     def close(self):
         self.process.kill()
         self.process.wait()
-        os.close(self.ours)
-        os.close(self.its)
+        os.close(self.master)
+        os.close(self.slave)
 
 
 def last_hint(done):
@@ -75,9 +75,9 @@ class Status(unittest.TestCase):
         self.addCleanup(terminal.close)
         return terminal
 
-    def set_room(self, cluster, least):
+    def set_min_free(self, cluster, minimum):
         for name in cluster.names:
-            cluster.configure(name, "log", disk_free_min=least, disk_free_reserve="1MiB")
+            cluster.configure(name, "log", disk_free_min=minimum, disk_free_reserve="1MiB")
             if cluster.alive(name):
                 cluster.signal(name, signal.SIGHUP)
 
@@ -85,17 +85,17 @@ class Status(unittest.TestCase):
         cluster = self.cluster()
         cluster.run("append", "taken")
         cluster.run("wait", "healthy")
-        self.set_room(cluster, "1TiB")  # more than the disk has free
+        self.set_min_free(cluster, "1TiB")  # more than the disk has free
         until(lambda: cluster.run("status", check=False).returncode == 10, "status reports a degraded cluster")
-        why = "appends are refused: not enough disk space on n1, n2, n3"
-        until(lambda: why in cluster.run("status", check=10).stdout, "all three have the alarm")
+        reason = "appends are refused: not enough disk space on n1, n2, n3"
+        until(lambda: reason in cluster.run("status", check=10).stdout, "all three have the alarm")
         self.assertIn("is degraded", cluster.run("status", "--check", check=10).stdout)
-        self.assertIn(why, cluster.run("wait", "healthy", "--timeout", "300ms", check=10).stderr)
+        self.assertIn(reason, cluster.run("wait", "healthy", "--timeout", "300ms", check=10).stderr)
         self.assertEqual(cluster.status()["appends_refused"], "disk_full")
         cluster.run("append", "refused", "--timeout", "300ms", check=4)
         cluster.run("stop")
-        self.assertIn(why, cluster.run("start", check=False).stderr)
-        self.set_room(cluster, "1MiB")
+        self.assertIn(reason, cluster.run("start", check=False).stderr)
+        self.set_min_free(cluster, "1MiB")
         cluster.run("wait", "healthy", "--timeout", "30s")
         cluster.run("append", "taken again")
 
@@ -164,10 +164,10 @@ class Status(unittest.TestCase):
         cluster.run("append", "one")
         hangs = next(name for name in cluster.names if name != cluster.leader())
         cluster.signal(hangs, signal.SIGSTOP)
-        patience = ("--timeout", f"{TIMEOUT}s")  # the test fails if a command waits this long
-        cluster.run("verify", *patience, check=10)
-        cluster.run("snapshot", "take", *patience, check=10)
-        cluster.run("snapshot", "save", cluster.work / "save.tar", *patience)
+        long_timeout = ("--timeout", f"{TIMEOUT}s")  # the test fails if a command waits this long
+        cluster.run("verify", *long_timeout, check=10)
+        cluster.run("snapshot", "take", *long_timeout, check=10)
+        cluster.run("snapshot", "save", cluster.work / "save.tar", *long_timeout)
 
     def test_state_is_unknown_if_leader_denies_access(self):
         cluster = self.cluster(flags=("--tls",))
@@ -181,8 +181,8 @@ class Status(unittest.TestCase):
         raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT + 50, "--tls", cwd=cluster.work)
         raftctl("tls", "client", "me", "--rights", "append+read", cwd=cluster.work / "other")
         for line, code in ((("append", "x"), 9), (("status",), 9), (("why",), 9)):
-            said = cluster.run("--credentials", "../other/me-tls", *line, check=code, timeout=TIMEOUT).stderr
-            self.assertIn("hint: the members are running without TLS, so omit --credentials", said)
+            output = cluster.run("--credentials", "../other/me-tls", *line, check=code, timeout=TIMEOUT).stderr
+            self.assertIn("hint: the members are running without TLS, so omit --credentials", output)
         self.assertIn("the peer uses TLS", (cluster.dir / "n1/raftd.log").read_text())
 
     @long_tier
@@ -194,16 +194,16 @@ class Status(unittest.TestCase):
         until(lambda: cluster.status()["leader"] is None, "n1 reports no leader")
         for line in ("append y", "cursor list", "trim --before 1", "retention show", "checkpoint list", "get 1",
                      "tail", "transfer-leader", "snapshot take", "feature show", "member list"):
-            said = cluster.run(*line.split(), "--timeout", "1h", check=4).stderr
-            self.assertIn("demo is unavailable: no leader, 1 of 3 members up", said, line)
+            output = cluster.run(*line.split(), "--timeout", "1h", check=4).stderr
+            self.assertIn("demo is unavailable: no leader, 1 of 3 members up", output, line)
         self.assertEqual(cluster.run("get", "1", "--local").stdout, "x")
         for line in ("get 1 --local --node n3", "tail --local --node n3"):
-            said = cluster.run(*line.split(), "--timeout", "1h", check=3).stderr
-            self.assertIn("n3 is not running", said)
+            output = cluster.run(*line.split(), "--timeout", "1h", check=3).stderr
+            self.assertIn("n3 is not running", output)
         cluster.run("stop")
         for line in ("transfer-leader", "snapshot take", "feature show"):
-            said = cluster.run(*line.split(), "--timeout", "1h", check=3).stderr
-            self.assertIn("no member of the cluster responded", said)
+            output = cluster.run(*line.split(), "--timeout", "1h", check=3).stderr
+            self.assertIn("no member of the cluster responded", output)
 
     def test_json_errors_have_a_specific_code_and_list_the_endpoints(self):
         cluster = self.cluster(start=False)
@@ -214,7 +214,7 @@ class Status(unittest.TestCase):
                 with self.subTest(line, code=code):
                     error = json.loads(cluster.run(*line.split(), "-o", "json", check=exit_code).stdout)["error"]
                     self.assertEqual(error["code"], code)
-                    results = {one["endpoint"]: one["result"] for one in error["endpoints"]}
+                    results = {item["endpoint"]: item["result"] for item in error["endpoints"]}
                     self.assertLessEqual(set(endpoints), set(results))
                     self.assertIn("refused", results[endpoints[2]])
 
@@ -225,8 +225,8 @@ class Status(unittest.TestCase):
     def test_idle_member_detects_moved_data_directory(self):
         cluster = self.cluster(1)
         (cluster.dir / "n1/data").rename(cluster.work / "moved")
-        gone = "the data directory is missing on n1\n"
-        until(lambda: cluster.run("status", check=False).stdout.endswith(gone), "status reports the directory")
+        removed = "the data directory is missing on n1\n"
+        until(lambda: cluster.run("status", check=False).stdout.endswith(removed), "status reports the directory")
         (cluster.work / "moved").rename(cluster.dir / "n1/data")
         cluster.run("wait", "healthy")
 
@@ -236,8 +236,8 @@ class Status(unittest.TestCase):
         cluster.kill(follower)
         red, yellow = "\x1b[31mdown\x1b[0m", "\x1b[33mdegraded\x1b[0m"
         for words in (["--color", "always"], []):
-            said = cluster.run("status", *words).stdout
-            self.assertEqual((red in said, yellow in said), (bool(words), bool(words)), said)
+            output = cluster.run("status", *words).stdout
+            self.assertEqual((red in output, yellow in output), (bool(words), bool(words)), output)
         self.assertIn("\x1b[33mmember_down\x1b[0m: ", cluster.run("why", "--color", "always", check=10).stdout)
         for columns in (80, 120):
             terminal = self.terminal(cluster, "status", columns=columns)
@@ -252,10 +252,10 @@ class Status(unittest.TestCase):
         for key, codes in (("q", (0,)), ("\x03", (130, -signal.SIGINT))):
             terminal = self.terminal(cluster, "top")
             until(lambda terminal=terminal: "demo is" in terminal.read(), "top draws its screen")
-            os.write(terminal.ours, key.encode())
+            os.write(terminal.master, key.encode())
             self.assertIn(terminal.wait(), codes)
             self.assertTrue(terminal.text.rstrip().endswith("\x1b[?25h\x1b[?1049l"), terminal.text[-80:])
-            self.assertEqual(termios.tcgetattr(terminal.its), terminal.before)
+            self.assertEqual(termios.tcgetattr(terminal.slave), terminal.before)
 
 
 class Degraded(unittest.TestCase):

@@ -53,12 +53,12 @@ class Stop(unittest.TestCase):
     def test_stop_signals_only_the_lock_holder(self):
         with Cluster(1) as cluster:
             cluster.run("stop")
-            with subprocess.Popen(["sleep", "600"]) as bystander:
-                (cluster.dir / "n1" / "raftd.pid").write_text(f"{bystander.pid}\n")
+            with subprocess.Popen(["sleep", "600"]) as unrelated:
+                (cluster.dir / "n1" / "raftd.pid").write_text(f"{unrelated.pid}\n")
                 cluster.run("stop")
                 cluster.run("stop", "--kill")
-                self.assertIsNone(bystander.poll())
-                bystander.kill()
+                self.assertIsNone(unrelated.poll())
+                unrelated.kill()
 
     def test_a_member_whose_directory_was_removed_can_be_stopped(self):
         with Cluster(3) as cluster:

@@ -22,8 +22,8 @@ EVENT = "document.getElementById('event').textContent"
 class SimulatorTimeline(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        folder = cls.enterClassContext(tempfile.TemporaryDirectory())
-        cls.page = pathlib.Path(folder, "run.html")
+        directory = cls.enterClassContext(tempfile.TemporaryDirectory())
+        cls.page = pathlib.Path(directory, "run.html")
         run = [pathlib.Path(BUILD, "raftsim"), "--seed", "3", "--nodes", "3", "--time", "20", "--profile", "crash"]
         subprocess.run([*run, "--html", cls.page], check=True, stdout=subprocess.DEVNULL)
 
@@ -34,14 +34,15 @@ class SimulatorTimeline(unittest.TestCase):
 
     def tearDown(self):
         self.assertEqual(self.browser.events_of("Runtime.exceptionThrown"), [])
-        asked = {one["request"]["url"] for one in self.browser.events_of("Network.requestWillBeSent")}
-        self.assertEqual([url for url in asked if not url.startswith(("data:", self.page.as_uri()))], [])
+        requested = {item["request"]["url"] for item in self.browser.events_of("Network.requestWillBeSent")}
+        self.assertEqual([url for url in requested if not url.startswith(("data:", self.page.as_uri()))], [])
 
     def test_lists_leader_changes_with_causes(self):
-        told = self.browser.run(LIST)
-        killed = next(i for i, text in enumerate(told) if "is killed" in text and "it was the leader of term 1" in text)
-        self.assertIn("is down", " ".join(told[killed:killed + 3]))
-        self.assertTrue(any(" becomes the leader of term 2" in text for text in told[killed:]), told)
+        events = self.browser.run(LIST)
+        killed = next(i for i, text in enumerate(events)
+                      if "is killed" in text and "it was the leader of term 1" in text)
+        self.assertIn("is down", " ".join(events[killed:killed + 3]))
+        self.assertTrue(any(" becomes the leader of term 2" in text for text in events[killed:]), events)
         self.assertIn("election", self.browser.run("document.getElementById('picture').getAttribute('aria-label')"))
         self.assertTrue(self.browser.run("document.documentElement.scrollHeight <= innerHeight"))
 
@@ -86,11 +87,11 @@ class Incident(unittest.TestCase):
         browser.set_viewport(1280, 800, "dark")
         browser.open(page.as_uri())
         self.browser = browser
-        told = browser.run(LIST)
+        events = browser.run(LIST)
         self.assertEqual(browser.events_of("Runtime.exceptionThrown"), [])
-        asked = {one["request"]["url"] for one in browser.events_of("Network.requestWillBeSent")}
-        self.assertEqual([url for url in asked if not url.startswith(("data:", page.as_uri()))], [])
-        return told
+        requested = {item["request"]["url"] for item in browser.events_of("Network.requestWillBeSent")}
+        self.assertEqual([url for url in requested if not url.startswith(("data:", page.as_uri()))], [])
+        return events
 
     def test_shows_killed_leader_and_unreachable_member(self):
         cluster = self.enterContext(Cluster(3))
@@ -101,18 +102,18 @@ class Incident(unittest.TestCase):
         leader = cluster.wait_leader(other_than=killed)
         cluster.run("start", killed)
         cluster.run("wait", "healthy")
-        term = next(one["term"] for one in cluster.status()["members"] if one["name"] == leader)
+        term = next(item["term"] for item in cluster.status()["members"] if item["name"] == leader)
         missing = next(name for name in cluster.names if name not in (killed, leader))
         cluster.kill(missing)
 
         done = cluster.run("events", "--html", page)
         self.assertEqual(done.stdout, "")
         self.assertIn(f"warning: {missing}: no response (connection refused)", done.stderr)
-        told = self.open(page)
-        lines = [next(i for i, text in enumerate(told) if words in text) for words in (
+        events = self.open(page)
+        lines = [next(i for i, text in enumerate(events) if words in text) for words in (
             f"{killed} becomes leader", f"{killed} stops responding", f"{leader} becomes leader (term {term})",
             f"{killed} restarts", f"{missing} stops responding")]
-        self.assertEqual(lines, sorted(lines), told)
+        self.assertEqual(lines, sorted(lines), events)
         browser = self.browser
         self.assertIn("demo is degraded", browser.run("document.title"))
         self.assertIn(f"{missing}: no response", browser.run("document.getElementById('notes').textContent"))
@@ -169,11 +170,11 @@ class Incident(unittest.TestCase):
 @unittest.skipUnless(PROGRAM, "NOT TESTED: Raft by example in a browser (chromium-headless-shell is not installed)")
 class Examples(unittest.TestCase):
     def test_every_documented_scenario_passes_and_renders(self):
-        folder = self.enterContext(tempfile.TemporaryDirectory())
-        made = subprocess.run([ROOT / "scripts" / "pictures", "--programs", BUILD, folder], check=True, text=True,
-                              stdout=subprocess.PIPE).stdout
+        directory = self.enterContext(tempfile.TemporaryDirectory())
+        created = subprocess.run([ROOT / "scripts" / "pictures", "--programs", BUILD, directory], check=True, text=True,
+                                 stdout=subprocess.PIPE).stdout
         browser = self.enterContext(Browser())
-        browser.open(pathlib.Path(made.strip()).as_uri())
+        browser.open(pathlib.Path(created.strip()).as_uri())
         pages = browser.run("[...document.links].map((one) => one.href)")
         self.assertEqual(len(pages), 11)
         for page in pages:

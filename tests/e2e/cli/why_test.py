@@ -54,7 +54,7 @@ class Why(unittest.TestCase):
         self.assertIsNotNone(command, hint)
         cluster.run(*command[1].split(), "--timeout", "30s", *flags)
 
-    def heals(self, cluster):
+    def wait_healthy(self, cluster):
         until(lambda: self.why(cluster) == (0, []), "why reports no findings")
         cluster.run("append", "works")
 
@@ -69,7 +69,7 @@ class Why(unittest.TestCase):
         code, one = self.finding(cluster, "nobody_answers")
         self.assertEqual((code, one["blocks"], one["hint"]), (3, True, "raftctl start"))
         self.follow(cluster, one["hint"])
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     def test_diagnoses_lost_quorum(self):
         cluster = self.cluster()
@@ -79,7 +79,7 @@ class Why(unittest.TestCase):
         self.assertEqual((code, one["blocks"]), (4, True))
         self.assertEqual(one["what"], "only 1 of 3 voters are responding; a quorum needs 2")
         self.follow(cluster, one["hint"])
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     def test_diagnoses_killed_member(self):
         cluster = self.cluster()
@@ -88,7 +88,7 @@ class Why(unittest.TestCase):
         code, one = self.finding(cluster, "member_down", member=others[0])
         self.assertEqual((code, one["blocks"], one["hint"]), (10, False, f"raftctl start {others[0]}"))
         self.follow(cluster, one["hint"])
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     def test_diagnoses_suspended_member(self):
         cluster = self.cluster()
@@ -97,14 +97,14 @@ class Why(unittest.TestCase):
         code, one = self.finding(cluster, "member_silent", member=others[0])
         self.assertEqual((code, one["hint"]), (10, f"raftctl restart {others[0]}"))
         self.follow(cluster, one["hint"])
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     def test_diagnoses_corrupt_member_files(self):
         """For each file that startup requires, both `start` and `why` must suggest replacing the member."""
         cluster = self.cluster()
         _, others = self.followers(cluster)
         name = others[0]
-        way = f"raftctl member replace {name} --local"
+        method = f"raftctl member replace {name} --local"
         cluster.kill(name)
         data = cluster.dir / name / "data"
         for file in (data / "boots", data / "snapshot/CURRENT", *data.glob("snapshot/manifest-*"),
@@ -112,16 +112,16 @@ class Why(unittest.TestCase):
             with self.subTest(file.name):
                 kept = file.read_bytes()
                 file.write_bytes(b"nonsense\n")
-                self.assertIn(f"hint: {way}; ", cluster.run("start", name, check=1).stderr)
+                self.assertIn(f"hint: {method}; ", cluster.run("start", name, check=1).stderr)
                 code, one = self.finding(cluster, "member_ended", member=name)
                 self.assertEqual(code, 10)
                 self.assertIn(file.name, one["what"])
-                self.assertTrue(one["hint"].startswith(way), one["hint"])
+                self.assertTrue(one["hint"].startswith(method), one["hint"])
                 if file.name != "identity.toml":
                     file.write_bytes(kept)
         self.addCleanup(cluster.run, "stop", check=False)  # also stops the replacement, which has a new directory
         self.follow(cluster, one["hint"], "--yes")
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     def test_diagnoses_one_way_partition_from_leader(self):
         cluster = self.cluster()
@@ -132,7 +132,7 @@ class Why(unittest.TestCase):
         self.assertIn(f"messages from leader {leader} are not reaching {others[0]},", one["what"])
         _, injected = self.finding(cluster, "fault", member=others[0])
         self.follow(cluster, injected["hint"])
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     def test_diagnoses_one_way_partition_to_leader(self):
         cluster = self.cluster()
@@ -141,7 +141,7 @@ class Why(unittest.TestCase):
         _, one = self.finding(cluster, "link_cut", member=others[0])
         self.assertIn(f"messages from {others[0]} are not reaching leader {leader},", one["what"])
         cluster.run("fault", "clear", others[0])
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     def test_diagnoses_no_leader_in_full_partition(self):
         cluster = self.cluster()
@@ -153,17 +153,17 @@ class Why(unittest.TestCase):
             _, injected = self.finding(cluster, "fault", member=name)
             self.follow(cluster, injected["hint"])
         self.follow(cluster, one["hint"])
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     def test_diagnoses_joint_consensus_without_new_majority(self):
         cluster = self.cluster(5, election_timeout="6s")
         leader, others = self.followers(cluster)
-        goes, stays, lost = others[:1], others[1:2], others[2:]
+        removed, remaining, lost = others[:1], others[1:2], others[2:]
         # The voters change from {leader, goes, stays, lost} to {leader, lost}. The lost members pass the write check
         # late, and are killed while they still hold back their acknowledgments of the joint configuration.
         for name in lost:
             cluster.run("fault", "delay", name, "3s", "--to", leader, "--for", "10m")
-        change = subprocess.Popen(["raftctl", "member", "remove", *goes, *stays, "--timeout", "60s"],
+        change = subprocess.Popen(["raftctl", "member", "remove", *removed, *remaining, "--timeout", "60s"],
                                   cwd=cluster.dir, env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         self.addCleanup(change.communicate)
         until(lambda: cluster.status().get("config", {}).get("phase") == "joint", "the change has begun")
@@ -174,7 +174,7 @@ class Why(unittest.TestCase):
         self.follow(cluster, one["hint"])
         self.assertEqual(change.wait(TIMEOUT), 0)
         cluster.run("wait", "members-stable", "--timeout", "30s")
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     def test_diagnoses_lagging_learner(self):
         cluster = self.cluster(1)
@@ -195,7 +195,7 @@ class Why(unittest.TestCase):
             load.wait(TIMEOUT)
         cluster.run("fault", "clear", "n2")
         self.follow(cluster, one["hint"])
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     def test_diagnoses_leadership_transfer(self):
         cluster = self.cluster(election_timeout="4s", heartbeat_interval="100ms")
@@ -210,7 +210,7 @@ class Why(unittest.TestCase):
         self.follow(cluster, one["hint"])
         over.wait(TIMEOUT)
         cluster.run("fault", "clear", others[0])
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     def test_diagnoses_full_disk(self):
         cluster = self.cluster()
@@ -223,7 +223,7 @@ class Why(unittest.TestCase):
         for name in cluster.names:  # simulate freeing disk space
             cluster.configure(name, "log", disk_free_min="1MiB", disk_free_reserve="1MiB")
             cluster.signal(name, signal.SIGHUP)
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     @long_tier
     def test_diagnoses_stalled_disk(self):
@@ -240,7 +240,7 @@ class Why(unittest.TestCase):
                 self.assertEqual((code, one["blocks"]), (10, False))
             finally:
                 subprocess.run(["fsfreeze", "-u", frozen], check=True)
-            self.heals(cluster)
+            self.wait_healthy(cluster)
             cluster.kill(others[0])
 
     def disk_that_freezes(self, cluster, name, stack):
@@ -248,21 +248,21 @@ class Why(unittest.TestCase):
         cluster.kill(name)
         image, data = cluster.work / "disk", cluster.dir / name / "data"
         subprocess.run(["truncate", "-s", "400M", image], check=True)
-        there = cluster.work / "mounted"
-        there.mkdir()
+        other_dir = cluster.work / "mounted"
+        other_dir.mkdir()
         try:
             subprocess.run(["mkfs.ext4", "-q", image], check=True, capture_output=True)
-            subprocess.run(["mount", "-o", "loop", image, there], check=True, capture_output=True)
+            subprocess.run(["mount", "-o", "loop", image, other_dir], check=True, capture_output=True)
         except (OSError, subprocess.CalledProcessError) as error:
-            why = getattr(error, "stderr", None) or str(error)
-            self.skipTest(f"NOT TESTED: a disk that hangs ({str(why).strip()[:80]})")
-        stack.callback(subprocess.run, ["umount", "-l", there], check=True)
-        shutil.copytree(data, there / "data", ignore=shutil.ignore_patterns("admin.sock"))
-        os.chmod(there / "data", 0o700)
+            reason = getattr(error, "stderr", None) or str(error)
+            self.skipTest(f"NOT TESTED: a disk that hangs ({str(reason).strip()[:80]})")
+        stack.callback(subprocess.run, ["umount", "-l", other_dir], check=True)
+        shutil.copytree(data, other_dir / "data", ignore=shutil.ignore_patterns("admin.sock"))
+        os.chmod(other_dir / "data", 0o700)
         shutil.rmtree(data)
-        data.symlink_to(there / "data")
+        data.symlink_to(other_dir / "data")
         cluster.configure(name, "log", disk_free_min="1MiB", disk_free_reserve="1MiB")
-        return there
+        return other_dir
 
     def test_diagnoses_address_used_by_another_cluster(self):
         cluster = self.cluster()
@@ -282,7 +282,7 @@ class Why(unittest.TestCase):
         self.assertEqual((code, one["blocks"]), (10, False))
         other.run("stop")  # the first of the two remedies in the hint
         cluster.run("start", lost)
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
     def test_explains_committed_and_nonexistent_lsn(self):
         cluster = self.cluster(1)
@@ -314,7 +314,7 @@ class Why(unittest.TestCase):
                 cluster.signal(name, signal.SIGCONT)
         self.follow(cluster, one["hint"])
         append.wait(TIMEOUT)
-        self.heals(cluster)
+        self.wait_healthy(cluster)
 
 
 if __name__ == "__main__":

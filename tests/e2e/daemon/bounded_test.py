@@ -18,18 +18,18 @@ class BoundedResources(unittest.TestCase):
     def test_resource_use_is_independent_of_total_written(self):
         with Cluster(3, start=False) as cluster:
             bounded.set_up(cluster, self.SETTINGS)
-            watch, pour = bounded.ResourceMonitor(cluster), bounded.BulkWriter(cluster, 16 << 10)
+            watch, writer = bounded.ResourceMonitor(cluster), bounded.BulkWriter(cluster, 16 << 10)
             reader = bounded.SleepingReader(cluster)
             watch.start()
             restarts = []
             for part in range(self.PARTS):
-                pour.write(self.PART)
+                writer.write(self.PART)
                 if part % 2 == 0:
                     leader = cluster.wait_leader()
                     follower = next(name for name in cluster.names if name != leader)
                     restarts.append(bounded.restart(cluster, leader if part == 2 else follower))
                 until(lambda: bounded.retained(cluster)["kept_bytes"] <= self.SETTINGS.kept_max(), "a trim")
-            pour.end()
+            writer.end()
             reader.end()
             until(lambda: cluster.status()["state"] == "healthy", "a healthy cluster")
             watch.stop()
@@ -38,13 +38,13 @@ class BoundedResources(unittest.TestCase):
     def check_results(self, cluster, watch, restarts):
         bound = self.SETTINGS.disk_max() + self.PART
         self.assertGreater(self.PARTS * self.PART, 1.5 * bound)
-        print(f"\n{watch.looks} samples; peak per member: disk {watch.largest('disk') / MIB:.0f} MiB of "
+        print(f"\n{watch.sample_count} samples; peak per member: disk {watch.largest('disk') / MIB:.0f} MiB of "
               f"{bound / MIB:.0f} MiB, write-ahead log {watch.largest('wal') / MIB:.0f} MiB, RSS "
               f"{watch.largest('rss') / MIB:.0f} MiB, {watch.largest('descriptors')} descriptors")
         for one in restarts:
             print(f"restart of {one.member}: {one.bytes_read / MIB:.1f} MiB read, {one.replayed} entries replayed, "
                   f"{one.lag} appended meanwhile, {one.seconds:.2f} s")
-        self.assertGreater(watch.looks, 20)
+        self.assertGreater(watch.sample_count, 20)
         self.assertLessEqual(watch.largest("disk"), bound)
         self.assertLessEqual(watch.largest("rss"), bounded.RSS_MAX)
         self.assertLessEqual(watch.largest("descriptors"), bounded.DESCRIPTORS_MAX)

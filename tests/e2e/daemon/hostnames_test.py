@@ -77,20 +77,21 @@ class NamedCluster(Cluster):
         self.environment.stop()
         super().__exit__(*failure)
 
-    def resolve(self, name, answer):
+    def resolve(self, name, response):
         """Sets the result of lookups of NAME.test: an IP address, "hang", or None for a failure."""
         file = self.hosts / f"{name}.test"
-        if answer is None:
+        if response is None:
             file.unlink()
         else:
-            file.write_text(answer)
+            file.write_text(response)
 
     def log(self, name):
         return (self.dir / name / "raftd.log").read_text()
 
     def causes(self):
         """Returns the findings of `raftctl why` by their cause."""
-        return {one["cause"]: one for one in json.loads(self.run("why", "-o", "json", check=False).stdout)["findings"]}
+        return {item["cause"]: item
+                for item in json.loads(self.run("why", "-o", "json", check=False).stdout)["findings"]}
 
     @contextlib.contextmanager
     def spawn(self, *words):
@@ -131,14 +132,14 @@ class Lookups(unittest.TestCase):
             # n1 listens on numeric addresses, so that it starts while its name does not resolve.
             cluster.configure("n1", "listen", peer=f"127.0.0.1:{BASE_PORT}", client=f"127.0.0.1:{BASE_PORT + 100}")
             cluster.run("start")
-            for answer in (None, "hang"):
+            for response in (None, "hang"):
                 links = cluster.log("n2").count("peer_linked")
-                cluster.resolve("n1", answer)
+                cluster.resolve("n1", response)
                 cluster.kill("n1")
                 # Without a name server, n1 cannot connect to n2, so only n2 can restore the link.
                 with unittest.mock.patch.dict(ENVIRONMENT, RAFTD_SHIM_HOSTS=str(cluster.work)):
                     cluster.run("start", "n1", "--wait", "none")
-                until(lambda links=links: cluster.log("n2").count("peer_linked") > links, f"a link with {answer}")
+                until(lambda links=links: cluster.log("n2").count("peer_linked") > links, f"a link with {response}")
             self.assertRegex(cluster.log("n2"), "lookup_failed host=n1.test .* uses_last_address=true")
             cluster.resolve("n1", "127.0.0.1")
             until(lambda: "lookup_recovered host=n1.test" in cluster.log("n2"), "the recovery")
@@ -149,10 +150,10 @@ class Boot(unittest.TestCase):
         with NamedCluster(1) as cluster:
             cluster.resolve("n1", None)
             with cluster.spawn("raftctl", "start", "n1", "--foreground") as (member, output):
-                for answer, cause in ((None, "cannot resolve n1.test"),
-                                      ("192.0.2.1", "192.0.2.1 is not an address of this machine")):
-                    if answer:
-                        cluster.resolve("n1", answer)
+                for response, cause in ((None, "cannot resolve n1.test"),
+                                        ("192.0.2.1", "192.0.2.1 is not an address of this machine")):
+                    if response:
+                        cluster.resolve("n1", response)
                     until(lambda cause=cause: member.poll() is not None
                           or re.search(f"listen_waiting .*{cause}", output()), cause)
                     self.assertIsNone(member.poll(), output())
@@ -195,7 +196,7 @@ class Boot(unittest.TestCase):
             cluster.resolve("n1", "224.0.0.2")
             causes = cluster.causes()
             self.assertIn("127.0.1.1", causes["listens_on_loopback"]["what"])
-            self.assertEqual([one for one in causes.values() if one["hint"].startswith("raftctl restart")], [])
+            self.assertEqual([item for item in causes.values() if item["hint"].startswith("raftctl restart")], [])
 
 
 if __name__ == "__main__":

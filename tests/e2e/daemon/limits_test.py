@@ -21,8 +21,8 @@ def client_address(cluster):
     return host, int(port)
 
 
-def flood(connections, data, most):
-    """Sends `data` repeatedly, up to `most` bytes per connection, until no connection accepts more."""
+def flood(connections, data, limit):
+    """Sends `data` repeatedly, up to `limit` bytes per connection, until no connection accepts more."""
     sent = dict.fromkeys(connections, 0)
     for connection in connections:
         connection.setblocking(False)
@@ -33,18 +33,18 @@ def flood(connections, data, most):
         for connection in writable:
             begin = sent[connection] % len(data)
             try:
-                sent[connection] += connection.send(data[begin:begin + most - sent[connection]])
+                sent[connection] += connection.send(data[begin:begin + limit - sent[connection]])
             except BlockingIOError:
                 continue
             except ConnectionError:
-                sent[connection] = most
-            if sent[connection] == most:
+                sent[connection] = limit
+            if sent[connection] == limit:
                 del sent[connection]
 
 
 class Memory(unittest.TestCase):
     def connect(self, where, count):
-        connections = [wire.greet(where) for _ in range(count)]
+        connections = [wire.handshake(where) for _ in range(count)]
         for connection in connections:
             self.addCleanup(connection.close)
         return connections
@@ -89,7 +89,7 @@ class Connections(unittest.TestCase):
             cluster.run("start", "--wait", "none")
             until(lambda: cluster.run("status", "--endpoint", "unix:n1/data/admin.sock", check=False).returncode == 0,
                   "a leader")
-            silent = [wire.greet(client_address(cluster)) for _ in range(8)]
+            silent = [wire.handshake(client_address(cluster)) for _ in range(8)]
             cluster.run("status", "--endpoint", "unix:n1/data/admin.sock")
             until(lambda: cluster.run("append", "x", check=False).returncode == 0, "a connection slot for an append")
             for connection in silent:
@@ -98,7 +98,7 @@ class Connections(unittest.TestCase):
     def test_one_client_cannot_use_all_tail_slots(self):
         with Cluster(1) as cluster:
             cluster.run("append", "x")
-            greedy = wire.greet(client_address(cluster))
+            greedy = wire.handshake(client_address(cluster))
             greedy.sendall(b"".join(wire.follow(stream) for stream in range(1, 1101)))
             refused = 0
             while refused < 1100 - 512:

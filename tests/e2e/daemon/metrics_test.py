@@ -29,37 +29,37 @@ def dashboard_expressions():
     """Returns the dashboard's queries with the Grafana variables substituted."""
     dashboard = json.loads((DOCS / "grafana.json").read_text())
     found = [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]
-    return [one.replace("$__rate_interval", "1m").replace("$cluster", "demo") for one in found]
+    return [item.replace("$__rate_interval", "1m").replace("$cluster", "demo") for item in found]
 
 
 class Metrics(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cluster = cls.enterClassContext(Cluster(1))
-        with urllib.request.urlopen(cluster.url() + "/metrics", timeout=TIMEOUT) as answer:
-            cls.type, cls.text = answer.headers["Content-Type"], answer.read().decode()
+        with urllib.request.urlopen(cluster.url() + "/metrics", timeout=TIMEOUT) as response:
+            cls.type, cls.text = response.headers["Content-Type"], response.read().decode()
 
     def test_alerts_and_dashboard_use_existing_metrics(self):
-        there = set(re.findall(r"^# TYPE (\S+)", self.text, re.MULTILINE))
+        exported = set(re.findall(r"^# TYPE (\S+)", self.text, re.MULTILINE))
         for file, expressions in (("alerts.yml", re.findall(r"expr: (.*)", (DOCS / "alerts.yml").read_text())),
                                   ("grafana.json", dashboard_expressions())):
-            named = {name for one in expressions for name in NAMES.findall(one)}
+            named = {name for item in expressions for name in NAMES.findall(item)}
             self.assertGreater(len(named), 5, file)
-            self.assertEqual(named - there, set(), file)
+            self.assertEqual(named - exported, set(), file)
 
     @long_tier
     @unittest.skipUnless(shutil.which("promtool"), "NOT TESTED: metrics and alerts with promtool (package prometheus)")
     def test_promtool_accepts_metrics_and_rules(self):
         self.assertTrue(self.type.startswith("text/plain; version=0.0.4"), self.type)
         self.assertEqual(promtool("check", "metrics", stdin=self.text), (0, ""))
-        code, said = promtool("check", "rules", str(DOCS / "alerts.yml"))
-        self.assertEqual(code, 0, said)
+        code, output = promtool("check", "rules", str(DOCS / "alerts.yml"))
+        self.assertEqual(code, 0, output)
         with tempfile.NamedTemporaryFile("w", suffix=".yml") as rules:
             json.dump({"groups": [{"name": "dashboard", "rules": [
-                {"record": f"panel:{i}", "expr": one} for i, one in enumerate(dashboard_expressions())]}]}, rules)
+                {"record": f"panel:{i}", "expr": item} for i, item in enumerate(dashboard_expressions())]}]}, rules)
             rules.flush()
-            code, said = promtool("check", "rules", rules.name)
-            self.assertEqual(code, 0, said)
+            code, output = promtool("check", "rules", rules.name)
+            self.assertEqual(code, 0, output)
 
 
 if __name__ == "__main__":

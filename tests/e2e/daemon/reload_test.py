@@ -52,16 +52,16 @@ class Reload(unittest.TestCase):
         with Cluster(3, start=False) as cluster, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
             manager.bind(str(cluster.work / "notify"))
             manager.settimeout(TIMEOUT)
-            def hears(status):
+            def wait_status(status):
                 until(lambda: manager.recv(4096).startswith(b"WATCHDOG=1\nSTATUS=" + status), status)
             with subprocess.Popen(["raftd", "--config", "n1/raftd.toml"], cwd=cluster.dir, stderr=subprocess.DEVNULL,
                                   env=dict(ENVIRONMENT, NOTIFY_SOCKET=manager.getsockname())) as member:
                 try:
-                    hears(b"no known leader (term ")
+                    wait_status(b"no known leader (term ")
                     cluster.run("start", "n2", "n3")
                     for name, status in (("n2", b"following n2 (term "), ("n1", b"leader (term ")):
                         until(lambda name=name: cluster.run("transfer-leader", name, check=False).returncode == 0, name)
-                        hears(status)
+                        wait_status(status)
                 finally:
                     member.kill()
 
@@ -73,7 +73,8 @@ class Reload(unittest.TestCase):
             until(lambda: log.exists() and " reloaded " in log.read_text(), "a new log file")
             self.assertNotIn(" reloaded ", moved.read_text())
             descriptors = pathlib.Path(f"/proc/{cluster.pid('n1')}/fd")
-            held = [one.name for one in descriptors.iterdir() if one.is_symlink() and os.readlink(one) == str(moved)]
+            held = [item.name for item in descriptors.iterdir()
+                    if item.is_symlink() and os.readlink(item) == str(moved)]
             self.assertEqual(held, [], "a deleted file would use disk space until the member exits")
 
     def test_blocked_log_pipe_does_not_block_member(self):

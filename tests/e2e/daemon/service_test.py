@@ -27,7 +27,7 @@ class Service(unittest.TestCase):
     def setUp(self):
         self.cluster = self.enterContext(Cluster(1, start=False))
         self.systemd = self.enterContext(ServiceManager(self.cluster.work))
-        self.member, self.gate = "raftd@demo-n1.service", "raftgate@demo-n1.service"
+        self.member, self.gateway = "raftd@demo-n1.service", "raftgate@demo-n1.service"
 
     def enable(self):
         self.systemd.unit(self.member).enabled = True
@@ -43,8 +43,8 @@ class Service(unittest.TestCase):
         self.assertIn(f"systemctl start {self.member}\n", started)
         self.assertIn(f"n1 started (pid {self.cluster.pid('n1')})", started)
         self.assertTrue(self.runs(self.member))
-        self.assertNotIn(("start", self.gate), self.systemd.calls)  # the member's unit starts it as a dependency
-        self.assertIsNotNone(self.systemd.unit(self.gate).process)
+        self.assertNotIn(("start", self.gateway), self.systemd.calls)  # the member's unit starts it as a dependency
+        self.assertIsNotNone(self.systemd.unit(self.gateway).process)
         self.cluster.run("append", "hello")
         before = self.systemd.unit(self.member).process
         self.cluster.run("restart", "--rolling")
@@ -52,7 +52,7 @@ class Service(unittest.TestCase):
         self.assertIsNot(self.systemd.unit(self.member).process, before)
         self.assertIn(f"systemctl stop {self.member}\n", self.cluster.run("stop").stderr)
         until(lambda: self.systemd.unit(self.member).state == "inactive", "the unit to become inactive")
-        self.assertIsNone(self.systemd.unit(self.gate).process)
+        self.assertIsNone(self.systemd.unit(self.gateway).process)
         self.assertIn("raftctl start", self.cluster.run("status", check=False).stderr)
 
     def test_stop_with_kill_prevents_restart(self):
@@ -92,9 +92,9 @@ class Service(unittest.TestCase):
     def test_failed_start_reports_cause(self):
         self.enable()
         (self.cluster.dir / "n1" / "data" / "identity.toml").write_text("nonsense")
-        said = self.cluster.run("start", check=1).stderr
-        self.assertIn("n1 exited during startup with exit code 2", said)
-        self.assertIn("identity.toml", said)
+        output = self.cluster.run("start", check=1).stderr
+        self.assertIn("n1 exited during startup with exit code 2", output)
+        self.assertIn("identity.toml", output)
 
     def test_disabled_unit_is_not_used(self):
         self.cluster.run("start")
@@ -165,7 +165,7 @@ class Service(unittest.TestCase):
     def test_systemctl_timeout_is_reported(self):
         self.enable()
         self.cluster.run("start")
-        self.systemd.answering.clear()
+        self.systemd.responsive.clear()
         self.assertIn("systemctl timed out after", self.cluster.run("stop", check=4).stderr)
 
     def test_membership_changes_suggest_enable_and_disable(self):
@@ -188,8 +188,8 @@ class Upgrade(unittest.TestCase):
 
     def install(self, programs):
         for name in ("raftd", "raftctl", "raftgate"):
-            there = programs / name if (programs / name).exists() else BUILD / name  # both versions share the gateway
-            (self.installed / "new").symlink_to(there)
+            present = programs / name if (programs / name).exists() else BUILD / name  # both versions share the gateway
+            (self.installed / "new").symlink_to(present)
             (self.installed / "new").rename(self.installed / name)
 
     def raftctl(self, *words):

@@ -65,12 +65,12 @@ class Dashboard(unittest.TestCase):
         self.assertIn("3c 69 6d 67", browser.run("document.querySelector('#record pre').textContent"))
         self.assertEqual(browser.run("[document.images.length, document.title]"), [0, "demo is healthy"])
 
-        asked = {one["request"]["url"] for one in browser.events_of("Network.requestWillBeSent")}
-        self.assertIn(self.url + "/v1/watch", asked)
-        self.assertEqual([url for url in asked if not url.startswith((self.url + "/", "data:"))], [])
+        requested = {item["request"]["url"] for item in browser.events_of("Network.requestWillBeSent")}
+        self.assertIn(self.url + "/v1/watch", requested)
+        self.assertEqual([url for url in requested if not url.startswith((self.url + "/", "data:"))], [])
         # The page complies with its Content Security Policy, and the browser enforces the policy.
         entries = browser.events_of("Log.entryAdded")
-        self.assertEqual([one for one in entries if one["entry"]["source"] == "security"], [])
+        self.assertEqual([item for item in entries if item["entry"]["source"] == "security"], [])
         blocked = browser.run("""new Promise((done) => {
             addEventListener('securitypolicyviolation', (event) => done(event.effectiveDirective));
             document.body.append(Object.assign(document.createElement('script'), {textContent: 'window.owned = 1'}));
@@ -119,12 +119,12 @@ class Dashboard(unittest.TestCase):
             self.assertLessEqual(browser.run("document.documentElement.scrollWidth"), 320)
         self.assertEqual(browser.run("getComputedStyle(document.body).colorScheme"), "light dark")
 
-        def reach(what):
+        def reach(description):
             for _ in range(20):
                 browser.press("Tab", 9)
-                if browser.run(f"document.activeElement.matches({json.dumps(what)})"):
+                if browser.run(f"document.activeElement.matches({json.dumps(description)})"):
                     return
-            self.fail(f"the Tab key does not reach {what}")
+            self.fail(f"the Tab key does not reach {description}")
 
         reach("#pause")
         browser.press("Enter", 13, "\r")

@@ -113,7 +113,7 @@ class Changes(unittest.TestCase):
         with Cluster(1) as cluster:
             original = addresses(cluster.dir)["n1"]
             cluster.run("member", "set", "n1", "--http", SPARE_ADDRESS)
-            self.assertEqual([request(f"http://{one}/healthz")[0] for one in (original, SPARE_ADDRESS)], [0, 200])
+            self.assertEqual([request(f"http://{item}/healthz")[0] for item in (original, SPARE_ADDRESS)], [0, 200])
             self.assertIn("without TLS", cluster.run("member", "set", "n1", "--http", "0.0.0.0:1", check=2).stderr)
             with socket.create_server(("127.0.0.1", BASE_PORT + 200)):
                 self.assertIn("is in use", cluster.run("member", "set", "n1", "--http", original, check=7).stderr)
@@ -165,7 +165,7 @@ class Changes(unittest.TestCase):
             cluster.run("member", "add", "n2", "--local")
             cluster.run("member", "remove", "n1", "--yes")
             until(lambda: request(url + "/readyz")[0] == 200, "the gateway is ready")
-            self.assertEqual([one["name"] for one in json.loads(request(url + "/v1/status")[1])["members"]], ["n2"])
+            self.assertEqual([item["name"] for item in json.loads(request(url + "/v1/status")[1])["members"]], ["n2"])
             with raftd.Log(url, producer="job", timeout=TIMEOUT / 2) as log:
                 self.assertEqual(log.append("numbered").last_lsn, 1)
 
@@ -317,22 +317,22 @@ class Security(unittest.TestCase):
     def test_a_member_on_another_machine_gets_and_renews_its_gateways_files(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             token = cluster.run("tls", "token", "alice", "--rights", "read").stdout.strip()
-            add, there = ["member", "add", "n2", "--peer", f"127.0.0.1:{BASE_PORT + 5}"], cluster.work / "there"
-            cluster.run(*add, "--make-folder", there)
-            raftctl("start", "--wait", "ready", cwd=there)
+            add, other_dir = ["member", "add", "n2", "--peer", f"127.0.0.1:{BASE_PORT + 5}"], cluster.work / "there"
+            cluster.run(*add, "--make-folder", other_dir)
+            raftctl("start", "--wait", "ready", cwd=other_dir)
             cluster.run(*add)
-            self.assertEqual(addresses(there), addresses(cluster.dir))
-            replace_in_file(there / "cluster.toml", f'http = "{addresses(there)["n1"]}"\n', "")
-            raftctl("member", "apply", "--rebase", cwd=there)
-            self.assertEqual(addresses(there), addresses(cluster.dir))
+            self.assertEqual(addresses(other_dir), addresses(cluster.dir))
+            replace_in_file(other_dir / "cluster.toml", f'http = "{addresses(other_dir)["n1"]}"\n', "")
+            raftctl("member", "apply", "--rebase", cwd=other_dir)
+            self.assertEqual(addresses(other_dir), addresses(cluster.dir))
             self.assertEqual(states(cluster), {"n1": "up", "n2": "up"})
-            self.assertEqual(request(f"https://{addresses(there)['n2']}/v1/status", token=token,
-                                     ca=there / "tls/clients-ca.pem")[0], 200)
+            self.assertEqual(request(f"https://{addresses(other_dir)['n2']}/v1/status", token=token,
+                                     ca=other_dir / "tls/clients-ca.pem")[0], 200)
             cluster.run("tls", "gate", "n2", "--host", "log.example.org", "--rights", "admin", "--into", "../issued")
             cluster.run("tls", "renew", "n2", "--into", "../renewed")
-            shutil.copytree(cluster.work / "renewed", there / "n2/tls", dirs_exist_ok=True)
-            shown = json.loads(raftctl("tls", "show", "-o", "json", cwd=there).stdout)["certificates"]
-            renewed = next(one for one in shown if one["file"] == "n2/tls/gate.pem")
+            shutil.copytree(cluster.work / "renewed", other_dir / "n2/tls", dirs_exist_ok=True)
+            shown = json.loads(raftctl("tls", "show", "-o", "json", cwd=other_dir).stdout)["certificates"]
+            renewed = next(item for item in shown if item["file"] == "n2/tls/gate.pem")
             self.assertEqual(renewed["hosts"], ["log.example.org"])
             self.assertIn("admin", renewed["uri"])
 

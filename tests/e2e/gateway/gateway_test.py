@@ -35,8 +35,8 @@ class Gateway:
         connection = http.client.HTTPConnection(host, int(port), timeout=TIMEOUT)
         try:
             connection.request(method, path, body, headers or {})
-            answer = connection.getresponse()
-            return answer.status, answer.headers, answer.read()
+            response = connection.getresponse()
+            return response.status, response.headers, response.read()
         finally:
             connection.close()
 
@@ -50,8 +50,8 @@ class Gateway:
         with socket.create_connection((host, int(port)), timeout=TIMEOUT) as connection:
             connection.sendall(data)
             text = b""
-            while piece := connection.recv(65536):
-                text += piece
+            while chunk := connection.recv(65536):
+                text += chunk
         return text
 
     def pid(self):
@@ -66,38 +66,38 @@ class Gateway:
 class Follower(threading.Thread):
     """Reads the event stream of all records. Reconnects with the ID of the last event, as a browser does."""
 
-    def __init__(self, gate, wanted):
+    def __init__(self, gateway, wanted):
         super().__init__(daemon=True)
-        self.gate, self.wanted = gate, wanted
+        self.gateway, self.expected = gateway, wanted
         self.records, self.last_id, self.connections = [], None, 0
         self.stopping = threading.Event()
 
     def run(self):
-        while len(self.records) < self.wanted and not self.stopping.is_set():
+        while len(self.records) < self.expected and not self.stopping.is_set():
             with contextlib.suppress(OSError, http.client.HTTPException):
                 self._read()
 
     def _read(self):
-        host, port = self.gate.address.split(":")
+        host, port = self.gateway.address.split(":")
         headers = {"Accept": "text/event-stream"}
         if self.last_id:
             headers["Last-Event-ID"] = self.last_id
         with contextlib.closing(http.client.HTTPConnection(host, int(port), timeout=TIMEOUT)) as connection:
             connection.request("GET", "/v1/records?from=first", headers=headers)
-            with connection.getresponse() as answer:
-                self._read_events(answer)
+            with connection.getresponse() as response:
+                self._read_events(response)
 
-    def _read_events(self, answer):
-        self.connections += answer.status == 200
+    def _read_events(self, response):
+        self.connections += response.status == 200
         last_id = None
-        for line in answer:
+        for line in response:
             if line.startswith(b"id: "):
                 last_id = line[4:].strip().decode()
             elif line.startswith(b"data: "):
                 record = json.loads(line[6:])
                 self.records.append((record["lsn"], record["data"]))
                 self.last_id = last_id
-                if len(self.records) >= self.wanted:
+                if len(self.records) >= self.expected:
                     return
 
 
@@ -105,14 +105,14 @@ class ExactlyOnce(unittest.TestCase):
     def test_batches_commit_once_despite_kills(self):
         """Retries each numbered batch until it is acknowledged, and alternately kills the gateway and the leader."""
         with Cluster(3) as cluster:
-            gate = Gateway(cluster)
-            follower = Follower(gate, BATCHES)
+            gateway = Gateway(cluster)
+            follower = Follower(gateway, BATCHES)
             follower.start()
-            _, producer = gate.json("POST", "/v1/producers?name=job")
+            _, producer = gateway.json("POST", "/v1/producers?name=job")
             attempts = repeated = 0
             for sequence in range(1, BATCHES + 1):
                 if sequence % 50 == 25:
-                    self.kill_soon(gate.kill)
+                    self.kill_soon(gateway.kill)
                 if sequence % 50 == 0:
                     leader = cluster.wait_leader()
                     self.kill_soon(lambda name=leader: cluster.kill(name))
@@ -123,10 +123,10 @@ class ExactlyOnce(unittest.TestCase):
                     nonlocal attempts
                     attempts += 1
                     with contextlib.suppress(OSError, http.client.HTTPException):
-                        status, answer = gate.json("POST", path, f"record {sequence}")
+                        status, response = gateway.json("POST", path, f"record {sequence}")
                         if status == 200:
-                            return answer
-                        self.assertIn(status, (429, 503, 504), answer)
+                            return response
+                        self.assertIn(status, (429, 503, 504), response)
                         return None
                     cluster.run("start", check=False)  # restarts the killed processes
                     return None
@@ -134,11 +134,11 @@ class ExactlyOnce(unittest.TestCase):
                 repeated += until(sent, f"a response to batch {sequence}").get("repeated", False)
             cluster.run("start")
             cluster.run("wait", "healthy")
-            wanted = [(lsn, f"record {lsn}") for lsn in range(1, BATCHES + 1)]
+            expected = [(lsn, f"record {lsn}") for lsn in range(1, BATCHES + 1)]
             for name in cluster.names:
-                self.assertEqual(cluster.records(name), wanted)
+                self.assertEqual(cluster.records(name), expected)
             until(lambda: len(follower.records) >= BATCHES, "all records in the stream")
-            self.assertEqual(follower.records, wanted)
+            self.assertEqual(follower.records, expected)
             self.assertGreater(follower.connections, 1)
             print(f"{attempts} requests for {BATCHES} batches, {repeated} repeated, {follower.connections} connections")
 
@@ -152,17 +152,17 @@ class BadInput(unittest.TestCase):
     def setUpClass(cls):
         cls.cluster = Cluster(1)
         cls.cluster.__enter__()
-        cls.gate = Gateway(cls.cluster)
-        cls.gate.request("POST", "/v1/records", "one")
+        cls.gateway = Gateway(cls.cluster)
+        cls.gateway.request("POST", "/v1/records", "one")
 
     @classmethod
     def tearDownClass(cls):
         cls.cluster.__exit__(None, None, None)
 
-    def refused(self, wanted, code, method, path, body=None, headers=None):
-        status, answer = self.gate.json(method, path, body, headers)
-        self.assertEqual((status, answer["error"]["code"]), (wanted, code), answer)
-        return answer["error"]
+    def refused(self, expected, code, method, path, body=None, headers=None):
+        status, response = self.gateway.json(method, path, body, headers)
+        self.assertEqual((status, response["error"]["code"]), (expected, code), response)
+        return response["error"]
 
     def test_invalid_requests_return_documented_status(self):
         self.assertIn("/v1/records", self.refused(404, "not_found", "GET", "/v1/recrods")["hint"])
@@ -170,9 +170,9 @@ class BadInput(unittest.TestCase):
         self.refused(405, "bad_input", "DELETE", "/v1/records")
         self.assertEqual(self.refused(412, "condition_failed", "POST", "/v1/records?expect_lsn=9", "x")["next_lsn"], 2)
         self.assertEqual(self.refused(416, "beyond_end", "GET", "/v1/records/9")["last_lsn"], 1)
-        _, producer = self.gate.json("POST", "/v1/producers")
+        _, producer = self.gateway.json("POST", "/v1/producers")
         key = f"epoch=1&key={producer['key']}"
-        self.assertEqual(self.gate.request("DELETE", f"/v1/producers/{producer['id']}?{key}")[0], 204)
+        self.assertEqual(self.gateway.request("DELETE", f"/v1/producers/{producer['id']}?{key}")[0], 204)
         self.refused(409, "expired", "POST", f"/v1/records?producer={producer['id']}&{key}&sequence=1", "x")
         self.refused(415, "unsupported_header", "POST", "/v1/records", "x", {"Content-Encoding": "gzip"})
         self.refused(409, "wrong_cluster", "GET", "/v1/records",
@@ -186,50 +186,50 @@ class BadInput(unittest.TestCase):
         self.assertEqual(self.cluster.records("n1"), [(1, "one")])
 
     def test_malformed_http_closes_connection(self):
-        head = b"POST /v1/records HTTP/1.1\r\nHost: localhost\r\n"
-        for status, data in ((431, head + b"X: " + b"x" * 9000 + b"\r\n\r\n"),
-                             (400, head + b"Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
-                             (400, head + b"Transfer-Encoding: chunked\r\n\r\nzz\r\n"),
+        headers = b"POST /v1/records HTTP/1.1\r\nHost: localhost\r\n"
+        for status, data in ((431, headers + b"X: " + b"x" * 9000 + b"\r\n\r\n"),
+                             (400, headers + b"Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
+                             (400, headers + b"Transfer-Encoding: chunked\r\n\r\nzz\r\n"),
                              (400, b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\r\n\r\n"),
                              (400, b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n")):
-            answer = self.gate.raw(data)
-            self.assertEqual(answer.split()[1], str(status).encode(), answer)
+            response = self.gateway.raw(data)
+            self.assertEqual(response.split()[1], str(status).encode(), response)
 
     def test_a_connection_with_an_unread_body_is_not_reused(self):
         smuggled = b"POST /v1/records HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nConnection: close\r\n\r\nx"
-        head = b"POST /v1/unknown HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % len(smuggled)
-        response = self.gate.raw(head + smuggled)
+        headers = b"POST /v1/unknown HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % len(smuggled)
+        response = self.gateway.raw(headers + smuggled)
         self.assertEqual(response.count(b"HTTP/1.1 "), 1, response)
         self.assertIn(b"Connection: close", response)
 
     def test_trimmed_record_returns_410(self):
         with Cluster(1) as cluster:
-            gate = Gateway(cluster)
+            gateway = Gateway(cluster)
             for _ in range(3):
-                gate.request("POST", "/v1/records", "x")
+                gateway.request("POST", "/v1/records", "x")
             cluster.run("trim", "--before", 3, "--yes")
-            status, answer = gate.json("GET", "/v1/records/1")
-            self.assertEqual((status, answer["error"]["first_lsn"]), (410, 3))
+            status, response = gateway.json("GET", "/v1/records/1")
+            self.assertEqual((status, response["error"]["first_lsn"]), (410, 3))
 
 
 class Lifecycle(unittest.TestCase):
     def test_starts_and_stops_with_cluster(self):
         with Cluster(1, start=False) as cluster:
-            gate = Gateway(cluster)
-            self.assertIn(f"also over HTTP: http://{gate.address}\n", cluster.run("start").stderr)
-            self.assertIn(f"gateways up: http://{gate.address}\n", cluster.run("status").stdout)
-            first = gate.pid()
+            gateway = Gateway(cluster)
+            self.assertIn(f"also over HTTP: http://{gateway.address}\n", cluster.run("start").stderr)
+            self.assertIn(f"gateways up: http://{gateway.address}\n", cluster.run("status").stdout)
+            first = gateway.pid()
             cluster.run("restart")
-            self.assertNotEqual(gate.pid(), first)
-            self.assertEqual(gate.request("GET", "/readyz")[0], 200)
+            self.assertNotEqual(gateway.pid(), first)
+            self.assertEqual(gateway.request("GET", "/readyz")[0], 200)
             cluster.kill("n1")
-            until(lambda: gate.request("GET", "/readyz")[0] == 503, "a failed readiness check")
-            self.assertEqual(gate.request("GET", "/healthz")[0], 200)
-            second = gate.pid()
+            until(lambda: gateway.request("GET", "/readyz")[0] == 503, "a failed readiness check")
+            self.assertEqual(gateway.request("GET", "/healthz")[0], 200)
+            second = gateway.pid()
             cluster.run("stop")
             self.assertFalse(running(second))
             cluster.run("start")
-            third = gate.pid()
+            third = gateway.pid()
             cluster.kill("n1")
             cluster.run("destroy", "--yes")
             self.assertFalse(running(third))
@@ -255,29 +255,29 @@ class Lifecycle(unittest.TestCase):
 
     def test_start_moves_gateway_to_new_address(self):
         with Cluster(1) as cluster:
-            gate = Gateway(cluster)
-            host, port = gate.address.split(":")
+            gateway = Gateway(cluster)
+            host, port = gateway.address.split(":")
             file = cluster.dir / "cluster.toml"
-            file.write_text(file.read_text().replace(gate.address, f"{host}:{int(port) + 1}"))
+            file.write_text(file.read_text().replace(gateway.address, f"{host}:{int(port) + 1}"))
             self.assertIn(": down, ", cluster.run("status").stdout)
             cluster.run("start")
             self.assertEqual(Gateway(cluster).request("GET", "/readyz")[0], 200)
             with self.assertRaises(ConnectionRefusedError):
-                gate.request("GET", "/readyz")
+                gateway.request("GET", "/readyz")
 
     def test_apply_moves_and_stops_gateways_to_match_file(self):
         with Cluster(3) as cluster:
-            gate = Gateway(cluster)
-            host, port = gate.address.split(":")
+            gateway = Gateway(cluster)
+            host, port = gateway.address.split(":")
             file = cluster.dir / "cluster.toml"
             text = file.read_text()
             cluster.run("stop", "n2")
-            file.write_text(text.replace(gate.address, f"{host}:{int(port) + 1}"))
+            file.write_text(text.replace(gateway.address, f"{host}:{int(port) + 1}"))
             self.assertIn("also over HTTP", cluster.run("member", "apply").stderr)
             self.assertEqual(Gateway(cluster).request("GET", "/healthz")[0], 200)
             self.assertFalse(cluster.alive("n2"))
             pid = Gateway(cluster).pid()
-            file.write_text(text.replace(f'http = "{gate.address}"\n', ""))
+            file.write_text(text.replace(f'http = "{gateway.address}"\n', ""))
             cluster.run("member", "apply")
             until(lambda: not running(pid), "the gateway that was removed from cluster.toml to exit")
 
@@ -290,19 +290,19 @@ class Lifecycle(unittest.TestCase):
 
     def test_membership_change_keeps_gateway_address(self):
         with Cluster(2) as cluster:
-            gate = Gateway(cluster)
+            gateway = Gateway(cluster)
             cluster.run("member", "add", "n3", "--local")
-            self.assertEqual(Gateway(cluster).address, gate.address)
-            self.assertIn(f'http = "{gate.address}"', cluster.run("member", "list", "--toml").stdout)
+            self.assertEqual(Gateway(cluster).address, gateway.address)
+            self.assertIn(f'http = "{gateway.address}"', cluster.run("member", "list", "--toml").stdout)
             cluster.names.append("n3")
 
     def test_validates_command_line(self):
-        def gate(*arguments):
+        def gateway(*arguments):
             done = subprocess.run(["raftgate", *arguments], env=ENVIRONMENT, text=True, capture_output=True,
                                   timeout=TIMEOUT, check=False)
             return done.returncode, done.stdout + done.stderr
-        self.assertEqual(gate("--help")[0], 0)
-        self.assertRegex(gate("--version")[1], r"^raftgate \d+\.\d+\.\d+\n$")
+        self.assertEqual(gateway("--help")[0], 0)
+        self.assertRegex(gateway("--version")[1], r"^raftgate \d+\.\d+\.\d+\n$")
         for code, text, arguments in ((2, "unknown argument --lisen", ["--lisen=1"]),
                                       (2, "--listen needs a value", ["--listen"]),
                                       (2, "one of --config, --cluster and --endpoint", ["--listen", "127.0.0.1:0"]),
@@ -310,9 +310,9 @@ class Lifecycle(unittest.TestCase):
                                       (9, "is reachable from other machines",
                                        ["--endpoint", "a:1", "--listen", "0.0.0.0:1"]),
                                       (6, "/nowhere", ["--cluster", "/nowhere", "--listen", "127.0.0.1:0"])):
-            got = gate(*arguments)
-            self.assertEqual(got[0], code, got)
-            self.assertIn(text, got[1])
+            result = gateway(*arguments)
+            self.assertEqual(result[0], code, result)
+            self.assertIn(text, result[1])
 
 
 if __name__ == "__main__":

@@ -39,13 +39,13 @@ class Site:
         body, _, status = done.stdout.rpartition("\n")
         return int(status), body or done.stderr
 
-    def token(self, name, rights):
-        return self.cluster.run("tls", "token", name, "--rights", rights).stdout.strip()
+    def token(self, name, permissions):
+        return self.cluster.run("tls", "token", name, "--rights", permissions).stdout.strip()
 
-    def certificate(self, name, rights):
-        self.cluster.run("tls", "client", name, "--rights", rights)
-        folder = self.cluster.dir / f"{name}-tls"
-        return ["--cert", str(folder / "client.pem"), "--key", str(folder / "client.key")]
+    def certificate(self, name, permissions):
+        self.cluster.run("tls", "client", name, "--rights", permissions)
+        directory = self.cluster.dir / f"{name}-tls"
+        return ["--cert", str(directory / "client.pem"), "--key", str(directory / "client.key")]
 
     def pid(self):
         return int((self.cluster.dir / "n1/raftgate.pid").read_text())
@@ -146,11 +146,11 @@ class Authentication(unittest.TestCase):
     def test_incomplete_token_file_rejects_new_requests(self):
         token = self.site.token("bob", "read")
         file = self.cluster.dir / "tls/tokens"
-        whole = file.read_text()
-        file.write_text(whole[:-5])
+        complete = file.read_text()
+        file.write_text(complete[:-5])
         self.assertEqual(self.status("/metrics", *bearer(token)), 503)
         self.assertIn("is incomplete", (self.cluster.dir / "n1/raftgate.log").read_text())
-        file.write_text(whole)
+        file.write_text(complete)
         self.assertEqual(self.status("/metrics", *bearer(token)), 200)
 
     def test_unauthenticated_callers_get_helpful_errors(self):
@@ -162,14 +162,14 @@ class Authentication(unittest.TestCase):
         status, body = self.site.curl(f"http://{self.site.address}/v1/records")
         self.assertEqual((status, body.count("\n")), (400, 1))
         self.assertIn("this port requires TLS", body)
-        for url, wanted in ((self.site.url.replace("https:", "http:"), "requires TLS"),
-                            (self.site.url, "is not trusted")):
-            with self.assertRaisesRegex(raftd.Refused, wanted):
+        for url, expected in ((self.site.url.replace("https:", "http:"), "requires TLS"),
+                              (self.site.url, "is not trusted")):
+            with self.assertRaisesRegex(raftd.Refused, expected):
                 raftd.Log(url).append("x")
         with Cluster(1, flags=["--tls"]) as other:
-            status, why = self.site.curl("/v1/records", *Site(other).certificate("reader", "read"))
+            status, reason = self.site.curl("/v1/records", *Site(other).certificate("reader", "read"))
         self.assertEqual(status, 0)
-        self.assertRegex(why, "alert (unknown ca|decrypt error)")
+        self.assertRegex(reason, "alert (unknown ca|decrypt error)")
 
     def test_a_renewed_certificate_needs_no_restart(self):
         before, pid = self.site.shown(), self.site.pid()
@@ -194,7 +194,7 @@ class Authentication(unittest.TestCase):
 
 class RemoteAccess(unittest.TestCase):
     def test_non_loopback_address_requires_certificate(self):
-        def open_to_all(cluster):
+        def listen_publicly(cluster):
             file, address = cluster.dir / "cluster.toml", cluster.url().removeprefix("http://")
             file.write_text(file.read_text().replace(address, address.replace("127.0.0.1", "0.0.0.0")))
             return cluster.run("start").stderr
@@ -203,11 +203,11 @@ class RemoteAccess(unittest.TestCase):
             with self.assertRaisesRegex(raftd.Refused, "the gateway does not use TLS"):
                 raftd.Log(cluster.url().replace("http:", "https:")).append("x")
             cluster.run("stop")
-            self.assertIn("raftctl tls gate n1 --host HOST", open_to_all(cluster))
+            self.assertIn("raftctl tls gate n1 --host HOST", listen_publicly(cluster))
             self.assertFalse((cluster.dir / "n1/raftgate.pid").exists())
         with Cluster(1, start=False, flags=["--tls"]) as cluster:
             cluster.run("tls", "gate", "n1", "--host", "127.0.0.1", "--host", "log.example.org")
-            started = open_to_all(cluster)
+            started = listen_publicly(cluster)
             port = cluster.url().rsplit(":", 1)[1]
             self.assertIn(f"https://127.0.0.1:{port}\n", started)
             cluster.run("tls", "gate", "n1", "--host", "a:7301", check=2)
@@ -230,7 +230,7 @@ class ExactlyOnce(unittest.TestCase):
                     if i == RECORDS // 3 * 2:
                         cluster.kill(cluster.wait_leader())
                     self.assertEqual(log.append(str(i)).last_lsn, i)
-                read = [(one.lsn, one.data) for one in log.tail("first", follow=False)]
+                read = [(item.lsn, item.data) for item in log.tail("first", follow=False)]
             self.assertEqual(read, [(i, b"%d" % i) for i in range(1, RECORDS + 1)])
 
 

@@ -33,7 +33,7 @@ class Sharing(OneMember):
         texts = [f"thread {i}" for i in range(100)] + ["thread same"] * 20
         with concurrent.futures.ThreadPoolExecutor(4) as threads:
             results = list(threads.map(lambda text: (log.append(text).first_lsn, log.cursors())[0], texts))
-        stored = {one.lsn: one.data.decode() for one in log.tail("first", follow=False)}
+        stored = {item.lsn: item.data.decode() for item in log.tail("first", follow=False)}
         self.assertEqual([stored[lsn] for lsn in results], texts)
         self.assertEqual(len(set(results)), len(texts))
 

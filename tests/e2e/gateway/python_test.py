@@ -151,8 +151,8 @@ class OneMember(unittest.TestCase):
 
     def texts(self, prefix):
         """Returns the records that start with `prefix`."""
-        return [one.data.decode() for one in self.log().tail("first", follow=False)
-                if one.data.startswith(prefix.encode())]
+        return [item.data.decode() for item in self.log().tail("first", follow=False)
+                if item.data.startswith(prefix.encode())]
 
 
 class Outcomes(OneMember):
@@ -162,7 +162,7 @@ class Outcomes(OneMember):
         first = log.append(*records)
         self.assertEqual((first.count, first.last_lsn), (3, first.first_lsn + 2))
         self.assertEqual(log.append("one").first_lsn, first.last_lsn + 1)
-        found = [one.data for one in log.tail(first.first_lsn, follow=False)]
+        found = [item.data for item in log.tail(first.first_lsn, follow=False)]
         self.assertEqual(found, [b"", "Gr\u00fc\u00dfe".encode(), b"\xff\x00\n", b"one"])
 
     def test_refused_append_raises_with_code(self):
@@ -198,7 +198,7 @@ class Outcomes(OneMember):
                     with self.assertRaises(raftd.Refused):
                         log.resolve(caught.exception)
             self.assertEqual(log.landed(), 3)
-        texts = [one.data for one in self.log().tail("first", follow=False)]
+        texts = [item.data for item in self.log().tail("first", follow=False)]
         self.assertEqual([texts.count(b"lost answer"), texts.count(b"lost request")], [1, 0])
 
     def test_opening_producer_fences_previous_owner(self):
@@ -242,7 +242,7 @@ class Outcomes(OneMember):
                 lossy.loses = "time"
                 log = self.log(lossy.url, self.url, producer=name)
                 lsn = log.append("one").last_lsn
-                lossy.goes_on.set()
+                lossy.resume.set()
                 until(lambda: lossy.late, "the delayed open request")
                 self.assertEqual(log.append("two").last_lsn, lsn + 1)
 
@@ -384,7 +384,7 @@ class Outcomes(OneMember):
                 lossy.loses = "time"
                 delayed(self.log(lossy.url, self.url, producer="opened late"))
                 newer()
-                lossy.goes_on.set()
+                lossy.resume.set()
                 until(lambda: lossy.late, "the delayed request")
             self.assertTrue(check())
 
@@ -396,7 +396,7 @@ class Outcomes(OneMember):
             older = threads.submit(self.log(lossy.url).set_cursor, "retried", 1)
             until(lambda: direct.cursor("retried"), "the first attempt")
             direct.set_cursor("retried", lsn)
-            lossy.goes_on.set()
+            lossy.resume.set()
             self.assertEqual(getattr(older.exception(), "code", None), "unknown_outcome")
         self.assertEqual(direct.cursor("retried"), lsn)
 

@@ -38,10 +38,10 @@ class Settings:
         return self.retention + wal + 6 * ARCHIVE_BYTES + 3 * self.segment + 64 * MIB
 
 
-def disk_usage(folder):
-    """Returns the allocated bytes under `folder`. Tolerates files that are deleted during the scan."""
+def disk_usage(directory):
+    """Returns the allocated bytes under `directory`. Tolerates files that are deleted during the scan."""
     total = 0
-    for at, _, files in os.walk(folder):
+    for at, _, files in os.walk(directory):
         for file in files:
             try:
                 total += os.lstat(os.path.join(at, file)).st_blocks * 512
@@ -56,27 +56,27 @@ class ResourceMonitor(threading.Thread):
     def __init__(self, cluster, every_s=0.1):
         super().__init__(daemon=True)
         self.cluster, self.every_s = cluster, every_s
-        self.most = {name: {"disk": 0, "wal": 0, "rss": 0, "descriptors": 0} for name in cluster.names}
-        self.looks = 0
+        self.peaks = {name: {"disk": 0, "wal": 0, "rss": 0, "descriptors": 0} for name in cluster.names}
+        self.sample_count = 0
         self.stopping = threading.Event()
 
     def run(self):
         while not self.stopping.wait(self.every_s):
-            self.looks += 1
+            self.sample_count += 1
             for name in self.cluster.names:
                 self.sample(name)
 
     def sample(self, name):
-        folder, most = self.cluster.dir / name, self.most[name]
-        now = {"disk": disk_usage(folder), "wal": disk_usage(folder / "data" / "wal")}
+        directory, peak = self.cluster.dir / name, self.peaks[name]
+        now = {"disk": disk_usage(directory), "wal": disk_usage(directory / "data" / "wal")}
         try:
             process = pathlib.Path(f"/proc/{self.cluster.pid(name)}")
             now["rss"] = int(re.search(r"VmRSS:\s+(\d+)", (process / "status").read_text())[1]) * 1024
             now["descriptors"] = len(os.listdir(process / "fd"))
         except (OSError, ValueError, TypeError, IndexError):
             pass  # the member is not running
-        for what, value in now.items():
-            most[what] = max(most[what], value)
+        for metric, value in now.items():
+            peak[metric] = max(peak[metric], value)
 
     def stop(self):
         if not self.is_alive():
@@ -84,32 +84,32 @@ class ResourceMonitor(threading.Thread):
         self.stopping.set()
         self.join(TIMEOUT)
 
-    def largest(self, what):
-        return max(most[what] for most in self.most.values())
+    def largest(self, metric):
+        return max(peak[metric] for peak in self.peaks.values())
 
 
 class BulkWriter:
     """Appends incompressible records through a `raftctl append` process, which fails over if a member dies."""
 
     def __init__(self, cluster, record_bytes):
-        self.record_bytes, self.given = record_bytes, 0
+        self.record_bytes, self.bytes_sent = record_bytes, 0
         self.process = subprocess.Popen(
             ["raftctl", "append", "-q", "--format", "length", "--timeout", "60s"], cwd=cluster.dir, env=ENVIRONMENT,
             stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
 
     def write(self, count_bytes, until_s=float("inf")):
-        head, end = struct.pack(">I", self.record_bytes), self.given + count_bytes
-        while self.given < end and time.monotonic() < until_s:
+        head, end = struct.pack(">I", self.record_bytes), self.bytes_sent + count_bytes
+        while self.bytes_sent < end and time.monotonic() < until_s:
             block = os.urandom(MIB)
             at = range(0, MIB, self.record_bytes)
             self.process.stdin.write(b"".join(head + block[i:i + self.record_bytes].ljust(self.record_bytes)
                                               for i in at))
-            self.given += len(at) * self.record_bytes
+            self.bytes_sent += len(at) * self.record_bytes
 
     def end(self):
-        told = self.process.communicate(timeout=TIMEOUT * 5)[1].decode()
+        reported = self.process.communicate(timeout=TIMEOUT * 5)[1].decode()
         if self.process.returncode != 0:
-            raise AssertionError(f"append exited with code {self.process.returncode}: {told[-500:]}")
+            raise AssertionError(f"append exited with code {self.process.returncode}: {reported[-500:]}")
 
 
 class SleepingReader:
@@ -146,10 +146,10 @@ def restart(cluster, name):
     cluster.kill(name)
     log = cluster.dir / name / "raftd.log"
     since = len(log.read_text(errors="replace"))
-    began = time.monotonic()
+    started = time.monotonic()
     cluster.run("start", name, "--wait", "none")
     until(lambda: events(cluster, name, since, "state_current"), f"the state of {name}")
-    seconds = time.monotonic() - began
+    seconds = time.monotonic() - started
     recovered = events(cluster, name, since, "wal_recovered")
     state = events(cluster, name, since, "state_loaded")
     if state is None:  # rebuilt from the snapshot, so that the missing snapshot is taken

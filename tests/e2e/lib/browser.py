@@ -27,11 +27,11 @@ class Browser:
 
     def __enter__(self):
         self.home = tempfile.mkdtemp(prefix="raftd-browser-")
-        theirs_in, self._out = os.pipe()
-        self._in, theirs_out = os.pipe()
+        child_in, self._out = os.pipe()
+        self._in, child_out = os.pipe()
 
         def descriptors():  # the protocol uses descriptors 3 and 4, which the pipes may already occupy
-            ends = [os.dup2(end, 100 + i) for i, end in enumerate((theirs_in, theirs_out))]
+            ends = [os.dup2(end, 100 + i) for i, end in enumerate((child_in, child_out))]
             os.dup2(ends[0], 3)
             os.dup2(ends[1], 4)
 
@@ -43,8 +43,8 @@ class Browser:
         self._log = pathlib.Path(self.home, "log").open("wb")
         self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=self._log, stderr=self._log,
                                          preexec_fn=descriptors, close_fds=False, start_new_session=True)
-        os.close(theirs_in)
-        os.close(theirs_out)
+        os.close(child_in)
+        os.close(child_out)
         # Create a new page, because the initial page may still be loading.
         page = self.call("Target.createTarget", url="about:blank")["targetId"]
         self._session = self.call("Target.attachToTarget", targetId=page, flatten=True)["sessionId"]
@@ -74,26 +74,26 @@ class Browser:
         os.write(self._out, json.dumps(message).encode() + b"\0")
         end = time.monotonic() + TIMEOUT
         while time.monotonic() < end:
-            for answer in self._read(1):
-                if answer.get("id") == self._last:
-                    assert "result" in answer, (method, answer)
-                    return answer["result"]
+            for response in self._read(1):
+                if response.get("id") == self._last:
+                    assert "result" in response, (method, response)
+                    return response["result"]
         raise AssertionError(f"the browser did not respond to {method}")
 
     def _read(self, seconds):
         if not select.select([self._in], [], [], seconds)[0]:
             return []
-        piece = os.read(self._in, 1 << 20)
-        assert piece, "the browser exited: " + pathlib.Path(self.home, "log").read_text(errors="replace")[-2000:]
-        *whole, self._rest = (self._rest + piece).split(b"\0")
-        messages = [json.loads(one) for one in whole]
-        self.events += [one for one in messages if "method" in one]
+        chunk = os.read(self._in, 1 << 20)
+        assert chunk, "the browser exited: " + pathlib.Path(self.home, "log").read_text(errors="replace")[-2000:]
+        *complete, self._rest = (self._rest + chunk).split(b"\0")
+        messages = [json.loads(item) for item in complete]
+        self.events += [item for item in messages if "method" in item]
         return messages
 
     def events_of(self, *methods):
         """Returns the parameters of all events of the given kinds that were received so far."""
         self.run("0")
-        return [one["params"] for one in self.events if one["method"] in methods]
+        return [item["params"] for item in self.events if item["method"] in methods]
 
     def open(self, url):
         self.call("Page.navigate", url=url)
@@ -101,12 +101,13 @@ class Browser:
 
     def run(self, script):
         """Evaluates `script` and returns the value of its last expression. Awaits the value if it is a promise."""
-        got = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True, userGesture=True)
-        assert "exceptionDetails" not in got, (script, got["exceptionDetails"])
-        return got["result"].get("value")
+        result = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True,
+                           userGesture=True)
+        assert "exceptionDetails" not in result, (script, result["exceptionDetails"])
+        return result["result"].get("value")
 
-    def wait(self, script, what):
-        return until(lambda: self.run(script), what)
+    def wait(self, script, description):
+        return until(lambda: self.run(script), description)
 
     def press(self, key, code=0, text=""):
         """Presses and releases a key. `key` is a KeyboardEvent.key name."""
@@ -118,6 +119,6 @@ class Browser:
         self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
         self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 
-    def screenshot(self, file, whole=False):
-        got = self.call("Page.captureScreenshot", captureBeyondViewport=whole)
-        pathlib.Path(file).write_bytes(base64.b64decode(got["data"]))
+    def screenshot(self, file, complete=False):
+        result = self.call("Page.captureScreenshot", captureBeyondViewport=complete)
+        pathlib.Path(file).write_bytes(base64.b64decode(result["data"]))

@@ -67,14 +67,14 @@ def raftctl(*arguments, cwd=None, stdin="", check=True, timeout=TIMEOUT):
     """Runs raftctl and returns the completed process. `check` is the required exit code: True for 0, False for any."""
     done = subprocess.run(["raftctl", *with_own_ports([*map(str, arguments)])], cwd=cwd, input=stdin, env=ENVIRONMENT,
                           text=True, capture_output=True, timeout=timeout, check=False)
-    wanted = 0 if check is True else check
-    if wanted is not False and done.returncode != wanted:
-        raise AssertionError(f"raftctl {' '.join(map(str, arguments))}: exit {done.returncode}, expected {wanted}\n"
+    expected = 0 if check is True else check
+    if expected is not False and done.returncode != expected:
+        raise AssertionError(f"raftctl {' '.join(map(str, arguments))}: exit {done.returncode}, expected {expected}\n"
                              f"{done.stdout[-2000:]}{done.stderr[-2000:]}")
     return done
 
 
-def until(condition, what):
+def until(condition, description):
     """Polls until condition() returns a true value, and returns that value."""
     start = time.monotonic()
     while (waited := time.monotonic() - start) < TIMEOUT:
@@ -82,7 +82,7 @@ def until(condition, what):
         if found:
             return found
         time.sleep(min(0.02 + waited / 5, 0.25))  # most conditions start a raftctl, which costs CPU time
-    raise AssertionError(f"timed out after {TIMEOUT} s waiting for: {what}")
+    raise AssertionError(f"timed out after {TIMEOUT} s waiting for: {description}")
 
 
 class Cluster:
@@ -355,13 +355,14 @@ class Load:
     def progress(self, count=20):
         marks = [len(writer.acknowledged) + count for writer in self.writers]
 
-        def there():
+        def has_progressed():
             for writer in self.writers:
                 if writer.failure:
                     raise AssertionError(f"writer {writer.name_}: {writer.failure}")
             return all(len(w.acknowledged) >= mark for w, mark in zip(self.writers, marks))
 
-        until(there, f"{count} more appends of each writer; {[len(w.acknowledged) for w in self.writers]} so far")
+        until(has_progressed,
+              f"{count} more appends of each writer; {[len(w.acknowledged) for w in self.writers]} so far")
 
     def finish(self):
         for writer in self.writers:
@@ -395,9 +396,9 @@ def verify(cluster, writers):
         for record, floor in writer.floor.items():
             if at.get(record, floor + 1) <= floor:
                 raise AssertionError(f"{record} is at {at[record]}, but {floor} was acknowledged before it was sent")
-        mine = [lsn for _, lsn in sorted((int(record.rsplit("-", 1)[1]), lsn) for record, lsn in at.items()
-                                         if record.startswith(writer.name_ + "-"))]
-        if mine != sorted(mine):
+        own = [lsn for _, lsn in sorted((int(record.rsplit("-", 1)[1]), lsn) for record, lsn in at.items()
+                                        if record.startswith(writer.name_ + "-"))]
+        if own != sorted(own):
             raise AssertionError(f"the records of {writer.name_} are out of order")
     return len(at)
 

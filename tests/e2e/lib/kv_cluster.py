@@ -33,7 +33,7 @@ class Kvd:
         self.command = [EXAMPLES / "kvd", "--cluster", cluster.dir, "--listen", self.address, *map(str, flags)]
         self.log = cluster.dir / f"kvd{number}.log"
         self.process = None
-        self.begins_at = None  # LSN
+        self.start_lsn = None  # LSN
 
     def start(self):
         with open(self.log, "a") as log:
@@ -42,7 +42,7 @@ class Kvd:
         line = self.process.stdout.readline()
         if "listening on" not in line:
             raise AssertionError(f"kvd did not start: {line}{self.log.read_text()[-1000:]}")
-        self.begins_at = int(line.split("from LSN ")[1].split()[0])
+        self.start_lsn = int(line.split("from LSN ")[1].split()[0])
         return self
 
     def kill(self, number=signal.SIGKILL):
@@ -66,15 +66,15 @@ class Link:
     def send(self, command):
         self.socket.sendall(json.dumps(command).encode() + b"\n")
 
-    def answer(self):
+    def read_response(self):
         line = self.lines.readline()
         if not line.endswith(b"\n"):
             raise ConnectionError("kvd closed the connection")
         return json.loads(line)
 
-    def ask(self, **command):
+    def request(self, **command):
         self.send(command)
-        return self.answer()
+        return self.read_response()
 
     def close(self):
         self.lines.close()
@@ -128,30 +128,30 @@ class Client(threading.Thread):
         op = Op(command["op"], time.monotonic(), value=value, old=command.get("old"), client=self.number)
         lost = None
         try:
-            answer = link.ask(**command)
+            response = link.request(**command)
         except (ConnectionError, TimeoutError) as error:
-            answer, lost = {"error": "unknown"}, error
+            response, lost = {"error": "unknown"}, error
             self.counts["lost"] += 1
-        self.note(command["key"], op, answer)
+        self.note(command["key"], op, response)
         if lost is not None:
             raise lost
 
-    def note(self, key, op, answer):
-        why = answer.get("error")
-        if why == "unavailable" or (why == "unknown" and op.kind == "get"):
-            self.counts[why] += 1
+    def note(self, key, op, response):
+        reason = response.get("error")
+        if reason == "unavailable" or (reason == "unknown" and op.kind == "get"):
+            self.counts[reason] += 1
             return
-        if why not in (None, "unknown"):
-            self.failure = f"{op}: {answer}"
+        if reason not in (None, "unknown"):
+            self.failure = f"{op}: {response}"
             return
-        if why is None:
+        if reason is None:
             op.ended = time.monotonic()
-            op.result = answer["value"] if op.kind == "get" else answer["ok"]
-            if "value" in answer:
-                self.seen[key] = answer["value"]
+            op.result = response["value"] if op.kind == "get" else response["ok"]
+            if "value" in response:
+                self.seen[key] = response["value"]
         else:
             op.ended, op.result = NEVER, None
-        self.counts["unknown" if why else "done"] += 1
+        self.counts["unknown" if reason else "done"] += 1
         self.history.setdefault(key, []).append(op)
 
 

@@ -12,30 +12,30 @@ class LossyProxy(http.server.ThreadingHTTPServer):
     """Forwards requests to a gateway. `loses` selects the fault to inject:
     request, answer  the request or the response is dropped, and the connection is closed
     one answer       like `answer`, but only once
-    time             the request is forwarded once `goes_on` is set, and the response is dropped
+    time             the request is forwarded once `resume` is set, and the response is dropped
     patience         status 503, without forwarding the request
-    delay            the response is dropped once, and the connection is closed when `goes_on` is set
+    delay            the response is dropped once, and the connection is closed when `resume` is set
     duplicate        the request is forwarded twice
     a number         that status with an HTML page; for a 5xx status, the request is forwarded first
     timeout          the gateway's own 504, after forwarding the request
     stream           a watch stream stalls at its next bytes, once"""
 
-    def __init__(self, gate):
+    def __init__(self, gateway):
         super().__init__(("127.0.0.1", 0), Forwarder)
-        self.gate, self.loses = gate.removeprefix("http://"), ""
+        self.gateway, self.loses = gateway.removeprefix("http://"), ""
         self.authorization = None  # the header of the last request
-        self.goes_on, self.late = threading.Event(), 0
+        self.resume, self.late = threading.Event(), 0
         self.url = f"http://127.0.0.1:{self.server_port}"
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):
-        self.goes_on.set()
+        self.resume.set()
         self.shutdown()
         self.server_close()
 
 
 class Forwarder(http.server.BaseHTTPRequestHandler):
-    def pass_on(self):
+    def forward(self):
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
         loses = self.server.loses
         self.server.authorization = self.headers["Authorization"]
@@ -46,7 +46,7 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
         if loses in ("one answer", "delay"):
             self.server.loses = ""
         if loses in ("duplicate", "timeout") or (isinstance(loses, int) and loses >= 500):
-            with contextlib.closing(http.client.HTTPConnection(self.server.gate, timeout=TIMEOUT)) as connection:
+            with contextlib.closing(http.client.HTTPConnection(self.server.gateway, timeout=TIMEOUT)) as connection:
                 connection.request(self.command, self.path, body)
                 connection.getresponse().read()
         if isinstance(loses, int):
@@ -58,29 +58,29 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
             self.wfile.write(b'{"schema":1,"error":{"code":"unavailable","message":"injected"}}')
             return
         if loses == "time":
-            self.server.goes_on.wait(TIMEOUT)
-        with contextlib.closing(http.client.HTTPConnection(self.server.gate, timeout=TIMEOUT)) as connection:
+            self.server.resume.wait(TIMEOUT)
+        with contextlib.closing(http.client.HTTPConnection(self.server.gateway, timeout=TIMEOUT)) as connection:
             connection.request(self.command, self.path, body)
-            answer = connection.getresponse()
+            response = connection.getresponse()
             if loses in ("answer", "one answer", "time", "delay"):
-                answer.read()
+                response.read()
                 if loses == "delay":
-                    self.server.goes_on.wait(TIMEOUT)
+                    self.server.resume.wait(TIMEOUT)
                 self.server.late += loses == "time"
                 return
-            self.send_response(answer.status)
+            self.send_response(response.status)
             for name in ("Content-Type", "Content-Length"):
-                if name in answer.headers:
-                    self.send_header(name, answer.headers[name])
+                if name in response.headers:
+                    self.send_header(name, response.headers[name])
             self.end_headers()
             with contextlib.suppress(ConnectionError, http.client.HTTPException):  # either side may have disconnected
-                while piece := answer.read1():
+                while chunk := response.read1():
                     if self.server.loses == "stream" and self.path.endswith("/watch"):
                         self.server.loses = ""
-                        self.server.goes_on.wait()
-                    self.wfile.write(piece)
+                        self.server.resume.wait()
+                    self.wfile.write(chunk)
 
-    do_GET = do_POST = do_PUT = do_DELETE = pass_on
+    do_GET = do_POST = do_PUT = do_DELETE = forward
 
     def log_message(self, *_):
         pass

@@ -80,14 +80,14 @@ class Hosts:
         ip("addr", "add", f"{self.network}.254/24", "dev", "switch", namespace=self.switch)
         ip("link", "set", "switch", "up", namespace=self.switch)
         for name in self.names:
-            there = self.namespace(name)
-            ip("netns", "add", there)
-            ip("link", "add", f"to-{name}", "type", "veth", "peer", "name", "net", "netns", there,
+            namespace = self.namespace(name)
+            ip("netns", "add", namespace)
+            ip("link", "add", f"to-{name}", "type", "veth", "peer", "name", "net", "netns", namespace,
                namespace=self.switch)
             ip("link", "set", f"to-{name}", "master", "switch", "up", namespace=self.switch)
-            ip("addr", "add", f"{self.address[name]}/24", "dev", "net", namespace=there)
-            ip("link", "set", "lo", "up", namespace=there)
-            ip("link", "set", "net", "up", namespace=there)
+            ip("addr", "add", f"{self.address[name]}/24", "dev", "net", namespace=namespace)
+            ip("link", "set", "lo", "up", namespace=namespace)
+            ip("link", "set", "net", "up", namespace=namespace)
 
     def _move(self, path_or_fd):
         fd = path_or_fd if isinstance(path_or_fd, int) else os.open(path_or_fd, os.O_RDONLY)

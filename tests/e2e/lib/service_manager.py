@@ -105,8 +105,8 @@ class ServiceManager:
 
     def __init__(self, work, programs=BUILD):
         self.work, self.programs, self.units, self.calls, self.refusal = work, programs, {}, [], None
-        self.answering = threading.Event()  # clear it to make every call hang
-        self.answering.set()
+        self.responsive = threading.Event()  # clear it to make every call hang
+        self.responsive.set()
         self.path = ENVIRONMENT["PATH"]
 
     def __enter__(self):
@@ -115,27 +115,27 @@ class ServiceManager:
         class Caller(socketserver.StreamRequestHandler):
             def handle(self):
                 program, *words = json.loads(self.rfile.readline())
-                manager.answering.wait()
-                answer = manager.journalctl(words) if program.endswith("journalctl") else manager.systemctl(words)
+                manager.responsive.wait()
+                response = manager.journalctl(words) if program.endswith("journalctl") else manager.systemctl(words)
                 with contextlib.suppress(BrokenPipeError):
-                    self.wfile.write(json.dumps(answer).encode() + b"\n")
+                    self.wfile.write(json.dumps(response).encode() + b"\n")
 
         self.dir = tempfile.TemporaryDirectory(prefix="raftd-systemd-")
-        place = pathlib.Path(self.dir.name)
-        place.chmod(0o755)
-        self.server = socketserver.ThreadingUnixStreamServer(str(place / "socket"), Caller)
+        location = pathlib.Path(self.dir.name)
+        location.chmod(0o755)
+        self.server = socketserver.ThreadingUnixStreamServer(str(location / "socket"), Caller)
         self.server.daemon_threads = True
-        (place / "socket").chmod(0o777)
+        (location / "socket").chmod(0o777)
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
         for name in ("systemctl", "journalctl"):
-            (place / name).write_text(PROGRAM.format(socket=str(place / "socket")))
-            (place / name).chmod(0o755)
-        ENVIRONMENT["PATH"] = f"{place}:{self.path}"
+            (location / name).write_text(PROGRAM.format(socket=str(location / "socket")))
+            (location / name).chmod(0o755)
+        ENVIRONMENT["PATH"] = f"{location}:{self.path}"
         return self
 
     def __exit__(self, *_):
         ENVIRONMENT["PATH"] = self.path
-        self.answering.set()
+        self.responsive.set()
         for unit in self.units.values():
             unit.wanted = False
             unit.signal(signal.SIGKILL)
@@ -155,10 +155,10 @@ class ServiceManager:
 
     def loaded(self):
         """Returns the units that systemd would have loaded: active, failed or enabled units, and those they want."""
-        loaded = [one for one in self.units.values() if one.enabled or one.state != "inactive"]
-        wanted = [self.unit(name) for one in loaded for name in one.get("Unit", "Wants").split()
-                  if name.endswith(".service")]
-        return {one.name: one for one in loaded + wanted}.values()
+        loaded = [item for item in self.units.values() if item.enabled or item.state != "inactive"]
+        expected = [self.unit(name) for item in loaded for name in item.get("Unit", "Wants").split()
+                    if name.endswith(".service")]
+        return {item.name: item for item in loaded + expected}.values()
 
     def systemctl(self, words):
         flags = [word for word in words if word.startswith("-")]
@@ -166,8 +166,8 @@ class ServiceManager:
         if "--user" in flags:
             return 1, "Failed to connect to bus: No medium found\n"
         if verb == "show":
-            return 0, "\n".join(one.show() for one in (self.loaded() if names == ["*.service"] else
-                                                       map(self.unit, names)))
+            return 0, "\n".join(item.show() for item in (self.loaded() if names == ["*.service"] else
+                                                         map(self.unit, names)))
         self.calls.append((verb, *names))
         if self.refusal and verb != "is-enabled":
             return 4, f"Failed to {verb} {names[0]}: {self.refusal}\nSee system logs for details.\n"
@@ -180,8 +180,8 @@ class ServiceManager:
             unit.starts = []
             unit.state = "inactive" if unit.state == "failed" else unit.state
         elif verb == "start":
-            if why := unit.start():
-                return 1, f"Failed to start {unit.name}: {why}\n"
+            if reason := unit.start():
+                return 1, f"Failed to start {unit.name}: {reason}\n"
             for name in unit.get("Unit", "Wants").split():
                 if name.endswith(".service"):
                     self.unit(name).start()
@@ -201,7 +201,7 @@ class ServiceManager:
         return 0, "".join(f"{line}\n" for line in [*found, f"-- cursor: {len(lines)}"])
 
     def crash_to_start_limit(self, name):
-        def given_up():
+        def hit_start_limit():
             self.units[name].signal(signal.SIGKILL)
             return self.units[name].state == "failed"
-        until(given_up, f"{name} reaches its start limit")
+        until(hit_start_limit, f"{name} reaches its start limit")

@@ -97,8 +97,8 @@ class SmallDisks(Cluster):
             shutil.rmtree(self.work, ignore_errors=True)
 
     def free(self, name):
-        room = os.statvfs(self.disks[name])
-        return room.f_bavail * room.f_frsize
+        fs_stats = os.statvfs(self.disks[name])
+        return fs_stats.f_bavail * fs_stats.f_frsize
 
     def fill(self, name, leave=0):
         """Fills the member's disk until only `leave` bytes are free, as another program on that disk might."""

@@ -29,7 +29,7 @@ def hello():
     return frame(1, 0, struct.pack("<I", 4 + len(message)) + message)
 
 
-def greet(where):
+def handshake(where):
     """Connects to `where`, completes the handshake, and returns the socket."""
     connection = socket.create_connection(where, timeout=60)
     connection.sendall(hello())
@@ -65,7 +65,7 @@ def append(stream, count, body, body_bytes=None, body_checksum=None):
     return frame(32, stream, struct.pack("<IIQ", 112, 1, 0) + draft, body)
 
 
-def exactly(connection, count):
+def read_exactly(connection, count):
     data = b""
     while len(data) < count:
         more = connection.recv(count - len(data))
@@ -77,8 +77,8 @@ def exactly(connection, count):
 
 def receive(connection):
     """Reads the next frame and returns (type, payload)."""
-    length, kind = struct.unpack("<IH10x", exactly(connection, 16))
-    return kind, exactly(connection, length - 16)
+    length, kind = struct.unpack("<IH10x", read_exactly(connection, 16))
+    return kind, read_exactly(connection, length - 16)
 
 
 def append_done(connection):

@@ -43,10 +43,11 @@ class File:
         self.write(f'{self}\n[[member]]  # {name} joins\nname = "{name}"\npeer = "127.0.0.1:{BASE_PORT + number}"\n'
                    + "".join(f"{line}\n" for line in lines or (f'data = "{name}"',)))
 
-    def take_out(self, *names):
+    def remove(self, *names):
         head, *blocks = str(self).split("[[member]]")
-        gone = [f'name = "{name}"' for name in names]
-        self.write("[[member]]".join([head] + [block for block in blocks if not any(one in block for one in gone)]))
+        removed = [f'name = "{name}"' for name in names]
+        self.write("[[member]]".join([head] + [block for block in blocks
+                                               if not any(item in block for item in removed)]))
 
 
 class Apply(unittest.TestCase):
@@ -58,12 +59,12 @@ class Apply(unittest.TestCase):
         if killed:
             cluster.kill(killed)
             cluster.run("start", killed, "--wait", "none", check=False)  # it may already have been removed
-        said, _ = call.communicate(timeout=2 * TIMEOUT)
+        output, _ = call.communicate(timeout=2 * TIMEOUT)
         if call.returncode != 0 and killed:  # rerunning the command completes the change
-            said += self.apply(cluster, *flags)
-            return said
-        self.assertEqual(call.returncode, 0, said)
-        return said
+            output += self.apply(cluster, *flags)
+            return output
+        self.assertEqual(call.returncode, 0, output)
+        return output
 
     @long_tier
     def test_grows_and_shrinks_by_editing_the_file(self):
@@ -81,18 +82,18 @@ class Apply(unittest.TestCase):
             self.apply(cluster, kill=True)
             self.assertEqual(sorted(members(cluster)), ["n1", "n2", "n3", "n4", "n5"])
             load.progress()
-            file.take_out("n1", "n4")
+            file.remove("n1", "n4")
             self.apply(cluster, kill=True)
             self.assertEqual(sorted(members(cluster)), ["n2", "n3", "n5"])
             load.progress()
-            file.take_out("n2", "n3", "n5")
+            file.remove("n2", "n3", "n5")
             for number in (1, 2, 3):
                 file.add(f"m{number}", 30 + number)
             cluster.names += ["m1", "m2", "m3"]
             self.apply(cluster, kill=True)
             self.assertEqual(sorted(members(cluster)), ["m1", "m2", "m3"])
             load.progress()
-            file.take_out("m1", "m3")
+            file.remove("m1", "m3")
             self.apply(cluster)
             load.progress()
             load.finish()
@@ -186,14 +187,14 @@ class Apply(unittest.TestCase):
     def test_does_not_restart_a_member_needed_for_quorum(self):
         with Cluster(3) as cluster:
             file, before = File(cluster), members(cluster)
-            leads = cluster.wait_leader()
-            down, moved = (name for name in cluster.names if name != leads)
+            leader = cluster.wait_leader()
+            down, moved = (name for name in cluster.names if name != leader)
             cluster.kill(down)
             port = int(before[moved]["peer"].rsplit(":", 1)[1])
             pid = cluster.pid(moved)
             file.write(str(file).replace(f':{port}"', f':{port + 40}"'))
-            said = cluster.run("member", "apply", check=4).stderr
-            self.assertIn("without it too few voters are connected", said)
+            output = cluster.run("member", "apply", check=4).stderr
+            self.assertIn("without it too few voters are connected", output)
             self.assertEqual(cluster.pid(moved), pid)
             self.assertEqual(members(cluster), before)
             cluster.run("append", "by two")
@@ -239,19 +240,19 @@ class Apply(unittest.TestCase):
         with Cluster(1) as cluster:
             file = File(cluster)
             file.add("n2", 20, "")  # a member without `data` is on another machine
-            said = cluster.run("member", "apply", check=3).stderr
-            self.assertIn("raftctl start", said)
+            output = cluster.run("member", "apply", check=3).stderr
+            self.assertIn("raftctl start", output)
             self.assertEqual(list(members(cluster)), ["n1"])
-            there = cluster.work / "there"
-            (cluster.dir / "for-n2").rename(there)
-            raftctl("start", "--wait", "ready", cwd=there)
+            other_dir = cluster.work / "there"
+            (cluster.dir / "for-n2").rename(other_dir)
+            raftctl("start", "--wait", "ready", cwd=other_dir)
             try:
                 self.apply(cluster)
                 self.assertEqual(members(cluster)["n2"]["role"], "voter")
-                raftctl("append", "from there", cwd=there)
-                self.assertEqual(raftctl("member", "diff", cwd=there).stdout, "")
+                raftctl("append", "from there", cwd=other_dir)
+                self.assertEqual(raftctl("member", "diff", cwd=other_dir).stdout, "")
             finally:
-                raftctl("stop", "--kill", cwd=there)
+                raftctl("stop", "--kill", cwd=other_dir)
 
     def test_outdated_file_is_rejected_until_rebased(self):
         with Cluster(3) as cluster:
@@ -261,9 +262,9 @@ class Apply(unittest.TestCase):
             cluster.run("member", "set", "n2", "--priority", "4")
             now = members(cluster)
             file.write(old)
-            said = cluster.run("member", "apply", "--yes", check=7).stderr
-            self.assertIn("+ n3", said)
-            self.assertIn("priority 4 -> 0", said)
+            output = cluster.run("member", "apply", "--yes", check=7).stderr
+            self.assertIn("+ n3", output)
+            self.assertIn("priority 4 -> 0", output)
             self.assertEqual(members(cluster), now)
             cluster.run("member", "apply", "--rebase")
             self.assertEqual(cluster.run("member", "diff").stdout, "")
@@ -289,17 +290,17 @@ class Apply(unittest.TestCase):
     def test_rebase_picks_up_a_replaced_member(self):
         """The new member has a different ID, so the old file cannot be mistaken for an intentional edit."""
         with Cluster(3) as cluster:
-            there = cluster.work / "there"
-            there.mkdir()
-            (there / "cluster.toml").write_text(cluster.run("member", "list", "--toml").stdout)
+            other_dir = cluster.work / "there"
+            other_dir.mkdir()
+            (other_dir / "cluster.toml").write_text(cluster.run("member", "list", "--toml").stdout)
             cluster.run("stop", "n3", "--kill")
             shutil.rmtree(cluster.dir / "n3" / "data")
             cluster.run("member", "replace", "n3")
-            said = raftctl("member", "apply", cwd=there, check=2).stderr
-            self.assertIn("is out of date", said)
-            self.assertIn("member apply --rebase", said)
-            raftctl("member", "apply", "--rebase", cwd=there)
-            self.assertEqual(raftctl("member", "diff", cwd=there).stdout, "")
+            output = raftctl("member", "apply", cwd=other_dir, check=2).stderr
+            self.assertIn("is out of date", output)
+            self.assertIn("member apply --rebase", output)
+            raftctl("member", "apply", "--rebase", cwd=other_dir)
+            self.assertEqual(raftctl("member", "diff", cwd=other_dir).stdout, "")
 
     def test_unapplied_edits_survive_another_change(self):
         with Cluster(3) as cluster:

@@ -24,11 +24,11 @@ class Members(unittest.TestCase):
 
     def shrink(self, cluster, to):
         """Removes the leader and enough other members to leave `to`, in one joint consensus change."""
-        leads = cluster.wait_leader()
-        others = [name for name in cluster.names if name != leads]
-        gone = [leads, *others][:len(cluster.names) - to]
-        cluster.run("member", "remove", *gone, "--yes", timeout=2 * TIMEOUT)
-        cluster.names = [name for name in cluster.names if name not in gone]
+        leader = cluster.wait_leader()
+        others = [name for name in cluster.names if name != leader]
+        removed = [leader, *others][:len(cluster.names) - to]
+        cluster.run("member", "remove", *removed, "--yes", timeout=2 * TIMEOUT)
+        cluster.names = [name for name in cluster.names if name not in removed]
         self.assertEqual(self.voters(cluster), sorted(cluster.names))
 
     def test_grows_to_seven_and_shrinks_without_a_failed_append(self):

@@ -31,12 +31,12 @@ class Mixed(Cluster):
         program("init", "demo", "--nodes", 3, "--no-http", "--base-port", BASE_PORT, cwd=self.work)
         return self
 
-    def call(self, folder, arguments, check=0, cwd=None):
-        environment = {**ENVIRONMENT, "PATH": f"{folder}:{os.environ['PATH']}"}
-        done = subprocess.run([folder / "raftctl", *map(str, arguments)], cwd=cwd or self.dir, env=environment,
+    def call(self, directory, arguments, check=0, cwd=None):
+        environment = {**ENVIRONMENT, "PATH": f"{directory}:{os.environ['PATH']}"}
+        done = subprocess.run([directory / "raftctl", *map(str, arguments)], cwd=cwd or self.dir, env=environment,
                               stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT, check=False)
         if check is not None and done.returncode != check:
-            raise AssertionError(f"{folder}/raftctl {arguments}: exit {done.returncode}\n{done.stdout}{done.stderr}")
+            raise AssertionError(f"{directory}/raftctl {arguments}: exit {done.returncode}\n{done.stdout}{done.stderr}")
         return done
 
     def old(self, *arguments, **options):

@@ -21,22 +21,22 @@ class Changes(unittest.TestCase):
     def test_apply_completes_when_the_leader_is_killed(self):
         with Cluster(5) as cluster, Load(cluster) as load:
             load.progress()
-            leads = cluster.wait_leader()
-            others = [name for name in cluster.names if name != leads]
+            leader = cluster.wait_leader()
+            others = [name for name in cluster.names if name != leader]
             text = (cluster.dir / "cluster.toml").read_text()
             head, *blocks = text.split("\n[[member]]\n")
-            gone = [f'name = "{name}"' for name in others[:2]]
-            kept = [block for block in blocks if not any(name in block for name in gone)]
+            removed = [f'name = "{name}"' for name in others[:2]]
+            kept = [block for block in blocks if not any(name in block for name in removed)]
             (cluster.dir / "wanted.toml").write_text("\n[[member]]\n".join([head, *kept]))
             apply = subprocess.Popen(["raftctl", "member", "apply", "wanted.toml", "--yes"], cwd=cluster.dir,
                                      env=ENVIRONMENT, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                                      stderr=subprocess.STDOUT)
-            cluster.kill(leads)
-            said, _ = apply.communicate(timeout=TIMEOUT)
-            self.assertEqual(apply.returncode, 0, said)
-            self.assertEqual(voters(cluster), sorted([leads, *others[2:]]))
-            cluster.run("start", leads)
-            cluster.names = sorted([leads, *others[2:]])
+            cluster.kill(leader)
+            output, _ = apply.communicate(timeout=TIMEOUT)
+            self.assertEqual(apply.returncode, 0, output)
+            self.assertEqual(voters(cluster), sorted([leader, *others[2:]]))
+            cluster.run("start", leader)
+            cluster.names = sorted([leader, *others[2:]])
             load.progress()
             load.finish()
             cluster.run("wait", "healthy")
@@ -50,18 +50,18 @@ class Changes(unittest.TestCase):
             for name in cluster.names:
                 cluster.configure(name, "debug", faults=True)
             cluster.run("start")
-            leads = cluster.wait_leader()
-            lost, late = (name for name in cluster.names if name != leads)
+            leader = cluster.wait_leader()
+            lost, late = (name for name in cluster.names if name != leader)
             cluster.names.append(f"{lost}-2")
             cluster.kill(lost)
-            cluster.run("fault", "delay", late, "400ms", "--to", leads, "--for", "10m")  # delays each commit
+            cluster.run("fault", "delay", late, "400ms", "--to", leader, "--for", "10m")  # delays each commit
             replace = subprocess.Popen(["raftctl", "member", "replace", lost, "--local", "--yes"], cwd=cluster.dir,
                                        env=ENVIRONMENT, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                                        stderr=subprocess.STDOUT)
             until(lambda: f'"{lost}-2"' in (cluster.dir / "cluster.toml").read_text(), "the change is in the log")
             replace.send_signal(signal.SIGINT)
-            said, _ = replace.communicate(timeout=TIMEOUT)
-            self.assertEqual(replace.returncode, -signal.SIGINT, said)
+            output, _ = replace.communicate(timeout=TIMEOUT)
+            self.assertEqual(replace.returncode, -signal.SIGINT, output)
             cluster.run("fault", "clear", late)
             cluster.run("wait", "members-stable")
             cluster.run("restart", lost)
@@ -69,19 +69,19 @@ class Changes(unittest.TestCase):
 
     def test_events_follow_prints_new_events(self):
         with Cluster(3) as cluster:
-            leads = cluster.wait_leader()
-            other = next(name for name in cluster.names if name != leads)
+            leader = cluster.wait_leader()
+            other = next(name for name in cluster.names if name != leader)
             news = cluster.work / "news"
             with news.open("w") as out:
                 follow = subprocess.Popen(["raftctl", "events", "-f", "-n", "0"], cwd=cluster.dir, env=ENVIRONMENT,
                                           stdin=subprocess.DEVNULL, stdout=out, stderr=subprocess.STDOUT)
             try:
                 # The command prints only events that occur after it has started, so transfer until one appears.
-                def told():
-                    to = other if cluster.leader() != other else leads
+                def try_transfer():
+                    to = other if cluster.leader() != other else leader
                     cluster.run("transfer-leader", to, check=False)
                     return "became_leader" in news.read_text()
-                until(told, "a became_leader event")
+                until(try_transfer, "a became_leader event")
                 self.assertIsNone(follow.poll())
             finally:
                 follow.send_signal(signal.SIGINT)

@@ -37,11 +37,11 @@ class MemberLimits(unittest.TestCase):
             self.assertIn("cluster.max_members = 3", cluster.run("config", "show").stdout)
 
             # The limit also applies to a file that lists a fourth member.
-            wanted = cluster.dir / "wanted.toml"
+            expected = cluster.dir / "wanted.toml"
             blocks = (cluster.dir / "cluster.toml").read_text().split("\n[[member]]\n")
             fourth = blocks[3].replace('"n3"', '"n4"').replace("id = 3", "id = 4")
             fourth = re.sub(r"127\.0\.0\.1:(\d+)", lambda port: f"127.0.0.1:{int(port[1]) + 50}", fourth)
-            wanted.write_text("\n[[member]]\n".join(blocks + [fourth]))
+            expected.write_text("\n[[member]]\n".join(blocks + [fourth]))
             done = cluster.run("member", "apply", "wanted.toml", "--yes", check=7)
             self.assertIn("cannot have 4 members: the cluster was created with --max-members 3", done.stderr)
 

@@ -27,7 +27,7 @@ class Mistakes(unittest.TestCase):
         self.good = self.file.read_text()
         return cluster
 
-    def slip(self, pattern, by):
+    def write_mistake(self, pattern, by):
         """Writes the correct cluster.toml with one mistake: `pattern` is replaced with `by`."""
         text, count = re.subn(pattern, by, self.good, flags=re.MULTILINE)
         self.assertEqual(count, 1, pattern)
@@ -38,27 +38,27 @@ class Mistakes(unittest.TestCase):
 
     def test_typo_in_member_block_is_rejected(self):
         cluster = self.cluster()
-        for pattern, by, said in ((r'^data = "n3"', 'data = "nn3"', "the directory of n3 is n3"),
-                                  (r'^data = "n3"', 'data = "n3/data"', "the directory of n3 is n3"),
-                                  (r"^id = 3", "id = 7", "n3 has ID 3, not 7")):
-            self.slip(pattern, by)
+        for pattern, by, output in ((r'^data = "n3"', 'data = "nn3"', "the directory of n3 is n3"),
+                                    (r'^data = "n3"', 'data = "n3/data"', "the directory of n3 is n3"),
+                                    (r"^id = 3", "id = 7", "n3 has ID 3, not 7")):
+            self.write_mistake(pattern, by)
             for words in (("config", "check"), ("restart", "n3"), ("member", "apply", "--yes"),
                           ("member", "replace", "n3", "--yes")):
                 done = cluster.run(*words, check=2)
-                self.assertIn(said, done.stderr, words)
+                self.assertIn(output, done.stderr, words)
                 self.assert_all_run(cluster)
-        self.slip(r'^data = "n3"', 'data = "n3/data"')
+        self.write_mistake(r'^data = "n3"', 'data = "n3/data"')
         cluster.run("stop", "n3")
         self.assertFalse(cluster.alive("n3"))
 
     def test_duplicate_address_is_rejected(self):
         cluster = self.cluster()
-        self.slip(rf'^peer = "127.0.0.1:{BASE_PORT + 1}"', f'peer = "127.0.0.1:{BASE_PORT + 2}"')
+        self.write_mistake(rf'^peer = "127.0.0.1:{BASE_PORT + 1}"', f'peer = "127.0.0.1:{BASE_PORT + 2}"')
         cluster.run("member", "apply", "--yes", check=2)
-        self.slip(r"\Z", f'\n[[member]]\nname = "n4"\npeer = "127.0.0.1:{BASE_PORT + 1}"\nclient = "127.0.0.1:22222"\n'
-                  'data = "n4"\n')
+        self.write_mistake(r"\Z", f'\n[[member]]\nname = "n4"\npeer = "127.0.0.1:{BASE_PORT + 1}"\n'
+                           'client = "127.0.0.1:22222"\ndata = "n4"\n')
         cluster.run("member", "apply", "--yes", check=2)
-        self.slip(rf'^peer = "127.0.0.1:{BASE_PORT + 1}"', f'peer = "localhost:{BASE_PORT + 1}"')
+        self.write_mistake(rf'^peer = "127.0.0.1:{BASE_PORT + 1}"', f'peer = "localhost:{BASE_PORT + 1}"')
         cluster.run("member", "apply", "--yes")
         cluster.run("wait", "healthy")
 
@@ -77,8 +77,8 @@ class Mistakes(unittest.TestCase):
         cluster = self.cluster()
         cluster.dir = cluster.dir.rename(cluster.work / "elsewhere")
         until(lambda: "its directory was moved" in cluster.run("why", check=False).stdout, "a report of the move")
-        why = cluster.run("why", check=False)
-        self.assertNotIn("replace", why.stderr)
+        reason = cluster.run("why", check=False)
+        self.assertNotIn("replace", reason.stderr)
         leader = cluster.leader()
         follower = next(name for name in cluster.names if name != leader)
         cluster.run("stop", follower)
@@ -101,9 +101,9 @@ class Mistakes(unittest.TestCase):
             self.assertNotIn(f"{name} started", started)
             self.assertIn(f"{name} exited during startup", started)
         self.assertIn("hint: raftctl why", cluster.run("status", check=False).stderr)  # restarting them cannot help
-        why = cluster.run("why", check=4).stderr
-        self.assertIn(f"raftctl recover --force-new-cluster {cluster.dir}/n1/data", why)
-        self.assertNotIn("raftctl start", why)
+        reason = cluster.run("why", check=4).stderr
+        self.assertIn(f"raftctl recover --force-new-cluster {cluster.dir}/n1/data", reason)
+        self.assertNotIn("raftctl start", reason)
 
     def test_missing_member_directory_suggests_replace(self):
         """This happens if the member's disk is not mounted, for example."""
@@ -217,7 +217,7 @@ class Mistakes(unittest.TestCase):
 
     def test_wrong_member_name_or_cluster_id_is_rejected(self):
         cluster = self.cluster()
-        self.slip(r'^name = "n3"', 'name = "x3"')
+        self.write_mistake(r'^name = "n3"', 'name = "x3"')
         cluster.run("restart", "x3", check=2)
         self.assertTrue(cluster.alive("n3"))
         cluster.run("stop", "x3")
@@ -228,7 +228,7 @@ class Mistakes(unittest.TestCase):
         cluster.run("start", "--wait", "ready")
 
         digit = re.search(r'(?m)^id = "(.)', self.good)[1]
-        self.slip(r'^id = ".', f'id = "{int(digit, 16) ^ 1:x}')
+        self.write_mistake(r'^id = ".', f'id = "{int(digit, 16) ^ 1:x}')
         for exit_code, *words in ((2, "config", "check"), (2, "restart"), (7, "start")):
             self.assertIn("correct the id in cluster.toml", cluster.run(*words, check=exit_code).stderr)
         self.assert_all_run(cluster)

@@ -54,9 +54,9 @@ class Members(unittest.TestCase):
                 self.assertEqual(voters(cluster), sorted(cluster.names))
                 load.progress()
             for _ in range(4):
-                leads = cluster.wait_leader()
-                gone = leads if leads != "n1" else cluster.names[-1]
-                self.remove(cluster, gone)
+                leader = cluster.wait_leader()
+                removed = leader if leader != "n1" else cluster.names[-1]
+                self.remove(cluster, removed)
                 load.progress()
             self.assertEqual(voters(cluster), ["n1"])
             load.finish()
@@ -66,8 +66,8 @@ class Members(unittest.TestCase):
     def test_leader_can_be_removed_repeatedly(self):
         with Cluster(3) as cluster, steady_load(cluster) as load:
             for number in range(4, 10):
-                leads = cluster.wait_leader()
-                self.remove(cluster, leads)
+                leader = cluster.wait_leader()
+                self.remove(cluster, leader)
                 load.progress()
                 self.add(cluster, f"n{number}")
                 load.progress()
@@ -132,29 +132,29 @@ class Members(unittest.TestCase):
         with Cluster(3) as cluster:
             self.add(cluster, "n4")
             self.remove(cluster, "n4")
-            code, said = run_foreground(cluster, "n4")
-            self.assertEqual(code, 23, said)
-            self.assertIn("n4 (id 4) is not in the configuration in its log, and cluster.toml does not list it", said)
-            self.assertIn("raftctl member list", said)
+            code, output = run_foreground(cluster, "n4")
+            self.assertEqual(code, 23, output)
+            self.assertIn("n4 (id 4) is not in the configuration in its log, and cluster.toml does not list it", output)
+            self.assertIn("raftctl member list", output)
 
             replaced = next(name for name in cluster.names if name != cluster.wait_leader())
             old = json.loads(cluster.run("member", "list", "-o", "json").stdout)
             old = next(member["id"] for member in old["members"] if member["name"] == replaced)
             cluster.names.append(f"{replaced}-2")  # the new member's directory
-            asked = cluster.run("member", "replace", replaced, "--local", check=2)
-            self.assertIn(f"permanently remove {replaced}", asked.stderr)
+            requested = cluster.run("member", "replace", replaced, "--local", check=2)
+            self.assertIn(f"permanently remove {replaced}", requested.stderr)
             # The old member is still running, so it learns of its removal.
             cluster.run("member", "replace", replaced, "--local", "--yes")
             self.assertFalse(cluster.alive(replaced))  # cluster.toml no longer refers to this process
-            code, said = run_foreground(cluster, replaced)
-            self.assertEqual(code, 23, said)
-            self.assertIn(f"{replaced} (id {old}) is not in the configuration in its log", said)
-            self.assertIn(f"cluster.toml lists {replaced} with id ", said)
+            code, output = run_foreground(cluster, replaced)
+            self.assertEqual(code, 23, output)
+            self.assertIn(f"{replaced} (id {old}) is not in the configuration in its log", output)
+            self.assertIn(f"cluster.toml lists {replaced} with id ", output)
 
     def test_failed_replacement_keeps_the_old_member_and_can_be_retried(self):
         with Cluster(3) as cluster:
-            leads = cluster.wait_leader()
-            lost, other = (name for name in cluster.names if name != leads)
+            leader = cluster.wait_leader()
+            lost, other = (name for name in cluster.names if name != leader)
             text = (cluster.dir / "cluster.toml").read_text()
             cluster.names.append(f"{lost}-2")
             cluster.kill(lost, other)
@@ -189,11 +189,11 @@ class Members(unittest.TestCase):
 
     def test_adds_a_member_on_another_machine(self):
         with Cluster(3) as cluster:
-            there = cluster.work / "elsewhere"
+            other_dir = cluster.work / "elsewhere"
             peer = "127.0.0.1:" + str(int(members(cluster)["n3"]["peer"].rsplit(":", 1)[1]) + 7)
-            cluster.run("member", "add", "n4", "--peer", peer, "--make-folder", there)
-            (there / "n4").rename(cluster.dir / "n4")  # where the harness looks for pids
-            shutil.copy(there / "cluster.toml", cluster.work / "cluster.toml")
+            cluster.run("member", "add", "n4", "--peer", peer, "--make-folder", other_dir)
+            (other_dir / "n4").rename(cluster.dir / "n4")  # where the harness looks for pids
+            shutil.copy(other_dir / "cluster.toml", cluster.work / "cluster.toml")
             (cluster.dir / "n4" / "raftd.toml").write_text(
                 (cluster.dir / "n4" / "raftd.toml").read_text().replace("../cluster.toml", "../../cluster.toml"))
             (cluster.work / "n4").symlink_to(cluster.dir / "n4")
@@ -209,9 +209,9 @@ class Members(unittest.TestCase):
         with Cluster(1) as cluster:
             cluster.run("append", "x")
             cluster.run("snapshot", "save", "../save.tar")
-            first, folders = int(members(cluster)["n1"]["peer"].rsplit(":", 1)[1]) + 10, []
+            first, directories = int(members(cluster)["n1"]["peer"].rsplit(":", 1)[1]) + 10, []
             for name in ("n1", "n2"):  # two single-member clusters with the same cluster ID and member ID
-                config, folder = cluster.work / f"{name}.toml", cluster.work / f"of-{name}"
+                config, directory = cluster.work / f"{name}.toml", cluster.work / f"of-{name}"
                 config.write_text(f"""format = 1
 [cluster]
 name = "twin"
@@ -223,16 +223,16 @@ peer = "127.0.0.1:{first}"
 client = "127.0.0.1:{first + 100}"
 data = "{name}"
 """)
-                cluster.run("snapshot", "restore", "../save.tar", folder, "--config", config)
-                raftctl("start", cwd=folder)
-                folders.append(folder)
+                cluster.run("snapshot", "restore", "../save.tar", directory, "--config", config)
+                raftctl("start", cwd=directory)
+                directories.append(directory)
                 first += 1
             try:
-                done = raftctl("member", "add", "n2", "--peer", f"127.0.0.1:{first - 1}", cwd=folders[0], check=7)
+                done = raftctl("member", "add", "n2", "--peer", f"127.0.0.1:{first - 1}", cwd=directories[0], check=7)
                 self.assertIn("which now belongs to n1", done.stderr)
             finally:
-                for folder in folders:
-                    raftctl("stop", "--kill", cwd=folder)
+                for directory in directories:
+                    raftctl("stop", "--kill", cwd=directory)
 
     def test_concurrent_adds_all_succeed(self):
         with Cluster(1) as cluster:
@@ -240,18 +240,18 @@ data = "{name}"
             calls = [subprocess.Popen(["raftctl", "member", "add", name, "--local"], cwd=cluster.dir,
                                       env=ENVIRONMENT, stderr=subprocess.PIPE, text=True)
                      for name in cluster.names[1:]]
-            said = [call.communicate()[1] for call in calls]
-            self.assertEqual([call.returncode for call in calls], [0, 0, 0], said)
+            output = [call.communicate()[1] for call in calls]
+            self.assertEqual([call.returncode for call in calls], [0, 0, 0], output)
             self.assertEqual(voters(cluster), cluster.names)
             self.assertEqual(sorted(path.name for path in cluster.dir.iterdir()), ["cluster.toml", *cluster.names])
 
     def test_demote_and_promote_change_the_role(self):
         with Cluster(3) as cluster:
-            leads = cluster.wait_leader()
-            cluster.run("member", "demote", leads)
-            self.assertEqual(members(cluster)[leads]["role"], "learner")
-            self.assertNotEqual(cluster.wait_leader(), leads)
-            cluster.run("member", "promote", leads)
+            leader = cluster.wait_leader()
+            cluster.run("member", "demote", leader)
+            self.assertEqual(members(cluster)[leader]["role"], "learner")
+            self.assertNotEqual(cluster.wait_leader(), leader)
+            cluster.run("member", "promote", leader)
             self.assertEqual(voters(cluster), cluster.names)
             cluster.run("member", "remove", "n9", check=6)
             cluster.run("member", "add", "n1", "--local", check=7)
@@ -275,8 +275,8 @@ data = "{name}"
 
     def test_a_change_without_a_quorum_is_refused_before_it_begins(self):
         with Cluster(3) as cluster:
-            leads = cluster.wait_leader()
-            others = [name for name in cluster.names if name != leads]
+            leader = cluster.wait_leader()
+            others = [name for name in cluster.names if name != leader]
             cluster.kill(others[0])
             until(lambda: cluster.status().get("state") == "degraded", "the cluster is degraded")
             # With two voters, one of which is down, there would be no quorum.
@@ -341,13 +341,13 @@ data = "{name}"
     def test_diff_dry_run_and_apply_agree(self):
         with Cluster(3) as cluster:
             self.assertEqual(cluster.run("member", "diff", "cluster.toml").stdout, "")
-            leads = cluster.wait_leader()
-            wanted = cluster.dir / "wanted.toml"
+            leader = cluster.wait_leader()
+            expected = cluster.dir / "wanted.toml"
             blocks = (cluster.dir / "cluster.toml").read_text().split("\n[[member]]\n")
-            kept = [block for block in blocks if f'name = "{leads}"' not in block]
-            wanted.write_text("\n[[member]]\n".join(kept).replace("priority = 0", "priority = 0  # for now"))
+            kept = [block for block in blocks if f'name = "{leader}"' not in block]
+            expected.write_text("\n[[member]]\n".join(kept).replace("priority = 0", "priority = 0  # for now"))
             diff = cluster.run("member", "diff", "wanted.toml", check=8).stdout
-            self.assertIn(f"- {leads} ", diff)
+            self.assertIn(f"- {leader} ", diff)
             listed = json.loads(cluster.run("member", "list", "-o", "json").stdout)
             same = json.loads(cluster.run("member", "diff", "cluster.toml", "-o", "json").stdout)
             self.assertEqual((same["config_index"], same["steps"]), (listed["config_index"], []))
@@ -360,17 +360,17 @@ data = "{name}"
             self.assertEqual(voters(cluster), cluster.names)
             cluster.run("member", "apply", "wanted.toml", check=2)  # not confirmed
             cluster.run("member", "apply", "wanted.toml", "--yes")
-            self.assertEqual(voters(cluster), [name for name in cluster.names if name != leads])
+            self.assertEqual(voters(cluster), [name for name in cluster.names if name != leader])
             self.assertEqual((cluster.dir / "cluster.toml").read_text().count("[[member]]"), 2)
-            self.assertFalse(cluster.alive(leads))
+            self.assertFalse(cluster.alive(leader))
             cluster.run("member", "add", "n4", "--local")
             cluster.names.append("n4")
             cluster.run("member", "apply", "wanted.toml", "--yes", check=7)  # the file is now out of date
 
     def test_plan_without_a_quorum_reports_the_failing_step(self):
         with Cluster(3) as cluster:
-            leads = cluster.wait_leader()
-            others = [name for name in cluster.names if name != leads]
+            leader = cluster.wait_leader()
+            others = [name for name in cluster.names if name != leader]
             cluster.kill(others[0])
             text = (cluster.dir / "cluster.toml").read_text()
             self.write_file_without(cluster, others[1])

@@ -13,7 +13,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from cluster import Cluster, main
 
 
-def take(address):
+def occupy(address):
     """Returns a listening socket that occupies `address`."""
     host, port = address.rsplit(":", 1)
     taken = socket.socket()
@@ -54,7 +54,7 @@ class Readdress(unittest.TestCase):
             cluster.run("append", "before")
             before = members(cluster)
             cluster.run("stop")
-            with take(before["n2"]["peer"]):
+            with occupy(before["n2"]["peer"]):
                 done = cluster.run("start", check=7)
                 self.assertIn("set a different peer address for n2", done.stderr)
                 fresh = shifted(before["n2"]["peer"], 30)
@@ -75,7 +75,7 @@ class Readdress(unittest.TestCase):
         with Cluster(3) as cluster:
             before = members(cluster)
             cluster.run("stop")
-            with take(before["n1"]["peer"]), take(before["n2"]["peer"]), take(before["n3"]["peer"]):
+            with occupy(before["n1"]["peer"]), occupy(before["n2"]["peer"]), occupy(before["n3"]["peer"]):
                 move(cluster, before, **{name: shifted(before[name]["peer"], 30) for name in before})
                 cluster.run("start")
                 cluster.run("append", "all are there")
@@ -97,7 +97,7 @@ class Readdress(unittest.TestCase):
     def test_unusable_address_is_rejected(self):
         with Cluster(3) as cluster:
             before = members(cluster)
-            with take(shifted(before["n2"]["peer"], 30)):
+            with occupy(shifted(before["n2"]["peer"], 30)):
                 done = cluster.run("member", "set", "n2", "--peer", shifted(before["n2"]["peer"], 30), check=7)
                 self.assertIn("in use", done.stderr)
             done = cluster.run("member", "set", "n2", "--peer", "192.0.2.1:7101", check=2)

@@ -37,13 +37,13 @@ class Recover(unittest.TestCase):
             done = cluster.run("recover", "--force-new-cluster", data, check=2)
             self.assertIn("nothing was done", done.stderr)
             self.assertIn(f"{survivor} of demo: term ", done.stdout)
-            made = json.loads(cluster.run("recover", "--force-new-cluster", data, "--nodes", 3, "--base-port",
-                                          BASE_PORT, "--yes", "-o", "json").stdout)
-            self.assertEqual(made["new_id"], 4)
-            self.assertNotEqual(made["new_cluster_id"], facts["cluster_id"])
+            created = json.loads(cluster.run("recover", "--force-new-cluster", data, "--nodes", 3, "--base-port",
+                                             BASE_PORT, "--yes", "-o", "json").stdout)
+            self.assertEqual(created["new_id"], 4)
+            self.assertNotEqual(created["new_cluster_id"], facts["cluster_id"])
             cluster.run("recover", "--force-new-cluster", data, "--yes", check=7)  # the target already exists
 
-            old_folder, cluster.dir = cluster.dir, cluster.work / "demo-recovered"
+            old_dir, cluster.dir = cluster.dir, cluster.work / "demo-recovered"
             cluster.run("start")
             records = cluster.records(survivor)
             self.assertEqual(len(records), facts["last_lsn"])
@@ -54,7 +54,7 @@ class Recover(unittest.TestCase):
             # The producer's position is preserved, and a client that uses the old cluster ID is rejected.
             done = cluster.run("append", "--producer", "job", "--resume", stdin="one\ntwo\nthree\n")
             self.assertEqual(int(done.stdout), facts["last_lsn"] + 2)
-            done = raftctl("append", "stray", cwd=old_folder, check=False)
+            done = raftctl("append", "stray", cwd=old_dir, check=False)
             self.assertEqual(done.returncode, 7, done.stderr)
             self.assertIn("is in another cluster", done.stderr)
 
@@ -72,9 +72,9 @@ class Recover(unittest.TestCase):
                 cluster.run("wait", "caught-up", name)
             self.assertGreater(verify(cluster, load.writers), facts["last_lsn"] + 2)
 
-    def recovered(self, cluster, folder, into):
-        """Recovers the stopped member n1 of the cluster in `folder` into `into`, and starts the new cluster."""
-        cluster.run("recover", "--force-new-cluster", folder / "n1" / "data", "--into", into, "--yes")
+    def recovered(self, cluster, directory, into):
+        """Recovers the stopped member n1 of the cluster in `directory` into `into`, and starts the new cluster."""
+        cluster.run("recover", "--force-new-cluster", directory / "n1" / "data", "--into", into, "--yes")
         cluster.dir = into
         cluster.run("start")
 
@@ -88,8 +88,8 @@ class Recover(unittest.TestCase):
             cluster.run("cursor", "set", "audit", "40")
             cluster.run("trim", "--yes", "--before", 101)
             cluster.run("append", stdin="".join(f"{n}\n" for n in range(200, 230)))
-            wanted = cluster.records("n1")
-            self.assertEqual(wanted, [(n + 1, str(n)) for n in range(100, 230)])
+            expected = cluster.records("n1")
+            self.assertEqual(expected, [(n + 1, str(n)) for n in range(100, 230)])
             cluster.run("wait", "caught-up", "n1")
             cluster.kill(*cluster.names)
             facts = self.facts(cluster, "n1")
@@ -98,7 +98,7 @@ class Recover(unittest.TestCase):
             self.assertIn("a trim after the last snapshot removed archives", done.stderr)
             archives = sorted((cluster.dir / "n1" / "data" / "snapshot").glob("*.zst"))
             self.recovered(cluster, cluster.dir, cluster.work / "second")
-            self.assertEqual(cluster.records("n1"), wanted)
+            self.assertEqual(cluster.records("n1"), expected)
             taken = sorted((cluster.dir / "n1" / "data" / "snapshot").glob("*.zst"))
             self.assertEqual([path.name for path in taken], [path.name for path in archives])
             # Producers and cursors are preserved, whether they are in the snapshot or in the log after it.
@@ -109,7 +109,7 @@ class Recover(unittest.TestCase):
                 cluster.run("member", "add", name, "--local")
             until(lambda: cluster.status()["state"] == "healthy", "three members")
             cluster.run("verify", "--deep")
-            wanted = cluster.records("n2")
+            expected = cluster.records("n2")
             file = cluster.work / "save.tar"
             cluster.run("snapshot", "save", file)
             cluster.run("stop")
@@ -121,7 +121,7 @@ class Recover(unittest.TestCase):
             cluster.run("append", "behind the restore")
             cluster.run("stop")
             self.recovered(cluster, cluster.dir, cluster.work / "fourth")
-            self.assertEqual(cluster.records("n1"), [*wanted, (232, "behind the restore")])
+            self.assertEqual(cluster.records("n1"), [*expected, (232, "behind the restore")])
             cluster.run("snapshot", "take")
             cluster.run("snapshot", "verify")
             cluster.run("stop")
@@ -182,9 +182,9 @@ class Recover(unittest.TestCase):
             cluster.run("stop")
             ids = set()
             for into in ("first", "second"):  # --cluster must not determine the new cluster ID
-                made = json.loads(cluster.run("--cluster", cluster.dir, "recover", "--force-new-cluster", "n1/data",
-                                              "--yes", "--into", cluster.work / into, "-o", "json").stdout)
-                ids |= {made["new_cluster_id"], made["cluster_id"]}
+                created = json.loads(cluster.run("--cluster", cluster.dir, "recover", "--force-new-cluster", "n1/data",
+                                                 "--yes", "--into", cluster.work / into, "-o", "json").stdout)
+                ids |= {created["new_cluster_id"], created["cluster_id"]}
             self.assertEqual(len(ids), 3)
 
     def test_a_restored_tls_cluster_does_not_start_without_tls(self):
@@ -215,8 +215,8 @@ class Recover(unittest.TestCase):
             self.assertIn('exposure = "loopback"', (cluster.dir / "n1" / "raftd.toml").read_text())
             cluster.configure("n1", "listen", exposure="unencrypted")
             cluster.run("recover", "--force-new-cluster", "n1/data", "--yes")
-            made = (cluster.work / "demo-recovered" / "n1" / "raftd.toml").read_text()
-            self.assertNotIn('exposure = "unencrypted"', made)
+            created = (cluster.work / "demo-recovered" / "n1" / "raftd.toml").read_text()
+            self.assertNotIn('exposure = "unencrypted"', created)
             # Without certificates, the member must not start even on loopback, which other local users can reach.
             cluster.dir = cluster.work / "demo-recovered"
             self.assertIn("tls init", cluster.run("start", check=False).stderr)

@@ -20,7 +20,7 @@ class Checkpoints(unittest.TestCase):
         self.addCleanup(self.cluster.__exit__, None, None, None)
         self.run_ = self.cluster.run
 
-    def make(self, name, size):
+    def create(self, name, size):
         data = os.urandom(size)
         (self.cluster.dir / name).write_bytes(data)
         return data
@@ -35,7 +35,7 @@ class Checkpoints(unittest.TestCase):
     def test_reader_continues_from_downloaded_checkpoint(self):
         self.run_("append", stdin="".join(f"{n}\n" for n in range(1, 31)))
         self.run_("checkpoint", "get", check=6)
-        data = self.make("state.bin", 3_000_001)
+        data = self.create("state.bin", 3_000_001)
         self.run_("checkpoint", "put", "state.bin", "--upto", 31, check=6)
         self.run_("checkpoint", "put", "nothing.bin", "--upto", 20, check=6)
         done = self.run_("checkpoint", "put", "state.bin", "--upto", 20, "--trim", "--yes", "-o", "json")
@@ -48,13 +48,13 @@ class Checkpoints(unittest.TestCase):
         self.assertEqual(out.stdout, data)
         self.assertIn("--from 21", out.stderr.decode())
         self.run_("checkpoint", "get", "back.bin", check=7)  # an existing file is not overwritten
-        got = json.loads(self.run_("checkpoint", "get", "new.bin", "-o", "json").stdout)
-        self.assertEqual(self.run_("tail", "--from", got["upto"] + 1, "--strict").stdout,
+        result = json.loads(self.run_("checkpoint", "get", "new.bin", "-o", "json").stdout)
+        self.assertEqual(self.run_("tail", "--from", result["upto"] + 1, "--strict").stdout,
                          "".join(f"{n}\n" for n in range(21, 31)))
         self.assertEqual(self.run_("tail", "-n", "all").stdout.split()[0], "21")
         # Only a checkpoint at a later LSN can supersede it.
         self.run_("checkpoint", "put", "state.bin", "--upto", 20)  # repeating an upload is idempotent
-        other = self.make("other.bin", 0)
+        other = self.create("other.bin", 0)
         self.run_("checkpoint", "put", "other.bin", "--upto", 20, check=7)
         self.run_("checkpoint", "put", "state.bin", "--upto", 15, check=6)
         self.run_("checkpoint", "put", "other.bin", "--upto", 30)
@@ -73,15 +73,15 @@ class Checkpoints(unittest.TestCase):
 
     def test_a_wrong_upload_with_the_same_hash_is_not_resumed_and_nothing_is_trimmed(self):
         self.run_("append", "one", "two")
-        data = self.make("state.bin", 1000)
+        data = self.create("state.bin", 1000)
         for upto, stored in ((1, 400), (2, 1000)):  # an unfinished upload, and a complete one
             def upload_zeros(upto=upto, stored=stored):
                 members = json.loads(self.run_("member", "list", "-o", "json").stdout)["members"]
-                host, port = next(one["client"] for one in members if one["leader"]).split(":")
-                with wire.greet((host, int(port))) as connection:
+                host, port = next(item["client"] for item in members if item["leader"]).split(":")
+                with wire.handshake((host, int(port))) as connection:
                     connection.sendall(wire.put_checkpoint(1, upto, 1000, hashlib.sha256(data).digest(), bytes(stored)))
                     wire.receive(connection)
-                return any(one["upto"] == upto for one in self.listed())
+                return any(item["upto"] == upto for item in self.listed())
             until(upload_zeros, "the wrong upload")
             done = self.run_("checkpoint", "put", "state.bin", "--upto", upto, "--trim", "--yes", check=8)
             self.assertIn("different bytes", done.stderr)
@@ -105,7 +105,7 @@ class Checkpoints(unittest.TestCase):
 
     def test_interrupted_upload_is_not_served(self):
         self.run_("append", "one")
-        self.make("state.bin", 64 << 20)
+        self.create("state.bin", 64 << 20)
         upload = subprocess.Popen(["raftctl", "checkpoint", "put", "state.bin", "--upto", "1"],
                                   cwd=self.cluster.dir, env=ENVIRONMENT, stdout=subprocess.DEVNULL,
                                   stderr=subprocess.DEVNULL)
@@ -115,7 +115,7 @@ class Checkpoints(unittest.TestCase):
         self.run_("checkpoint", "get", check=6)
         left = self.listed()
         self.assertEqual([c["whole"] for c in left], [False])
-        data = self.make("small.bin", 70_000)
+        data = self.create("small.bin", 70_000)
         self.run_("checkpoint", "put", "small.bin", "--upto", 1)
         self.assertEqual(self.fetched(), data)
         self.run_("append", "two")
@@ -125,7 +125,7 @@ class Checkpoints(unittest.TestCase):
     def test_file_modified_during_upload_stores_no_wrong_chunks(self):
         """A later upload of the original file resumes after the stored chunks, so those must be correct."""
         self.run_("append", "one")
-        data = self.make("state.bin", 64 << 20)
+        data = self.create("state.bin", 64 << 20)
         with subprocess.Popen(["raftctl", "checkpoint", "put", "state.bin", "--upto", "1"], cwd=self.cluster.dir,
                               env=ENVIRONMENT, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as upload:
             until(lambda: any(c["received"] > 0 for c in self.listed()), "an upload in progress")
@@ -137,7 +137,7 @@ class Checkpoints(unittest.TestCase):
         self.assertEqual(self.fetched(), data)
 
     def test_upload_survives_leader_failure_under_load(self):
-        data = self.make("state.bin", 16 << 20)
+        data = self.create("state.bin", 16 << 20)
         with Load(self.cluster, writer_type=PacedWriter) as load:
             load.progress(20)
             upload = subprocess.Popen(["raftctl", "checkpoint", "put", "state.bin", "--upto", "10"],
@@ -147,8 +147,8 @@ class Checkpoints(unittest.TestCase):
                   "an upload in progress")
             self.cluster.kill(self.cluster.wait_leader())
             load.progress(20)
-            _, told = upload.communicate(timeout=60)
-            self.assertEqual(upload.returncode, 0, told)
+            _, reported = upload.communicate(timeout=60)
+            self.assertEqual(upload.returncode, 0, reported)
             self.run_("start")
             load.progress(20)
             load.finish()

@@ -69,14 +69,14 @@ class Data(unittest.TestCase):
                 self.assertEqual(back, ended)
 
     def test_a_log_can_be_cloned_from_tail_output(self):
-        whole = self.ctl("tail", "-n", "all", "--format", "length").stdout
+        complete = self.ctl("tail", "-n", "all", "--format", "length").stdout
         with Cluster(1) as other:
-            done = subprocess.run(["raftctl", "append", "-q", "--format", "length"], cwd=other.dir, input=whole,
+            done = subprocess.run(["raftctl", "append", "-q", "--format", "length"], cwd=other.dir, input=complete,
                                   env=ENVIRONMENT, capture_output=True, timeout=TIMEOUT, check=True)
             self.assertEqual(len(done.stdout.split()), self.end() - 1)
             copy = subprocess.run(["raftctl", "tail", "-n", "all", "--format", "length"], cwd=other.dir,
                                   env=ENVIRONMENT, capture_output=True, timeout=TIMEOUT, check=True).stdout
-        self.assertEqual(copy, whole)
+        self.assertEqual(copy, complete)
 
     def test_many_records_keep_their_order(self):
         first = self.end()
@@ -145,12 +145,12 @@ class Data(unittest.TestCase):
 
     def test_a_terminal_gets_no_control_bytes(self):
         lsn = self.lsns(self.ctl("append", "--format", "raw", stdin=b"\x1b[31mred\xff"))[0]
-        mine, theirs = pty.openpty()
-        done = subprocess.run(["raftctl", "tail", "-n", "1"], cwd=self.cluster.dir, env=ENVIRONMENT, stdout=theirs,
+        own, peer = pty.openpty()
+        done = subprocess.run(["raftctl", "tail", "-n", "1"], cwd=self.cluster.dir, env=ENVIRONMENT, stdout=peer,
                               timeout=TIMEOUT, check=True)
-        os.close(theirs)
-        shown = os.read(mine, 1000)
-        os.close(mine)
+        os.close(peer)
+        shown = os.read(own, 1000)
+        os.close(own)
         self.assertEqual(done.returncode, 0)
         self.assertEqual(shown.strip(), b"\\x1b[31mred\\xff")
         self.assertEqual(self.ctl("get", lsn).stdout, b"\x1b[31mred\xff")
@@ -188,9 +188,9 @@ class Data(unittest.TestCase):
             leader = self.cluster.wait_leader()
             self.cluster.kill(leader)
             self.cluster.run("start", leader)
-        got = dict(line.split("\t") for line in follow.stdout.read().decode().splitlines())
+        result = dict(line.split("\t") for line in follow.stdout.read().decode().splitlines())
         self.assertEqual(follow.wait(TIMEOUT), 0, follow.stderr.read())
-        self.assertEqual({int(lsn): text for lsn, text in got.items()}, appended)
+        self.assertEqual({int(lsn): text for lsn, text in result.items()}, appended)
         self.assertEqual(sorted(appended), list(range(start, start + 300)))
 
     def test_interrupt_with_append_in_flight_reports_unknown(self):
@@ -207,12 +207,12 @@ class Data(unittest.TestCase):
             append.stdin.write(b"maybe\n")
             append.stdin.flush()
 
-            def in_its_log():
+            def is_in_leader_log():
                 lines = cluster.run("debug", "dump", leader).stdout.splitlines()
                 dump = dict(line.split("=", 1) for line in lines)
                 return append.poll() is not None or int(dump["last"]) > int(dump["commit"])
 
-            until(in_its_log, "the append in the leader's log")
+            until(is_in_leader_log, "the append in the leader's log")
             append.send_signal(signal.SIGINT)
             out, err = append.communicate(timeout=TIMEOUT)
             self.assertEqual((append.returncode, out), (5, b""), err)

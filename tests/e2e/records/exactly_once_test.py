@@ -29,7 +29,7 @@ class Producer(threading.Thread):
         super().__init__(daemon=True)
         self.cluster, self.name_, self.flood = cluster, name, flood
         self.acknowledged = 0  # a count suffices, because acknowledgments arrive in order
-        self.restarts = self.doubted = 0
+        self.restarts = self.unknown_count = 0
         self.failure = None
         self.stopping = threading.Event()
 
@@ -75,9 +75,9 @@ class Producer(threading.Thread):
         self.restarts += 1
         if code == 5:
             self._resolve(errors)
-        mine = [r for _, r in self.cluster.records(self.cluster.wait_leader()) if r.startswith(self.name_ + "-")]
-        self.acknowledged = len(mine)
-        return None if self.stopping.is_set() else len(mine) + 1
+        own = [r for _, r in self.cluster.records(self.cluster.wait_leader()) if r.startswith(self.name_ + "-")]
+        self.acknowledged = len(own)
+        return None if self.stopping.is_set() else len(own) + 1
 
     def _resolve(self, errors):
         """Resolves each unknown sequence number in `errors` as either committed or never committed."""
@@ -86,7 +86,7 @@ class Producer(threading.Thread):
             raise AssertionError(f"{self.name_}: an unknown outcome without a sequence number: {errors}")
         producer, first, last = found[1], int(found[2]), int(found[3] or found[2])
         for sequence in range(first, last + 1):
-            self.doubted += 1
+            self.unknown_count += 1
             done = self.cluster.run("append", "--resolve", f"{producer}:{sequence}", "--timeout", "30s", check=False)
             if done.returncode not in (0, 6):
                 raise AssertionError(f"{self.name_}: {producer}:{sequence} is unresolved: {done.stdout}{done.stderr}")
@@ -99,7 +99,7 @@ class Repeated:
         self.cluster, self.count = cluster, 0
         self.seen = dict.fromkeys(cluster.names, 0)
 
-    def look(self):
+    def poll(self):
         for name in self.cluster.names:
             now = counters(self.cluster, name)["appends_repeated"]
             self.count += now - self.seen[name]
@@ -136,7 +136,7 @@ class ExactlyOnce(unittest.TestCase):
 
             for _ in range(kills):
                 dead = cluster.wait_leader()
-                repeated.look()
+                repeated.poll()
                 flood.set()
                 progress(300)  # fills the pipelines
                 cluster.kill(dead)
@@ -144,7 +144,7 @@ class ExactlyOnce(unittest.TestCase):
                 repeated.forget(dead)
                 progress(20)  # the cluster must make progress without the killed member
                 cluster.run("start", dead)
-            repeated.look()
+            repeated.poll()
             cluster.run("wait", "healthy")
             for producer in producers:
                 producer.stopping.set()
@@ -156,12 +156,12 @@ class ExactlyOnce(unittest.TestCase):
             self.assertEqual(streams[0], streams[1])
             self.assertEqual(streams[0], streams[2])
             for producer in producers:
-                mine = [record for _, record in streams[0] if record.startswith(producer.name_ + "-")]
-                self.assertEqual(mine, [f"{producer.name_}-{i}" for i in range(1, len(mine) + 1)])
-                self.assertEqual(len(mine), producer.acknowledged)
+                own = [record for _, record in streams[0] if record.startswith(producer.name_ + "-")]
+                self.assertEqual(own, [f"{producer.name_}-{i}" for i in range(1, len(own) + 1)])
+                self.assertEqual(len(own), producer.acknowledged)
             print(f"{kills} leaders killed under {pipelines} producers: {len(streams[0])} records, each once; "
                   f"{sum(p.restarts for p in producers)} appenders exited early, "
-                  f"{sum(p.doubted for p in producers)} unknown outcomes, all resolved; "
+                  f"{sum(p.unknown_count for p in producers)} unknown outcomes, all resolved; "
                   f"{repeated.count} retries deduplicated")
             return repeated.count
 
@@ -189,8 +189,8 @@ class ExactlyOnce(unittest.TestCase):
             kills = 0
             for length in (1, 300, 2000, 5000):
                 process = popen(cluster, *command)
-                said = process.stderr.readline()
-                self.assertIn("resuming load at input line ", said)
+                output = process.stderr.readline()
+                self.assertIn("resuming load at input line ", output)
                 for _ in range(length):
                     process.stdout.readline()
                 process.kill()
@@ -283,14 +283,14 @@ class ExactlyOnce(unittest.TestCase):
                 for name in others:
                     cluster.signal(name, signal.SIGCONT)
             self.assertEqual(process.returncode, 5, errors)
-            asked = re.search(r"--resolve (\d+:\d+)", errors)[1]
-            answer = json.loads(cluster.run("append", "--resolve", asked, "-o", "json", check=False).stdout)
-            self.assertIn(answer["outcome"], ("committed", "never"))
-            there = "second" in [r for _, r in cluster.records(cluster.wait_leader())]
-            self.assertEqual(there, answer["outcome"] == "committed")
-            again = cluster.run("append", "--resolve", asked, check=0 if there else 6)
-            self.assertTrue(again.stdout.startswith("committed at LSN" if there else "never"), again.stdout)
-            self.assertEqual(there, "second" in [r for _, r in cluster.records("n1")])
+            requested = re.search(r"--resolve (\d+:\d+)", errors)[1]
+            response = json.loads(cluster.run("append", "--resolve", requested, "-o", "json", check=False).stdout)
+            self.assertIn(response["outcome"], ("committed", "never"))
+            present = "second" in [r for _, r in cluster.records(cluster.wait_leader())]
+            self.assertEqual(present, response["outcome"] == "committed")
+            again = cluster.run("append", "--resolve", requested, check=0 if present else 6)
+            self.assertTrue(again.stdout.startswith("committed at LSN" if present else "never"), again.stdout)
+            self.assertEqual(present, "second" in [r for _, r in cluster.records("n1")])
 
     def test_resolve_reports_each_outcome(self):
         with Cluster(3) as cluster:
@@ -302,8 +302,8 @@ class ExactlyOnce(unittest.TestCase):
             line = json.loads(cluster.run("append", "-o", "jsonl", "c").stdout)
             self.assertEqual((line["lsn"], line["sequence"], line["repeated"]), (3, 1, False))
             # A clean exit closes the anonymous producer, so the cluster forgets its batches.
-            gone = cluster.run("append", "--resolve", f"{line['producer']}:1", check=5)
-            self.assertIn("forgotten", gone.stdout)
+            removed = cluster.run("append", "--resolve", f"{line['producer']}:1", check=5)
+            self.assertIn("forgotten", removed.stdout)
             cluster.run("append", "--resume", check=2)
             self.assertNotIn("producer", json.loads(cluster.run("append", "--no-producer", "-o", "jsonl", "d").stdout))
 

@@ -70,24 +70,24 @@ class Checker(unittest.TestCase):
             self.assertEqual(linearizable(with_a_stale_read(history, random.Random(seed))), False, f"seed {seed}")
 
 
-def simulated(draw, clients=5, count=120):
+def simulated(rng, clients=5, count=120):
     """Returns a register history that is linearizable by construction: each command takes effect within its interval.
     One write in twelve has an unknown outcome and takes effect later or never."""
     moments, at = [], [0.0] * clients
     for number in range(count):
-        who = draw.randrange(clients)
-        began = at[who] + draw.random()
-        effect, ended = began + draw.random(), began + 1 + draw.random()
-        at[who] = ended
-        kind = draw.choice(["get", "get", "set", "set", "cas", "delete"])
-        op = Op(kind, began, ended, value=number, client=who)
-        if kind != "get" and draw.random() < 1 / 12:
+        client_id = rng.randrange(clients)
+        started = at[client_id] + rng.random()
+        effect, ended = started + rng.random(), started + 1 + rng.random()
+        at[client_id] = ended
+        kind = rng.choice(["get", "get", "set", "set", "cas", "delete"])
+        op = Op(kind, started, ended, value=number, client=client_id)
+        if kind != "get" and rng.random() < 1 / 12:
             op.ended = NEVER
-            effect = draw.choice([began + 20 * draw.random(), None])
+            effect = rng.choice([started + 20 * rng.random(), None])
         moments.append((NEVER if effect is None else effect, op))
     value = None
     for effect, op in sorted(moments, key=lambda moment: moment[0]):
-        op.old = value if draw.random() < 0.7 else "other"  # "other" never matches
+        op.old = value if rng.random() < 0.7 else "other"  # "other" never matches
         matches = op.kind != "cas" or op.old == value
         if op.ended != NEVER:
             op.result = value if op.kind == "get" else matches
@@ -96,13 +96,13 @@ def simulated(draw, clients=5, count=120):
     return [op for _, op in moments]
 
 
-def with_a_stale_read(history, draw):
+def with_a_stale_read(history, rng):
     """Returns a copy of `history` with an added stale read: it returns the unique value of a set after a later set was
     acknowledged."""
     history = copy.deepcopy(history)
     sets = [op for op in history if op.kind == "set" and op.ended != NEVER]
     pairs = [(a, b) for a in sets for b in sets if a.ended < b.began]
-    first, second = draw.choice(pairs)
+    first, second = rng.choice(pairs)
     return history + [Op("get", second.ended + 0.0001, second.ended + 0.0002, result=first.value)]
 
 
@@ -160,8 +160,9 @@ class Linearizable(unittest.TestCase):
         for server in servers:
             link = Link(server.address)
             for key, history in histories.items():
-                began = time.monotonic()
-                history.append(Op("get", began, result=link.ask(op="get", key=key)["value"], client=server.address))
+                started = time.monotonic()
+                history.append(Op("get", started, result=link.request(op="get", key=key)["value"],
+                                  client=server.address))
                 history[-1].ended = time.monotonic()
             link.close()
         for key, history in histories.items():
@@ -178,8 +179,8 @@ class Linearizable(unittest.TestCase):
               f"{max(map(len, histories.values()))} commands on the busiest key; "
               f"stale reads planted in {len(long)}, all found; "
               f"checkpoint at LSN {checkpoints[-1]['upto'] if checkpoints else 0}")
-        self.assertTrue(any(one["whole"] for one in checkpoints))
-        self.assertGreater(max(server.begins_at for server in servers), 1, "no kvd started from a checkpoint")
+        self.assertTrue(any(item["whole"] for item in checkpoints))
+        self.assertGreater(max(server.start_lsn for server in servers), 1, "no kvd started from a checkpoint")
 
 
 class Server(unittest.TestCase):
@@ -215,13 +216,13 @@ class Server(unittest.TestCase):
         self.assertIn("no such key", kv(f"127.0.0.1:1,{two}", "get", "colour", check=1).stderr)
         kv("127.0.0.1:1", "--timeout", "0.2", "get", "colour", check=4)
         many = "".join(json.dumps({"op": "set", "key": f"k{n % 7}", "value": n}) + "\n" for n in range(500))
-        answers = kv(one, stdin=many + '{"op":"get","key":"k6"}').stdout.splitlines()
-        self.assertEqual([json.loads(line)["value"] for line in answers], [*range(500), 496])
+        responses = kv(one, stdin=many + '{"op":"get","key":"k6"}').stdout.splitlines()
+        self.assertEqual([json.loads(line)["value"] for line in responses], [*range(500), 496])
         for server in self.servers:
             self.assertEqual(server.kill(signal.SIGTERM), 0)
         for program in ("kvd", "kv"):
-            told = subprocess.run([EXAMPLES / program, "--help"], capture_output=True, text=True, check=True)
-            self.assertIn(f"{program} --", told.stdout)
+            reported = subprocess.run([EXAMPLES / program, "--help"], capture_output=True, text=True, check=True)
+            self.assertIn(f"{program} --", reported.stdout)
 
     def test_invalid_input_gets_descriptive_error(self):
         link = Link(self.start().address)
@@ -231,37 +232,37 @@ class Server(unittest.TestCase):
                             (b'{"op":"cas","key":"a","new":1}', '"old"'), (b"[" * 60000, "deeper"),
                             (b'{"op":"set","key":"a","value":1e999}', "not valid UTF-8 JSON")):
             link.socket.sendall(line + b"\n")
-            self.assertIn(words, link.answer()["error"], line[:60])
-        self.assertEqual(link.ask(op="set", key="a", value=1), {"ok": True, "value": 1})
-        self.assertEqual(link.ask(op="cas", key="a", old=2, new=3), {"ok": False})
+            self.assertIn(words, link.read_response()["error"], line[:60])
+        self.assertEqual(link.request(op="set", key="a", value=1), {"ok": True, "value": 1})
+        self.assertEqual(link.request(op="cas", key="a", old=2, new=3), {"ok": False})
         link.socket.sendall(b'{"op":"set","key":"a","value":"' + b"x" * 200000)
-        self.assertIn("65536 bytes", link.answer()["error"])
+        self.assertIn("65536 bytes", link.read_response()["error"])
         with self.assertRaises(ConnectionError):
-            link.answer()
+            link.read_response()
         link.close()
 
     def test_reads_and_writes_fail_without_quorum(self):
         server = self.start("--timeout", "0.5")
         link = Link(server.address)
-        link.ask(op="set", key="a", value=1)
+        link.request(op="set", key="a", value=1)
         leader = self.cluster.wait_leader()
         self.cluster.kill(*(name for name in self.cluster.names if name != leader))
-        self.assertEqual(link.ask(op="get", key="a"), {"error": "unavailable"})
-        self.assertIn(link.ask(op="set", key="a", value=2), ({"error": "unknown"}, {"error": "unavailable"}))
+        self.assertEqual(link.request(op="get", key="a"), {"error": "unavailable"})
+        self.assertIn(link.request(op="set", key="a", value=2), ({"error": "unknown"}, {"error": "unavailable"}))
         self.cluster.run("start")
-        until(lambda: "ok" in link.ask(op="set", key="a", value=3), "a quorum again")
-        self.assertEqual(link.ask(op="get", key="a")["value"], 3)
+        until(lambda: "ok" in link.request(op="set", key="a", value=3), "a quorum again")
+        self.assertEqual(link.request(op="get", key="a")["value"], 3)
         link.close()
 
     def test_lagging_server_loads_newest_checkpoint_after_trim(self):
         writer, sleeper = self.start("--checkpoint-every", 50), self.start("--checkpoint-every", 0)
         link = Link(writer.address)
-        link.ask(op="set", key="a", value="old")
+        link.request(op="set", key="a", value="old")
         self.assertEqual(kv(sleeper.address, "get", "a").stdout, "old\n")
         sleeper.process.send_signal(signal.SIGSTOP)
         for number in range(300):  # more data than the stopped server's socket buffers hold
-            link.ask(op="set", key="b", value="x" * 60000)
-            link.ask(op="set", key="a", value=number)
+            link.request(op="set", key="b", value="x" * 60000)
+            link.request(op="set", key="a", value=number)
             if number % 100 == 50:
                 self.cluster.run("snapshot", "take")  # closes the archive so that it can be trimmed
         until(lambda: self.first_lsn() > 400, "a checkpoint and a trim")
@@ -273,7 +274,7 @@ class Server(unittest.TestCase):
         self.assertIn("starting from the newest checkpoint", sleeper.log.read_text())
         # A new server does not need the trimmed records either.
         new = self.start()
-        self.assertGreater(new.begins_at, 400)
+        self.assertGreater(new.start_lsn, 400)
         self.assertEqual(kv(new.address, "get", "a").stdout, "299\n")
         link.close()
 

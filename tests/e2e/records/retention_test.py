@@ -152,10 +152,10 @@ class Retention(unittest.TestCase):
                               env=ENVIRONMENT, stdout=subprocess.PIPE, bufsize=0) as reader:
             first = reader.stdout.read(10)
             self.run_("trim", "--yes", "--before", 1900)
-            got = first + reader.stdout.read(len(numbers(1, 1000)) - 10)
-            while len(got) < len(numbers(1, 2000)):
-                got += reader.stdout.read(1 << 16)
-            self.assertEqual(got.decode(), numbers(1, 2000))
+            result = first + reader.stdout.read(len(numbers(1, 1000)) - 10)
+            while len(result) < len(numbers(1, 2000)):
+                result += reader.stdout.read(1 << 16)
+            self.assertEqual(result.decode(), numbers(1, 2000))
             until(lambda: self.run_("cursor", "get", "plain").stdout == "2001\n", "the cursor to reach the end")
             reader.send_signal(signal.SIGINT)
 
@@ -193,8 +193,8 @@ class Retention(unittest.TestCase):
         self.first_everywhere(31)
         alarm = "retention_held cursor=slow"
         until(lambda: alarm in json.dumps(self.cluster.status()), "the alarm that names the cursor")
-        asked = self.run_("cursor", "delete", "slow", check=2)  # deleting the hold would trim records immediately
-        self.assertIn("LSN 31 to 40", asked.stderr)
+        requested = self.run_("cursor", "delete", "slow", check=2)  # deleting the hold would trim records immediately
+        self.assertIn("LSN 31 to 40", requested.stderr)
         self.run_("cursor", "delete", "slow", "--yes")
         self.first_everywhere(41)
         until(lambda: alarm not in json.dumps(self.cluster.status()), "the alarm to clear")

@@ -40,10 +40,10 @@ class TailByTime(unittest.TestCase):
         done = cls.cluster.run("tail", "-o", "jsonl", *arguments)
         return [json.loads(line) for line in done.stdout.splitlines()]
 
-    def wanted_from(self, ms):
+    def expected_from(self, ms):
         return self.records[bisect.bisect_left(self.stamps, ms):]
 
-    def wanted_to(self, ms):
+    def expected_to(self, ms):
         return self.records[:bisect.bisect_right(self.stamps, ms)]
 
     def lsns(self, records):
@@ -58,11 +58,11 @@ class TailByTime(unittest.TestCase):
         for stamp in picked:
             for ms in (stamp - 1, stamp, stamp + 1):
                 found = self.tail("--from", self.at(ms), *more)
-                self.assertEqual(self.lsns(found), self.lsns(self.wanted_from(ms)), f"--from {ms} {more}")
+                self.assertEqual(self.lsns(found), self.lsns(self.expected_from(ms)), f"--from {ms} {more}")
         for stamp in (self.stamps[0], self.stamps[len(self.stamps) // 2], self.stamps[-1]):
             for ms in (stamp - 1, stamp, stamp + 1):
                 found = self.tail("--to", self.at(ms), *more)
-                self.assertEqual(self.lsns(found), self.lsns(self.wanted_to(ms)), f"--to {ms} {more}")
+                self.assertEqual(self.lsns(found), self.lsns(self.expected_to(ms)), f"--to {ms} {more}")
 
     def test_timestamps_are_monotonic_and_shared_within_batch(self):
         self.assertEqual(self.stamps, sorted(self.stamps))
@@ -85,8 +85,8 @@ class TailByTime(unittest.TestCase):
 
     def test_time_ranges_are_inclusive_and_clamped_to_log(self):
         low, high = self.stamps[7], self.stamps[-9]
-        wanted = [record["lsn"] for record in self.records if low <= record["timestamp_ms"] <= high]
-        self.assertEqual(self.lsns(self.tail("--from", self.at(low), "--to", self.at(high))), wanted)
+        expected = [record["lsn"] for record in self.records if low <= record["timestamp_ms"] <= high]
+        self.assertEqual(self.lsns(self.tail("--from", self.at(low), "--to", self.at(high))), expected)
         self.assertEqual(self.lsns(self.tail("--from", "@0")), self.lsns(self.records))
         self.assertEqual(self.lsns(self.tail("--from", "-7d")), self.lsns(self.records))
         self.assertEqual(self.tail("--from", "@4000000000"), [])
@@ -95,21 +95,21 @@ class TailByTime(unittest.TestCase):
 
     def test_all_time_formats_are_equivalent(self):
         stamp = self.stamps[len(self.stamps) // 2] // 1000
-        wanted = self.lsns(self.wanted_from(stamp * 1000))
+        expected = self.lsns(self.expected_from(stamp * 1000))
         at = datetime.datetime.fromtimestamp(stamp, datetime.timezone.utc)
         east = at.astimezone(datetime.timezone(datetime.timedelta(hours=5, minutes=30)))
         for form in (stamp, at.strftime("%Y-%m-%dT%H:%M:%SZ"), at.strftime("%Y-%m-%d %H:%M:%S.000Z"), east.isoformat()):
-            self.assertEqual(self.lsns(self.tail("--from", f"@{form}")), wanted, form)
+            self.assertEqual(self.lsns(self.tail("--from", f"@{form}")), expected, form)
         local = subprocess.run(["raftctl", "tail", "-o", "jsonl", "--from", at.strftime("@%Y-%m-%dT%H:%M:%S")],
                                cwd=self.cluster.dir, env={**ENVIRONMENT, "TZ": "UTC0"}, capture_output=True,
                                check=True).stdout
-        self.assertEqual([json.loads(line)["lsn"] for line in local.splitlines()], wanted)
+        self.assertEqual([json.loads(line)["lsn"] for line in local.splitlines()], expected)
 
     def test_invalid_times_are_rejected(self):
-        for form, why in (("@2026-02-30", "invalid date"), ("@1732100000000", "milliseconds"), ("-2", "-2h"),
-                          ("@yesterday", "invalid time"), ("2026-11-20", "not a position")):
+        for form, reason in (("@2026-02-30", "invalid date"), ("@1732100000000", "milliseconds"), ("-2", "-2h"),
+                             ("@yesterday", "invalid time"), ("2026-11-20", "not a position")):
             done = self.cluster.run("tail", "--from", form, check=2)
-            self.assertIn(why, done.stderr)
+            self.assertIn(reason, done.stderr)
             self.assertIn("hint:", done.stderr)
         self.cluster.run("tail", "--from", "-1h", "--to", "-2h", check=2)
 

@@ -54,14 +54,14 @@ class MalformedInput(unittest.TestCase):
     def test_batch_with_wrong_record_count_is_rejected(self):
         """The frames and checksums are valid. The member rejects each batch but keeps the connection open."""
         body = struct.pack("<II", 2, 3) + b"abcde"  # two records
-        lies = {"one record": (1, body), "three": (3, body), "none": (0, b""), "4 billion": (0xFFFFFFFF, body),
-                "no room for the lengths": (2, b"abc"), "too long": (1, struct.pack("<I", 6) + b"abcde"),
-                "too short": (1, struct.pack("<I", 4) + b"abcde"),
-                "sums that wrap": (2, struct.pack("<II", 0xFFFFFFFF, 6) + b"abcde")}
+        bad_counts = {"one record": (1, body), "three": (3, body), "none": (0, b""), "4 billion": (0xFFFFFFFF, body),
+                      "no room for the lengths": (2, b"abc"), "too long": (1, struct.pack("<I", 6) + b"abcde"),
+                      "too short": (1, struct.pack("<I", 4) + b"abcde"),
+                      "sums that wrap": (2, struct.pack("<II", 0xFFFFFFFF, 6) + b"abcde")}
         with Cluster(1) as cluster, socket.create_connection(address(cluster, "client"), timeout=TIMEOUT) as member:
             member.sendall(wire.hello())
             self.assertEqual(wire.receive(member)[0], wire.HELLO_ACCEPT)
-            for stream, (name, (count, body_of)) in enumerate(lies.items(), 1):
+            for stream, (name, (count, body_of)) in enumerate(bad_counts.items(), 1):
                 with self.subTest(name):
                     member.sendall(wire.append(stream, count, body_of))
                     self.assertEqual(wire.append_done(member), [(stream, wire.BAD_BATCH, 0)])

@@ -33,9 +33,9 @@ def access_of(path):
     return found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode)
 
 
-def contents_of(folder):
-    return {str(path.relative_to(folder)): (access_of(path), path.read_bytes() if path.is_file() else b"")
-            for path in folder.rglob("*")}
+def contents_of(directory):
+    return {str(path.relative_to(directory)): (access_of(path), path.read_bytes() if path.is_file() else b"")
+            for path in directory.rglob("*")}
 
 
 class OtherUsersDirectory(unittest.TestCase):
@@ -53,12 +53,12 @@ class OtherUsersDirectory(unittest.TestCase):
         self.victim.chmod(0o755)
         self.user = pwd.getpwnam(OWNER).pw_uid
 
-    def make(self, *flags):
+    def init(self, *flags):
         raftctl("init", "demo", "--nodes", 1, "--base-port", BASE_PORT, *flags, cwd=self.work)
         self.give(self.dir)
 
-    def give(self, folder):
-        for path in (folder, *folder.rglob("*")):
+    def give(self, directory):
+        for path in (directory, *directory.rglob("*")):
             os.chown(path, self.user, pwd.getpwnam(OWNER).pw_gid, follow_symlinks=False)
 
     def run_(self, *arguments, **options):
@@ -83,14 +83,14 @@ class OtherUsersDirectory(unittest.TestCase):
         return contents_of(self.victim)
 
     def test_renew_does_not_follow_symlink(self):
-        self.make("--tls")
+        self.init("--tls")
         before = self.plant_symlink("tls", "member.pem", "member.key")
         self.run_("tls", "renew", "n1", check=9)
         self.assertEqual(contents_of(self.victim), before)
 
     def test_works_when_owner_cannot_access_parent_directory(self):
         # A container's volume looks like this from the host.
-        self.make("--tls")
+        self.init("--tls")
         self.work.chmod(0o700)
         self.run_("tls", "renew", "n1")
         self.run_("fsck")
@@ -101,13 +101,13 @@ class OtherUsersDirectory(unittest.TestCase):
         self.assertEqual(contents_of(self.victim), before)
 
     def test_destroy_does_not_follow_symlink(self):
-        self.make()
+        self.init()
         before = self.plant_symlink("data", "wal/one", "snapshot/two", "identity.toml")
         self.run_("destroy", "--yes", check=False)
         self.assertEqual(contents_of(self.victim), before)
 
     def test_settings_cannot_redirect_root_to_another_cluster(self):
-        self.make()
+        self.init()
         raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT + 10, cwd=self.work)
         other = self.work / "other"
         other.chmod(0o755)
@@ -129,7 +129,7 @@ class OtherUsersDirectory(unittest.TestCase):
         raftctl("stop", "--kill", cwd=other)
 
     def test_start_does_not_follow_symlinks(self):
-        self.make()
+        self.init()
         secret = self.victim / "secret"
         secret.write_text("root's")
         for name, target in (("raftd.pid", secret), ("raftd.log", self.victim / "new")):
@@ -142,7 +142,7 @@ class OtherUsersDirectory(unittest.TestCase):
             (self.own / name).unlink(missing_ok=True)
 
     def test_fifo_does_not_block_commands(self):
-        self.make()
+        self.init()
         for name in ("raftd.pid", "raftd.log", "data/LOCK"):
             (self.own / name).unlink(missing_ok=True)
             os.mkfifo(self.own / name)
@@ -152,7 +152,7 @@ class OtherUsersDirectory(unittest.TestCase):
             (self.own / name).unlink(missing_ok=True)
 
     def test_root_commands_preserve_ownership(self):
-        self.make()
+        self.init()
         file = self.dir / "cluster.toml"
         file.rename(self.dir / "real.toml")
         file.symlink_to("real.toml")
@@ -186,18 +186,18 @@ class OtherUsersDirectory(unittest.TestCase):
         self.run_("status", "--check")
 
     def test_ca_stays_owned_by_root(self):
-        self.make()
+        self.init()
         self.run_("tls", "init")
-        authority = self.dir / "tls" / "authority"
+        ca_dir = self.dir / "tls" / "authority"
         roots = {path for path in self.dir.rglob("*") if path.lstat().st_uid == 0}
-        self.assertEqual(roots, {authority, *authority.iterdir()})
+        self.assertEqual(roots, {ca_dir, *ca_dir.iterdir()})
         self.assertEqual(len(roots), 5)
         self.run_("tls", "renew")
         self.assertIn("is not readable", as_owner("tls", "renew", cwd=self.dir).stderr)
         # A link to another cluster's certificate authority must not be used for signing.
         raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT, "--tls", cwd=self.work)
-        authority.rename(self.dir / "aside")
-        authority.symlink_to(self.work / "other" / "tls" / "authority")
+        ca_dir.rename(self.dir / "aside")
+        ca_dir.symlink_to(self.work / "other" / "tls" / "authority")
         self.run_("tls", "renew", check=9)
 
 

@@ -30,14 +30,14 @@ def run_handshake(first, second):
         for end, other in ((first, second), (second, first)):
             with contextlib.suppress(ssl.SSLWantReadError):
                 end.tls.do_handshake()
-                todo = [one for one in todo if one is not end]
+                todo = [item for item in todo if item is not end]
             other.received.write(end.sent.read())
         if not todo:
             return
     raise AssertionError("the handshake did not complete")
 
 
-class End:
+class Endpoint:
     def __init__(self, context, is_server):
         self.received, self.sent = ssl.MemoryBIO(), ssl.MemoryBIO()
         self.tls = context.wrap_bio(self.received, self.sent, server_side=is_server)
@@ -49,17 +49,17 @@ class End:
         return uri.split("/", 3)[3]
 
 
-def meet(member, dials, kind, trusts):
-    """Connects `dials` to `member` (both directories) and returns the verified identities as (client, server)."""
+def connect(member, client_dir, kind, ca_file):
+    """Connects `client_dir` to `member` (both directories) and returns the verified identities as (client, server)."""
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(member / "member.pem", member / "member.key")
-    server.load_verify_locations(member / trusts)
+    server.load_verify_locations(member / ca_file)
     server.verify_mode = ssl.CERT_REQUIRED
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname = False
-    client.load_cert_chain(dials / f"{kind}.pem", dials / f"{kind}.key")
-    client.load_verify_locations(dials / "members-ca.pem")
-    at_client, at_server = End(client, False), End(server, True)
+    client.load_cert_chain(client_dir / f"{kind}.pem", client_dir / f"{kind}.key")
+    client.load_verify_locations(client_dir / "members-ca.pem")
+    at_client, at_server = Endpoint(client, False), Endpoint(server, True)
     run_handshake(at_client, at_server)
     return at_server.other(), at_client.other()
 
@@ -70,7 +70,7 @@ class Certificates(unittest.TestCase):
         self.addCleanup(shutil.rmtree, self.work, ignore_errors=True)
         self.dir = self.work / "demo"
 
-    def make(self, *flags):
+    def init(self, *flags):
         return raftctl("init", "demo", "--nodes", 3, *flags, cwd=self.work)
 
     def run_(self, *arguments, **options):
@@ -78,20 +78,20 @@ class Certificates(unittest.TestCase):
 
     def shown(self):
         listed = json.loads(self.run_("tls", "show", "-o", "json").stdout)["certificates"]
-        return {one["file"]: one for one in listed}
+        return {item["file"]: item for item in listed}
 
     def files(self):
         files = [path for path in self.dir.rglob("*") if path.is_file()]
         return {str(path.relative_to(self.dir)): path.read_bytes() for path in files}
 
     def test_init_with_tls_issues_certificates(self):
-        self.make("--tls")
-        self.assertEqual(meet(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem"),
+        self.init("--tls")
+        self.assertEqual(connect(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem"),
                          ("client/admin/admin", "member/1"))
-        self.assertEqual(meet(self.dir / "n1/tls", self.dir / "n3/tls", "member", "members-ca.pem"),
+        self.assertEqual(connect(self.dir / "n1/tls", self.dir / "n3/tls", "member", "members-ca.pem"),
                          ("member/3", "member/1"))
         with self.assertRaises(ssl.SSLError):  # a client cannot impersonate a member
-            meet(self.dir / "n1/tls", self.dir / "tls", "client", "members-ca.pem")
+            connect(self.dir / "n1/tls", self.dir / "tls", "client", "members-ca.pem")
         self.run_("config", "check")
         self.run_("fsck")
         open_files = [path for path in self.dir.rglob("*.key") if path.stat().st_mode & 0o077]
@@ -100,7 +100,7 @@ class Certificates(unittest.TestCase):
         self.assertFalse(self.dir.exists())
 
     def test_tls_init_enables_tls_and_is_idempotent(self):
-        self.make()
+        self.init()
         own = self.dir / "n2" / "raftd.toml"
         own.write_text(own.read_text() + "\n# mine\n")
         before = self.files()
@@ -108,40 +108,40 @@ class Certificates(unittest.TestCase):
         self.assertIn("hint: raftctl stop && raftctl start", done.stderr)
         after = self.files()
         for name, text in before.items():
-            wanted = text.replace(b"\n[tls]\n", b'\n[tls]\nfolder = "tls"\n') if name.endswith("raftd.toml") else text
-            self.assertEqual(after[name], wanted, name)
+            expected = text.replace(b"\n[tls]\n", b'\n[tls]\nfolder = "tls"\n') if name.endswith("raftd.toml") else text
+            self.assertEqual(after[name], expected, name)
         self.assertIn("TLS is already set up", self.run_("tls", "init").stderr)
         self.assertEqual(self.files(), after)
 
     def test_renew_replaces_certificates_and_keeps_keys(self):
-        self.make("--tls")
+        self.init("--tls")
         before = self.files()
         self.run_("tls", "renew", "n2", "--days", 20)
         changed = {name for name, text in self.files().items() if text != before[name]}
         renewed = {"n2/tls/member.pem", "n2/tls/gate.pem"}
         self.assertEqual(changed, renewed, "the key must not change, so that it always matches the certificate")
-        self.assertEqual({name for name, one in self.shown().items() if one["ends_soon"]}, renewed)
+        self.assertEqual({name for name, item in self.shown().items() if item["ends_soon"]}, renewed)
         self.assertIn("hint: raftctl tls renew", self.run_("tls", "show").stderr)
         self.run_("tls", "renew")
-        self.assertFalse(any(one["ends_soon"] for one in self.shown().values()))
+        self.assertFalse(any(item["ends_soon"] for item in self.shown().values()))
         self.assertEqual(self.files()["tls/authority/members-ca.pem"], before["tls/authority/members-ca.pem"])
 
     def test_renew_into_serves_remote_member(self):
-        self.make("--tls")
+        self.init("--tls")
         shutil.move(self.dir / "n3", self.work / "n3")
         self.assertIn("--into DIR", self.run_("tls", "renew", "n3", check=6).stderr)
         self.run_("tls", "renew", "n3", "--into", "for-n3")
-        self.assertEqual(meet(self.dir / "n1/tls", self.dir / "for-n3", "member", "members-ca.pem"),
+        self.assertEqual(connect(self.dir / "n1/tls", self.dir / "for-n3", "member", "members-ca.pem"),
                          ("member/3", "member/1"))
         self.run_("destroy", "--yes")  # n3 still exists and needs the certificate authority
         self.assertTrue((self.dir / "tls/authority/members-ca.key").exists())
 
     def test_client_certificates_carry_name_and_permissions(self):
-        self.make("--tls")
+        self.init("--tls")
         self.run_("tls", "client", "ingest", "--rights", "append")
         self.run_("tls", "client", "alice", "--rights", "read+append", "--into", "../a")
-        meets = [meet(self.dir / "n2/tls", folder, "client", "clients-ca.pem")[0]
-                 for folder in (self.dir / "ingest-tls", self.work / "a")]
+        meets = [connect(self.dir / "n2/tls", directory, "client", "clients-ca.pem")[0]
+                 for directory in (self.dir / "ingest-tls", self.work / "a")]
         self.assertEqual(meets, ["client/append/ingest", "client/append+read/alice"])
         self.run_("tls", "client", "ingest", "--rights", "admin", check=7)
         self.assertEqual(self.shown()["ingest-tls/client.pem"]["subject"], "demo client ingest")
@@ -152,47 +152,47 @@ class Certificates(unittest.TestCase):
         self.assertFalse(self.dir.exists())
 
     def test_replacing_client_ca_invalidates_stolen_key(self):
-        self.make("--tls")
+        self.init("--tls")
         shutil.copytree(self.dir / "tls", self.work / "stolen")
         for file in self.dir.glob("tls/authority/clients-ca.*"):
             file.unlink()
         self.run_("tls", "init")
         self.assertNotEqual(self.files()["tls/client.key"], (self.work / "stolen/client.key").read_bytes())
         with self.assertRaises(ssl.SSLError):
-            meet(self.dir / "n1/tls", self.work / "stolen", "client", "clients-ca.pem")
-        self.assertEqual(meet(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem")[0],
+            connect(self.dir / "n1/tls", self.work / "stolen", "client", "clients-ca.pem")
+        self.assertEqual(connect(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem")[0],
                          "client/admin/admin")
 
     def test_renew_uses_id_from_data_directory(self):
         """Until a replacement member has caught up, its ID differs from the one in cluster.toml."""
-        self.make("--tls")
+        self.init("--tls")
         file = self.dir / "cluster.toml"
         file.write_text(file.read_text().replace("id = 1\n", "id = 4\n"))
         self.run_("tls", "renew", "n1")
-        who, _ = meet(self.dir / "n2/tls", self.dir / "n1/tls", "member", "members-ca.pem")
-        self.assertEqual(who, "member/1")
+        identity, _ = connect(self.dir / "n2/tls", self.dir / "n1/tls", "member", "members-ca.pem")
+        self.assertEqual(identity, "member/1")
 
     def test_renew_reads_ca_after_acquiring_lock(self):
-        self.make("--tls")
+        self.init("--tls")
         shutil.copytree(self.dir, self.work / "copy")
         for file in (self.work / "copy/tls/authority").glob("clients-ca.*"):
             file.unlink()
         raftctl("tls", "init", cwd=self.work / "copy")
-        folder = os.open(self.dir, os.O_RDONLY)
-        fcntl.flock(folder, fcntl.LOCK_EX)
+        directory = os.open(self.dir, os.O_RDONLY)
+        fcntl.flock(directory, fcntl.LOCK_EX)
         with subprocess.Popen(["raftctl", "tls", "renew"], cwd=self.dir, env=ENVIRONMENT,
                               stderr=subprocess.DEVNULL) as renewal:
             files = pathlib.Path(f"/proc/{renewal.pid}/fd")
             until(lambda: any(os.path.realpath(file) == str(self.dir) for file in files.iterdir()), "the lock wait")
             for file in (self.work / "copy/tls/authority").iterdir():
                 shutil.copy(file, self.dir / "tls/authority")
-            os.close(folder)
+            os.close(directory)
             self.assertEqual(renewal.wait(TIMEOUT), 0)
         self.assertEqual((self.dir / "n1/tls/clients-ca.pem").read_bytes(),
                          (self.work / "copy/tls/authority/clients-ca.pem").read_bytes())
 
     def test_new_member_ca_requires_restart_even_after_interruption(self):
-        self.make("--tls")
+        self.init("--tls")
         old = (self.dir / "n2/tls/members-ca.pem").read_bytes()
         for file in (self.dir / "tls/authority").glob("members-ca.*"):
             file.unlink()
@@ -202,7 +202,7 @@ class Certificates(unittest.TestCase):
         self.assertEqual(restart, [True, True, False])
 
     def test_refuses_to_sign_when_clock_is_behind(self):
-        self.make("--tls")
+        self.init("--tls")
         before = self.files()
         (self.work / "clock").write_bytes(struct.pack("=q", -400 * 86_400 * 1_000_000_000))
         behind = {"LD_PRELOAD": str(SHIM), "RAFTD_SHIM_CLOCK": str(self.work / "clock")}
@@ -212,7 +212,7 @@ class Certificates(unittest.TestCase):
         self.assertEqual(self.files(), before)
 
     def test_commands_fail_without_ca(self):
-        self.make()
+        self.init()
         for command in (["renew"], ["client", "x", "--rights", "read"], ["show"]):
             self.assertIn("hint: raftctl tls init", self.run_("tls", *command, check=6).stderr)
         self.run_("tls", "init")
@@ -228,9 +228,9 @@ class Certificates(unittest.TestCase):
         self.assertRegex(self.run_("doctor", check=False).stdout, "(?m)^good +tls: 5 certificates")
         self.run_("tls", "renew", "n1", "--days", 3)
         (self.dir / "n1/tls/member.key").chmod(0o644)
-        said = self.run_("doctor", check=False).stdout
-        self.assertRegex(said, "(?m)^warning +tls: .*/n1/tls/member.pem expires on .*: raftctl tls renew")
-        self.assertRegex(said, "(?m)^warning +tls: the key of .*/n1/tls/member.pem is readable by other users: "
+        output = self.run_("doctor", check=False).stdout
+        self.assertRegex(output, "(?m)^warning +tls: .*/n1/tls/member.pem expires on .*: raftctl tls renew")
+        self.assertRegex(output, "(?m)^warning +tls: the key of .*/n1/tls/member.pem is readable by other users: "
                                "chmod 600 ")
 
 
@@ -252,8 +252,8 @@ class Joining(unittest.TestCase):
             cluster.run("member", "add", "n2", "--local")
             cluster.run("member", "add", "n3", "--peer", "127.0.0.1:9", "--make-folder", "for-n3")
             ours = cluster.dir / "n1/tls"
-            self.assertEqual(meet(ours, cluster.dir / "n2/tls", "member", "members-ca.pem")[0], "member/2")
-            self.assertEqual(meet(ours, cluster.dir / "for-n3/n3/tls", "member", "members-ca.pem")[0], "member/3")
+            self.assertEqual(connect(ours, cluster.dir / "n2/tls", "member", "members-ca.pem")[0], "member/2")
+            self.assertEqual(connect(ours, cluster.dir / "for-n3/n3/tls", "member", "members-ca.pem")[0], "member/3")
             self.assertIn('folder = "tls"', (cluster.dir / "for-n3/n3/raftd.toml").read_text())
 
 

@@ -29,11 +29,11 @@ class TlsCluster(unittest.TestCase):
         toml = (self.cluster.dir / "cluster.toml").read_text()
         return ",".join(line.split('"')[1] for line in toml.splitlines() if line.startswith("client"))
 
-    def client(self, name, rights):
-        folder = self.cluster.work / name
-        if not folder.exists():
-            self.cluster.run("tls", "client", name, "--rights", rights, "--into", folder)
-        return lambda *words, **options: raftctl("--credentials", folder, "--endpoint", self.endpoints(), *words,
+    def client(self, name, permissions):
+        directory = self.cluster.work / name
+        if not directory.exists():
+            self.cluster.run("tls", "client", name, "--rights", permissions, "--into", directory)
+        return lambda *words, **options: raftctl("--credentials", directory, "--endpoint", self.endpoints(), *words,
                                                  cwd=self.cluster.work, **options)
 
     def test_1_leader_failure_loses_no_records(self):
@@ -119,10 +119,10 @@ class TlsCluster(unittest.TestCase):
 
     def test_plaintext_connection_reveals_no_cluster_name(self):
         host, port = self.endpoints().split(",")[0].split(":")
-        with socket.create_connection((host, int(port))) as stranger:
-            stranger.sendall(b"GET / HTTP/1.1\r\n\r\n")
+        with socket.create_connection((host, int(port))) as raw_client:
+            raw_client.sendall(b"GET / HTTP/1.1\r\n\r\n")
             output = b""
-            while part := stranger.recv(4096):
+            while part := raw_client.recv(4096):
                 output += part
         self.assertNotIn(b"demo", output)
         self.assertLess(len(output), 300)
@@ -133,26 +133,26 @@ class TlsCluster(unittest.TestCase):
         before, boots = serial(), self.cluster.pid("n2")
         self.cluster.run("tls", "renew")
         self.assertNotEqual(serial(), before)
-        def taken():
+        def reloaded():
             return re.findall(r" reloaded taken=(\S+) ", (self.cluster.dir / "n2" / "raftd.log").read_text())
-        seen = len(taken())
+        seen = len(reloaded())
         for name in self.cluster.names:
             self.cluster.signal(name, signal.SIGHUP)
-        until(lambda: len(taken()) > seen, "a line about the reload")
+        until(lambda: len(reloaded()) > seen, "a line about the reload")
         self.cluster.signal("n2", signal.SIGHUP)
-        until(lambda: len(taken()) > seen + 1, "a second reload")
-        self.assertEqual(taken()[seen:], ["certificate", "none"])
+        until(lambda: len(reloaded()) > seen + 1, "a second reload")
+        self.assertEqual(reloaded()[seen:], ["certificate", "none"])
         self.cluster.run("append", "renewed")
         self.assertEqual(self.cluster.pid("n2"), boots)
 
     def test_another_members_certificate_is_rejected(self):
-        mine, other = (self.cluster.dir / name / "tls" for name in ("n1", "n2"))
+        own, other = (self.cluster.dir / name / "tls" for name in ("n1", "n2"))
         log = self.cluster.dir / "n1" / "raftd.log"
         whose = "the certificate belongs to the member with id 2, but this member is n1 with id 1"
-        kept = {name: (mine / name).read_bytes() for name in ("member.pem", "member.key")}
+        kept = {name: (own / name).read_bytes() for name in ("member.pem", "member.key")}
         try:
             for name in kept:
-                (mine / name).write_bytes((other / name).read_bytes())
+                (own / name).write_bytes((other / name).read_bytes())
             self.cluster.signal("n1", signal.SIGHUP)
             until(lambda: "reload_failed" in log.read_text(), "the failed reload")
             self.assertIn(whose, log.read_text())
@@ -162,7 +162,7 @@ class TlsCluster(unittest.TestCase):
             self.assertIn(whose, run_foreground(self.cluster, "n1")[1])
         finally:
             for name, content in kept.items():
-                (mine / name).write_bytes(content)
+                (own / name).write_bytes(content)
             self.cluster.run("start", "n1")
 
     def test_failed_reload_raises_alarm_until_fixed(self):
@@ -170,24 +170,24 @@ class TlsCluster(unittest.TestCase):
         def alarms():
             self.cluster.signal("n1", signal.SIGHUP)
             members = self.cluster.status().get("members", [])
-            return [alarm for one in members for alarm in one["alarms"] if one["name"] == "n1"]
-        folder = self.cluster.dir / "n1/tls"
+            return [alarm for item in members for alarm in item["alarms"] if item["name"] == "n1"]
+        directory = self.cluster.dir / "n1/tls"
         for name in ("member.key", "gate.pem"):
-            kept = (folder / name).read_bytes()
+            kept = (directory / name).read_bytes()
             try:
-                (folder / name).write_bytes((self.cluster.dir / "n2/tls/member.key").read_bytes())
-                until(lambda: any(one.startswith("reload_failed ") for one in alarms()), f"the alarm about {name}")
+                (directory / name).write_bytes((self.cluster.dir / "n2/tls/member.key").read_bytes())
+                until(lambda: any(item.startswith("reload_failed ") for item in alarms()), f"the alarm about {name}")
                 output = self.cluster.run("why")
                 self.assertRegex(output.stdout, rf"reload_failed: n1 .*{name}")
                 self.assertIn("kill -HUP $(cat n1/raftd.pid)", output.stderr)
             finally:
-                (folder / name).write_bytes(kept)
+                (directory / name).write_bytes(kept)
             until(lambda: not alarms(), "the alarm to clear")
 
     def test_an_expiring_member_certificate_raises_alarm(self):
         def alarms():
             members = self.cluster.status().get("members", [])
-            return next(one["alarms"] for one in members if one["name"] == "n2")
+            return next(item["alarms"] for item in members if item["name"] == "n2")
         for words, raised in ((["--days", "20"], True), ([], False)):
             self.cluster.run("tls", "renew", "n2", *words)
             self.cluster.signal("n2", signal.SIGHUP)
@@ -196,12 +196,12 @@ class TlsCluster(unittest.TestCase):
     def test_an_expiring_client_certificate_raises_alarm(self):
         """The client's operator may never see a warning, and the client fails abruptly at expiry."""
         def alarms():
-            return {alarm for one in self.cluster.status().get("members", []) for alarm in one["alarms"]}
+            return {alarm for item in self.cluster.status().get("members", []) for alarm in item["alarms"]}
         named = "client_certificate_ends client=ingest"
         for days, raised in ((20, True), (60, False)):
-            folder = self.cluster.work / f"ingest-{days}"
-            self.cluster.run("tls", "client", "ingest", "--rights", "append", "--days", days, "--into", folder)
-            raftctl("--credentials", folder, "--endpoint", self.endpoints(), "status", cwd=self.cluster.work)
+            directory = self.cluster.work / f"ingest-{days}"
+            self.cluster.run("tls", "client", "ingest", "--rights", "append", "--days", days, "--into", directory)
+            raftctl("--credentials", directory, "--endpoint", self.endpoints(), "status", cwd=self.cluster.work)
             until(lambda: (named in alarms()) == raised, f"the alarm: {raised}")
             if raised:
                 self.assertIn("(client=ingest)", self.cluster.run("why").stdout)

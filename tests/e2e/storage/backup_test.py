@@ -25,9 +25,9 @@ PORTS = BASE_PORT + 40  # base port of restored clusters
 class Restored(Cluster):
     """A cluster in a directory that was created by a restore. Its processes are stopped on exit."""
 
-    def __init__(self, work, folder, names, first=()):
+    def __init__(self, work, directory, names, first=()):
         super().__init__(0)
-        self.names, self.dir, self.first = names, folder, first  # members to start; empty means all
+        self.names, self.dir, self.first = names, directory, first  # members to start; empty means all
 
     def __enter__(self):
         self.run("start", *self.first)
@@ -38,17 +38,18 @@ def restore(cluster, *arguments, check=True):
     return cluster.run("snapshot", "restore", *arguments, check=check)
 
 
-def files_of(folder):
-    return {str(path.relative_to(folder)): path.read_bytes() for path in sorted(folder.rglob("*")) if path.is_file()}
+def files_of(directory):
+    return {str(path.relative_to(directory)): path.read_bytes() for path in sorted(directory.rglob("*"))
+            if path.is_file()}
 
 
 class Backup(unittest.TestCase):
     def save(self, cluster, name="save.tar", *flags):
         file = cluster.work / name
-        said = json.loads(cluster.run("snapshot", "save", file, "-o", "json", *flags).stdout)
-        self.assertEqual(said["sha256"], hashlib.sha256(file.read_bytes()).hexdigest())
-        self.assertEqual(said["bytes"], file.stat().st_size)
-        return file, said
+        output = json.loads(cluster.run("snapshot", "save", file, "-o", "json", *flags).stdout)
+        self.assertEqual(output["sha256"], hashlib.sha256(file.read_bytes()).hexdigest())
+        self.assertEqual(output["bytes"], file.stat().st_size)
+        return file, output
 
     def records(self, cluster, name, upto=None):
         records = cluster.records(name)
@@ -59,13 +60,13 @@ class Backup(unittest.TestCase):
         shim = BUILD / "libraftd_disk_shim.so"
         with Cluster(1) as cluster:
             cluster.run("append", "one")
-            there = cluster.work / "backups"
-            there.mkdir()
-            full = {"LD_PRELOAD": str(shim), "RAFTD_SHIM_DIR": str(there), "RAFTD_SHIM_FAULT": "sync:1:ENOSPC:once"}
+            other_dir = cluster.work / "backups"
+            other_dir.mkdir()
+            full = {"LD_PRELOAD": str(shim), "RAFTD_SHIM_DIR": str(other_dir), "RAFTD_SHIM_FAULT": "sync:1:ENOSPC:once"}
             with unittest.mock.patch.dict(ENVIRONMENT, full):
-                done = cluster.run("snapshot", "save", there / "a.tar", "-o", "json", check=1)
+                done = cluster.run("snapshot", "save", other_dir / "a.tar", "-o", "json", check=1)
             self.assertIn("No space left", json.loads(done.stdout)["error"]["message"])
-            self.assertEqual(list(there.iterdir()), [])
+            self.assertEqual(list(other_dir.iterdir()), [])
 
     def test_backup_includes_checkpoint_and_cursor_after_the_last_record(self):
         with Cluster(1) as cluster:
@@ -75,14 +76,14 @@ class Backup(unittest.TestCase):
             (cluster.work / "state.bin").write_bytes(b"the application's state" * 1000)
             cluster.run("checkpoint", "put", cluster.work / "state.bin", "--upto", 300, "--trim", "--yes")
             cluster.run("cursor", "set", "audit", "301")
-            file, said = self.save(cluster)
-            self.assertEqual((said["first_lsn"], said["lsn"]), (301, 300))
+            file, output = self.save(cluster)
+            self.assertEqual((output["first_lsn"], output["lsn"]), (301, 300))
             cluster.run("stop")
             restore(cluster, file, cluster.work / "new", "--nodes", 1, "--base-port", PORTS)
             with Restored(cluster.work, cluster.work / "new", ["n1"]) as new:
-                got = cluster.work / "got.bin"
-                new.run("checkpoint", "get", got)
-                self.assertEqual(got.read_bytes(), (cluster.work / "state.bin").read_bytes())
+                result = cluster.work / "got.bin"
+                new.run("checkpoint", "get", result)
+                self.assertEqual(result.read_bytes(), (cluster.work / "state.bin").read_bytes())
                 self.assertIn("audit", new.run("cursor", "list").stdout)
                 self.assertEqual(new.run("append", "next").stdout.split()[-1], "301")
 
@@ -100,25 +101,25 @@ class Backup(unittest.TestCase):
             with Load(cluster) as load:
                 load.progress(100)
                 before = [dict(writer.acknowledged) for writer in load.writers]
-                file, said = self.save(cluster, "save.tar", "--node", follower)
+                file, output = self.save(cluster, "save.tar", "--node", follower)
                 load.progress(100)
                 load.finish()
-            self.assertEqual(said["member"], follower)
+            self.assertEqual(output["member"], follower)
             cluster.run("snapshot", "save", file, check=7)  # the file exists
             cluster.run("snapshot", "save", file, "--force")
             self.assertEqual([], list(cluster.work.glob("*.unfinished")))
-            self.look_into(cluster, file)
+            self.inspect(cluster, file)
             saved = self.records(cluster, follower)
             old_endpoint = next(m["client"] for m in self.members(cluster) if m["name"] == follower)
             cluster.run("stop")
 
-            folder = cluster.work / "alone"
-            made = json.loads(restore(cluster, file, folder, "--nodes", 1, "--base-port", PORTS,
-                                      "-o", "json").stdout)
-            self.assertEqual([m["id"] for m in made["members"]], [4])
-            self.assertGreaterEqual(made["lsn"], said["lsn"])
-            restore(cluster, file, folder, check=7)  # a restore never overwrites
-            with Restored(cluster.work, folder, ["n1"]) as alone:
+            directory = cluster.work / "alone"
+            created = json.loads(restore(cluster, file, directory, "--nodes", 1, "--base-port", PORTS,
+                                         "-o", "json").stdout)
+            self.assertEqual([m["id"] for m in created["members"]], [4])
+            self.assertGreaterEqual(created["lsn"], output["lsn"])
+            restore(cluster, file, directory, check=7)  # a restore never overwrites
+            with Restored(cluster.work, directory, ["n1"]) as alone:
                 records = self.records(alone, "n1")
                 self.assertEqual(records, saved[:len(records)])
                 at = {record: lsn for lsn, record in records}
@@ -131,7 +132,7 @@ class Backup(unittest.TestCase):
                 self.assertEqual(alone.run("append", "--producer", "job", "--resume",
                                            stdin="".join(f"job-{n}\n" for n in range(4))).stdout, f"{end + 2}\n")
                 self.assertEqual(json.loads(alone.run("cursor", "get", "audit", "-o", "json").stdout)["lsn"], 2)
-                self.former_clients_are_told(cluster, alone)
+                self.check_old_clients(cluster, alone)
                 # Members that are added later receive the restored records.
                 alone.run("member", "add", "n2", "--local")
                 alone.run("member", "add", "n3", "--local")
@@ -145,17 +146,17 @@ class Backup(unittest.TestCase):
                 alone.run("snapshot", "verify")
                 # Back up the restored cluster from one of the added members, and restore that backup too.
                 second, _ = self.save(alone, cluster.work / "second.tar", "--node", "n3")
-                whole = self.records(alone, "n1")
+                complete = self.records(alone, "n1")
             restore(cluster, second, cluster.work / "again", "--nodes", 3, "--base-port", PORTS)
             with Restored(cluster.work, cluster.work / "again", ["n1", "n2", "n3"]) as again:
-                self.assertEqual(self.records(again, "n2"), whole)
-                self.assertEqual(int(again.run("append", "on").stdout), len(whole) + 1)
+                self.assertEqual(self.records(again, "n2"), complete)
+                self.assertEqual(int(again.run("append", "on").stdout), len(complete) + 1)
 
     def members(self, cluster):
         text = (cluster.dir / "cluster.toml").read_text()
         return [dict(re.findall(r'^(\w+) = "([^"]*)"', block, re.M)) for block in text.split("[[member]]")[1:]]
 
-    def look_into(self, cluster, file):
+    def inspect(self, cluster, file):
         """Checks the backup with tar and zstd, and with `snapshot inspect` and `snapshot verify`."""
         names = subprocess.run(["tar", "tf", file], capture_output=True, text=True, check=True).stdout.split()
         self.assertEqual(names[0], "CURRENT")
@@ -168,15 +169,15 @@ class Backup(unittest.TestCase):
             content = subprocess.run(["zstd", "-dcq", archive], capture_output=True, check=True).stdout
             self.assertTrue(archive.stem.endswith(hashlib.sha256(content).hexdigest()[:32]), archive)
         for command in ("inspect", "verify"):
-            looked = json.loads(cluster.run("snapshot", command, file, "-o", "json").stdout)
-            self.assertTrue(looked["good"])
-            self.assertEqual(len(looked["files"]), 1 + len(archives))
+            inspected = json.loads(cluster.run("snapshot", command, file, "-o", "json").stdout)
+            self.assertTrue(inspected["good"])
+            self.assertEqual(len(inspected["files"]), 1 + len(archives))
         out = subprocess.run(["raftctl", "snapshot", "save", "-", "-q"], cwd=cluster.dir, env=ENVIRONMENT,
                              capture_output=True, check=True).stdout
         with tarfile.open(fileobj=io.BytesIO(out)) as tar:
             self.assertEqual(tar.getnames()[0], "CURRENT")
 
-    def former_clients_are_told(self, cluster, restored):
+    def check_old_clients(self, cluster, restored):
         """Checks that the new cluster rejects every request from a client that uses the old cluster ID (H24)."""
         text = (cluster.dir / "cluster.toml").read_text()
         address = next(m["client"] for m in self.members(restored))
@@ -201,14 +202,14 @@ class Backup(unittest.TestCase):
             for n in range(1, 4):
                 text += (f'[[member]]\nid = {n}\nname = "m{n}"\npeer = "127.0.0.1:{PORTS + n}"\n'
                          f'client = "127.0.0.1:{PORTS + 10 + n}"\nrole = "voter"\npriority = 0\ndata = "m{n}"\n')
-            whole = cluster.work / "cluster.toml"
-            whole.write_text(re.sub(r'data = "m(?!%d)\d"\n' % i, "", text))
-            folder = cluster.work / f"machine{i}"
-            made = json.loads(restore(cluster, file, folder, "--config", whole, "-o", "json").stdout)
-            seen.append((made, files_of(folder / f"m{i}" / "data" / "snapshot")))
-            (folder / f"m{i}").rename(joined / f"m{i}")
-            shutil.rmtree(folder)
-            for member in reversed(made["members"]):
+            complete = cluster.work / "cluster.toml"
+            complete.write_text(re.sub(r'data = "m(?!%d)\d"\n' % i, "", text))
+            directory = cluster.work / f"machine{i}"
+            created = json.loads(restore(cluster, file, directory, "--config", complete, "-o", "json").stdout)
+            seen.append((created, files_of(directory / f"m{i}" / "data" / "snapshot")))
+            (directory / f"m{i}").rename(joined / f"m{i}")
+            shutil.rmtree(directory)
+            for member in reversed(created["members"]):
                 number = int(member["name"][1:])
                 text = text.replace(f"[[member]]\nid = {number}\n", f"[[member]]\nid = {member['id']}\n")
             (joined / "cluster.toml").write_text(text)
@@ -221,9 +222,9 @@ class Backup(unittest.TestCase):
             cluster.run("stop")
             joined = cluster.work / "joined"
             seen = self.restore_apart(cluster, {1: file, 2: file, 3: file}, joined)
-            for made, files in seen:
-                self.assertEqual([m["id"] for m in made["members"]], [4, 5, 6])
-                self.assertEqual((made["genesis"], files), (seen[0][0]["genesis"], seen[0][1]))
+            for created, files in seen:
+                self.assertEqual([m["id"] for m in created["members"]], [4, 5, 6])
+                self.assertEqual((created["genesis"], files), (seen[0][0]["genesis"], seen[0][1]))
             with Restored(cluster.work, joined, ["m1", "m2", "m3"]) as fresh:
                 self.assertEqual(fresh.records("m3"), [(n + 1, str(n)) for n in range(100)])
                 self.assertEqual(fresh.run("append", "on").stdout, "101\n")
@@ -244,12 +245,12 @@ class Backup(unittest.TestCase):
             self.assertIn("without any records that only other members have; nothing was done", done.stderr)
             self.assertFalse((cluster.work / "unasked").exists())
             for source, last in ((file, 100), (cluster.dir / "n1" / "data", 101)):
-                folder = cluster.work / f"of-{source.name}"
-                restore(cluster, source, folder, "--nodes", 1, "--base-port", PORTS, "--yes")
-                with Restored(cluster.work, folder, ["n1"]) as new:
+                directory = cluster.work / f"of-{source.name}"
+                restore(cluster, source, directory, "--nodes", 1, "--base-port", PORTS, "--yes")
+                with Restored(cluster.work, directory, ["n1"]) as new:
                     self.assertEqual(len(self.records(new, "n1")), last)
-                    wanted = folder / "cluster.toml"
-                    wanted.write_text(wanted.read_text().replace("priority = 0", "priority = 3"))
+                    expected = directory / "cluster.toml"
+                    expected.write_text(expected.read_text().replace("priority = 0", "priority = 3"))
                     new.run("member", "apply", "cluster.toml", "--yes")
 
     def two_saves(self, cluster):
@@ -267,10 +268,10 @@ class Backup(unittest.TestCase):
             joined = cluster.work / "joined"
             self.restore_apart(cluster, {1: older, 2: newer, 3: older}, joined)
             with Restored(cluster.work, joined, ["m1", "m2", "m3"], ["m1", "m3"]) as fresh:
-                code, said = run_foreground(fresh, "m2")
-                self.assertEqual(code, 23, said)
-                self.assertIn("have the same cluster id", said)
-                self.assertIn("with the same backup", said)
+                code, output = run_foreground(fresh, "m2")
+                self.assertEqual(code, 23, output)
+                self.assertIn("have the same cluster id", output)
+                self.assertIn("with the same backup", output)
                 self.assertEqual(fresh.run("append", "on").stdout, "11\n")
                 # If only two members are up and they differ, neither is known to be wrong. Both keep running, but they
                 # do not form a quorum.
@@ -338,8 +339,8 @@ class Backup(unittest.TestCase):
             timed = cluster.work / "timed"
             restore(cluster, file, timed, "--to", f"@{stamps[11] / 1000:.3f}", "--base-port", PORTS)
             with Restored(cluster.work, timed, ["n1"]) as short:
-                wanted = sum(stamp <= stamps[11] for stamp in stamps)
-                self.assertEqual(len(short.records("n1")), wanted)
+                expected = sum(stamp <= stamps[11] for stamp in stamps)
+                self.assertEqual(len(short.records("n1")), expected)
 
     def test_only_one_concurrent_restore_succeeds(self):
         with Cluster(1) as cluster:
@@ -347,14 +348,14 @@ class Backup(unittest.TestCase):
             file, _ = self.save(cluster)
             cluster.run("stop")
             for turn in range(12):
-                folder = cluster.work / f"new{turn}"
-                command = [BUILD / "raftctl", "snapshot", "restore", file, folder, "--base-port", str(PORTS)]
+                directory = cluster.work / f"new{turn}"
+                command = [BUILD / "raftctl", "snapshot", "restore", file, directory, "--base-port", str(PORTS)]
                 calls = [subprocess.Popen(command, stderr=subprocess.PIPE, text=True) for _ in range(4)]
-                said = [call.communicate()[1] for call in calls]
-                self.assertEqual(sorted(call.returncode for call in calls), [0, 7, 7, 7], said)
-                self.assertEqual(sorted(path.name for path in folder.iterdir()), ["cluster.toml", "n1"])
+                output = [call.communicate()[1] for call in calls]
+                self.assertEqual(sorted(call.returncode for call in calls), [0, 7, 7, 7], output)
+                self.assertEqual(sorted(path.name for path in directory.iterdir()), ["cluster.toml", "n1"])
                 self.assertEqual([], list(cluster.work.glob("*.unfinished")))
-            with Restored(cluster.work, folder, ["n1"]) as new:
+            with Restored(cluster.work, directory, ["n1"]) as new:
                 self.assertEqual(len(self.records(new, "n1")), 50)
 
     def test_force_replaces_only_a_regular_backup_file(self):
@@ -393,8 +394,8 @@ class Backup(unittest.TestCase):
             with tarfile.open(file) as tar:
                 good = [(member, tar.extractfile(member).read()) for member in tar.getmembers()]
             self.expect_refused(cluster, good, None, 0)  # a backup that another tool repacked is still valid
-            for what, change, code in self.hostile(good):
-                with self.subTest(what):
+            for description, change, code in self.hostile(good):
+                with self.subTest(description):
                     self.expect_refused(cluster, good, change, code)
             notes = cluster.work / "notes.txt"
             notes.write_text("nothing\n" * 100)

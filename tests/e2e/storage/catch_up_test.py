@@ -32,9 +32,9 @@ def archives(cluster, name):
 
 def fetched(cluster, name):
     """Returns the total size of the member's complete and partial archives, in bytes."""
-    folder = cluster.dir / name / "data" / "snapshot"
-    return sum(file.stat().st_size for file in folder.glob("*.part")) + sum(
-        file.stat().st_size for file in folder.glob("*.zst"))
+    directory = cluster.dir / name / "data" / "snapshot"
+    return sum(file.stat().st_size for file in directory.glob("*.part")) + sum(
+        file.stat().st_size for file in directory.glob("*.zst"))
 
 
 

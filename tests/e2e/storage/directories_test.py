@@ -21,24 +21,24 @@ def copy(source, target):
     shutil.copytree(source, target, ignore=shutil.ignore_patterns("admin.sock"))
 
 
-def content(folder):
-    """Returns the contents of all files under `folder` by relative path. Directories map to None."""
-    return {str(path.relative_to(folder)): path.read_bytes() if path.is_file() else None
-            for path in folder.rglob("*") if path.name != "admin.sock"}
+def content(directory):
+    """Returns the contents of all files under `directory` by relative path. Directories map to None."""
+    return {str(path.relative_to(directory)): path.read_bytes() if path.is_file() else None
+            for path in directory.rglob("*") if path.name != "admin.sock"}
 
 
 class Directories(unittest.TestCase):
-    def refused(self, cluster, name, *codes, but="-"):
-        """Checks that the member fails to start and modifies no path except those that begin with `but`. Returns its
-        output."""
+    def refused(self, cluster, name, *codes, exclude="-"):
+        """Checks that the member fails to start and modifies no path except those that begin with `exclude`. Returns
+        its output."""
         data = cluster.dir / name / "data"
         before = content(data)
-        code, said = run_foreground(cluster, name)
-        self.assertIn(code, codes, said)
+        code, output = run_foreground(cluster, name)
+        self.assertIn(code, codes, output)
         after = content(data)
         self.assertEqual([path for path in sorted({*before, *after})
-                          if before.get(path, "") != after.get(path, "") and not path.startswith(but)], [])
-        return said
+                          if before.get(path, "") != after.get(path, "") and not path.startswith(exclude)], [])
+        return output
 
     def settle(self, cluster, load):
         load.progress()
@@ -50,9 +50,9 @@ class Directories(unittest.TestCase):
             follower, data = self.settle(cluster, load)
             cluster.kill(follower)
             shutil.rmtree(data)
-            code, said = run_foreground(cluster, follower)
-            self.assertEqual(code, 23, said)
-            self.assertIn("data", said)
+            code, output = run_foreground(cluster, follower)
+            self.assertEqual(code, 23, output)
+            self.assertIn("data", output)
             load.progress()
             load.finish()
 
@@ -86,7 +86,7 @@ class Directories(unittest.TestCase):
             self.assertIn("(LSN 6)", self.refused(cluster, "n1", 21))
             shutil.copy(cluster.work / "old" / "boots", data)
             self.assertIn("state/ has applied", cluster.run("fsck", "n1", "--repair", check=8).stdout)
-            self.assertIn("state/ has applied", self.refused(cluster, "n1", 21, but="state"))
+            self.assertIn("state/ has applied", self.refused(cluster, "n1", 21, exclude="state"))
 
     def recovered_records(self, cluster, *flags):
         cluster.run("recover", "--force-new-cluster", "n1", "--yes", *flags)
@@ -130,15 +130,15 @@ class Directories(unittest.TestCase):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             load.progress()
             leader = cluster.wait_leader()
-            gone = cluster.dir / "gone"
-            (cluster.dir / leader / "data").rename(gone)
-            shutil.rmtree(gone)
+            removed = cluster.dir / "gone"
+            (cluster.dir / leader / "data").rename(removed)
+            shutil.rmtree(removed)
             self.assertNotEqual(cluster.wait_leader(other_than=leader), leader)
             load.progress()
             alarms = {member["name"]: member["alarms"] for member in cluster.status()["members"]}
             self.assertIn("log_removed", alarms[leader])
             cluster.kill(leader)
-            self.end_without(cluster, load, leader)
+            self.check_without(cluster, load, leader)
 
     def test_directory_of_another_member_is_rejected(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
@@ -161,13 +161,13 @@ class Directories(unittest.TestCase):
 
     def test_starts_although_nonessential_files_are_unusable(self):
         with Cluster(1, start=False) as cluster:
-            folder = cluster.dir / "n1"
-            (folder / "data" / "state").write_text("not a directory")
+            directory = cluster.dir / "n1"
+            (directory / "data" / "state").write_text("not a directory")
             for path in ("data/admin.sock", "data/wal/old.unfinished/file", "raftd.pid", "unusable.log"):
-                (folder / path).mkdir(parents=True)
+                (directory / path).mkdir(parents=True)
             output = cluster.work / "stderr"
             with output.open("w") as file, subprocess.Popen(
-                    ["raftd", "--config", "raftd.toml", "--log-file", "unusable.log"], cwd=folder, env=ENVIRONMENT,
+                    ["raftd", "--config", "raftd.toml", "--log-file", "unusable.log"], cwd=directory, env=ENVIRONMENT,
                     stderr=file) as member:
                 try:
                     until(lambda: member.poll() is not None or cluster.leader(), "the start")
@@ -200,8 +200,9 @@ class Directories(unittest.TestCase):
             data, kept = cluster.dir / "n1" / "data", cluster.work / "kept"
             copy(data, kept)
             with socket.create_server(("127.0.0.1", BASE_PORT + 100)):
-                said = self.refused(cluster, "n1", 2, but="state/")  # the state store is a cache and is already open
-                self.assertIn("cannot listen", said)
+                output = self.refused(cluster, "n1", 2,
+                                      exclude="state/")  # the state store is a cache and is already open
+                self.assertIn("cannot listen", output)
             (data / "identity.toml").unlink()
             self.refused(cluster, "n1", 23)
             shutil.rmtree(data)
@@ -215,12 +216,12 @@ class Directories(unittest.TestCase):
 
     def test_directory_in_use_is_rejected(self):
         with Cluster(1) as cluster:
-            code, said = run_foreground(cluster, "n1")
-            self.assertEqual(code, 23, said)
-            self.assertIn("use", said)
+            code, output = run_foreground(cluster, "n1")
+            self.assertEqual(code, 23, output)
+            self.assertIn("use", output)
             self.assertTrue(cluster.alive("n1"))
 
-    def end_without(self, cluster, load, member):
+    def check_without(self, cluster, load, member):
         """Checks that the other members accept appends and have every acknowledged record."""
         load.progress()
         load.finish()
@@ -240,10 +241,10 @@ class Directories(unittest.TestCase):
                 cluster.kill(follower)
             shutil.rmtree(data)
             copy(image, data)
-            code, said = run_foreground(cluster, follower)
-            self.assertEqual(code, 23, said)
-            self.assertIn("rolled back", said)
-            self.end_without(cluster, load, follower)
+            code, output = run_foreground(cluster, follower)
+            self.assertEqual(code, 23, output)
+            self.assertIn("rolled back", output)
+            self.check_without(cluster, load, follower)
 
     def test_copy_is_rejected_after_the_original_has_restarted(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
@@ -257,10 +258,10 @@ class Directories(unittest.TestCase):
             cluster.kill(follower)
             shutil.rmtree(data)
             copy(twin, data)
-            code, said = run_foreground(cluster, follower)
-            self.assertEqual(code, 23, said)
-            self.assertIn("copied", said)
-            self.end_without(cluster, load, follower)
+            code, output = run_foreground(cluster, follower)
+            self.assertEqual(code, 23, output)
+            self.assertIn("copied", output)
+            self.check_without(cluster, load, follower)
 
     def test_copy_of_a_running_cluster_cannot_join_it(self):
         with Cluster(3) as cluster:

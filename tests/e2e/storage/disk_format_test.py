@@ -44,16 +44,16 @@ def freeze(version):
 
 class DiskFormat(unittest.TestCase):
     def test_reads_the_data_of_every_released_version(self):
-        folders = sorted(FROZEN.glob("cluster-*.tar.zst"))
-        self.assertTrue(folders)
-        for folder in folders:
-            with self.subTest(folder.name), Cluster(1, start=False) as cluster:
-                self.look(folder, cluster)
+        directories = sorted(FROZEN.glob("cluster-*.tar.zst"))
+        self.assertTrue(directories)
+        for directory in directories:
+            with self.subTest(directory.name), Cluster(1, start=False) as cluster:
+                self.check_fixture(directory, cluster)
 
-    def look(self, folder, cluster):
+    def check_fixture(self, directory, cluster):
         shutil.rmtree(cluster.dir)
         cluster.dir.mkdir()
-        subprocess.run(["tar", "-C", cluster.dir, "--zstd", "-xf", folder], check=True)
+        subprocess.run(["tar", "-C", cluster.dir, "--zstd", "-xf", directory], check=True)
         self.assertEqual(cluster.run("fsck", "n1", "-o", "json", check=False).returncode, 0)
         toml = cluster.dir / "cluster.toml"
         ports = iter(range(BASE_PORT, BASE_PORT + 9))  # move the member to free ports (see running.md)

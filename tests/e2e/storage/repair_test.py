@@ -51,9 +51,9 @@ class Repair(unittest.TestCase):
             for name in cluster.names:
                 cluster.configure(name, "snapshot", compression=1 if name == "n1" else 19)
             cluster.run("start")
-            draw = random.Random(1)
-            words = [f"{draw.getrandbits(40):x}" for _ in range(3000)]
-            cluster.run("append", stdin="".join(" ".join(draw.choices(words, k=40)) + "\n" for _ in range(1500)))
+            rng = random.Random(1)
+            words = [f"{rng.getrandbits(40):x}" for _ in range(3000)]
+            cluster.run("append", stdin="".join(" ".join(rng.choices(words, k=40)) + "\n" for _ in range(1500)))
             cluster.run("snapshot", "take")
             archive = archives(cluster, "n1")[0]
             before = archive.stat().st_size
@@ -79,7 +79,7 @@ class Repair(unittest.TestCase):
             cluster.run("start")
             # More data than the members cache in memory, but none of it is archived yet.
             cluster.run("append", stdin="".join(f"0-{n}-{'z' * 3000}\n" for n in range(2000)))
-            whole = cluster.run("tail", "-n", "all").stdout
+            complete = cluster.run("tail", "-n", "all").stdout
             for name, record in (("n1", 100), ("n2", 100), ("n3", 300)):
                 start = b"0-%d-" % record
                 segment = next(path for path in data_files(cluster, name, "wal/*.wal") if start in path.read_bytes())
@@ -94,9 +94,9 @@ class Repair(unittest.TestCase):
                 for name in ("n2", "n3"):
                     cluster.signal(name, signal.SIGCONT)
                 self.assertEqual(tail.wait(TIMEOUT), 0)
-                self.assertEqual((cluster.work / "seen").read_text(), whole)
+                self.assertEqual((cluster.work / "seen").read_text(), complete)
             cluster.wait_leader()
-            self.assertEqual(cluster.run("tail", "-n", "all").stdout, whole)
+            self.assertEqual(cluster.run("tail", "-n", "all").stdout, complete)
 
     def test_reports_entries_that_no_member_has(self):
         with Cluster(1) as cluster:
@@ -106,9 +106,9 @@ class Repair(unittest.TestCase):
             segment = data_files(cluster, "n1", "wal/*.wal")[0]
             flip_in_record(segment, b"first-25-")
             started = cluster.run("start", check=False)
-            said = started.stdout + started.stderr + cluster.run("logs", "n1", check=False).stdout
-            self.assertIn("are lost on this member and no other member has them", said)
-            self.assertIn(segment.name, said)
+            output = started.stdout + started.stderr + cluster.run("logs", "n1", check=False).stdout
+            self.assertIn("are lost on this member and no other member has them", output)
+            self.assertIn(segment.name, output)
 
 
 if __name__ == "__main__":

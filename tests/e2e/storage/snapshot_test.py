@@ -45,14 +45,14 @@ class Snapshot(unittest.TestCase):
             small_log(cluster)
             cluster.run("start")
             self.assertEqual([], json.loads(cluster.run("snapshot", "list", "-o", "json").stdout)["archives"])
-            wanted = []
+            expected = []
             for part in range(4):
                 records = [f"{part}-{number}-" + "x" * 3000 for number in range(1500)]
                 cluster.run("append", stdin="\n".join(records) + "\n")
-                wanted += records
+                expected += records
                 members = self.take(cluster)
                 self.assertEqual(len(members), 3)
-                self.assertEqual(members[0]["lsn"], len(wanted))
+                self.assertEqual(members[0]["lsn"], len(expected))
             again = self.take(cluster)  # no new entries, so the snapshot is the same
             self.assertEqual([m["hash"] for m in again], [m["hash"] for m in members])
             text = cluster.run("snapshot", "take").stdout
@@ -61,17 +61,17 @@ class Snapshot(unittest.TestCase):
             for name in cluster.names:
                 self.assertEqual(len(archives(cluster, name)), 4)
                 until(lambda name=name: len(segments(cluster, name)) <= SMALL_LOG_FILES, "removal of old segments")
-                self.assertEqual(member(cluster, name)["snapshot_lsn"], len(wanted))
+                self.assertEqual(member(cluster, name)["snapshot_lsn"], len(expected))
                 self.assertGreater(member(cluster, name)["archive_bytes"], 0)
-                self.assertEqual(cluster.records(name), list(enumerate(wanted, 1)))
+                self.assertEqual(cluster.records(name), list(enumerate(expected, 1)))
             listed = json.loads(cluster.run("snapshot", "list", "--node", "n2", "-o", "json").stdout)
             self.assertEqual([a["records"] for a in listed["archives"]], [1500] * 4)
             # The state and the log survive a restart of all members.
             cluster.run("stop")
             cluster.run("start")
-            self.assertEqual(cluster.run("append", "behind").stdout.strip(), str(len(wanted) + 1))
-            self.assertEqual(cluster.records("n3")[-1], (len(wanted) + 1, "behind"))
-            self.assertEqual(cluster.run("get", "1").stdout, wanted[0])
+            self.assertEqual(cluster.run("append", "behind").stdout.strip(), str(len(expected) + 1))
+            self.assertEqual(cluster.records("n3")[-1], (len(expected) + 1, "behind"))
+            self.assertEqual(cluster.run("get", "1").stdout, expected[0])
 
     def test_snapshots_survive_kills_under_load(self):
         with Cluster(3, start=False) as cluster:
@@ -79,12 +79,12 @@ class Snapshot(unittest.TestCase):
             cluster.run("start")
             ended = threading.Event()
 
-            def take_always():
+            def take_repeatedly():
                 while not ended.is_set():
                     cluster.run("snapshot", "take", "-q", "--timeout", "2s", check=False)
 
-            taker = threading.Thread(target=take_always)
-            taker.start()
+            snapshotter = threading.Thread(target=take_repeatedly)
+            snapshotter.start()
             try:
                 with Load(cluster) as load:
                     for turn in range(9):
@@ -95,7 +95,7 @@ class Snapshot(unittest.TestCase):
                     load.finish()
             finally:
                 ended.set()
-                taker.join()
+                snapshotter.join()
             self.take(cluster)
             self.expect_good(cluster)
             self.assertEqual(cluster.records("n1"), cluster.records("n2"))

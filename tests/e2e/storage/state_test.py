@@ -27,7 +27,7 @@ def logged(cluster, name, event):
     return [line for line in lines[starts[-1] if starts else 0:] if f" {event} " in line]
 
 
-def damage(state, seed):
+def corrupt(state, seed):
     """Corrupts random bytes in each of LevelDB's files."""
     chosen = random.Random(seed)
     for file in sorted(state.iterdir()):
@@ -71,7 +71,7 @@ class State(unittest.TestCase):
             shutil.rmtree(states["n1"])
             shutil.rmtree(states["n2"])
             shutil.copytree(old["n2"], states["n2"])
-            damage(states["n3"], 1)
+            corrupt(states["n3"], 1)
             cluster.run("start")
             self.expect_equal(cluster)
             self.assertTrue(logged(cluster, "n1", "state_rebuilt"))
@@ -129,7 +129,7 @@ class State(unittest.TestCase):
             self.assertEqual(str(found["feature_level"]), live["state_feature_level"])
             self.assertIn("applied through entry", raftctl("debug", "state", data).stdout)
 
-            damage(data / "state", 2)
+            corrupt(data / "state", 2)
             self.assertIn("start the member", raftctl("debug", "state", data, check=8).stderr)
             shutil.rmtree(data / "state")
             self.assertIn("no replicated state", raftctl("debug", "state", data, check=6).stderr)

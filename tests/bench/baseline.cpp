@@ -7,7 +7,7 @@
 // By default, the baseline overwrites the same file repeatedly, which many disks do twice as fast as writing
 // new blocks. With --keep 1, it keeps all data until it exits.
 //
-// usage: bench_floor --dir DIR [--keep 1] [options of bench_load]
+// usage: bench_baseline --dir DIR [--keep 1] [options of bench_load]
 // Starts the three members, runs one load and prints the result as JSON.
 #include <arpa/inet.h>
 #include <fcntl.h>
@@ -90,7 +90,7 @@ public:
 private:
     /// Creates an unlinked file, which is deleted when the process exits.
     int new_file() const {
-        std::string path = dir_ + "/floor.XXXXXX";
+        std::string path = dir_ + "/baseline.XXXXXX";
         const int file = ::mkostemp(path.data(), O_CLOEXEC);
         if (file < 0 || ::unlink(path.c_str()) != 0) die("cannot create the baseline's file");
         return file;
@@ -347,7 +347,8 @@ int main(int argc, char** argv) {
     std::string dir = arguments.text("--dir", "");
     if (dir.empty()) {
         std::fputs(
-            "usage: bench_floor --dir DIR [--keep 1] [--in-flight N] [--connections N] [--bytes N] [--rate "
+            "usage: bench_baseline --dir DIR [--keep 1] [--in-flight N] [--connections N] [--bytes N] "
+            "[--rate "
             "N] ...\n",
             stderr);
         return 2;
