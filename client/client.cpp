@@ -264,7 +264,9 @@ uint64_t parse_producer_id(std::string_view text) {
 
 Result<Resolution> Client::resolve(const AppendResult& unknown, const std::function<bool()>& should_cancel) {
     if (unknown.outcome != Outcome::unknown || unknown.producer == 0)
-        return error(Errc::bad_input, "only an unknown append that was sent by a producer can be resolved");
+        return error(
+            Errc::bad_input,
+            "an append can be resolved only if its outcome is unknown and it was sent by a producer");
     const Appender::InDoubtBatch* in_doubt = [&] {
         const auto scope = impl_->use_check.enter();
         return impl_->session.appender().find_in_doubt(unknown.ticket);

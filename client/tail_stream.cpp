@@ -282,7 +282,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
                          name + " cannot prove that it is at most " +
                              std::to_string(tail_options_.max_lag_ms) +
                              " ms behind: it is lagging, or no leader responded in time");
-        case TailCode::busy: return retry(now, Errc::unavailable, name + " is busy: too many tails");
+        case TailCode::busy: return retry(now, Errc::unavailable, name + " is busy: too many tail streams");
         case TailCode::bad_request: return finish(error(Errc::bad_input, name + " refused the request"));
         case TailCode::denied:
             return finish(error(Errc::denied, "the client certificate does not have the read permission",

@@ -83,8 +83,8 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
         "Serves the log over HTTP. `raftctl start` runs it for members with `http` in cluster.toml.\n",
         "SIGTERM shuts down after the appends in flight complete. A second SIGTERM exits immediately.\n");
     parser.add_string("--config FILE", arguments.config,
-                      "serve the member that has this raftd.toml: listen on its `http` address,\n"
-                      "log to its directory, and exit if that directory is removed");
+                      "serve the member configured by this raftd.toml: listen on its `http` address,\nlog to "
+                      "its directory, and exit if that directory is removed");
     parser.add_string("--cluster PATH", arguments.cluster, "a cluster.toml file or its directory");
     parser.add_string("--endpoint ADDRESS", arguments.endpoints,
                       "comma-separated client addresses of members");
@@ -100,8 +100,8 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
                           return true;
                       });
     parser.add_string("--credentials DIR", arguments.credentials,
-                      "for a cluster with TLS: a directory that `raftctl tls gate` created. The\n"
-                      "gateway then serves HTTPS and requires a certificate or a token");
+                      "for a cluster with TLS: a directory created by `raftctl tls gate`. The\ngateway then "
+                      "serves HTTPS and requires a certificate or a token");
     parser.add_flag("--share-files", arguments.shares_files,
                     "with --config: let the member's group read the gateway's files, and exit");
     TRY(should_run, parser.parse(argc, argv));

@@ -194,7 +194,7 @@ void drop_lagging_members(std::vector<const MemberReport*>& members, Comparison&
         if (other == members.end()) return;
         result.not_compared.push_back(
             {member->name, "log",
-             fmt::format("its log ends at entry {}, but the log of {} begins after entry {}",
+             fmt::format("its log ends at entry {}, but {}'s log begins after entry {}",
                          member->chain->commit_index(), (*other)->name, (*other)->chain->base_index())});
         members.erase(members.begin());
     }
@@ -284,8 +284,9 @@ void compare_read_back(const std::vector<MemberReport>& members, Comparison& res
         if (member.read_back && !compared[member.name] && read_count > 1)
             result.not_compared.push_back(
                 {member.name, "state",
-                 fmt::format("no other member has a state at the same entry (its snapshot is at entry {})",
-                             member.read_back->state_index()),
+                 fmt::format(
+                     "no other member has replicated state for the same entry (its snapshot is at entry {})",
+                     member.read_back->state_index()),
                  false});
 }
 

@@ -111,7 +111,7 @@ Result<void> provide_gateway_certificate(const Context& context, const LocatedCl
     WrittenPaths written;
     TRY_VOID(ensure_gateway_certificate(builder, cas, tls, *cluster.spec, member.spec, {}, written));
     builder.commit();
-    print_note(context, "issued a certificate for the gateway of " + member.spec.name);
+    print_note(context, "issued a certificate for the gateway on " + member.spec.name);
     return {};
 }
 
@@ -192,7 +192,7 @@ GatewayUrls start_gateways(const Context& context, const LocatedCluster& cluster
         if (!is_gateway_serving(cluster, member) && !wait_for_systemd_gateway(cluster, member)) {
             if (!warn_if_failed(context, member, start_gateway(context, cluster, member))) continue;
             if (std::ranges::find(running, member.spec.name) != running.end())
-                print_note(context, "started the gateway of " + member.spec.name);
+                print_note(context, "started the gateway for " + member.spec.name);
         }
         urls.push_back(gateway_url(member));
     }
@@ -228,7 +228,7 @@ void reconcile_gateways(const Context& context, LocatedCluster cluster,
                 started.push_back(gateway_url(member));
         } else if (running_pid(gateway_process_of(member)) != 0 &&
                    warn_if_failed(context, member, stop_gateways(context, {member}))) {
-            print_note(context, "stopped the gateway of " + member.spec.name);
+            print_note(context, "stopped the gateway for " + member.spec.name);
         }
     }
     print_gateway_urls(context, started);

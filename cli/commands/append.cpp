@@ -271,7 +271,8 @@ private:
     void report_short_input(Duration idle) {
         if (skipper_.skipped() > 0 && idle > context_.timeout)
             return on_input_mismatch(
-                error(Errc::bad_input, "the input stalled for --timeout after " + describe_shortfall()));
+                error(Errc::bad_input,
+                      "timed out (--timeout) waiting for more input after " + describe_shortfall()));
         if (client_.now() < next_warning_at_) return;
         next_warning_at_ = client_.now() + seconds(60);
         print_note(context_,
@@ -488,7 +489,7 @@ void add_append(Command& raftctl) {
         "--format", options.framing, framing_names(),
         "lines (default), nul, raw (all input is one record), length (big-endian u32 length prefix)");
     command.add_number("--batch N", options.batch,
-                       "maximum records per batch; default: as many as one read returns");
+                       "maximum records per batch; default: all records from a single read");
     command.add_duration("--linger DUR", options.linger,
                          "how long a batch waits for more records; default 0");
     command.add_number("--in-flight N", options.in_flight, "maximum unacknowledged batches; default 1024",

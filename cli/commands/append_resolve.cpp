@@ -101,11 +101,9 @@ ExitCode append_resolve(const Context& context, const std::string& argument) {
             list.add(json);
         if (context.output == Output::text && resolution->status == Resolution::Status::pending &&
             sequence == range->last)
-            print_hint(
-                context,
-                fmt::format(
-                    "to settle the outcome, run raftctl append --producer {} --resume with the same input",
-                    shell_quote(resolution->producer.name)));
+            print_hint(context, fmt::format("to find out whether the batch was committed, run raftctl append "
+                                            "--producer {} --resume with the same input",
+                                            shell_quote(resolution->producer.name)));
     }
     if (!is_single && context.output == Output::json) print_json(Json::object().add("batches", list));
     return finish_output(context, exit);

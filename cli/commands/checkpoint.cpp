@@ -329,8 +329,9 @@ void add_checkpoint(Command& raftctl) {
                                    .examples = "raftctl checkpoint put state.bin --upto 1042\n"
                                                "raftctl checkpoint put state.bin --upto 1042 --trim --yes"});
     CheckpointOptions& options = put.set_handler(checkpoint_put);
-    put.add_string("FILE", options.file, "file with the state, or `-` for standard input").required();
-    put.add_number("--upto LSN", options.upto, "the last record that the state includes", {1}).required();
+    put.add_string("FILE", options.file, "file containing the state, or `-` for standard input").required();
+    put.add_number("--upto LSN", options.upto, "LSN of the last record included in the state", {1})
+        .required();
     put.add_flag("--trim", options.trim,
                  "after confirmation, verify the stored checkpoint and delete the records up to LSN");
     put.add_confirm_flags(options.confirm);

@@ -172,7 +172,7 @@ void add_cursor(Command& raftctl) {
     set.add_number("LSN", options.lsn, "the next record to read", {1}).required();
     set.add_flag("--hold", options.hold, "protect this and later records from trimming");
     set.add_string("--hold-max SIZE", options.hold_max,
-                   "like --hold, but expires when it retains more than SIZE");
+                   "like --hold, but the hold expires once it retains more than SIZE");
     set.add_confirm_flags(options.confirm);
     Command& remove =
         cursor.add_subcommand({.name = "delete",

@@ -254,8 +254,8 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
         if (certificate.is_key_exposed)
             findings.push_back(
                 {Verdict::warning, "tls",
-                 fmt::format("the key of {} is readable by other users: chmod 600 {}.key", certificate.file,
-                             certificate.file.substr(0, certificate.file.rfind('.')))});
+                 fmt::format("the private key for {} is readable by other users: chmod 600 {}.key",
+                             certificate.file, certificate.file.substr(0, certificate.file.rfind('.')))});
         if (!certificate.info || !certificate.problem.empty()) {
             findings.push_back(
                 {Verdict::bad, "tls",

@@ -141,7 +141,7 @@ std::vector<std::string> describe_sources(const Context& context, const EventRea
         const auto match = histories.find(member.name);
         const bool has_log = match != histories.end() && !match->second.events.empty();
         std::string source = has_log ? "responded; the log file on this machine was also read"
-                                     : "responded with the events since the last start";
+                                     : "responded with the events since its last start";
         if (!member.status) {
             source = fmt::format(
                 "no response ({}); {}", member.failure,
@@ -165,7 +165,7 @@ std::vector<std::string> describe_sources(const Context& context, const EventRea
                             name));
         if (history.unreadable_black_boxes > 0)
             sentences.push_back(fmt::format(
-                "A black box of {} was written by another version; use that version to read it.", name));
+                "A black box from {} was written by another version; use that version to read it.", name));
     }
     return sentences;
 }

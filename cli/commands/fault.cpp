@@ -139,8 +139,8 @@ struct FaultSubcommand {
     }
     void add_direction_flags() {
         command.add_list("--to NAME", options.to,
-                         "only messages to these members; default: all, in both directions");
-        command.add_list("--from NAME", options.from, "only messages from these members");
+                         "affect only messages to these members; default: all, in both directions");
+        command.add_list("--from NAME", options.from, "affect only messages from these members");
     }
     void add_direction_and_duration() {
         add_direction_flags();

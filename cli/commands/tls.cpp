@@ -259,7 +259,7 @@ ExitCode tls_renew(const Context& context, const TlsOptions& options) {
         print_note(
             context,
             fmt::format(
-                "created {}: move the files to tls/ in the directory of {} on its machine, and set folder = "
+                "created {}: move the files to tls/ in {}'s directory on its machine, and set folder = "
                 "\"tls\" under [tls] in its raftd.toml. They take effect at the next start or SIGHUP",
                 options.into, options.nodes.front()));
         return ExitCode::success;

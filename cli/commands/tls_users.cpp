@@ -107,7 +107,7 @@ ExitCode tls_gateway(const Context& context, const TlsUserOptions& options) {
         print_note(context, "a running gateway loads the certificate within a few seconds");
     else if (listed != nullptr)
         print_note(context,
-                   fmt::format("move the files to tls/ in the directory of {} on its machine", options.user));
+                   fmt::format("move the files to tls/ in {}'s directory on its machine", options.user));
     else
         print_hint(context,
                    "raftgate --credentials " + shell_quote(dir) + " --cluster PATH --listen 0.0.0.0:7301");
@@ -153,7 +153,7 @@ ExitCode tls_token(const Context& context, const TlsUserOptions& options) {
     if (options.revoke) {
         print_note(
             context,
-            fmt::format("revoked the token of {}; the gateways on this machine will close its open streams",
+            fmt::format("revoked the token for {}; the gateways on this machine will close its open streams",
                         options.user));
         return ExitCode::success;
     }
@@ -198,7 +198,7 @@ void add_tls_users(Command& tls) {
     client.add_number("--days N", options.days, kUserDaysHelp, {1, kCaValidityDays});
     Command& gateway =
         tls.add_subcommand({.name = "gate",
-                            .summary = "create a certificate for a gateway to serve HTTPS",
+                            .summary = "create an HTTPS certificate for a gateway",
                             .examples = "raftctl tls gate n1 --host log.example.org --host 10.0.0.1\n"
                                         "raftctl tls gate n1 --rights admin\n"
                                         "raftctl tls gate n2 --host log2.example.org --into for-n2"});

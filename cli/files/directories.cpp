@@ -48,7 +48,7 @@ Result<PinnedDirectory> PinnedDirectory::open(const fs::path& parent, const char
     }
     const Error wrong_owner = error(
         Errc::denied, fmt::format("{} is not a directory owned by root or {}", path.string(), user->name),
-        "check who created it before you sign anything");
+        "check who created the directory before you issue any certificates");
     int parent_fd = -1;
     {
         const ScopedImpersonation as_owner(parent);

@@ -29,7 +29,8 @@ Result<void> check_restore_dirs(const RestoredCluster& cluster) {
                     member.name, member.data, cluster.dir));
     }
     if (has_local_member) return {};
-    return error(Errc::bad_input, "no member of the new cluster has `data`, so none is on this machine",
+    return error(Errc::bad_input,
+                 "no member of the new cluster has a `data` setting, so none would run on this machine",
                  "set data = \"NAME\" in cluster.toml for each member on this machine");
 }
 

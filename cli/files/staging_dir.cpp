@@ -46,7 +46,7 @@ Result<void> create_staging_dir(io::Files& files, const std::string& dir, const 
     err = files.create_dir(staging).error;
     if (err == EEXIST)
         return error(Errc::conflict,
-                     fmt::format("{} exists: another {} is writing it, or an interrupted one left it behind",
+                     fmt::format("{} exists: another {} is writing it, or an interrupted run left it behind",
                                  staging, command),
                      fmt::format("if no other {} is running: rm -r {}", command, shell_quote(staging)));
     if (err != 0) return staging_error("create", staging, err);

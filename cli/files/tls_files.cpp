@@ -202,7 +202,7 @@ CaLocation locate_ca(const fs::path& cluster_dir, const conf::ClusterSpec& spec)
 
 Error remote_ca_error(const fs::path& cluster_dir, const std::string& hint) {
     return error(Errc::conflict,
-                 fmt::format("certificates of this cluster are signed on another machine: {} has no "
+                 fmt::format("this cluster's certificates are signed on another machine: {} has no "
                              "certificate authority; nothing was changed",
                              (cluster_dir / kTlsDir).string()),
                  hint);

@@ -56,7 +56,7 @@ std::optional<AddressProblem> check_listen_address(const conf::ClusterSpec& spec
             !is_multi_machine(spec)};
 
     const std::string prefix = fmt::format("{} cannot listen on {}: ", name, text);
-    const std::string retry = "; a member that was started waits and retries automatically";
+    const std::string retry = "; if the member is running, it will retry automatically";
     if (resolution.addresses.empty())
         return AddressProblem{Kind::unresolved, name,
                               fmt::format("{}cannot resolve {}: {}", prefix, address.host, resolution.error),

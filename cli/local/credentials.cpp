@@ -37,7 +37,7 @@ Result<std::string> load_credentials(const Context& context, const std::string& 
         Error failure = loaded.error();
         failure.message = source.origin + ": " + failure.message;
         failure.hint = source.dir == source.origin
-                           ? "raftctl tls init repairs it"
+                           ? "run raftctl tls init to repair it"
                            : "to issue a new certificate, run this on the machine with the cluster's CA: "
                              "raftctl tls client NAME --rights append+read";
         return failure;

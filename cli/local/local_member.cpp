@@ -125,7 +125,7 @@ Error foreign_owner_error(const std::string& file, const std::string& dir) {
 }
 
 std::string missing_dir_message(const conf::MemberSpec& member) {
-    return fmt::format("the directory {} of member {} is missing", member.data, member.name);
+    return fmt::format("the data directory {} for member {} is missing", member.data, member.name);
 }
 std::string missing_dir_hint(const conf::MemberSpec& member) {
     return "restore it or mount its disk; if it is lost: raftctl member replace " + member.name;
@@ -234,7 +234,7 @@ Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<
     for (const conf::MemberSpec& member : cluster.spec->members) {
         if (member.data.empty() || (!names.empty() && std::ranges::find(names, member.name) == names.end()))
             continue;
-        const std::string data = fmt::format("data = \"{}\" of {}", member.data, member.name);
+        const std::string data = fmt::format("data = \"{}\" for {}", member.data, member.name);
         // IDs only increase. A higher ID on disk comes from an interrupted replacement, which repeating the
         // command completes.
         const auto is_same_member = [&](const LocalMember& local) {
@@ -244,11 +244,11 @@ Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<
             std::ranges::find(on_disk, member.data, [](const LocalMember& local) { return local.spec.data; });
         if (in_dir == on_disk.end()) {
             if (const auto other = std::ranges::find_if(on_disk, is_same_member); other != on_disk.end())
-                return make_error(fmt::format("{} is wrong: the directory of {} is {}", data, member.name,
-                                              other->spec.data));
+                return make_error(fmt::format("{} is wrong: the data directory for {} is {}", data,
+                                              member.name, other->spec.data));
         } else if (in_dir->spec.name != member.name) {
-            return make_error(fmt::format("{} is the directory of {}, and members cannot be renamed", data,
-                                          in_dir->spec.name));
+            return make_error(fmt::format("{} is the data directory for {}, and members cannot be renamed",
+                                          data, in_dir->spec.name));
         } else if (!is_same_member(*in_dir)) {
             return make_error(fmt::format("{} has ID {}, not {}", member.name, in_dir->spec.id, member.id));
         }
@@ -361,7 +361,7 @@ LocalMember gateway_process_of(const LocalMember& member) {
     LocalMember gateway = member;
     gateway.program = "raftgate";
     gateway.data_dir = member.dir;
-    gateway.spec.name = "the gateway of " + member.spec.name;
+    gateway.spec.name = "the gateway for " + member.spec.name;
     return gateway;
 }
 

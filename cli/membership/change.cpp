@@ -115,7 +115,7 @@ private:
             return error(
                 Errc::conflict,
                 fmt::format(
-                    "cannot have {}: the cluster was created with --max-members {}; nothing was changed",
+                    "cannot grow to {}: the cluster was created with --max-members {}; nothing was changed",
                     format_count(names.size(), "member"), max),
                 "remove a member first: raftctl member remove NAME");
         if (!is_resumed_)
@@ -149,12 +149,11 @@ private:
                                      member.client, member.name, id),
                          "stop that member and move its directory away, then run the same command again");
         if (existing == nullptr || existing->name() == member.name) return id;
-        return error(
-            Errc::conflict,
-            fmt::format(
-                "the directory of {} was created with id {}, which now belongs to {}; nothing was changed",
-                member.name, id, existing->name()),
-            "stop that member and remove its directory, then run the same command again");
+        return error(Errc::conflict,
+                     fmt::format("the data directory for {} was created with member ID {}, which now belongs "
+                                 "to {}; nothing was changed",
+                                 member.name, id, existing->name()),
+                     "stop that member and remove its directory, then run the same command again");
     }
 
     /// Identifies the new remote members, and creates and starts the new local members. Returns false if the

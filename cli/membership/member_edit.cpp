@@ -75,7 +75,7 @@ Result<MemberEdit> diff_members(const pb::MemberList& list, const conf::ClusterS
             return error(Errc::bad_input,
                          fmt::format("member {} is named {}, not {}: members cannot be renamed",
                                      current->id(), current->name(), member.name),
-                         fmt::format("omit the id of {} if it is a new member", member.name));
+                         fmt::format("omit the id for {} if it is a new member", member.name));
         member.id = NodeId{current->id()};
         edit.removals.erase(member.id);
         const conf::MemberSpec current_spec = to_member_spec(*current);
@@ -112,8 +112,8 @@ std::vector<std::string> find_reverted_changes(const TargetMembers& before,
             reverted.push_back(
                 fmt::format("{} became a {}", current_spec.name, role_name(current_spec.learner)));
         if (changed(old.priority, current_spec.priority, desired->priority))
-            reverted.push_back(
-                fmt::format("{} changed to priority {}", current_spec.name, unsigned{current_spec.priority}));
+            reverted.push_back(fmt::format("{}'s priority changed to {}", current_spec.name,
+                                           unsigned{current_spec.priority}));
     }
     for (const pb::MemberInfo& previous : before)
         if (find_by_id(current_list, NodeId{previous.id()}) == nullptr && find_in_file(previous) != nullptr)
@@ -193,8 +193,8 @@ Result<MemberEdit> rebase_edit(const pb::MemberList& base, const pb::MemberList&
         if (current == nullptr) continue;
         if (current->name() != member.name)
             return error(Errc::conflict,
-                         fmt::format("the id {} of {} was assigned to {} in the meantime", member.id,
-                                     member.name, current->name()),
+                         fmt::format("member ID {}, chosen for {}, was assigned to {} in the meantime",
+                                     member.id, member.name, current->name()),
                          fmt::format("raftctl stop {}, then run the same command again", member.name));
         if (before == nullptr) continue;
         const conf::MemberSpec previous = to_member_spec(*before), current_spec = to_member_spec(*current);

@@ -83,8 +83,8 @@ std::optional<Error> plan_refusal(const MemberPlan& plan, bool is_printed) {
     if (missing.empty())
         return error(Errc::conflict, message, "correct the file, or change the membership in smaller steps");
     return error(Errc::conflict, message,
-                 fmt::format("start or repair {} (raftctl why shows how) and try again; if a member is lost, "
-                             "run raftctl member replace {}",
+                 fmt::format("start or repair {} (run raftctl why for details) and try again; if a member is "
+                             "lost, run raftctl member replace {}",
                              missing, plan.steps.missing(0)));
 }
 

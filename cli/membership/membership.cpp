@@ -28,11 +28,10 @@ Error change_timeout_error(const ClusterView& view, const TargetMembers& target)
         const auto info = std::ranges::find(target, member.id, &pb::MemberInfo::id);
         if (view.leader == nullptr || info == target.end() || !info->promote()) continue;
         if (const std::string cause = describe_impairment(view, member); !cause.empty())
-            return error(
-                Errc::unavailable, message + ": " + cause,
-                fmt::format(
-                    "start or repair {} (raftctl why shows how); the leader then promotes it automatically",
-                    member.name));
+            return error(Errc::unavailable, message + ": " + cause,
+                         fmt::format("start or repair {} (run raftctl why for details); the leader then "
+                                     "promotes it automatically",
+                                     member.name));
     }
     return error(
         Errc::unavailable, message,

@@ -66,7 +66,7 @@ Result<void> check_dir_exclusive(const LocatedCluster& cluster, conf::MemberSpec
         if (is_inside(dir, member_dir) || (dir != used_dirs.front() && is_inside(member_dir, dir)) ||
             member.data.ends_with('/'))
             return error(Errc::bad_input,
-                         fmt::format("data = \"{}\" of {} is not a separate directory; nothing was changed",
+                         fmt::format("data = \"{}\" for {} is not a separate directory; nothing was changed",
                                      member.data, member.name),
                          fmt::format("the usual setting is data = \"{}\"", member.name));
     return {};
@@ -281,7 +281,7 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
             problem = " was created for another cluster";
         else if (identity && raw(identity->id) < list.next_id() &&
                  (current == nullptr || current->name() != member.name))
-            problem = " was created with an id that has since been assigned to another member";
+            problem = " was created with a member ID that has since been assigned to another member";
         if (problem != nullptr)
             return error(Errc::conflict, dir.string() + problem,
                          fmt::format("rm -r {}, then run the same command again", shell_quote(dir.string())));

@@ -99,12 +99,12 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
         if (obstacle.empty()) break;
         if (!is_last_attempt) return false;
         if (deadline.has_expired())
-            return error(
-                Errc::unavailable,
-                fmt::format("{} stays at its old address: it has to be restarted, and without it too few "
-                            "voters are connected and able to write: {}",
-                            member.name, obstacle),
-                "start or repair those members (raftctl why shows how), then run the same command again");
+            return error(Errc::unavailable,
+                         fmt::format("{} stays at its old address: the change requires a restart, and too "
+                                     "few of the other voters are connected and able to write: {}",
+                                     member.name, obstacle),
+                         "start or repair those members (run raftctl why for details), then run the same "
+                         "command again");
         if (!sleep_interruptibly(kReconnectPollInterval)) return error(Errc::failed, "interrupted");
     }
     pb::MemberList moved = list;

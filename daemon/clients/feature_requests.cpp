@@ -48,7 +48,7 @@ void FeatureRequests::handle_raise(const Requester& from, const pb::Request& req
     if (std::string names = members_lacking(level); !names.empty())
         return send_error(clients_, from,
                           error(Errc::conflict,
-                                fmt::format("feature level {} is not supported by {}; the level stays {}",
+                                fmt::format("feature level {} is not supported by {}; the level remains {}",
                                             level, names, current),
                                 "start or upgrade those members first; raftctl feature show lists them"));
     auto on_applied = [this](const Requester& to, const ApplyResult& effects) {

@@ -38,8 +38,7 @@ Error error_of(raft::ChangeRefusal refusal) {
             return error(Errc::unavailable, "a new voter has not caught up yet",
                          "add it as a learner first; it becomes a voter automatically once it has caught up");
         case ChangeRefusal::id_reused:
-            return error(Errc::conflict, Reason::member_id_reused,
-                         "the id of a former member cannot be reused",
+            return error(Errc::conflict, Reason::member_id_reused, "a former member's ID cannot be reused",
                          "raftctl member add picks the next free id automatically");
         case ChangeRefusal::too_many_members:
             return error(Errc::bad_input,
@@ -55,7 +54,7 @@ Error error_of(raft::ChangeRefusal refusal) {
 const char* describe_problem(uint32_t flags) {
     if ((flags & proto::kTrailerDirRemoved) != 0)
         return "cannot write because its data directory was removed";
-    if ((flags & proto::kTrailerDiskStalled) != 0) return "has a disk that does not complete writes";
+    if ((flags & proto::kTrailerDiskStalled) != 0) return "has a disk that is not completing writes";
     if ((flags & proto::kTrailerCorrupt) != 0) return "is repairing a corrupt log";
     if ((flags & proto::kTrailerStopping) != 0) return "is shutting down";
     if ((flags & proto::kTrailerDiskFull) != 0) return "has too little disk space";
@@ -218,7 +217,7 @@ std::optional<Error> MemberRequests::check_member_limit(const MemberInfos& targe
         return std::nullopt;
     return error(
         Errc::conflict,
-        fmt::format("cannot have {} members: the cluster was created with --max-members {}", names, max),
+        fmt::format("cannot grow to {} members: the cluster was created with --max-members {}", names, max),
         "remove a member first with raftctl member remove");
 }
 
@@ -265,8 +264,8 @@ Error MemberRequests::explain(Error err, const PendingChange& pending, const Mem
     }
     if (!first.empty())
         err.hint = fmt::format(
-            "start or repair {0} (raftctl why shows how) and try again; if it is lost, run raftctl member "
-            "replace {0}",
+            "start or repair {0} (run raftctl why for details) and try again; if it is lost, run raftctl "
+            "member replace {0}",
             first);
     return err;
 }

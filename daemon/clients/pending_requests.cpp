@@ -36,7 +36,7 @@ std::optional<Error> PendingRequests::check_capacity(const Requester& from,
     if (!frees_space && append_capacity(context_, wal_) == 0)
         return error(Errc::unavailable,
                      context_.dir.identity.name + (context_.world.disk.has_free_inodes()
-                                                       ? " has too little disk space left"
+                                                       ? " is low on disk space"
                                                        : " cannot create files: no free inodes"));
     const bool large = bytes > kSmallChangeBytes && bytes_ != 0 && bytes_ + bytes > kChangeBytesMax;
     if (large || !has_capacity({0, changes_.size(), kChangesMax}, clients_.find(from.conn)->can_administer()))

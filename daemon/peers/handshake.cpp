@@ -278,7 +278,7 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
     }
     if (remote.id == NodeId{}) return std::nullopt;  // a client
     if (!remote.cluster_id)
-        return HandshakeError{Code::other, "the handshake of a member must include a cluster id", ""};
+        return HandshakeError{Code::other, "a member's handshake must include a cluster ID", ""};
     if (remote.id == self.id)
         return HandshakeError{
             Code::copied_boot,

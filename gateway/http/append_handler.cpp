@@ -365,7 +365,7 @@ private:
         http_error.number_fields = {{"unknown", records}};
         http_error.resolve_request = fmt::format("GET /v1/producers/{}?receipt={}", producer,
                                                  context_.append_queue.signer()->encode(receipt_));
-        http_error.error.hint = "the request in `resolve` returns how many records were committed";
+        http_error.error.hint = "send the request in `resolve` to find out how many records were committed";
         return http_error;
     }
 

@@ -130,14 +130,14 @@ bool ReadQuery::resume(const std::string& id) {
     if (prefix_bytes == 0 || !consume_number(rest, position) ||
         !(rest.empty() || (consume_bound(rest, count) && consume_bound(rest, to_ms) && rest.empty()))) {
         reject(fmt::format("invalid Last-Event-ID `{}`", id.substr(0, 100)),
-               "send the ID of the last event unchanged");
+               "send the last event's ID exactly as it was received");
         return false;
     }
     if (id.substr(0, prefix_bytes) != record_format.id_prefix && !id.starts_with(kAnyClusterPrefix)) {
         parse_error =
             HttpError{409, error(Errc::conflict,
                                  "Last-Event-ID belongs to a different cluster, whose records may differ",
-                                 "GET /v1/records?from=first returns the records of this cluster")};
+                                 "GET /v1/records?from=first returns this cluster's records")};
         parse_error->error.reason = Reason::wrong_cluster;
         return false;
     }

@@ -356,7 +356,7 @@ std::string format_summary_details(const ClusterView& view) {
                 find_member_alarm(member, [](const AlarmInfo& entry) { return entry.degrades_cluster; }))
             problems += "; " + member.name + " " + alarm->description;
     for (const GatewayView* gateway : failed_gateways(view))
-        problems += fmt::format("; the gateway of {} is down", gateway->member);
+        problems += fmt::format("; {}'s gateway is down", gateway->member);
     if (view.leader == nullptr) {
         // The first election may require a minimum number of members, which is set by `raftctl init`.
         for (const MemberView& member : view.members)

@@ -29,7 +29,7 @@ public:
         for (const MemberView& other : view_.non_members) diagnose_non_member(other);
         for (const GatewayView* gateway : failed_gateways(view_))
             add({"gateway_down", gateway->member,
-                 fmt::format("the gateway of {} at {} is down: {}", gateway->member, gateway->url,
+                 fmt::format("{}'s gateway at {} is down: {}", gateway->member, gateway->url,
                              gateway->failure),
                  "raftctl start " + gateway->member +
                      (processes_.contains(gateway->member) ? "" : " on its machine")});
@@ -190,9 +190,8 @@ private:
         finding.hint =
             view_.leader != nullptr
                 ? command
-                : fmt::format(
-                      "set that address for {0} in the cluster.toml of {1}, then run raftctl restart {1}",
-                      to.name, from.name);
+                : fmt::format("set that address for {0} in {1}'s cluster.toml, then run raftctl restart {1}",
+                              to.name, from.name);
         return finding;
     }
 
@@ -234,7 +233,7 @@ private:
         for (const MemberView& member : view_.members)
             if (!is_reachable(member) && !processes_.contains(member.name)) remote_names += " " + member.name;
         return (remote_names.empty()
-                    ? "the data of the missing members is lost: "
+                    ? "the missing members have lost their data: "
                     : fmt::format(
                           "raftctl start{} on their machines; only if their disks are permanently lost: ",
                           remote_names)) +
@@ -500,8 +499,7 @@ private:
         else
             add({"lsn_waits", "",
                  fmt::format(
-                     "record {} is in the log of {} but is not known to be on a majority: {}", lsn,
-                     best->name,
+                     "record {} is in {}'s log but is not known to be on a majority: {}", lsn, best->name,
                      view_.leader == nullptr ? "there is no leader" : describe_missing_replicas(lsn, status)),
                  fmt::format("raftctl wait lsn {}", lsn), true});
     }

@@ -114,7 +114,7 @@ std::string format_other_processes(const ClusterView& view, bool color) {
     for (const GatewayView& gateway : view.gateways) {
         if (gateway.state != GatewayView::State::up && !view.find(gateway.member)->status) continue;
         const std::string subject =
-            escape_unprintable(fmt::format("gateway of {} at {}", gateway.member, gateway.url));
+            escape_unprintable(fmt::format("{}'s gateway at {}", gateway.member, gateway.url));
         if (gateway.state == GatewayView::State::up)
             up += " " + escape_unprintable(gateway.url);
         else if (gateway.state == GatewayView::State::down)

@@ -35,11 +35,11 @@ constexpr EventDescription kEventDescriptions[] = {
     {"removed", Kind::config_changed, "is no longer a member"},
     {"repair_begun", Kind::fault, "starts repairing corrupt data from other members"},
     {"repair_failed", Kind::fault, "cannot repair corrupt data"},
-    {"repair_waits", Kind::fault, "lacks the disk space to repair corrupt data"},
+    {"repair_waits", Kind::fault, "does not have enough disk space to repair corrupt data"},
     {"repaired", Kind::note, "has repaired corrupt data"},
     {"snapshot_installed", Kind::snapshot,
      "installs a snapshot because its log is too far behind the leader's"},
-    {"states_differ", Kind::fault, "has a replicated state that differs from another member's"},
+    {"states_differ", Kind::fault, "has replicated state that differs from another member's"},
     {"trimmed", Kind::note, "old records are trimmed", true},
     {"verify_damage", Kind::fault, "finds a corrupt file"},
 };
@@ -394,7 +394,7 @@ Incident build_incident(const ClusterView& view, std::vector<EventEntry> events,
     const OrderedEvents ordered = order_events(events, view, now_ms, names);
     for (const auto& [node, ms] : ordered.clock_lag_ms)
         if (constexpr int64_t kClockLagMinMs = 100; ms >= kClockLagMinMs)
-            incident.clock_notes.push_back(fmt::format("The clock of {} was behind by at least {}.",
+            incident.clock_notes.push_back(fmt::format("{}'s clock was behind by at least {}.",
                                                        names[node - 1], format_duration(milliseconds(ms))));
     TimelineBuilder builder(view, incident.timeline);
     builder.add_events(ordered.events, now_ms);

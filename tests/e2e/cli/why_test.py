@@ -307,7 +307,7 @@ class Why(unittest.TestCase):
         try:
             code, one = self.finding(cluster, "lsn_waits", "1")
             self.assertEqual((code, one["blocks"]), (4, True))
-            self.assertIn(f"is in the log of {leader}", one["what"])
+            self.assertIn(f"is in {leader}'s log", one["what"])
             self.finding(cluster, "member_silent", "1", member=others[0])
         finally:
             for name in others:

@@ -195,8 +195,8 @@ class Monitoring(unittest.TestCase):
             kill_gateway(cluster, "n2")
             self.assertIn("hint: raftctl start n2\n", cluster.run("status").stderr)
             self.assertRegex(cluster.run("status", "--check", check=10).stdout,
-                             "gateway of n2 at http://.*: down, connection refused\ndemo is degraded: ")
-            self.assertIn("gateway_down: the gateway of n2", cluster.run("why", check=10).stdout)
+                             "n2's gateway at http://.*: down, connection refused\ndemo is degraded: ")
+            self.assertIn("gateway_down: n2's gateway", cluster.run("why", check=10).stdout)
             self.assertRegex(cluster.run("doctor", check=1).stdout, "bad +n2: the gateway at .* is down")
             waited = cluster.run("wait", "healthy", "--timeout", "200ms", check=False)
             self.assertIn("timed out after", waited.stderr)
@@ -208,7 +208,7 @@ class Monitoring(unittest.TestCase):
             with tarfile.open(cluster.work / "report.tar") as report:
                 self.assertIn(b" started ", report.extractfile("report/n2.raftgate.log").read())
                 self.assertIn("report/n2.gateway.toml", report.getnames())
-            self.assertIn("started the gateway of n2\n", cluster.run("start", "n2").stderr)
+            self.assertIn("started the gateway for n2\n", cluster.run("start", "n2").stderr)
             cluster.run("wait", "healthy")
             self.assertIn("n2/gateway.toml: ok", cluster.run("config", "check").stderr)
             for file in ("n2/gateway.toml", "edge.toml"):

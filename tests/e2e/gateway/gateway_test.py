@@ -251,7 +251,7 @@ class Lifecycle(unittest.TestCase):
             with socket.create_server((host, int(port))):
                 started = cluster.run("start").stderr
             self.assertIn("Address already in use", started)
-            self.assertRegex(started, "degraded: .*the gateway of n1 is down")
+            self.assertRegex(started, "degraded: .*n1's gateway is down")
 
     def test_start_moves_gateway_to_new_address(self):
         with Cluster(1) as cluster:

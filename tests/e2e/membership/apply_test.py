@@ -181,7 +181,7 @@ class Apply(unittest.TestCase):
                 self.assertEqual(len(list(cluster.dir.iterdir())), 4)
                 file.write(old)
             file.write(old.replace('data = "n1"', 'data = "x"').replace('data = "n3"', 'data = "n1"'))
-            self.assertIn("the directory of n1", cluster.run("member", "apply", check=2).stderr)
+            self.assertIn("the data directory for n1", cluster.run("member", "apply", check=2).stderr)
 
     @long_tier
     def test_does_not_restart_a_member_needed_for_quorum(self):
@@ -194,7 +194,7 @@ class Apply(unittest.TestCase):
             pid = cluster.pid(moved)
             file.write(str(file).replace(f':{port}"', f':{port + 40}"'))
             output = cluster.run("member", "apply", check=4).stderr
-            self.assertIn("without it too few voters are connected", output)
+            self.assertIn("the change requires a restart, and too few of the other voters are connected", output)
             self.assertEqual(cluster.pid(moved), pid)
             self.assertEqual(members(cluster), before)
             cluster.run("append", "by two")

@@ -43,7 +43,8 @@ class MemberLimits(unittest.TestCase):
             fourth = re.sub(r"127\.0\.0\.1:(\d+)", lambda port: f"127.0.0.1:{int(port[1]) + 50}", fourth)
             expected.write_text("\n[[member]]\n".join(blocks + [fourth]))
             done = cluster.run("member", "apply", "wanted.toml", "--yes", check=7)
-            self.assertIn("cannot have 4 members: the cluster was created with --max-members 3", done.stderr)
+            self.assertIn("cannot grow to 4 members: the cluster was created with --max-members 3",
+                          done.stderr)
 
             # A member that is being replaced is briefly listed twice, but counts once. Growing back to the limit is
             # allowed.

@@ -38,8 +38,8 @@ class Mistakes(unittest.TestCase):
 
     def test_typo_in_member_block_is_rejected(self):
         cluster = self.cluster()
-        for pattern, by, output in ((r'^data = "n3"', 'data = "nn3"', "the directory of n3 is n3"),
-                                    (r'^data = "n3"', 'data = "n3/data"', "the directory of n3 is n3"),
+        for pattern, by, output in ((r'^data = "n3"', 'data = "nn3"', "the data directory for n3 is n3"),
+                                    (r'^data = "n3"', 'data = "n3/data"', "the data directory for n3 is n3"),
                                     (r"^id = 3", "id = 7", "n3 has ID 3, not 7")):
             self.write_mistake(pattern, by)
             for words in (("config", "check"), ("restart", "n3"), ("member", "apply", "--yes"),
@@ -222,7 +222,7 @@ class Mistakes(unittest.TestCase):
         self.assertTrue(cluster.alive("n3"))
         cluster.run("stop", "x3")
         done = cluster.run("start", check=2)
-        self.assertIn('data = "n3" of x3 is the directory of n3', done.stderr)
+        self.assertIn('data = "n3" for x3 is the data directory for n3', done.stderr)
         self.assertIn("members cannot be renamed", done.stderr)
         self.file.write_text(self.good)
         cluster.run("start", "--wait", "ready")

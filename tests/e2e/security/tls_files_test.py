@@ -230,7 +230,8 @@ class Certificates(unittest.TestCase):
         (self.dir / "n1/tls/member.key").chmod(0o644)
         output = self.run_("doctor", check=False).stdout
         self.assertRegex(output, "(?m)^warning +tls: .*/n1/tls/member.pem expires on .*: raftctl tls renew")
-        self.assertRegex(output, "(?m)^warning +tls: the key of .*/n1/tls/member.pem is readable by other users: "
+        self.assertRegex(output,
+                         "(?m)^warning +tls: the private key for .*/n1/tls/member.pem is readable by other users: "
                                "chmod 600 ")
 
 

@@ -140,7 +140,7 @@ TEST(Incident, CorrectsClockSkewSoElectionPrecedesFollowers) {
     EXPECT_EQ(role_at(incident.timeline, 2, 4999), Timeline::Role::non_member);
     EXPECT_EQ(role_at(incident.timeline, 2, 5000), Timeline::Role::follower);
     EXPECT_EQ(timeline_summary(incident.timeline, 5000), "5500: n2 is low on disk space\n");
-    EXPECT_EQ(incident.clock_notes, std::vector<std::string>{"The clock of n2 was behind by at least 4 s."});
+    EXPECT_EQ(incident.clock_notes, std::vector<std::string>{"n2's clock was behind by at least 4 s."});
 }
 
 // A machine without a clock battery may boot in another year. One such event would compress the rest of the

@@ -169,7 +169,7 @@ TEST(StaleClusterFile, DetectsRevertedConcurrentChanges) {
     EXPECT_EQ(undone_changes({n1, moved}, before), Words{"n2 moved to h:9"});
     moved = n2;
     moved.set_priority(3);
-    EXPECT_EQ(undone_changes({n1, moved}, before), Words{"n2 changed to priority 3"});
+    EXPECT_EQ(undone_changes({n1, moved}, before), Words{"n2's priority changed to 3"});
     EXPECT_EQ(undone_changes({n1, moved}, {n1, moved}), Words{}) << "the file has the same change";
 }
 

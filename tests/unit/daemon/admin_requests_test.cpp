@@ -151,7 +151,7 @@ TEST_F(AdminRequestsTest, ChangeThatNeedsImpairedMemberReportsCause) {
     const Index before = last();
     for (const auto& [flag, cause] :
          {std::pair{proto::kTrailerDiskFull, "n2 has too little disk space"},
-          {proto::kTrailerDiskStalled, "n2 has a disk that does not complete writes"},
+          {proto::kTrailerDiskStalled, "n2 has a disk that is not completing writes"},
           {proto::kTrailerCorrupt, "n2 is repairing a corrupt log"},
           {proto::kTrailerStopping, "n2 is shutting down"},
           {proto::kTrailerDirRemoved, "n2 cannot write because its data directory"}}) {

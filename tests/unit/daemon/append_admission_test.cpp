@@ -185,7 +185,7 @@ TEST_F(AdmissionTest, FullDiskRejectsAppendsButNotMembershipChanges) {
     pb::Request open_request;
     open_request.mutable_open_producer();
     const pb::Error refused = harness.rpc(open_request).error();
-    EXPECT_EQ(refused.message(), "n1 has too little disk space left");
+    EXPECT_EQ(refused.message(), "n1 is low on disk space");
     EXPECT_EQ(refused.leader(), 1u);
     pb::Request request = harness.change_members_request({1, 2, 3}, {});
     request.mutable_change_members()->mutable_target(0)->set_priority(5);

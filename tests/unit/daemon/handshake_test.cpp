@@ -119,7 +119,7 @@ TEST_F(HandshakeTest, RejectionIncludesReason) {
     EXPECT_EQ(reject_for(older, open_inbound()).code(), pb::HelloReject::VERSION);
     no_cluster.clear_cluster_id();
     EXPECT_EQ(reject_for(no_cluster, open_inbound()).message(),
-              "the handshake of a member must include a cluster id");
+              "a member's handshake must include a cluster ID");
     wrong_cluster.mutable_cluster_id()->set_low(99);
     pb::Hello foreign = wrong_cluster;
     foreign.set_node_id(2);

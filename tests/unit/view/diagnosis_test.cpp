@@ -414,8 +414,7 @@ TEST(Diagnosis, ReportsStalePeerAddresses) {
     EXPECT_EQ(
         findings[1].message,
         "n1 is not connected to n2 at 127.0.0.1:7102: connection refused; n2 is listening on 127.0.0.1:7302");
-    EXPECT_EQ(findings[1].hint,
-              "set that address for n2 in the cluster.toml of n1, then run raftctl restart n1");
+    EXPECT_EQ(findings[1].hint, "set that address for n2 in n1's cluster.toml, then run raftctl restart n1");
 }
 
 TEST(Diagnosis, ReportsStalledDisksThatBlockElection) {
