@@ -45,7 +45,7 @@ $ curl --cacert clients-ca.pem --cert client.pem --key client.key https://log.ex
 - Each request below lists the permission that it requires. The gateway's own certificate also needs that permission.
 - Cross-origin requests must use a token, because browsers present a client certificate on behalf of any web page.
 - Creating, rewinding or deleting a cursor with a hold requires the `admin` permission. If the gateway's certificate has
-  `admin`, changing any cursor requires `admin`, except that a caller may advance the cursor that has the caller's name.
+  `admin`, changing any cursor requires `admin`, except that a caller may advance a cursor named after that caller.
 
 )";
 
@@ -57,26 +57,27 @@ and number your batches. You can then resend a batch through any gateway, and th
 1. `POST /v1/producers?name=job` returns `id`, `key`, `epoch` and `last_sequence`, and fences the name's previous user.
    A process that does not need to resume after a crash omits `name` and closes its producer when it is done.
 2. `POST /v1/records?producer=ID&key=KEY&epoch=E&sequence=N` appends the next batch, where N starts at
-   `last_sequence` + 1. If there is no response, or status 504, repeat the request. `"repeated":true` means that an
-   earlier request committed the batch. If you sent no earlier request, another process is using your producer.
+   `last_sequence` + 1. If you get no response or a 504, repeat the request. `"repeated":true` means that an earlier
+   request committed the batch. If you sent no earlier request, another process is using your producer.
 3. To find out what was committed, reopen the producer with `id`, `key` and `epoch`. No earlier batch can be committed
    after that. If another client has taken the name, the response is 409 `fenced` and that client keeps the name.
 
 The `key` proves that the producer was opened over HTTP and in this cluster. After a restore from a backup, requests
-with an old key get 409 `wrong_cluster`. In a cluster with TLS, keys and receipts are signed with a secret that
-`raftctl` derives from the clients' certificate authority and stores in each `gate.key`. Replacing that authority
-invalidates them. Without TLS, no caller is authenticated and keys can be forged, so they only guard against mistakes.
+with an old key fail with 409 `wrong_cluster`. In a cluster with TLS, keys and receipts are signed with a secret that
+`raftctl` derives from the client certificate authority (CA) and stores in each `gate.key`. Replacing that CA
+invalidates them. Without TLS, callers are not authenticated and keys can be forged, so keys only guard against
+mistakes.
 
-Responses with records, cursors or the retention policy have the header `Raftd-Cluster`, which contains the first eight
+Responses that contain records, cursors or the retention policy include a `Raftd-Cluster` header with the first eight
 digits of the cluster's ID. If that value changes, LSNs from earlier responses may refer to different records.
 
 ## Large bodies and partial results
 
-A body with `format` is committed atomically if you pass `atomic` or `sequence`. It must then fit in one batch of
+A body sent with `format` is committed atomically if you pass `atomic` or `sequence`. It must then fit in one batch of
 `batch_bytes_max` bytes (1 MiB by default), in which **each record takes its length plus 4 bytes**. Without these
-parameters, a body that is larger or has no `Content-Length` is split into batches. The response then has `batches`, and
-`interleaved` if other records were committed between them. A busy gateway or cluster slows an upload down, and fails it
-only after five minutes without progress.
+parameters, a body that is larger or has no `Content-Length` is split into batches. The response then includes
+`batches`, as well as `interleaved` if other records were committed between the batches. If the gateway or cluster is
+busy, the upload slows down, but it fails only after five minutes without progress.
 
 The committed records are always a prefix of the body. If an append without a `sequence` fails, the status tells you how
 many records were committed:
@@ -85,7 +86,7 @@ many records were committed:
 |---|---|---|
 | 422 | exactly `committed`; `cause` explains why the rest failed | send the rest |
 | 424 | `committed`, and up to `unknown` more | send the request in `resolve`, then send the rest |
-| any other from the gateway | none | fix the cause, then send the body again |
+| any other gateway status | none | fix the cause, then send the body again |
 
 The `resolve` request works through any gateway and returns the final value of `committed`. Its `outcome` describes the
 unknown records: `committed`, `partial`, `never`, or `forgotten` if the cluster has dropped the gateway's producer in
@@ -102,9 +103,9 @@ cursor back or fence a producer's newer user. The `precondition` parameter preve
 
 1. Send the request with `precondition=new`. Nothing changes, and the 412 response contains a `precondition`.
 2. Send the request with that value, and use the same value for retries. The value expires when the cursor or name is
-   changed, so once a request has succeeded, its delayed copies have no effect.
-3. Another 412 contains a new value. If its code is `precondition_expired`, continue with that value. If its code is
-   `superseded`, another client has made a change in the meantime, and continuing would overwrite that change.
+   changed, so once a request has succeeded, any delayed duplicates have no effect.
+3. If you get another 412, it contains a new value. If its code is `precondition_expired`, continue with that value. If
+   its code is `superseded`, another client has made a change in the meantime, and continuing would overwrite it.
 
 The Python and C++ clients do this automatically.
 
@@ -113,21 +114,23 @@ The Python and C++ clients do this automatically.
 With `Accept: text/event-stream`, each record is a server-sent event whose `data` is the record's `jsonl` line. To
 resume at the same position through any gateway, send the last `id` unchanged as `Last-Event-ID`, as browsers do.
 
-- If the start is relative or no record is available yet, the stream begins with an `id` without data.
+- If the start is relative or no record is available yet, the stream begins with an event that has an `id` but no data.
 - A stream with `count` or `to` ends with the comment `: end`. Resuming a finished stream returns 204, which stops an
   `EventSource`.
-- An `EventSource` closes permanently after an error status. Instead of 429 or 5xx, an event stream therefore gets
-  status 200 and a body with only `retry:` and the error as a comment. Reconnect, preferably to another gateway. If
-  `from` is `end` or a time, the body also has an `id` with that time, so that the next attempt skips no records. For
-  `end`, this relies on the gateway's clock. `last` is counted from the end of the log when the stream finally opens.
+- An `EventSource` closes permanently after an error status. Instead of 429 or 5xx, the gateway therefore responds with
+  status 200 and a body that contains only `retry:` and the error as a comment. Reconnect, preferably to another
+  gateway. If `from` is `end` or a time, the body also includes an `id` with that time, so that the next attempt skips
+  no records. For `end`, this relies on the gateway's clock. `last` is counted from the end of the log when the stream
+  finally opens.
 
-Every 15 seconds without a record, an event stream gets a comment, and `follow` with `jsonl` gets a space before the
-next line. The other formats have no heartbeat. The gateway aborts a stream when it stops, when it has not reached the
-leader for 10 to 25 seconds, and when the client has accepted no data for a minute.
+After every 15 seconds without a record, the gateway sends a heartbeat: a comment in an event stream, or a space before
+the next line for `follow` with `jsonl`. The other formats have no heartbeat. The gateway aborts a stream if it is
+shutting down, if it has been unable to reach the leader for 10 to 25 seconds, or if the client has accepted no data for
+a minute.
 
 **Detecting truncation.** Once records have been sent, a response ends normally only if it is complete. Otherwise the
 last chunk is missing or, with HTTP/1.0, the connection is reset, so `curl` exits with an error. Because some proxies
-hide an abort, a read without `follow` also announces its number of records in the `Raftd-Count` header.
+hide an abort, a read without `follow` also reports the number of records in the `Raftd-Count` header.
 
 )";
 
@@ -150,7 +153,7 @@ for the same error (see `raftctl help exit-codes`). Some errors have additional 
 | 410 | `trimmed` | the record was trimmed; `first_lsn` is the oldest available LSN |
 | 411 | `bad_input` | the append has no body; send `Content-Length: 0` to append an empty record |
 | 412 | `condition_failed` | `expect_lsn` does not match the next LSN, which is given in `next_lsn` |
-| 412 | `precondition_expired`, `superseded` | nothing changed; `precondition` has a new value |
+| 412 | `precondition_expired`, `superseded` | nothing changed; `precondition` holds a new value |
 | 413 | `too_large` | a record or batch exceeds the size limit; `record` identifies the record |
 | 416 | `beyond_end` | the record does not exist yet; `last_lsn` is the newest LSN |
 | 421 | `denied` | the `Host` header is not a loopback name or an allowed host (plain HTTP only) |

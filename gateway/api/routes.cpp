@@ -31,7 +31,7 @@ const std::vector<Route> kRoutes{
      "/v1/records",
      Operation::append,
      Permission::append,
-     "Appends the body as one record, or as many records if `format` is given. Responds once they are "
+     "Appends the body as one record, or as multiple records if `format` is given. Responds once they are "
      "committed.",
      {{"format", ParamType::framing,
        "split the body into records: `lines`, `nul` or `length` (a big-endian u32 length before each "
@@ -49,7 +49,7 @@ const std::vector<Route> kRoutes{
      Operation::read_records,
      Permission::read,
      "Reads a range of records or follows the log. A request with `Accept: text/event-stream` always "
-     "follows.",
+     "follows the log.",
      {{"from", ParamType::position, "where to start: an LSN, `first`, `end`, `@TIME` or `-2h`"},
       {"last", ParamType::number,
        "start this many records before the end of the log; the default is 10 unless `from` is given"},
@@ -79,9 +79,9 @@ const std::vector<Route> kRoutes{
      "/v1/producers",
      Operation::open_producer,
      Permission::append,
-     "Opens a producer and returns its `id`, `key`, `epoch`, `last_sequence` and number of `records`. If "
+     "Opens a producer and returns its `id`, `key`, `epoch`, `last_sequence` and `records` count. If "
      "`unsure` is true, the cluster no longer knows how many records were appended under the name. Without "
-     "`name` or `id`, creates an anonymous producer.",
+     "`name` or `id`, the request creates an anonymous producer.",
      {{"name", ParamType::name,
        "a persistent producer name of 1 to 128 bytes; fences the previous process that used the name"},
       kPrecondition,
@@ -94,12 +94,12 @@ const std::vector<Route> kRoutes{
      "/v1/producers/ID",
      Operation::get_producer,
      Permission::append,
-     "Returns the state of a producer, given by ID or name.",
+     "Returns the state of a producer, identified by ID or name.",
      {{"sequence", ParamType::number,
        "return the `outcome` of this batch: `committed`, `never`, `open` or `forgotten`"},
       {"batches", ParamType::number, "also list up to this many of the latest batches, oldest first"},
       {"receipt", ParamType::opaque,
-       "resolve an append that got status 424; fences its batches that are still in flight"}},
+       "resolve an append that returned status 424; fences its batches that are still in flight"}},
      "'URL/v1/producers/job?sequence=1'"},
     {"DELETE",
      "/v1/producers/ID",
@@ -132,7 +132,7 @@ const std::vector<Route> kRoutes{
        "only move the cursor forward and leave its hold unchanged; use this to commit a consumer's progress"},
       {"hold", ParamType::flag, "prevent the records at and after the cursor from being trimmed"},
       {"hold_max", ParamType::size,
-       "set a hold that stops applying when it retains more than this size, such as `10GiB`"},
+       "set a hold that stops applying once it retains more than this much data, such as `10GiB`"},
       kPrecondition},
      "-X PUT 'URL/v1/cursors/reader?lsn=1'"},
     {"DELETE",
@@ -175,7 +175,7 @@ const std::vector<Route> kRoutes{
      Operation::watch,
      Permission::read,
      "Streams the three documents above as server-sent events named `status`, `why` and `events`. Sends each "
-     "document at the start and again when it changes. The gateway checks for changes once per second.",
+     "document on connection and again when it changes. The gateway checks for changes once per second.",
      {},
      "-N URL/v1/watch"},
     {"GET",
