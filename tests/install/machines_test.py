@@ -15,7 +15,6 @@ import re
 import select
 import shutil
 import socket
-import subprocess
 import sys
 import tempfile
 

@@ -274,9 +274,14 @@ def chosen(options):
     mutants = table()
     stale = []
     for mutant in mutants:
-        mutant.mutated_source()
-        if mutant.test.startswith("e2e "):
-            e2e_script(mutant.test.split()[1])
+        try:
+            mutant.mutated_source()
+            if mutant.test.startswith("e2e "):
+                e2e_script(mutant.test.split()[1])
+        except MutantError as error:
+            stale.append(str(error))
+    if stale:
+        raise MutantError("\n".join(stale))
     if options.always:
         files = changed()
         others = [mutant for mutant in mutants if not mutant.always and mutant.file in files]
