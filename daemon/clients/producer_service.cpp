@@ -210,7 +210,7 @@ void ProducerService::on_leadership_lost(Index) {
 
 void ProducerService::send_result(const Requester& to, const ApplyResult& effects) const {
     if (effects.producer == ApplyResult::ProducerChange::full)
-        return refuse(to, Errc::unavailable, "all producers are in use");
+        return refuse(to, Errc::unavailable, "all producer slots are in use");
     if (effects.producer == ApplyResult::ProducerChange::unknown)
         return refuse(to, Errc::not_found, "no such producer");
     pb::Response response;

@@ -356,7 +356,7 @@ private:
         const std::string cause(parts.name);
         const AlarmInfo* info = find_alarm(alarm);
         if (info == nullptr)
-            return add({cause, member.name, fmt::format("{} has raised the alarm {}", member.name, alarm),
+            return add({cause, member.name, fmt::format("{} has raised the {} alarm", member.name, alarm),
                         "raftctl logs " + member.name});
         const bool blocks = info->write_failure != nullptr && !view_.refusal_name.empty() &&
                             (&member == view_.leader || cause == view_.refusal_name);
