@@ -1,5 +1,5 @@
-// raft_scenario: runs one scenario of tests/scenarios/raft and shows it, as raftsim shows its runs.
-// Exit codes: 0 it did what it says, 1 it didn't, or can't be read or written, 64 wrong usage.
+// raft_scenario runs one script from tests/scenarios/raft and displays it in the same formats as raftsim. The
+// exit code is 0 if the script passes, 1 if it fails or a file cannot be accessed, and 64 on a usage error.
 #include <algorithm>
 #include <cstdio>
 #include <filesystem>
@@ -19,22 +19,22 @@ namespace {
 
 using sim::History;
 
+constexpr int kExitUsage = 64;
 constexpr const char* kHelp =
     "usage: raft_scenario FILE [--html PAGE] [--explain [--index N]]\n"
     "       raft_scenario --shrink SEED [--profile P]\n"
     "\n"
-    "Runs a scenario (tests/scenarios/raft/README.md) and shows what happens in it, step by step.\n"
+    "Run a scenario script (see tests/scenarios/raft/README.md) and show its events step by step.\n"
     "\n"
-    "  --html PAGE    draws it, as a page to be opened in a browser\n"
-    "  --explain      says it, a line an event; with --index, what became of entry N on each member\n"
-    "  --shrink SEED  runs raftsim with this seed, and when the algorithm breaks a promise there, prints the "
-    "smallest\n"
-    "                 scenario that breaks one, too\n"
-    "  --profile P    that of the run (default swarm)\n";
+    "  --html PAGE    Write an HTML timeline to PAGE\n"
+    "  --explain      Print one line per event; with --index, trace entry N on each member\n"
+    "  --shrink SEED  Simulate SEED and reduce a Raft invariant violation to a minimal script\n"
+    "  --profile P    Simulator profile for --shrink (default swarm)\n";
 
 uint32_t member_number(NodeId id) { return static_cast<uint32_t>(raw(id)); }
 
-/// A scenario stands still while messages wait, so here each event takes a millisecond: a step.
+/// Records a script's events as a History. The script's clock does not advance while messages are delivered,
+/// so the recorder assigns each event one millisecond, which is displayed as a step.
 class HistoryRecorder : public ScriptObserver {
 public:
     History history;
@@ -43,7 +43,7 @@ public:
 
     void on_comment(size_t line, const std::string& text) override {
         std::string words = text.substr(std::min(text.find_first_not_of(' '), text.size()));
-        // Which hazard it is about (docs/hazards.md) says nothing to somebody who looks at a picture.
+        // Strip the hazard mark (docs/hazards.md), which is not useful in a timeline.
         if (const size_t mark = words.find(": "); words[0] == 'H' && mark < 4) words.erase(0, mark + 2);
         if (line == comment_line_ + 1 && !history.events.empty()) {
             history.events.back().text += " " + words;
@@ -87,7 +87,7 @@ private:
         if (const auto* read = std::get_if<ev::Read>(&event.payload))
             history.add({now_, History::Kind::read, member, 0,
                          "Read " + std::to_string(raw(read->id)) + " begins on " + to_text(id),
-                         "it must see all that is committed by now", to_text(event)});
+                         "the read must observe every entry that is already committed", to_text(event)});
         if (const auto* proposal = std::get_if<ev::Propose>(&event.payload);
             proposal != nullptr && command_.word(0) == "propose" && !proposal->entries.empty()) {
             history.on_append_submitted(now_, member, static_cast<uint32_t>(proposal->entries.size()));
@@ -99,9 +99,9 @@ private:
         history.on_turn(now_, member_number(id), core);
         for (const auto& [read, index] : output.reads)
             history.add({now_, History::Kind::read, member_number(id), 0,
-                         "Read " + std::to_string(raw(read)) + " may go on on " + to_text(id) +
-                             ", up to entry " + std::to_string(raw(index)),
-                         "a majority still followed this leader after the read had begun"});
+                         "Read " + std::to_string(raw(read)) + " is confirmed on " + to_text(id) +
+                             " at entry " + std::to_string(raw(index)),
+                         "a majority acknowledged the leader after the read began"});
         std::erase_if(pending_, [&](const PendingProposal& proposal) {
             if (proposal.leader != id) return false;
             const bool is_lost = output.in_doubt_after && proposal.last.index > *output.in_doubt_after;
@@ -124,12 +124,12 @@ private:
             history.on_link_blocked(now_, member_number(from), member_number(to), true);
         cut_ = cluster.blocked_links;
         const std::string& word = command_.word(0);
-        std::string words = "All links work again";
-        if (word == "isolate") words = command_.word(1) + " is cut off from all others";
+        std::string words = "All links are restored";
+        if (word == "isolate") words = command_.word(1) + " is isolated from all other members";
         if (word == "cut")
             words = command_.has("oneway")
-                        ? "Nothing from " + command_.word(1) + " reaches " + command_.word(2)
-                        : "The link between " + command_.word(1) + " and " + command_.word(2) + " is cut";
+                        ? "Messages from " + command_.word(1) + " to " + command_.word(2) + " are dropped"
+                        : "The link between " + command_.word(1) + " and " + command_.word(2) + " is down";
         history.add({now_, History::Kind::link_changed, 0, 0, words});
     }
 
@@ -147,7 +147,7 @@ private:
     std::vector<PendingProposal> pending_;
 };
 
-/// `vote_second_in_a_term_refused.txt`: "Vote second in a term refused"
+/// Derives a title from a file name: `learner_never_counts.txt` becomes "Learner never counts".
 std::string title_of(const std::string& file) {
     std::string title = std::filesystem::path(file).stem().string();
     std::replace(title.begin(), title.end(), '_', ' ');
@@ -174,26 +174,26 @@ int shrink_run(const ScenarioOptions& arguments) {
     options.profile = arguments.profile;
     options.history = true;
     const sim::SimulationResult run = sim::run_simulation(options);
-    if (run.failure == sim::FailureKind::none) return fail("nothing is wrong in this run");
+    if (run.failure == sim::FailureKind::none) return fail("cannot shrink: the run does not fail");
     const std::optional<MinimalScenario> minimal = shrink(*run.history);
-    if (!minimal) return fail("the run fails, but no scenario does: " + run.message);
+    if (!minimal) return fail("cannot reproduce the failure as a script: " + run.message);
     std::printf("# %s. Found by raftsim --seed %llu --profile %s: %s\n", minimal->failure.c_str(),
                 static_cast<unsigned long long>(*arguments.seed),
                 std::string(text_of(arguments.profile)).c_str(), run.message.c_str());
     for (const std::string& command : minimal->commands) std::printf("(%s)\n", command.c_str());
-    std::fprintf(stderr, "%zu commands of %zu\n", minimal->commands.size(), minimal->original_size);
+    std::fprintf(stderr, "reduced %zu commands to %zu\n", minimal->original_size, minimal->commands.size());
     return 0;
 }
 
 int show(const ScenarioOptions& arguments) {
     std::ifstream in(arguments.file, std::ios::binary);
     const std::string script{std::istreambuf_iterator<char>(in), {}};
-    if (script.empty()) return fail("can't read " + arguments.file);
+    if (script.empty()) return fail("cannot read " + arguments.file);
     HistoryRecorder recorder;
     const ScriptResult result = run_script(script, &recorder);
     if (!result.failure.empty())
         recorder.history.add(
-            {recorder.history.end, History::Kind::run_failed, 0, 0, "It fails: " + result.failure});
+            {recorder.history.end, History::Kind::run_failed, 0, 0, "The script fails: " + result.failure});
     if (arguments.explain) std::fputs(sim::explain(recorder.history, arguments.index).c_str(), stdout);
     if (!arguments.html.empty()) {
         std::ofstream page(arguments.html, std::ios::binary);
@@ -201,7 +201,7 @@ int show(const ScenarioOptions& arguments) {
                                                               .description = recorder.description,
                                                               .command = "raft_scenario " + arguments.file});
         page.close();
-        if (!page.good()) return fail("can't write " + arguments.html);
+        if (!page.good()) return fail("cannot write " + arguments.html);
     }
     return result.failure.empty() ? 0 : fail(result.failure);
 }
@@ -213,24 +213,31 @@ int run(int argc, char** argv) {
     for (int i = 1; i < argc; ++i) {
         const std::string word = argv[i];
         const bool more = i + 1 < argc;
-        if (word == "--help" || word == "-h") return std::fputs(kHelp, stdout), 0;
-        if (word == "--explain")
+        if (word == "--help" || word == "-h") {
+            std::fputs(kHelp, stdout);
+            return 0;
+        }
+        if (word == "--explain") {
             arguments.explain = true;
-        else if (word == "--html" && more)
+        } else if (word == "--html" && more) {
             arguments.html = argv[++i];
-        else if (word == "--shrink" && more)
+        } else if (word == "--shrink" && more) {
             arguments.seed = std::strtoull(argv[++i], nullptr, 0);
-        else if (word == "--profile" && more && sim::parse_profile(argv[i + 1]))
+        } else if (word == "--profile" && more && sim::parse_profile(argv[i + 1])) {
             arguments.profile = *sim::parse_profile(argv[++i]);
-        else if (word == "--index" && more)
+        } else if (word == "--index" && more) {
             arguments.index = std::strtoull(argv[++i], nullptr, 10);
-        else if (arguments.file.empty() && !word.starts_with("-"))
+        } else if (arguments.file.empty() && !word.starts_with("-")) {
             arguments.file = word;
-        else
-            return fail("don't understand " + word + "; see raft_scenario --help"), 64;
+        } else {
+            fail("invalid argument " + word + "; see raft_scenario --help");
+            return kExitUsage;
+        }
     }
     if (arguments.seed) return shrink_run(arguments);
-    return arguments.file.empty() ? (std::fputs(kHelp, stderr), 64) : show(arguments);
+    if (!arguments.file.empty()) return show(arguments);
+    std::fputs(kHelp, stderr);
+    return kExitUsage;
 }
 
 }  // namespace raftd::raft::test

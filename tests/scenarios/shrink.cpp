@@ -16,14 +16,14 @@ using sim::History;
 
 std::string member_name(uint32_t member) { return "n" + std::to_string(member); }
 
-/// Does to bare cores what was done to a cluster in the simulator: who campaigns, crashes, is cut off, gets
-/// entries and is removed, in the same order. Which messages arrive in between is drawn: the bug is in what
-/// the members do then, and one run has thousands of messages, of which few matter.
+/// Replays the campaigns, crashes, partitions, proposals and membership changes of a simulator run on bare
+/// Raft cores, in their original order. Message deliveries between these events are chosen at random, because
+/// few of the thousands of messages in a run matter.
 class HistoryReplayer {
 public:
     HistoryReplayer(const History& history, uint64_t seed) : history_(history), random_(seed) {}
 
-    /// The commands up to the first broken promise; nothing when there is none.
+    /// Returns the commands up to the first invariant violation, or std::nullopt if there is no violation.
     std::optional<Commands> play() {
         try {
             begin();
@@ -62,7 +62,7 @@ private:
                               "cut " + member_name(fault.node) + " " + member_name(fault.peer) + " oneway");
             if (fault.until != kNever) plan.emplace_back(fault.until, "heal");
         }
-        // A leader in the simulator gets hundreds of entries; some between two events are enough.
+        // A simulated leader receives hundreds of proposals, but a few between events are enough.
         for (const History::Event& moment : history_.events)
             if (moment.kind == Kind::elected)
                 plan.emplace_back(moment.at + microseconds(1), "propose " + member_name(moment.node));
@@ -70,7 +70,7 @@ private:
                          [](const auto& a, const auto& b) { return a.first < b.first; });
         return plan;
     }
-    /// Some messages arrive and some writes reach the disk.
+    /// Performs a random sequence of deliveries, syncs, reads, proposals and timeouts.
     void run_random_steps() {
         if (random_.chance(0.3)) return run("stabilize");
         Cluster& cluster = script_.cluster();
@@ -93,7 +93,7 @@ private:
         try {
             script_.run(command);
         } catch (const ScriptError&) {
-            return;  // it makes no sense here: the run went another way
+            return;  // The replay has diverged from the run, so the command does not apply.
         } catch (...) {
             executed_.push_back(command);
             throw;
@@ -108,14 +108,15 @@ private:
     Commands executed_;
 };
 
-/// What breaks when these commands are run, and after how many; empty: nothing does.
+/// Runs `commands` and returns a description of the first violation, or an empty string if there is none. On
+/// a violation, sets `used` to the number of commands up to and including the failing command.
 std::string find_violation(const Commands& commands, size_t& used) {
     ScriptRun script;
     for (size_t at = 0; at < commands.size(); ++at) {
         try {
             script.run(commands[at]);
         } catch (const ScriptError&) {
-            continue;  // it makes no sense without others that were left out, so it will be left out, too
+            continue;  // The command depends on a removed command, so shrinking will remove it too.
         } catch (const std::exception& exception) {
             used = at + 1;
             return exception.what();

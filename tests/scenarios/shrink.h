@@ -1,6 +1,5 @@
-// From a run of the simulator in which the algorithm broke a promise, the smallest scenario that breaks one,
-// too: what the run's history says is done again to bare cores, then every command that isn't needed is left
-// out.
+// Reduces a simulator run that violates a Raft invariant to a minimal scenario script. The run's history is
+// replayed on bare Raft cores, and every command that is not needed for the violation is then removed.
 #pragma once
 
 #include <optional>
@@ -11,13 +10,15 @@
 
 namespace raftd::raft::test {
 
+/// A scenario script that violates an invariant in its last command.
 struct MinimalScenario {
     std::vector<std::string> commands;
-    std::string failure;       // what is wrong after the last one
-    size_t original_size = 0;  // how many commands there were at first
+    std::string failure;       // description of the violation
+    size_t original_size = 0;  // number of commands before shrinking
 };
 
-/// Nothing when bare cores do nothing wrong: then the bug isn't in raft/, or needs what scenarios don't have.
+/// Returns a minimal script that violates an invariant, derived from `history`. Returns std::nullopt if no
+/// replay fails, which suggests that the bug is outside raft/ or needs a fault that scripts cannot express.
 std::optional<MinimalScenario> shrink(const sim::History& history);
 
 }  // namespace raftd::raft::test
