@@ -80,7 +80,7 @@ public:
         if (skipper_.remaining() > 0 && !should_stop() && !input_error_ && !input_abandoned_)
             on_input_mismatch(error(
                 Errc::bad_input,
-                fmt::format("the input ends after {}: this is a different input", describe_shortfall())));
+                fmt::format("the input ends after {}; it does not match the input of the previous run", describe_shortfall())));
         flush_batch();
         while (!is_interrupted() && client_.pending_appends() > 0) poll_once(-1);
         return finish();
@@ -103,8 +103,7 @@ private:
             }
             if (options_.resume) return resume(*info);
             if (info->records > 0)
-                print_note(context_, fmt::format("producer {} has already appended {}; appending the entire "
-                                                 "input after that (use --resume to skip those records)",
+                print_note(context_, fmt::format("producer {} has already appended {}; appending the entire input after the existing records (use --resume to skip those records)",
                                                  options_.producer, format_count(info->records, "record")));
             return std::nullopt;
         }
@@ -272,11 +271,11 @@ private:
         if (skipper_.skipped() > 0 && idle > context_.timeout)
             return on_input_mismatch(
                 error(Errc::bad_input,
-                      "timed out (--timeout) waiting for more input after " + describe_shortfall()));
+                      "--timeout expired while waiting for more input after " + describe_shortfall()));
         if (client_.now() < next_warning_at_) return;
         next_warning_at_ = client_.now() + seconds(60);
         print_note(context_,
-                   "warning: --resume is still skipping: the input has only " + describe_shortfall());
+                   "warning: --resume is still skipping records: so far the input has only " + describe_shortfall());
     }
 
     void add_records(const std::vector<ByteView>& records) {
@@ -319,7 +318,7 @@ private:
                       unresolved.last_sequence);
         if (in_doubt_.records > 0) return fail_unknown();
         if (failure_) {
-            const char* rest = committed_ == 0 ? ": " : ", the rest were refused: ";
+            const char* rest = committed_ == 0 ? ": " : "; the remaining records were refused: ";
             if (observed_ != Lsn{}) failure_->hint = command_with_expected_lsn(observed_);
             return fail_with_cluster(context_, connection_, *failure_, describe_committed() + rest);
         }
@@ -346,7 +345,7 @@ private:
         Error failure = error(
             Errc::unknown,
             fmt::format(
-                "the outcome of {} records is unknown: they may or may not be committed; before them, {}",
+                "the outcome of {} records is unknown: they may or may not have been committed; before those records, {}",
                 in_doubt_.records, describe_committed()));
         if (in_doubt_.first != 0)
             failure.message +=
@@ -437,7 +436,7 @@ Result<void> check_append_input(const AppendOptions& options) {
                      "raftctl append --" + records);
     }
     if (!options.records.empty() && !options.files.empty())
-        return error(Errc::bad_input, "cannot combine record arguments with --file", "use only one of them");
+        return error(Errc::bad_input, "cannot combine record arguments with --file", "specify one or the other");
     return {};
 }
 
@@ -448,11 +447,11 @@ ExitCode run_append(const Context& context, const AppendOptions& given) {
     if (!options.resolve.empty()) return append_resolve(context, options.resolve);
     if (options.resume && options.producer.empty())
         return fail(context, error(Errc::bad_input,
-                                   "--resume needs --producer NAME to determine which records to skip",
+                                   "--resume requires --producer NAME to determine which records to skip",
                                    "raftctl append --producer NAME --resume"));
     if (options.no_producer && !options.producer.empty())
         return fail(context, error(Errc::bad_input, "--producer and --no-producer cannot be used together",
-                                   "use only one of them"));
+                                   "specify one or the other"));
     if (options.in_flight == 0)
         return fail(context, error(Errc::bad_input, "--in-flight must be at least 1"));
     auto bytes = total_input_bytes(options.files);
@@ -489,16 +488,16 @@ void add_append(Command& raftctl) {
         "--format", options.framing, framing_names(),
         "lines (default), nul, raw (all input is one record), length (big-endian u32 length prefix)");
     command.add_number("--batch N", options.batch,
-                       "maximum records per batch; default: all records from a single read");
+                       "maximum number of records per batch; default: all records from a single read");
     command.add_duration("--linger DUR", options.linger,
                          "how long a batch waits for more records; default 0");
-    command.add_number("--in-flight N", options.in_flight, "maximum unacknowledged batches; default 1024",
+    command.add_number("--in-flight N", options.in_flight, "maximum number of unacknowledged batches; default 1024",
                        {1, 65536});
     command.add_string("--producer NAME", options.producer,
                        "producer name; a newer process with the same name fences this one");
     command.add_flag("--resume", options.resume, "skip the records that this producer has already appended");
     command.add_flag("--no-producer", options.no_producer,
-                     "never resend; a lost connection leaves outcomes unknown");
+                     "disable retries; if the connection is lost, the outcome of pending appends is unknown");
     command.add_number("--expect-lsn LSN", options.expect_lsn,
                        "append only if the first record gets this LSN (otherwise exit code 7)", {1});
     command.add_string("--resolve PRODUCER:SEQUENCE", options.resolve,

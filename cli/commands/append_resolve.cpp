@@ -32,7 +32,7 @@ std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
 }
 
 std::string format_committed_lsns(const Resolution& resolution) {
-    if (resolution.count == 0) return "committed; its LSN is no longer known";
+    if (resolution.count == 0) return "committed, but the batch's LSN is no longer known";
     if (resolution.count == 1) return fmt::format("committed at LSN {}", resolution.first_lsn);
     return fmt::format("committed at LSNs {} to {}", resolution.first_lsn,
                        raw(resolution.first_lsn) + resolution.count - 1);
@@ -79,7 +79,7 @@ ExitCode append_resolve(const Context& context, const std::string& argument) {
     if (!range)
         return fail(context,
                     error(Errc::bad_input,
-                          fmt::format("`{}` is not PRODUCER:SEQUENCE, like job:42 or 17:42-45", argument),
+                          fmt::format("invalid batch `{}`: expected PRODUCER:SEQUENCE, such as job:42 or 17:42-45", argument),
                           "raftctl append --resolve 17:42"));
     auto connection = connect(context);
     if (!connection) return connection.error();

@@ -302,17 +302,17 @@ void add_bench(Command& raftctl) {
                       [&options](const std::string& text) {
                           const auto bytes = conf::parse_bytes(text);
                           if (!bytes || *bytes > UINT32_MAX)
-                              return fmt::format("`{}` is not a size, such as 4096 or 64KiB", text);
+                              return fmt::format("`{}` is not a valid size; expected a value such as 4096 or 64KiB", text);
                           options.record_bytes = static_cast<uint32_t>(*bytes);
                           return std::string();
                       });
     append.add_number("--batch N", options.batch, "records per append; default 1", {1, 65536});
-    append.add_number("--in-flight N", options.in_flight, "concurrent appends; default 1", {1, 65536});
+    append.add_number("--in-flight N", options.in_flight, "number of concurrent appends; default 1", {1, 65536});
     append.add_number("--rate N", options.rate,
                       "appends per second (open loop); latency is measured from the scheduled send time",
                       {1, 10000000});
     append.add_duration("--duration DUR", options.duration, "how long to measure; default 10s");
-    append.add_duration("--warm-up DUR", options.warm_up, "how long to run before measuring; default 1s");
+    append.add_duration("--warm-up DUR", options.warm_up, "warm-up time before measuring; default 1s");
     append.add_flag("--no-producer", options.no_producer, "disable deduplication to measure its cost");
     append.add_flag("--yes", options.yes, "skip confirmation when the log is not empty");
 

@@ -189,7 +189,7 @@ Result<void> download_verified(const Context& context, client::Client& client,
     return error(
         Errc::damaged,
         fmt::format(
-            "the checkpoint for LSN {} does not match its SHA-256: it was corrupted before it was uploaded",
+            "the checkpoint for LSN {} does not match its SHA-256 checksum: it was corrupted before it was uploaded",
             checkpoint.upto),
         "store a checkpoint for a later LSN");
 }
@@ -273,7 +273,7 @@ ExitCode checkpoint_get(const Context& context, const CheckpointOptions& options
             failure.message +=
                 fmt::format(", and the records before LSN {} were trimmed", retention->first_lsn);
             failure.hint =
-                "run raftctl checkpoint put FILE --upto LSN from an application instance that has read them";
+                "run raftctl checkpoint put FILE --upto LSN from an application instance that has read the trimmed records";
         }
         return fail_with_cluster(context, *connection, failure);
     }
@@ -325,7 +325,7 @@ void add_checkpoint(Command& raftctl) {
                                             "raftctl checkpoint get state.bin"});
     Command& put =
         checkpoint.add_subcommand({.name = "put",
-                                   .summary = "store FILE as the application's state after record LSN",
+                                   .summary = "store FILE as the application's state as of the given LSN",
                                    .examples = "raftctl checkpoint put state.bin --upto 1042\n"
                                                "raftctl checkpoint put state.bin --upto 1042 --trim --yes"});
     CheckpointOptions& options = put.set_handler(checkpoint_put);

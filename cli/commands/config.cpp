@@ -208,7 +208,7 @@ ExitCode config_show(const Context& context, const ConfigOptions& options) {
     auto files = select_config_files(context, options, false);
     if (!files) return fail(context, files.error());
     if (context.output == Output::json && files->size() > 1)
-        return fail(context, error(Errc::bad_input, "-o json shows one file at a time",
+        return fail(context, error(Errc::bad_input, "-o json can show only one file at a time",
                                    "raftctl config show " + files->front() + " -o json"));
     for (const std::string& file : *files) {
         if (files->size() > 1 && context.output == Output::text) write_stdout("## " + file + "\n");
@@ -229,7 +229,7 @@ void add_config(Command& raftctl) {
                                 .examples = "raftctl config check\nraftctl config show n1/raftd.toml"});
     Command& check =
         command.add_subcommand({.name = "check",
-                                .summary = "report every problem with file, line and column",
+                                .summary = "report every problem with its file, line and column",
                                 .examples = "raftctl config check\nraftctl config check n1/raftd.toml"});
     check.add_string(
         "FILE", check.set_handler(config_check).files,

@@ -169,7 +169,7 @@ void add_cursor(Command& raftctl) {
                                                       "raftctl cursor set audit 1 --hold-max 10GiB"});
     CursorOptions& options = set.set_handler(cursor_set);
     set.add_string("CURSOR", options.name, "name of the cursor").required();
-    set.add_number("LSN", options.lsn, "the next record to read", {1}).required();
+    set.add_number("LSN", options.lsn, "LSN of the next record to read", {1}).required();
     set.add_flag("--hold", options.hold, "protect this and later records from trimming");
     set.add_string("--hold-max SIZE", options.hold_max,
                    "like --hold, but the hold expires once it retains more than SIZE");

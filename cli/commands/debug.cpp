@@ -50,7 +50,7 @@ ExitCode debug_wal(const Context& context, const DebugWalOptions& options) {
     wal::DumpFormat form = context.output == Output::text ? wal::DumpFormat::text : wal::DumpFormat::jsonl;
     if (context.output == Output::json)
         return fail(context,
-                    error(Errc::bad_input, "a segment is printed as a stream, not as one JSON document",
+                    error(Errc::bad_input, "-o json is not supported because a segment is printed as a stream",
                           "raftctl debug wal FILE -o jsonl"));
     const auto resolved = resolve_data_path(context, options.file);
     if (!resolved) return fail(context, resolved.error());
@@ -116,7 +116,7 @@ void add_debug(Command& raftctl) {
                                 .examples = "raftctl debug wal n1/data/wal/0000000000000001.wal\n"
                                             "raftctl debug wal FILE -o jsonl"});
     wal.add_string("FILE", wal.set_handler(debug_wal).file,
-                   "a segment file, or a member name or data directory for all segments")
+                   "a segment file, or a member name or data directory to list all of its segments")
         .required();
     add_debug_state(command);
 }

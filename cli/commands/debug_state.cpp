@@ -23,7 +23,7 @@ Result<StoredState> load_stored_state(const std::string& data_dir) {
     if (!lock) {
         Error failure = lock.error();
         if (failure.code == Errc::conflict)
-            failure.hint = "raftctl debug dump NODE shows the state of a running member";
+            failure.hint = "run raftctl debug dump NODE to show the state of a running member";
         return failure;
     }
     const std::string rebuild_hint = "start the member to rebuild its state from the log";
@@ -118,7 +118,7 @@ std::string format_stored_state(const StoredState& state) {
 
 ExitCode debug_state(const Context& context, const DebugStateOptions& options) {
     if (context.output == Output::jsonl)
-        return fail(context, error(Errc::bad_input, "the state is one JSON document, not a stream",
+        return fail(context, error(Errc::bad_input, "-o jsonl is not supported because the state is a single JSON document",
                                    "raftctl debug state DATA_DIR -o json"));
     const auto path = resolve_data_path(context, options.data_dir);
     if (!path) return fail(context, path.error());
@@ -134,7 +134,7 @@ ExitCode debug_state(const Context& context, const DebugStateOptions& options) {
 void add_debug_state(Command& debug) {
     Command& command = debug.add_subcommand(
         {.name = "state",
-         .summary = "print the replicated state on a stopped member's disk",
+         .summary = "print the replicated state from a stopped member's disk",
          .examples = "raftctl debug state n1/data\nraftctl debug state n1/data -o json"});
     command
         .add_string("DATA_DIR", command.set_handler(debug_state).data_dir, "a member name or data directory")

@@ -98,7 +98,7 @@ std::string describe_destroy_loss(const LocatedCluster& cluster, const std::vect
     for (const LocalMember& member : members)
         if (is_inside_dir(cluster.dir, member.data_dir)) bytes += disk_usage(member.data_dir);
     std::string text =
-        fmt::format("remove all data of {} of {} in {} ({})", format_count(members.size(), "member"),
+        fmt::format("remove all data for {} of cluster {} in {} ({})", format_count(members.size(), "member"),
                     cluster.spec->name, cluster.dir, format_bytes(bytes));
     for (const LocalMember& local : former)
         text += fmt::format("{}{} (the directory of a former member)",
@@ -145,7 +145,7 @@ Result<void> check_explicit_target(const Context& context, const LocatedCluster&
         return {};
     return error(
         Errc::bad_input,
-        "there is no cluster in this directory; the nearest is in the parent directory " + cluster.dir,
+        "there is no cluster in this directory; the nearest cluster is in the parent directory " + cluster.dir,
         context.command_line + " --cluster " + shell_quote(cluster.dir));
 }
 

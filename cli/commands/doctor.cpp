@@ -71,7 +71,7 @@ void report_sync_times(const LocalMember& member, const conf::NodeSettings& sett
     if (is_timeout_tight) finding.what += ": raise raft.election_timeout on all members";
     if (is_too_fast)
         finding.what +=
-            "; no disk is that fast: syncs are ignored or only reach a cache (check for libeatmydata or a "
+            "; this is implausibly fast, so syncs are being ignored or only reach a cache (check for libeatmydata or a "
             "virtual disk in unsafe mode)";
     auto us = [](Duration time) { return static_cast<uint64_t>(time.ns / 1000); };
     finding.measured = Json::object()
@@ -153,7 +153,7 @@ void examine_fd_limit(const LocalMember& member, const conf::NodeSettings& setti
         if (line.starts_with("Max open files")) allowed = std::strtoull(line.c_str() + 14, nullptr, 10);
     const uint64_t needed = settings.limits.connections_max + 256u;
     const std::string text =
-        fmt::format("open file limit is {}; limits.connections_max needs {}",
+        fmt::format("the open file limit is {}, but limits.connections_max requires {}",
                     allowed == RLIM_INFINITY ? "unlimited" : std::to_string(allowed), needed);
     findings.push_back({allowed < needed ? Verdict::warning : Verdict::good, member.spec.name, text, {}});
 }
@@ -162,7 +162,7 @@ void examine_ports(const LocalMember& member, const conf::NodeSettings& settings
     pid_t pid = running_pid(member);
     if (pid > 0 && is_paused(pid)) {
         findings.push_back({Verdict::bad, member.spec.name,
-                            fmt::format("paused by a signal; resume it with kill -CONT {}", pid)});
+                            fmt::format("the process was paused by a signal; resume it with kill -CONT {}", pid)});
         return;
     }
     if (pid != 0) {
@@ -194,10 +194,10 @@ void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, D
         return findings.push_back({Verdict::bad, name, program.error().message});
     if (!cluster.tls_dir.empty() && !load_gateway_holder(member.dir + "/tls"))
         return findings.push_back(
-            {Verdict::bad, name, "the gateway has no certificate: raftctl tls gate " + name});
+            {Verdict::bad, name, "the gateway has no certificate; run raftctl tls gate " + name});
     if (running_pid(member) != 0)
         findings.push_back(
-            {Verdict::bad, name, fmt::format("the gateway at {} is down: raftctl start {}", address, name)});
+            {Verdict::bad, name, fmt::format("the gateway at {} is down; run raftctl start {}", address, name)});
 }
 
 void examine_addresses(const LocatedCluster& cluster, const std::vector<LocalMember>& members,
@@ -225,9 +225,8 @@ void examine_clock(DoctorFindings& findings) {
     bool is_synced = (clock_state.status & STA_UNSYNC) == 0;
     findings.push_back(
         {is_synced ? Verdict::good : Verdict::warning, "clock",
-         is_synced ? "synchronized, off by at most " + format_duration(microseconds(clock_state.maxerror))
-                   : "not synchronized; record timestamps and age limits depend on the clock "
-                     "(timedatectl set-ntp true)"});
+         is_synced ? "synchronized, with a maximum error of " + format_duration(microseconds(clock_state.maxerror))
+                   : "not synchronized; record timestamps and age limits depend on the clock (run timedatectl set-ntp true)"});
 }
 
 void examine_member(const LocalMember& member, DoctorFindings& findings) {
@@ -254,7 +253,7 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
         if (certificate.is_key_exposed)
             findings.push_back(
                 {Verdict::warning, "tls",
-                 fmt::format("the private key for {} is readable by other users: chmod 600 {}.key",
+                 fmt::format("the private key for {} is readable by other users; run chmod 600 {}.key",
                              certificate.file, certificate.file.substr(0, certificate.file.rfind('.')))});
         if (!certificate.info || !certificate.problem.empty()) {
             findings.push_back(
@@ -275,7 +274,7 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
     if (!certificates.empty() && findings.size() == before)
         findings.push_back(
             {Verdict::good, "tls",
-             fmt::format("{} certificates, the first expires on {}", certificates.size(), first_expiry)});
+             fmt::format("{} certificates; the earliest expires on {}", certificates.size(), first_expiry)});
 }
 
 void print_doctor_findings(const Context& context, const DoctorFindings& findings) {

@@ -147,7 +147,7 @@ std::vector<std::string> describe_sources(const Context& context, const EventRea
                 "no response ({}); {}", member.failure,
                 has_log
                     ? "the log file on this machine was read"
-                    : "only other members' events are shown. Run this command on its machine to see more");
+                    : "only other members' events are shown. To see this member's events, run this command on its machine");
             print_note(context, fmt::format("warning: {}: {}", member.name, source));
         }
         names[source] += (names[source].empty() ? "" : ", ") + member.name;
@@ -160,12 +160,12 @@ std::vector<std::string> describe_sources(const Context& context, const EventRea
             sentences.push_back(name + ": no longer a member; the log file on this machine was read.");
         if (!history.messages.empty())
             sentences.push_back(
-                fmt::format("An internal check failed in {}. Zoom in on the failure to see the messages that "
+                fmt::format("An internal check failed on {}. Zoom in on the failure to see the messages that "
                             "the member received before it.",
                             name));
         if (history.unreadable_black_boxes > 0)
             sentences.push_back(fmt::format(
-                "A black box from {} was written by another version; use that version to read it.", name));
+                "A black box file from {} was written by a different raftd version; use that version to read it.", name));
     }
     return sentences;
 }
@@ -285,7 +285,7 @@ void add_events(Command& raftctl) {
     command.add_string("NODE", options.nodes, "member names; default: all");
     const Flag follow = command.add_flag("-f,--follow", options.follow, "keep showing events as they arrive");
     command.add_number("-n,--lines N", options.lines,
-                       "number of recent events; default 20, or 20000 with --html");
+                       "number of recent events to show; default 20, or 20000 with --html");
     command
         .add_string("--html FILE", options.html, "write an HTML timeline to FILE, or `-` for standard output")
         .excludes(follow);

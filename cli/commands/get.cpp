@@ -56,7 +56,7 @@ ExitCode run_get(const Context& context, const GetOptions& options) {
     if (!position || position->kind != LogPosition::Kind::lsn)
         return fail(context,
                     error(Errc::bad_input,
-                          fmt::format("\"{}\" is not an LSN: expected a positive integer", options.lsn),
+                          fmt::format("\"{}\" is not a valid LSN: expected a positive integer", options.lsn),
                           "raftctl tail --with-lsn"));
     auto max_lag = parse_max_lag_ms(options.max_lag, options.local, false);
     if (!max_lag) return fail(context, max_lag.error());
@@ -99,7 +99,7 @@ void add_get(Command& raftctl) {
                        "data encoding in JSON output: auto, text or base64");
     command.add_flag("--local", options.local, "read the member's local copy without contacting the leader");
     command.add_duration("--max-lag DUR", options.max_lag,
-                         "with --local: fail with exit code 4 if the member may lag by more than this");
+                         "with --local, exit with code 4 if the member may be lagging by more than this duration");
     command.add_string("--node NAME", options.node, "read from this member");
 }
 

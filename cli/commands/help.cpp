@@ -63,7 +63,7 @@ std::string help_all(const CommandList& commands) {
     for (const std::string& group : command_groups(commands))
         text += format_command_group(commands, group, true) + "\n";
     return text +
-           "flags that work with every command, anywhere on the line\n"
+           "global flags, accepted anywhere on the command line\n"
            "  --endpoint HOST:PORT[,...]    members to connect to (default: --cluster,\n"
            "                                $RAFTCTL_ENDPOINTS, $RAFTCTL_CLUSTER, or\n"
            "                                cluster.toml in this or a parent directory)\n"

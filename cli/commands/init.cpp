@@ -240,7 +240,7 @@ void print_exposure_hint(const Context& context, const conf::ClusterSpec& spec) 
             return print_hint(
                 context,
                 "to listen on a non-loopback address, set exposure = \"unencrypted\" under [listen] in each "
-                "raftd.toml; anyone who can reach the ports can then read and append");
+                "raftd.toml; anyone who can reach the ports can then read and append records");
 }
 
 /// Warns if the cluster has exactly two voters, in which case a quorum requires both.
@@ -303,8 +303,8 @@ void add_init(Command& raftctl) {
     Flag nodes = command.add_number("--nodes N", options.local.voters, "number of voters, 1 to 9; default 3");
     command.add_number("--learners N", options.local.learners, "number of non-voting members");
     command.add_number("--base-port N", options.local.base_port,
-                       "first peer port, default 7101; clients use +100, HTTP +200", {1024, 32000});
-    command.add_string("--host HOST", options.local.host, "address of all members; default 127.0.0.1");
+                       "first peer port, default 7101; add 100 for the client port and 200 for the HTTP port", {1024, 32000});
+    command.add_string("--host HOST", options.local.host, "host address for all members; default 127.0.0.1");
     command
         .add_string("--member NAME=HOST:PORT", options.members,
                     "add a member at this address; its client port is PORT + 100")

@@ -128,8 +128,8 @@ ExitCode member_set(const Context& context, const MemberSetOptions& options) {
             if (listed == nullptr)
                 return error(
                     Errc::bad_input,
-                    "--http is stored in cluster.toml, and none was found that lists " + options.name,
-                    "run the command in the cluster's directory, after raftctl member apply --rebase");
+                    "the --http address is stored in cluster.toml, but no cluster.toml was found that lists " + options.name,
+                    "run the command in the cluster's directory after running raftctl member apply --rebase");
             TRY_VOID(check_http_flag(cluster, *listed, options.http));
             member.http = options.http;
         }
@@ -269,7 +269,7 @@ void add_member(Command& raftctl) {
     add_new_member_flags(add, add.set_handler(member_add));
     Command& replace =
         member.add_subcommand({.name = "replace",
-                               .summary = "replace a member that lost its disk; assigns a new ID",
+                               .summary = "replace a member that lost its disk, assigning a new ID",
                                .examples = "raftctl member replace n2\n"
                                            "raftctl member replace n2 --peer 10.0.0.4:7101"});
     MemberAddOptions& replace_options = replace.set_handler(member_replace);

@@ -105,7 +105,7 @@ Result<void> check_file_not_stale(const Context& context, const DesiredState& de
     request.mutable_list_members()->set_since(desired.spec.config_index);
     TRY(response, query_leader(context, desired.cluster, request));
     const auto& before = response.member_list().before();
-    std::vector<std::string> reverted{"the cluster no longer has a record of the changes made since then"};
+    std::vector<std::string> reverted{"the cluster no longer has a record of the changes made since the file was last updated"};
     if (!before.empty())
         reverted = find_reverted_changes({before.begin(), before.end()}, desired.list, desired.spec);
     if (reverted.empty()) return {};
@@ -198,7 +198,7 @@ void add_member_apply(Command& member) {
     MemberFileOptions& options = apply.set_handler(member_apply);
     apply.add_string("FILE", options.file, "file to use instead of cluster.toml");
     apply.add_flag("--dry-run", options.confirm.dry_run,
-                   "change nothing; show the steps or, with --rebase, the resulting file");
+                   "only show the steps or, with --rebase, the resulting file");
     apply.add_flag("--yes", options.confirm.yes, "do not ask for confirmation; required without a terminal");
     apply.add_flag("--rebase", options.rebase, "update the file to match the cluster instead");
 }

@@ -69,7 +69,7 @@ Result<void> wait_until_safe_to_stop(const Context& context, const LocatedCluste
             return error(
                 Errc::degraded,
                 fmt::format("not restarting {} because appends would stop: {}", member.spec.name, obstacle),
-                "raftctl status shows the progress; run the same command again when all voters have "
+                "check the progress with raftctl status, and retry when all voters have "
                 "caught up");
     }
 }

@@ -126,7 +126,7 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
         members.begin(), members.end(), [](const MemberSnapshots& member) { return !member.snapshots; }));
     print_snapshot_results(context, members, differences.empty() && missing == 0);
     if (!differences.empty()) {
-        const Error failure = error(Errc::damaged, "members have different archives: " + differences.front(),
+        const Error failure = error(Errc::damaged, "the members have different archives: " + differences.front(),
                                     "run raftctl snapshot verify on each machine to find the corrupt files");
         return finish_output(context,
                              context.output == Output::text ? fail(context, failure) : ExitCode::damaged);
@@ -144,7 +144,7 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
         if (!member.snapshots)
             print_note(context, fmt::format("warning: {}: {}", member.name, member.failure));
     if (const size_t responded = members.size() - missing; responded > 1)
-        print_note(context, fmt::format("identical on the {} members that responded", responded));
+        print_note(context, fmt::format("the snapshots are identical on the {} members that responded", responded));
     else
         print_note(context, "nothing was compared");
     return finish_output(context, ExitCode::degraded);
@@ -266,7 +266,7 @@ void add_snapshot(Command& raftctl) {
                                 .examples = "raftctl snapshot take\nraftctl snapshot save backup.tar"});
     Command& take =
         snapshot.add_subcommand({.name = "take",
-                                 .summary = "take a snapshot on all members and compare them",
+                                 .summary = "take a snapshot on each member and compare the results",
                                  .examples = "raftctl snapshot take\nraftctl snapshot take n2 -o json"});
     take.add_string("NODE", take.set_handler(snapshot_take).nodes, "wait only for these members");
     Command& list =

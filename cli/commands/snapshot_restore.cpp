@@ -149,7 +149,7 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
             return same_cluster_id_error(source, options.config);
         for (const conf::MemberSpec& member : cluster.spec.members)
             if (member.id == NodeId{})
-                return error(Errc::bad_input, fmt::format("{}: {} has no id", options.config, member.name),
+                return error(Errc::bad_input, fmt::format("{}: member {} has no id setting", options.config, member.name),
                              "number the members starting at 1, and use the same IDs on all machines");
         TRY_VOID(check_cluster_id_unused(options.config, cluster.spec));
         if (!renumber_members(cluster.spec, source.next_id)) cluster.cluster_toml = text;
@@ -180,7 +180,7 @@ Result<std::optional<RestoreTarget>> parse_restore_limit(const RestoreOptions& o
         return error(Errc::bad_input,
                      fmt::format("--to {} has no time zone, so other machines may interpret it differently",
                                  options.to),
-                     fmt::format("use --to @{} for this machine's interpretation, or add a time zone, as in "
+                     fmt::format("use --to @{} to use this machine's time zone, or add a time zone, as in "
                                  "@2026-11-20T10:00Z",
                                  position.value / 1000));
     if (position.kind == LogPosition::Kind::time && !position.is_relative)
@@ -301,11 +301,11 @@ std::optional<ExitCode> confirm_recovery(const Context& context, const RestoreSo
     }
     print_hint(context,
                "compare the surviving members with raftctl recover --force-new-cluster DATA_DIR --dry-run, "
-               "and choose the member with the highest term, then the highest last entry");
+               "and choose the member with the highest term; if the terms are equal, choose the highest last entry");
     return confirm(
         context, LocatedCluster{}, {options.yes},
         fmt::format(
-            "create a new cluster in {} from this member, without any records that only other members have",
+            "create a new cluster in {} from this member, losing any records that exist only on other members",
             dir));
 }
 
@@ -327,8 +327,7 @@ void warn_about_tls(const Context& context, const RestoreSource& source) {
     const std::optional<bool> had_tls = source_uses_tls(source);
     if (!had_tls)
         print_note(context,
-                   "warning: cannot tell whether the original cluster used TLS. The new cluster does not; to "
-                   "enable TLS, run raftctl tls init in its directory before you start it");
+                   "warning: cannot determine whether the original cluster used TLS. TLS is disabled in the new cluster; to enable it, run raftctl tls init in its directory before you start it");
     else if (*had_tls)
         print_note(
             context,
@@ -435,7 +434,7 @@ void add_restore_flags(Command& command, RestoreOptions& options, const std::str
                                     "create this many voters on this machine; default: " + voters, {1});
     command
         .add_string("--config FILE", options.config,
-                    "cluster.toml of the new cluster; must be identical on all machines")
+                    "cluster.toml for the new cluster; must be identical on all machines")
         .excludes(nodes);
     command.add_string(
         "--to LSN|@TIME", options.to,
@@ -480,7 +479,7 @@ void add_recover(Command& raftctl) {
                   "acknowledge that records may be lost and that clients must reconnect")
         .required();
     recover.add_string("--into DIR", options.dir,
-                       "directory for the new cluster; default: the old directory plus -recovered");
+                       "directory for the new cluster; default: the old directory name with -recovered appended");
     recover.add_flag("--dry-run", options.dry_run,
                      "only show the term, last entry and commit index, to compare survivors");
     add_restore_flags(recover, options, "only this member, at its old addresses");

@@ -161,7 +161,7 @@ ExitCode snapshot_save(const Context& context, const SaveOptions& options) {
     if (!path)
         return fail(context, wrap_error(path.error(), path.error().code, path.error().message,
                                         path.error().code == Errc::bad_input
-                                            ? "raftctl snapshot save - writes to standard output"
+                                            ? "use raftctl snapshot save - to write to standard output"
                                             : path.error().hint));
     std::error_code ec;
     if (!to_stdout && std::filesystem::exists(*path, ec)) {

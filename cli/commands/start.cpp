@@ -302,7 +302,7 @@ Result<ClusterView> wait_until_started(const Context& context, const StartPlan& 
         if (!cause && !missing.empty() && !has_announced && is_start_complete(view, launched, false)) {
             print_note(
                 context,
-                "waiting for a leader; the election needs votes from members that are not responding: " +
+                "waiting for a leader; the election requires votes from members that are not responding: " +
                     missing);
             has_announced = true;
         }
@@ -432,7 +432,7 @@ void add_start(Command& raftctl) {
     command.add_choice(
         "--wait", options.wait,
         {{"leader", StartWait::leader}, {"none", StartWait::none}, {"ready", StartWait::ready}},
-        "wait for a leader (default), for the members to be ready, or only for startup");
+        "wait until a leader is elected (default), the members are ready, or the processes have started");
     command.add_flag("--foreground", options.foreground,
                      "run one member in the foreground, together with its gateway");
 }

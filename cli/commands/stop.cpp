@@ -82,7 +82,7 @@ ExitCode run_stop(const Context& context, const StopOptions& options) {
         for (const auto* names : {&*stopped, &*stopped_gateways})
             for (const std::string& name : *names) print_verbose(context, name + " stopped");
         if (stopped->empty() && stopped_gateways->empty())
-            print_note(context, "nothing is running on this machine");
+            print_note(context, "no members are running on this machine");
         else if (!stopped->empty())
             warn_if_quorum_lost(context, *cluster);
         return ExitCode::success;

@@ -114,9 +114,9 @@ Result<TailRange> parse_tail_range(const Context& context, const TailOptions& op
         range.tail.to = Lsn{to.value};
     if (range.tail.from == client::StartPosition::lsn && range.tail.to &&
         raw(*range.tail.to) < range.tail.value)
-        return error(Errc::bad_input, "--to is before --from");
+        return error(Errc::bad_input, "--to must not be before --from");
     if (range.tail.from == client::StartPosition::time_ms && range.to_ms < range.tail.value)
-        return error(Errc::bad_input, "--to is before --from");
+        return error(Errc::bad_input, "--to must not be before --from");
     return range;
 }
 
@@ -319,7 +319,7 @@ private:
         if (!is_trimmed || (options_.strict && !range_.counts_back_from_to) || printed_ > 0) return false;
         if (range_.tail.to && *range_.tail.to < first) return false;
         if (!range_.counts_back_from_to)
-            print_note(context_, fmt::format("warning: {}; starting from there", failure.message));
+            print_note(context_, fmt::format("warning: {}; starting from that LSN", failure.message));
         range_.tail.from = client::StartPosition::lsn;
         range_.tail.value = raw(first);
         return true;
@@ -398,19 +398,19 @@ void add_tail(Command& raftctl) {
     command.add_string("--to P", options.to, "end position, inclusive");
     command.add_number("--count N", options.count, "stop after this many records");
     command.add_choice("--format", options.framing, framing_names(),
-                       "output format, as for append; default lines");
+                       "record format, as for append; default lines");
     command.add_choice("--data", options.data, encoding_names(),
                        "data encoding for json and jsonl: auto, text or base64");
     command.add_flag("--with-lsn", options.with_lsn, "show the LSN before each record");
     command.add_flag("--local", options.local,
-                     "read from a member without contacting the leader; may be stale");
+                     "read from a member without contacting the leader; results may be stale");
     command.add_duration("--max-lag DUR", options.max_lag,
-                         "with --local, exit with code 4 if the member may lag by more than this");
+                         "with --local, exit with code 4 if the member may be lagging by more than this duration");
     command.add_flag("--strict", options.strict, "fail if the start of the range was trimmed");
     Flag cursor = command.add_string("--cursor CURSOR", options.cursor, "start at this cursor");
     command
         .add_flag("--commit", options.commit,
-                  "advance the cursor past the printed records, creating it if needed")
+                  "advance the cursor past the printed records; create the cursor if needed")
         .needs(cursor);
     command.add_string("--node NAME", options.node, "read from this member");
 }

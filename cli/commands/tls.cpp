@@ -73,8 +73,7 @@ std::vector<std::string> remote_member_names(const LocatedCluster& cluster) {
 
 void print_remote_members_note(const Context& context, const std::vector<std::string>& names) {
     if (names.empty()) return;
-    print_note(context, fmt::format("{0} {1} not on this machine; for each remote member, run a command like "
-                                    "this here: raftctl tls renew {2} --into for-{2}",
+    print_note(context, fmt::format("{0} {1} not on this machine; for each remote member, run a command like the following on this machine: raftctl tls renew {2} --into for-{2}",
                                     join_names(names), names.size() == 1 ? "is" : "are", names.front()));
 }
 
@@ -102,7 +101,7 @@ void report_tls_init(const Context& context, const LocatedCluster& cluster, cons
         print_note(context,
                    "set folder = \"tls\" under [tls] in the raftd.toml of " + join_names(changed_settings));
     if (files.empty() && changed_settings.empty())
-        print_note(context, "TLS is already set up; raftctl tls show lists the certificates");
+        print_note(context, "TLS is already set up; run raftctl tls show to list the certificates");
     if (!files.empty()) print_remote_members_note(context, remote);
     if (!needs_restart) return print_reload_hint(context, pids_to_reload(cluster, setup.written));
     print_note(context,
@@ -120,7 +119,7 @@ Result<WrittenPaths> renew_remote_member(const LocatedCluster& cluster, const Cl
     if (member == nullptr)
         return error(Errc::bad_input,
                      fmt::format("{} has no member named `{}`", cluster.spec->name, options.nodes.front()),
-                     "raftctl status lists the members");
+                     "run raftctl status to list the members");
     TRY_VOID(check_new_tls_dir(options.into));
     DirectoryBuilder builder;
     WrittenPaths written;
@@ -302,7 +301,7 @@ ExitCode tls_show(const Context& context) {
 }
 
 void add_days_flag(Command& command, TlsOptions& options) {
-    command.add_number("--days N", options.days, "validity period of the new certificates; default 365",
+    command.add_number("--days N", options.days, "validity period of the new certificates, in days; default 365",
                        {1, kCaValidityDays});
 }
 

@@ -10,7 +10,7 @@
 namespace raftd::cli {
 namespace {
 
-constexpr const char* kUserDaysHelp = "validity period of the certificate; default 365";
+constexpr const char* kUserDaysHelp = "validity period of the certificate, in days; default 365";
 
 struct TlsUserOptions {
     int days = kCertificateValidityDays;
@@ -104,7 +104,7 @@ ExitCode tls_gateway(const Context& context, const TlsUserOptions& options) {
                    (conf::is_loopback(member->spec.http) && !options.hosts.empty())))
         print_hint(context, "raftctl member set " + options.user + " --http 0.0.0.0:7301");
     else if (member)
-        print_note(context, "a running gateway loads the certificate within a few seconds");
+        print_note(context, "a running gateway will load the certificate within a few seconds");
     else if (listed != nullptr)
         print_note(context,
                    fmt::format("move the files to tls/ in {}'s directory on its machine", options.user));
@@ -146,7 +146,7 @@ ExitCode tls_token(const Context& context, const TlsUserOptions& options) {
                           fmt::format("revoke it first with raftctl tls token {} --revoke", options.user)));
     if (!had_token && options.revoke)
         return fail(context, error(Errc::not_found, options.user + " has no token",
-                                   "raftctl tls show lists the tokens"));
+                                   "run raftctl tls show to list the tokens"));
     auto token = options.revoke ? std::string() : add_token(*cluster, *tokens, options);
     if (!token) return fail(context, token.error());
     if (auto saved = save_tokens(cluster->dir, *tokens); !saved) return fail(context, saved.error());
@@ -173,7 +173,7 @@ ExitCode tls_token(const Context& context, const TlsUserOptions& options) {
 
 Flag add_rights_flag(Command& command, TlsUserOptions& options) {
     return command.add_custom("--rights read|append|append+read|admin",
-                              "permissions to grant; admin includes the others and allows cluster changes",
+                              "permissions to grant; admin includes read and append, and allows cluster changes",
                               [&options](const std::string& text) {
                                   const auto permissions = parse_permissions(text);
                                   if (!permissions)
@@ -205,12 +205,11 @@ void add_tls_users(Command& tls) {
     TlsUserOptions& gateway_options = gateway.set_handler(tls_gateway);
     gateway
         .add_string("NAME", gateway_options.user,
-                    "the gateway's member, or any name for a standalone gateway")
+                    "name of the gateway's member, or any name for a standalone gateway")
         .required();
     gateway.add_string(
         "--host HOST", gateway_options.hosts,
-        "host name or address; may be repeated; replaces the current hosts (default for a member: keep "
-        "them)");
+        "host name or address; may be repeated; replaces the current hosts; if omitted, a member keeps its current hosts");
     add_rights_flag(gateway, gateway_options);
     gateway.add_string("--into DIR", gateway_options.into,
                        "directory to create; default: the member's tls/, or NAME-tls");

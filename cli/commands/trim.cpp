@@ -52,7 +52,7 @@ void add_trim(Command& raftctl) {
                                                .examples = "raftctl trim --before 1042 --dry-run\n"
                                                            "raftctl trim --before 1042 --yes"});
     TrimOptions& options = command.set_handler(run_trim);
-    command.add_number("--before LSN", options.before, "the first record to keep", {1}).required();
+    command.add_number("--before LSN", options.before, "LSN of the first record to keep", {1}).required();
     command.add_confirm_flags(options.confirm);
 }
 

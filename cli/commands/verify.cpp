@@ -291,11 +291,11 @@ void print_verification(const Context& context, const Verification& verification
 Error difference_error(const Difference& first, bool is_single_member) {
     const bool is_corruption = std::string(first.kind) == "damage";
     return error(Errc::damaged,
-                 fmt::format("{} {}: {}", is_corruption ? "corruption in" : "members differ, first at",
+                 fmt::format("{} {}: {}", is_corruption ? "corruption in" : "data first diverges across members at",
                              difference_location(first), first.what),
                  is_corruption
                      ? format_alarm_hint(describe_alarm(AlarmKind::damaged), first.member, is_single_member)
-                     : "trimming is suspended while members differ; compare the data directories before "
+                     : "trimming is suspended while data is inconsistent across members; compare the data directories before "
                        "making any changes");
 }
 
@@ -314,7 +314,7 @@ ExitCode report_verification(const Context& context, const Verification& verific
     const std::string upto = fmt::format("up to entry {}, LSN {}", comparison.index, comparison.lsn);
     if (verification.is_single_member())
         write_text(
-            fmt::format("only one member, so there is nothing to compare; its log has entries {}\n", upto));
+            fmt::format("the cluster has only one member, so there is nothing to compare; its log has entries {}\n", upto));
     else if (comparison.compared_nothing())
         write_text("nothing was compared\n");
     else if (comparison.target_index == 0)

@@ -222,7 +222,7 @@ ExitCode finish_output(const Context&, ExitCode exit) {
 }
 
 std::string output_error_message() {
-    if (stdout_errno == EPIPE) return "standard output was closed by its reader";
+    if (stdout_errno == EPIPE) return "standard output was closed by the reading process";
     return fmt::format("cannot write to standard output: {}", std::strerror(stdout_errno));
 }
 

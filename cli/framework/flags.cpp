@@ -121,13 +121,13 @@ std::string describe_parse_error(const CLI::ParseError& e) {
             "{} does not take a value",
             message.substr(kConversionPrefix.size(), message.find(" = ") - kConversionPrefix.size()));
     if (const size_t repeat_pos = message.find(": At Most 1 required"); repeat_pos != std::string::npos)
-        return message.substr(0, repeat_pos) + " is given more than once";
+        return message.substr(0, repeat_pos) + " was specified more than once";
     if (const size_t excludes_pos = message.find(kExcludes); excludes_pos != std::string::npos)
         return message.replace(excludes_pos, kExcludes.size(), " and ") + " cannot be used together";
     const size_t no_value_pos = message.find(kNoValue);
     if (no_value_pos == std::string::npos || !message.ends_with(kMissing)) return message;
     std::string type = message.substr(no_value_pos + kNoValue.size());
-    return fmt::format("{} needs a value: {}", message.substr(0, no_value_pos),
+    return fmt::format("{} requires a value: {}", message.substr(0, no_value_pos),
                        type.substr(0, type.size() - kMissing.size()));
 }
 
@@ -209,7 +209,7 @@ Flag Command::add_duration(const std::string& name, Duration& target, const std:
                            Duration minimum) {
     return add_custom(name, description, [&target, minimum](const std::string& text) {
         auto duration = conf::parse_duration(text);
-        if (!duration) return fmt::format("`{}` is not a duration like 150ms, 2s or 5m", text);
+        if (!duration) return fmt::format("`{}` is not a valid duration; expected a value such as 150ms, 2s or 5m", text);
         if (*duration < minimum)
             return fmt::format("`{}` is too short: the minimum is {}", text, format_duration(minimum));
         target = *duration;
@@ -235,8 +235,8 @@ Flag Command::add_integer(const std::string& name, const std::string& descriptio
         if (ec != std::errc() || parsed_end != end || value < bounds.low || value > high)
             // The maximum of a large type is of no interest to the user, so the message omits it.
             return high >= INT32_MAX
-                       ? fmt::format("`{}` is not a number of {} or more", text, bounds.low)
-                       : fmt::format("`{}` is not a number from {} to {}", text, bounds.low, high);
+                       ? fmt::format("`{}` is not a number greater than or equal to {}", text, bounds.low)
+                       : fmt::format("`{}` is not a number between {} and {}", text, bounds.low, high);
         store(value);
         return std::string();
     });
@@ -395,7 +395,7 @@ ExitCode Command::run(const Context& context, const std::vector<std::string>& ar
         }
         std::string message = describe_parse_error(e);
         if (required && &command != this && !command.subcommands_.empty())
-            message = fmt::format("`{}` needs one of: {}", command.help_.name,
+            message = fmt::format("`{}` requires a subcommand: {}", command.help_.name,
                                   join_with_commas(command_names(command.subcommands_)));
         const std::string hint = &command == this ? "raftctl help all" : command.path() + " --help";
         return fail(context, error(Errc::bad_input, Reason::usage, message, hint));

@@ -130,7 +130,7 @@ class Faults(unittest.TestCase):
         for words, code, message in ((("drop", self.leader), 2, "PERCENT"),
                                      (("drop", self.leader, 0), 2, "between 0.0001 and 100"),
                                      (("drop", self.leader, 101), 2, "between 0.0001 and 100"),
-                                     (("delay", self.leader, "soon"), 2, "not a duration"),
+                                     (("delay", self.leader, "soon"), 2, "not a valid duration"),
                                      (("delay", self.leader, "2m"), 2, "delay must be between 1us and 1m"),
                                      (("disconnect", self.leader, "--for", "2h"), 2, "between 10ms and 1h"),
                                      (("disconnect", self.leader, "--to", "n9"), 6, "no member is named `n9`"),

@@ -24,7 +24,7 @@ def run_hint(hint, cwd):
 
 def commands():
     """Yields each command and subcommand as a list of words."""
-    lines = raftctl("help", "all").stdout.split("flags that work")[0].splitlines()
+    lines = raftctl("help", "all").stdout.split("global flags, accepted")[0].splitlines()
     for name in (line.split()[0] for line in lines if line.startswith("  ") and line[2] != " "):
         yield [name]
         text = raftctl(name, "--help").stdout
@@ -61,12 +61,12 @@ class Usage(unittest.TestCase):
                 self.assertNotIn(noise, text, command)
 
     def test_invalid_values_give_short_errors(self):
-        for line, message in ((["trim", "--before", "x"], "`x` is not a number of 1 or more"),
-                              (["init", "x", "--max-members", "99"], "`99` is not a number from 1 to 16"),
+        for line, message in ((["trim", "--before", "x"], "`x` is not a number greater than or equal to 1"),
+                              (["init", "x", "--max-members", "99"], "`99` is not a number between 1 and 16"),
                               (["init", "x", "--nodes", "x"], "--nodes: `x` is not a number"),
                               (["tail", "--count", "-1"], "`-1` is not a number"),
                               (["status", "--timeout", "0s"], "--timeout"),
-                              (["status", "--endpoint"], "--endpoint needs a value: HOST:PORT")):
+                              (["status", "--endpoint"], "--endpoint requires a value: HOST:PORT")):
             output = raftctl(*line, check=2).stderr
             self.assertIn(message, output)
             self.assertLess(len(output), 200, output)
@@ -121,7 +121,7 @@ class Programs(unittest.TestCase):
     def test_help_fits_in_80_columns(self):
         text, command = raftctl("help", "all").stdout, None
         shown = text + raftctl().stdout + raftctl("help", "exit-codes").stdout
-        for line in text.split("flags that work")[0].splitlines():
+        for line in text.split("global flags, accepted")[0].splitlines():
             if line.startswith("  ") and not line.startswith(" " * 5):
                 command = ([command[0]] if line.startswith("    ") else []) + [line.split()[0]]
                 shown += raftctl(*command, "--help").stdout

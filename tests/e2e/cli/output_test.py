@@ -31,7 +31,7 @@ def run_hint(hint, cwd):
 
 def commands():
     """Yields each command and subcommand as a list of words."""
-    lines = raftctl("help", "all").stdout.split("flags that work")[0].splitlines()
+    lines = raftctl("help", "all").stdout.split("global flags, accepted")[0].splitlines()
     for name in (line.split()[0] for line in lines if line.startswith("  ") and line[2] != " "):
         yield [name]
         text = raftctl(name, "--help").stdout
@@ -133,7 +133,7 @@ class Inspection(unittest.TestCase):
             self.assertNotIn("raftctl", parts)
 
     def test_every_help_begins_with_two_examples(self):
-        everything = self.cluster.run("help", "all").stdout.split("flags that work")[0]
+        everything = self.cluster.run("help", "all").stdout.split("global flags, accepted")[0]
         commands = [line.split()[0] for line in everything.splitlines() if line.startswith("  ") and line[2] != " "]
         self.assertGreater(len(commands), 10)
         for command in commands:

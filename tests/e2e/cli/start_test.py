@@ -121,7 +121,7 @@ class Preflight(unittest.TestCase):
             for name in ("n2", "n3"):
                 (cluster.dir / name).rename(cluster.work / name)
             done = cluster.run("start", "--timeout", "1s", check=4)
-            self.assertIn("needs votes from members that are not responding: n2, n3 (connection refused)", done.stderr)
+            self.assertIn("requires votes from members that are not responding: n2, n3 (connection refused)", done.stderr)
 
 
 class Start(unittest.TestCase):
@@ -130,7 +130,7 @@ class Start(unittest.TestCase):
             again = cluster.run("start")
             self.assertEqual(again.stderr.count("is already running"), 3)
             self.assertEqual(cluster.run("stop").stdout, "")
-            self.assertIn("nothing is running", cluster.run("stop").stderr)
+            self.assertIn("no members are running", cluster.run("stop").stderr)
             for name in cluster.names:
                 self.assertFalse((cluster.dir / name / "raftd.pid").exists())
             self.assertEqual(cluster.run("status", check=3).stdout.count("down"), 3)

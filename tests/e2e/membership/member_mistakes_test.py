@@ -212,7 +212,7 @@ class Mistakes(unittest.TestCase):
         cluster = self.cluster()
         hangs = next(name for name in cluster.names if name != cluster.leader())
         cluster.signal(hangs, signal.SIGSTOP)
-        self.assertIn(f"{hangs}: paused by a signal", cluster.run("doctor", check=False).stdout)
+        self.assertIn(f"{hangs}: the process was paused by a signal", cluster.run("doctor", check=False).stdout)
         cluster.run("transfer-leader", hangs, "--timeout", f"{TIMEOUT}s", check=4)  # must fail before the timeout
 
     def test_wrong_member_name_or_cluster_id_is_rejected(self):

@@ -196,7 +196,7 @@ class Recover(unittest.TestCase):
             subprocess.run("mkdir files && tar xf backup.tar -C files && cd files && tar cf ../repacked.tar *",
                            shell=True, cwd=cluster.work, check=True)
             done = raftctl("snapshot", "restore", "repacked.tar", "unknown", cwd=cluster.work)
-            self.assertIn("cannot tell whether the original cluster used TLS", done.stderr)
+            self.assertIn("cannot determine whether the original cluster used TLS", done.stderr)
             done = raftctl("snapshot", "restore", "backup.tar", "new", "--base-port", BASE_PORT, "-o", "json",
                            cwd=cluster.work)
             self.assertIn("the original cluster used TLS, so", done.stderr)
