@@ -21,7 +21,7 @@ std::string connect_error_hint(const LocatedCluster& cluster, const Error& failu
     if (failure.reason == Reason::name_unresolved)
         return "check the spelling of the host name, and that it resolves on this machine: getent hosts NAME";
     if (code == Errc::conflict)
-        return "check that the id in cluster.toml matches the cluster at these addresses";
+        return "check that the id in cluster.toml matches the ID of the cluster at these addresses";
     if (code == Errc::denied)
         return cluster.tls_dir.empty() || failure.reason == Reason::tls_unsupported
                    ? access_denied_hint(failure.reason)

@@ -73,7 +73,7 @@ private:
         else if (chain.availability() == pb::Chain::TRIMMED)
             report_not_compared(fmt::format("{} no longer has entry {}", source.name, chain.index()));
         else
-            report_not_compared(fmt::format("{} cannot report entry {}{}", source.name, chain.index(),
+            report_not_compared(fmt::format("{} cannot report the checksum of entry {}{}", source.name, chain.index(),
                                             chain.message().empty() ? "" : ": " + chain.message()));
         return false;
     }
@@ -102,7 +102,7 @@ private:
     }
     void report_difference(const ChainPair& pair, bool or_before) {
         const pb::Chain& entry = pair.member;
-        std::string message = fmt::format("{} has {}, {} has {}", member_.name, describe_entry(entry),
+        std::string message = fmt::format("{} has {}, but {} has {}", member_.name, describe_entry(entry),
                                           reference_.name, describe_entry(pair.reference));
         if (or_before) message += "; the difference may begin earlier, in entries that cannot be compared";
         result_.differences.push_back({"chain", member_.name, reference_.name, entry.index(),
@@ -171,7 +171,7 @@ void compare_states(const std::vector<MemberReport>& members, uint64_t (*index)(
                 result.differences.push_back(
                     {"state", member->name, reference->name, entry, 0,
                      std::string(source) == "snapshot" ? fmt::format("snapshot/state-{}", entry) : "",
-                     fmt::format("its replicated state at entry {} has digest {}, but {} has {}", entry,
+                     fmt::format("its replicated state at entry {} has digest {}, but the digest on {} is {}", entry,
                                  to_hex(value), reference->name, to_hex(digest(*reference->read_back)))});
             }
     }
@@ -259,7 +259,7 @@ void compare_archives(const std::vector<MemberReport>& members, uint64_t from_ls
                     result.differences.push_back(
                         {"archive", member->name, reference->name, first, lsns[first],
                          "snapshot/" + name(first, archive) + ".zst",
-                         fmt::format("it has {}, {} has {}", name(first, archive), reference->name,
+                         fmt::format("it has {}, but {} has {}", name(first, archive), reference->name,
                                      name(first, reference_group->first))});
     }
 }
@@ -285,7 +285,7 @@ void compare_read_back(const std::vector<MemberReport>& members, Comparison& res
             result.not_compared.push_back(
                 {member.name, "state",
                  fmt::format(
-                     "no other member has replicated state for the same entry (its snapshot is at entry {})",
+                     "no other member has replicated state at the same entry to compare with (its snapshot is at entry {})",
                      member.read_back->state_index()),
                  false});
 }

@@ -277,7 +277,7 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
         if (is_per_machine && !conf::is_loopback(other.peer)) continue;
         if (other.peer == address || other.client == address ||
             (other.http == address && other.name != member.name))
-            return error(Errc::conflict, fmt::format("{} is already an address of {}", address, other.name),
+            return error(Errc::conflict, fmt::format("{} is already assigned to {}", address, other.name),
                          hint);
     }
     if (member.data.empty() || (member.id != NodeId{} && !local)) return {};

@@ -168,7 +168,7 @@ std::optional<ClusterId> known_cluster_id(const LocatedCluster& cluster) {
 }
 
 Error change_interrupted_error() {
-    return error(Errc::failed, "interrupted; a change that has begun continues without raftctl");
+    return error(Errc::failed, "interrupted; any change already in progress will continue in the background");
 }
 
 Result<pb::Response> query_leader(const Context& context, const LocatedCluster& cluster,

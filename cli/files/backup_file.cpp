@@ -37,7 +37,7 @@ Error BackupFile::io_error(const char* verb, const std::string& path, int err) c
 
 Error BackupFile::already_exists_error() const {
     return error(Errc::conflict, path_ + " already exists",
-                 "--force replaces an older backup once the new one is complete");
+                 "use --force to replace the existing backup once the new one is complete");
 }
 
 Result<void> BackupFile::open(bool force) {

@@ -147,19 +147,19 @@ std::optional<std::string> durability_risk(const Mount& mount) {
         {"nfs4", "is a network file system: locks and syncs depend on the server and the mount options"},
         {"cifs", "is a network file system: locks and syncs depend on the server"},
         {"smb3", "is a network file system: locks and syncs depend on the server"},
-        {"9p", "is shared from a host: synced data may reach only the host's memory"},
-        {"virtiofs", "is shared from a host: synced data may reach only the host's memory"},
+        {"9p", "is shared with the host machine: synced data may reach only the host's memory"},
+        {"virtiofs", "is shared with the host machine: synced data may reach only the host's memory"},
         {"ceph", "is a distributed file system: each sync waits for the slowest server"},
         {"glusterfs", "is a distributed file system: each sync waits for the slowest server"},
         {"ecryptfs", "is stacked on another file system: make sure that it forwards syncs"},
-        {"vboxsf", "is shared from a host: synced data may reach only the host's memory"},
+        {"vboxsf", "is shared with the host machine: synced data may reach only the host's memory"},
     };
     for (const Kind& kind : kKinds)
         if (mount.type == kind.type) return std::string(kind.reason);
     if (mount.type.starts_with("fuse") && mount.type != "fuseblk")
         return "is a FUSE file system: make sure that it forwards syncs to a disk";
     if (mount.type == "overlay")
-        return has_mount_option(mount, "volatile") ? "is mounted with `volatile`: syncs do nothing"
+        return has_mount_option(mount, "volatile") ? "is mounted with `volatile`: syncs have no effect"
                                                    : "is a container's writable layer, which is deleted with "
                                                      "the container; put the data on a volume";
     for (const char* option : {"nobarrier", "barrier=0"})

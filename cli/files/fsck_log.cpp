@@ -207,7 +207,7 @@ void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments,
             (is_seal ? is_recovered : !not_rebuilt.contains(finding.file)) &&
             !is_still_corrupt(run, finding.file, is_seal ? wal::SegmentPart::seal : wal::SegmentPart::footer))
             finding.repair_action =
-                is_seal ? "rewritten from the next segment's header" : "rebuilt from the groups";
+                is_seal ? "rewritten from the next segment's header" : "rebuilt from the segment's entry groups";
         const bool is_removed =
             std::find(remaining.begin(), remaining.end(), finding.file.substr(4)) == remaining.end();
         if (finding.severity != Severity::damaged && is_removed) finding.repair_action = "removed";
@@ -233,10 +233,10 @@ std::optional<LogPoint> log_point_at(const FsckRun& run, Index index) {
 std::optional<std::string> compare_with_log(FsckRun& run, const snapshot::AppliedMarker& mark, LogPoint first,
                                             LogPoint last) {
     if (mark.cluster_id != run.identity->cluster_id || mark.incarnation != run.identity->incarnation)
-        return "the store belongs to another data directory";
+        return "the state store belongs to another data directory";
     const Index applied = mark.applied.index;
     if (applied < first.index)
-        return fmt::format("the store is at entry {}, before the start of the log", applied);
+        return fmt::format("the state store is at entry {}, which is before the start of the log", applied);
     if (applied > last.index)
         run.add_finding(
             Severity::damaged, "log", "wal",
@@ -284,7 +284,7 @@ void fsck_state(FsckRun& run) {
     if (!reason) return;
     FsckFinding& finding =
         run.add_finding(Severity::repairable, "state", "state",
-                        *reason + "; the next start will rebuild the store from the snapshot and the log");
+                        *reason + "; the next start will rebuild the state store from the snapshot and the log");
     if (!run.can_repair()) return;
     auto removed = run.context.store->remove();
     if (removed)

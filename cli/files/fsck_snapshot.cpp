@@ -16,7 +16,7 @@ void check_archive(FsckRun& run, const std::string& dir, const ArchiveInfo& arch
     if (!run.context.should_continue(run.path(file))) return;
     auto verified = snapshot::verify_archive(run.context.files, dir, archive.name());
     if (!verified && verified.error().code == Errc::not_found)
-        run.add_finding(Severity::damaged, "snapshot", file, "is missing but listed in the manifest");
+        run.add_finding(Severity::damaged, "snapshot", file, "is listed in the manifest but is missing");
     else if (!verified)
         run.add_finding(Severity::damaged, "snapshot", verified.error());
     else if (*verified != archive)

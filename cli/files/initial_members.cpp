@@ -19,7 +19,7 @@ Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec&
     if (options.voters == 0 || options.voters > kVotersMax)
         return error(Errc::bad_input,
                      fmt::format("--nodes {}: a cluster must have 1 to 9 voters", options.voters),
-                     "3 voters tolerate one failure, and 5 tolerate two");
+                     "three voters tolerate one failure, and five tolerate two");
     if (count > kMembersMax)
         return error(Errc::bad_input,
                      fmt::format("cannot create {} members: a cluster has at most 16", count));

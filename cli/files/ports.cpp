@@ -176,7 +176,7 @@ Result<uint16_t> PortAllocator::allocate(uint32_t first) {
             reserved_.insert(port).second)
             return static_cast<uint16_t>(port);
     return error(Errc::conflict, fmt::format("no free port on {} between {} and 32767", host_, first),
-                 "raftctl init --base-port P selects a different range");
+                 "choose a different port range with raftctl init --base-port P");
 }
 
 }  // namespace raftd::cli

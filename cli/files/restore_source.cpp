@@ -127,7 +127,7 @@ Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
             return wrap_error(
                 entries.error(), Errc::damaged, entries.error().message,
                 fmt::format(
-                    "use another survivor, or add --to {} to keep only the records before the corruption",
+                    "use another surviving member, or add --to {} to keep only the records before the corruption",
                     raw(next) - 1));
         if (!entries) return entries.error();
         if (entries->empty()) return {};
@@ -164,8 +164,7 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
             return error(
                 Errc::conflict,
                 source.dir.path +
-                    ": cannot restore to an earlier point because a trim after the last snapshot removed "
-                    "archives",
+                    ": cannot restore to an earlier point because archives have been trimmed since the last snapshot",
                 "restore the full log, start the new cluster, back it up, and restore that backup with --to");
     }
     std::optional<LogPoint> last_kept;

@@ -53,7 +53,7 @@ bool decode_state_entry(StoredState& state, std::string_view key, std::string_vi
 
 Result<StoredState> read_stored_state(const snapshot::Store& store) {
     TRY(mark, store.marker());
-    if (!mark) return error(Errc::not_found, "the store is empty");
+    if (!mark) return error(Errc::not_found, "the state store is empty");
     StoredState state;
     state.mark = *mark;
     std::string bad_key;

@@ -59,19 +59,19 @@ Result<KeyPair> load_ca(const CaDirectory& ca_dir, const std::string& name) {
     for (const auto& [text, suffix] : {std::pair{&pair.certificate, ".pem"}, std::pair{&pair.key, ".key"}})
         if (::access((ca_dir.pinned_path / (name + suffix)).c_str(), R_OK) != 0 && errno == EACCES)
             return error(Errc::denied,
-                         fmt::format("cannot sign: {}{} is not readable by this user", file, suffix),
+                         fmt::format("cannot sign certificates: {}{} is not readable by this user", file, suffix),
                          "run the command as the owner of " + ca_dir.path.string());
         else if (text->empty())
             return error(Errc::not_found,
-                         fmt::format("cannot sign: {}{} is missing or unreadable", file, suffix),
+                         fmt::format("cannot sign certificates: {}{} is missing or unreadable", file, suffix),
                          fmt::format("restore the file; if it is lost: rm -f {}.* && raftctl tls init",
                                      shell_quote(file)));
     TRY(info, parse_certificate_info(pair.certificate));
     if (!info.has_started)
-        return error(Errc::failed, fmt::format("cannot sign: {}.pem is not valid yet", file),
+        return error(Errc::failed, fmt::format("cannot sign certificates: {}.pem is not valid yet", file),
                      "this machine's clock is behind: correct it and try again");
     if (info.remaining_s <= 0)
-        return error(Errc::failed, fmt::format("cannot sign: {}.pem has expired", file),
+        return error(Errc::failed, fmt::format("cannot sign certificates: {}.pem has expired", file),
                      fmt::format("to create a new CA: rm {}.* && raftctl tls init", shell_quote(file)));
     return pair;
 }

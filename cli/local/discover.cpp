@@ -39,7 +39,7 @@ Result<LocatedCluster> cluster_from_endpoints(const std::vector<std::string>& en
 std::string missing_cluster_file_hint(const fs::path& missing) {
     std::error_code ec;
     fs::path parent = fs::absolute(missing, ec).lexically_normal().parent_path().parent_path();
-    if (ec || !fs::exists(parent / kClusterFileName, ec)) return "raftctl init DIR creates a cluster";
+    if (ec || !fs::exists(parent / kClusterFileName, ec)) return "to create a cluster, run raftctl init DIR";
     return "--cluster " + shell_quote(parent.string());
 }
 
@@ -94,7 +94,7 @@ Result<ClusterPath> search_parent_dirs() {
     }
     return error(
         Errc::not_found, "no cluster found: there is no cluster.toml in this directory or its parents",
-        "raftctl init DIR creates a cluster; --cluster PATH or --endpoint HOST:PORT selects an existing one");
+        "create a cluster with raftctl init DIR, or select an existing one with --cluster PATH or --endpoint HOST:PORT");
 }
 
 /// Returns the path from --cluster or $RAFTCTL_CLUSTER, or else the nearest cluster.toml.

@@ -87,7 +87,7 @@ Result<void> wait_until_stopped(const Context& context, std::vector<StopTarget>&
                 if (!target.is_stopped) names += (names.empty() ? "" : ", ") + target.member.spec.name;
             return error(Errc::unavailable, Reason::stop_timeout,
                          fmt::format("{} did not stop within {}", names, format_duration(context.timeout)),
-                         "raftctl stop --kill stops members immediately; no acknowledged records are lost");
+                         "raftctl stop --kill stops members immediately; no acknowledged records will be lost");
         }
         if (!sleep_interruptibly(milliseconds(10)))
             return error(Errc::failed, "interrupted; the members are still stopping");

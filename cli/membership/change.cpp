@@ -229,11 +229,11 @@ private:
             if (cluster_.spec && !is_requested && conf::is_loopback(member.peer))
                 print_note(
                     context_,
-                    fmt::format("or, to run {0} on this machine, add data = \"{0}\" to its block in {1}",
+                    fmt::format("or, to run {0} on this machine, add data = \"{0}\" to its [[member]] section in {1}",
                                 member.name, cluster_.file));
         }
         const std::string next =
-            "on that machine: raftctl start --wait ready; then run the same command here again";
+            "on that machine: raftctl start --wait ready; then rerun the same command on this machine";
         if (!is_requested)
             return wrap_error(failure, failure.code, failure.message,
                               fmt::format("move {} to {}; {}", dir.string(), host, next));
@@ -291,7 +291,7 @@ private:
                 if (info.id() == raw(member.id)) info.set_voter(!member.learner);
         if (auto updated = update_cluster_file(cluster_, list_, for_file, edit_.upserts); !updated) {
             print_note(context_, "warning: the membership changed, but " + updated.error().message);
-            print_hint(context_, "raftctl member apply --rebase updates cluster.toml to match the cluster");
+            print_hint(context_, "to update cluster.toml to match the cluster, run raftctl member apply --rebase");
         }
         list_ = current;
     }
@@ -350,8 +350,7 @@ private:
         return error(Errc::unavailable,
                      fmt::format("{} is not listening at {} yet, so it keeps its old address", member.name,
                                  member.client),
-                     fmt::format("on its machine: raftctl member apply --rebase; set its address in "
-                                 "cluster.toml; raftctl restart {}; then run the same command here again",
+                     fmt::format("on its machine: raftctl member apply --rebase; set its address in cluster.toml; raftctl restart {}; then rerun the same command on this machine",
                                  member.name));
     }
 
@@ -361,7 +360,7 @@ private:
         const ExitCode exit = fail_change(context_, failure);
         if (is_accepted_) {  // the old member is needed until the change completes
             print_note(context_,
-                       "the change is in the log, and the cluster will complete it: raftctl member list");
+                       "the change has been accepted and will complete in the background; to check its progress, run raftctl member list");
             return exit;
         }
         for (const conf::MemberSpec& member : edit_.upserts) {

@@ -23,7 +23,7 @@ uint64_t change_progress(const ClusterView& view) {
 
 /// Returns the error for a change that has timed out, and names any learner that cannot be promoted.
 Error change_timeout_error(const ClusterView& view, const TargetMembers& target) {
-    const std::string message = "the change has begun but is not complete yet";
+    const std::string message = "the membership change has started but is not complete yet";
     for (const MemberView& member : view.members) {
         const auto info = std::ranges::find(target, member.id, &pb::MemberInfo::id);
         if (view.leader == nullptr || info == target.end() || !info->promote()) continue;
@@ -35,7 +35,7 @@ Error change_timeout_error(const ClusterView& view, const TargetMembers& target)
     }
     return error(
         Errc::unavailable, message,
-        "raftctl wait members-stable waits for the change; raftctl status shows which members are behind");
+        "run raftctl wait members-stable to wait for the change, or raftctl status to see which members are behind");
 }
 
 void print_catch_up_progress(const Context& context, const ClusterView& view, const TargetMembers& target,

@@ -66,7 +66,7 @@ Result<void> check_dir_exclusive(const LocatedCluster& cluster, conf::MemberSpec
         if (is_inside(dir, member_dir) || (dir != used_dirs.front() && is_inside(member_dir, dir)) ||
             member.data.ends_with('/'))
             return error(Errc::bad_input,
-                         fmt::format("data = \"{}\" for {} is not a separate directory; nothing was changed",
+                         fmt::format("data = \"{}\" for {} overlaps another directory; nothing was changed",
                                      member.data, member.name),
                          fmt::format("the usual setting is data = \"{}\"", member.name));
     return {};
@@ -114,7 +114,7 @@ Result<snapshot::Genesis> query_genesis(const Context& context, const LocatedClu
     request.mutable_genesis();
     TRY(response, query_leader(context, cluster, request));
     if (!response.has_genesis())
-        return error(Errc::failed, "the leader did not send the genesis: " + response.error().message());
+        return error(Errc::failed, "the leader did not send the genesis manifest: " + response.error().message());
     return snapshot::parse_genesis(response.genesis().manifest());
 }
 
@@ -202,7 +202,7 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
         if (raw(member.id) >= list.next_id() + kIdGapMax)
             return error(
                 Errc::bad_input,
-                fmt::format("{}: the id {} is too far above the next free id, {}; nothing was changed",
+                fmt::format("{}: id {} is too far above the next available id ({}); nothing was changed",
                             member.name, member.id, list.next_id()),
                 "omit the id to have one assigned automatically");
         if (member.id == NodeId{}) member.id = next_id;

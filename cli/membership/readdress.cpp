@@ -37,8 +37,7 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
                      fmt::format("{} cannot listen on {}: it has no certificate, and the address is not a "
                                  "loopback address; nothing was changed",
                                  member.name, address),
-                     "raftctl tls init creates certificates; or, on a trusted network, set exposure = "
-                     "\"unencrypted\" in the [listen] section of the member's raftd.toml");
+                     "create certificates with raftctl tls init; or, on a trusted network, set exposure = \"unencrypted\" in the [listen] section of the member's raftd.toml");
     if (const std::string reason = lookup_error(address, io::asio::kBlockingLookupWait); !reason.empty())
         return error(Errc::conflict,
                      fmt::format("cannot resolve {}: {}; nothing was changed", address, reason),
@@ -49,7 +48,7 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
             Errc::conflict,
             fmt::format("{} is not an address of this machine, where {} runs; nothing was changed", address,
                         member.name),
-            fmt::format("raftctl member replace {} --peer HOST:PORT moves the member to another machine",
+            fmt::format("to move the member to another machine, run raftctl member replace {} --peer HOST:PORT",
                         member.name));
     if (err == 0 || is_at_new_address(cluster, member)) return {};
     // The member itself may be listening there under another name, such as `localhost` for 127.0.0.1.
@@ -100,8 +99,7 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
         if (!is_last_attempt) return false;
         if (deadline.has_expired())
             return error(Errc::unavailable,
-                         fmt::format("{} stays at its old address: the change requires a restart, and too "
-                                     "few of the other voters are connected and able to write: {}",
+                         fmt::format("cannot change the address of {}: the change requires a restart, and too few of the other voters are connected and able to write: {}",
                                      member.name, obstacle),
                          "start or repair those members (run raftctl why for details), then run the same "
                          "command again");

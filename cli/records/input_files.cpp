@@ -32,7 +32,7 @@ void warn_if_record_is_filename(const Context& context, const std::vector<std::s
     for (const std::string& record : records) {
         struct stat st {};
         if (::stat(record.c_str(), &st) != 0 || !S_ISREG(st.st_mode)) continue;
-        print_note(context, fmt::format("appended the name {}, not the contents of that file", record));
+        print_note(context, fmt::format("appended the file name {}, not the file's contents", record));
         return print_hint(context, "raftctl append --file " + shell_quote(record));
     }
 }

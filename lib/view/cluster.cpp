@@ -362,7 +362,7 @@ std::string format_summary_details(const ClusterView& view) {
         for (const MemberView& member : view.members)
             if (member.status && member.status->last_index() == 0 &&
                 member.status->min_members() > view.count_up())
-                return fmt::format("waiting for members ({} of the {} required for the first election)",
+                return fmt::format("waiting for members ({} of the {} required for the first election are up)",
                                    view.count_up(), member.status->min_members());
         const auto any = [&](bool MemberView::*flag) { return std::ranges::any_of(view.members, flag); };
         if (view.count_up() == 0)

@@ -144,7 +144,7 @@ private:
                                 });
         });
         add({"no_leader", "",
-             "a majority is responding, but there is no leader: " +
+             "a majority of voters are responding, but there is no leader: " +
                  (voting.has_quorum()
                       ? "an election is in progress, or the members cannot reach each other"
                       : "too few voters can persist their vote: " + describe_write_failures(view_)),
@@ -235,7 +235,7 @@ private:
         return (remote_names.empty()
                     ? "the missing members have lost their data: "
                     : fmt::format(
-                          "raftctl start{} on their machines; only if their disks are permanently lost: ",
+                          "run raftctl start{} on the machines that host those members; as a last resort, if their disks are permanently lost, run ",
                           remote_names)) +
                "raftctl recover --force-new-cluster " +
                (is_local ? survivor->second.data_dir : "DATA_DIR on a surviving member");
@@ -488,8 +488,7 @@ private:
                  fmt::format("raftctl get {}", lsn)});
         else if (lsn > status.last_lsn() && view_.leader == nullptr)
             add({"lsn_waits", "",
-                 fmt::format("record {} is not on any responding member; there is no leader, and other "
-                             "members may have the record",
+                 fmt::format("record {} was not found on any reachable member; there is no leader, so it may still exist on an unreachable member",
                              lsn),
                  "raftctl wait leader", true});
         else if (lsn > status.last_lsn())
@@ -499,7 +498,7 @@ private:
         else
             add({"lsn_waits", "",
                  fmt::format(
-                     "record {} is in {}'s log but is not known to be on a majority: {}", lsn, best->name,
+                     "record {} is in {}'s log but is not known to be replicated to a majority: {}", lsn, best->name,
                      view_.leader == nullptr ? "there is no leader" : describe_missing_replicas(lsn, status)),
                  fmt::format("raftctl wait lsn {}", lsn), true});
     }

@@ -74,7 +74,7 @@ Result<int64_t> parse_epoch(std::string_view text) {
     TimeScanner scanner(text.substr(seconds.size()));
     auto ms = scanner.consume_fraction();
     if (!ms || !scanner.is_at_end())
-        return invalid_time_error(fmt::format("\"{}\" is not a number of seconds", text));
+        return invalid_time_error(fmt::format("\"{}\" is not a valid number of seconds", text));
     return std::stoll(std::string(seconds)) * 1000 + *ms;
 }
 
@@ -90,7 +90,7 @@ Result<int64_t> local_time_to_ms(std::chrono::year_month_day day, int second_of_
     std::tm normalized = requested;
     std::time_t at = ::mktime(&normalized);
     if (normalized.tm_hour != requested.tm_hour || normalized.tm_min != requested.tm_min)
-        return invalid_time_error("this time does not exist in the local time zone; add a zone, such as Z");
+        return invalid_time_error("this time does not exist in the local time zone; specify a time zone, such as Z for UTC");
     return int64_t{at} * 1000;
 }
 
@@ -103,12 +103,12 @@ Result<TimeOfDay> parse_time_of_day(TimeScanner& scanner) {
     TimeOfDay time;
     auto hour = scanner.consume_number(2, 0, 23);
     auto minute = hour && scanner.consume_any_of(":") ? scanner.consume_number(2, 0, 59) : std::nullopt;
-    if (!minute) return invalid_time_error("the time of day must look like 10:00 or 23:59:59.250");
+    if (!minute) return invalid_time_error("the time of day must be in the form 10:00 or 23:59:59.250");
     time.seconds = *hour * 3600 + *minute * 60;
     if (scanner.consume_any_of(":")) {
         auto second = scanner.consume_number(2, 0, 60);
         auto ms = second ? scanner.consume_fraction() : std::nullopt;
-        if (!ms) return invalid_time_error("the seconds must look like 05 or 59.250");
+        if (!ms) return invalid_time_error("the seconds must be in the form 05 or 59.250");
         time.seconds += std::min(*second, 59);  // Unix time has no leap seconds
         time.ms = *ms;
     }
@@ -165,7 +165,7 @@ Result<LogPosition> parse_position(std::string_view text, int64_t now_ms) {
     using Kind = LogPosition::Kind;
     if (text == "first") return LogPosition{Kind::first, 0};
     if (text == "end") return LogPosition{Kind::end, 0};
-    std::string message = fmt::format("\"{}\" is not a position in the log", text);
+    std::string message = fmt::format("\"{}\" is not a valid log position", text);
     if (text.starts_with("@")) {
         auto time = parse_timestamp(text.substr(1));
         if (!time)
@@ -176,7 +176,7 @@ Result<LogPosition> parse_position(std::string_view text, int64_t now_ms) {
     const bool dash = text.starts_with("-");
     const auto ago = conf::parse_duration(text.substr(dash ? 1 : 0));
     if (dash && (!ago || text == "-0"))
-        return error(Errc::bad_input, message + ": a relative time must look like -30s, -2h or -7d",
+        return error(Errc::bad_input, message + ": a relative time must be in the form -30s, -2h or -7d",
                      kPositionHint);
     if (ago && !is_all_digits(text))
         return LogPosition{Kind::time,

@@ -121,7 +121,7 @@ std::string format_other_processes(const ClusterView& view, bool color) {
             others += subject + ": " + colorize("down", color ? Highlight::error : Highlight::none) + ", " +
                       escape_unprintable(gateway.failure) + "\n";
         else
-            others += subject + ": can be checked only on its own machine\n";
+            others += subject + ": status is available only on the gateway's machine\n";
     }
     return text + (up.empty() ? "" : "gateways up:" + up + "\n") + others;
 }

@@ -24,14 +24,14 @@ struct EventDescription {
 constexpr EventDescription kEventDescriptions[] = {
     {"append_body_bad", Kind::fault, "rejects corrupt entries"},
     {"append_chain_mismatch", Kind::fault, "rejects entries that conflict with its log"},
-    {"checkpoint", Kind::note, "a checkpoint is complete", true},
+    {"checkpoint", Kind::note, "a checkpoint is completed", true},
     {"disk_slow", Kind::fault, "has a slow disk"},
     {"feature_raise", Kind::note, "raises the feature level"},
     {"history_differs", Kind::fault, "has a log that diverges from a peer's"},
     {"hold_over", Kind::note, "a cursor's hold exceeded its limit and was released", true},
     {"log_damaged", Kind::fault, "cannot read part of its log"},
     {"peer_refused", Kind::fault, "refuses a connection"},
-    {"refused_by_peer", Kind::fault, "is refused by another member"},
+    {"refused_by_peer", Kind::fault, "has its connection refused by another member"},
     {"removed", Kind::config_changed, "is no longer a member"},
     {"repair_begun", Kind::fault, "starts repairing corrupt data from other members"},
     {"repair_failed", Kind::fault, "cannot repair corrupt data"},
@@ -197,7 +197,7 @@ void TimelineBuilder::on_exit(const LogEvent& event) {
         add(event, Kind::exited, node_name(event.node) + " stops", "shutdown requested" + suffix);
     else if (event.name() == kSilenceEvent)
         add(event, Kind::exited, node_name(event.node) + " stops responding",
-            "its process exited or it is partitioned" + suffix);
+            "its process exited or it is partitioned from the network" + suffix);
     else
         add(event, Kind::exited, node_name(event.node) + " exits with an error",
             event.field("why") + event.field("what") + suffix);

@@ -145,7 +145,7 @@ class Status(unittest.TestCase):
         file.write_text(re.sub(r'client = "127.0.0.1:\d+(\d)"', r'client = "127.0.0.1:100\1"', kept))
         done = cluster.run("status", "--check")  # local members are queried at the addresses they listen on
         self.assertIn("3 of 3 members up", done.stdout)
-        self.assertIn("cluster.toml has unapplied changes: raftctl member apply", done.stderr)
+        self.assertIn("cluster.toml has unapplied changes; to see them, run raftctl member apply", done.stderr)
 
     def test_client_without_certificate_gets_access_denied(self):
         cluster = self.cluster(flags=("--tls",))

@@ -208,11 +208,11 @@ class Apply(unittest.TestCase):
             file, old = File(cluster), str(File(cluster))
             self.assertNotIn("cluster.toml", cluster.run("status").stderr)
             file.write(old.replace("priority = 0", "priority = 5", 1))
-            self.assertIn("has unapplied changes: raftctl member apply", cluster.run("status").stderr)
+            self.assertIn("has unapplied changes; to see them, run raftctl member apply", cluster.run("status").stderr)
             self.apply(cluster)
             self.assertNotIn("cluster.toml", cluster.run("status").stderr)
             file.write(old)
-            self.assertIn("is out of date: raftctl member apply --rebase", cluster.run("status").stderr)
+            self.assertIn("is out of date; to update it, run raftctl member apply --rebase", cluster.run("status").stderr)
 
     @long_tier
     def test_rerun_completes_an_interrupted_apply(self):

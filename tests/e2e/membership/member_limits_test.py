@@ -16,7 +16,7 @@ class MemberLimits(unittest.TestCase):
         with Cluster(3, start=False, flags=("--min-members", "3")) as cluster:
             cluster.run("start", "n1", "n2", "--wait", "ready")
             done = cluster.run("wait", "leader", "--timeout", "3s", check=4)
-            self.assertIn("waiting for members (2 of the 3 required for the first election)", done.stderr)
+            self.assertIn("waiting for members (2 of the 3 required for the first election are up)", done.stderr)
             status = cluster.status()
             self.assertEqual(status["config"]["min_members"], 3)
             self.assertIsNone(status["config"]["max_members"])

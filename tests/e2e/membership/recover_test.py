@@ -95,7 +95,7 @@ class Recover(unittest.TestCase):
             facts = self.facts(cluster, "n1")
             self.assertEqual((facts["first_lsn"], facts["last_lsn"]), (101, 230))
             done = cluster.run("recover", "--force-new-cluster", "n1/data", "--to", 220, "--dry-run", check=7)
-            self.assertIn("a trim after the last snapshot removed archives", done.stderr)
+            self.assertIn("archives have been trimmed since the last snapshot", done.stderr)
             archives = sorted((cluster.dir / "n1" / "data" / "snapshot").glob("*.zst"))
             self.recovered(cluster, cluster.dir, cluster.work / "second")
             self.assertEqual(cluster.records("n1"), expected)

@@ -235,7 +235,7 @@ TEST(ClusterView, ReportsMembersRequiredForFirstElection) {
             three_member_spec()));
     };
     EXPECT_EQ(sentence(0),
-              "demo is unavailable: waiting for members (2 of the 3 required for the first election)");
+              "demo is unavailable: waiting for members (2 of the 3 required for the first election are up)");
     EXPECT_EQ(sentence(1), "demo is unavailable: no leader, 2 of 3 members up");
 }
 
