@@ -14,7 +14,7 @@ using proto::AppendCode;
 const char* describe_deferral(AppendCode code, NodeId leader) {
     switch (code) {
         case AppendCode::not_leader:
-            return leader != NodeId{} ? "is not the leader" : "is not the leader and knows of no leader";
+            return leader != NodeId{} ? "is not the leader" : "is not the leader and does not know which member is";
         case AppendCode::busy: return "is busy: too much data is waiting to be committed or archived";
         case AppendCode::disk_full:
             return "is rejecting appends: disk space is low on the leader or on a majority of the members";
@@ -117,7 +117,7 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     if (outcome != Outcome::committed && options_.stop_on_failure && !halted_) {
         halted_ = true;
         halt_error_ = make_shared_error(pending.result.error->code,
-                                        "not sent because an earlier append was not committed");
+                                        "the batch was not sent because an earlier append was not committed");
     }
 }
 
@@ -229,7 +229,7 @@ void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& i
     bool forgotten = item.code == AppendCode::repeated_forgotten;
     if (forgotten && producer_.is_contested()) {
         pending.result.error = make_shared_error(
-            Errc::unknown, "the cluster no longer remembers which append used this sequence number");
+            Errc::unknown, "the cluster no longer has a record of which append used this sequence number");
         return finish(pending, Outcome::unknown, now);
     }
     pending.result.first_lsn = Lsn{forgotten ? 0 : item.lsn_first};
@@ -310,7 +310,7 @@ void Appender::rewind(Instant now) {
         if (i < rewind_limit && window_[i].sequence() == 0) {
             refuse(window_[i],
                    make_shared_error(Errc::unavailable,
-                                     "rejected, and cannot be resent because a later append was accepted"),
+                                     "the batch was rejected and cannot be resent because a later append was accepted"),
                    now);
         } else {
             window_[i].state = State::queued;
@@ -419,7 +419,7 @@ void Appender::on_resolution(Pending& pending, const LeaderResponse& response, I
                       (response.batch || pending.sequence() > response.producer.last_sequence);
     if (is_aborted) return refuse(pending, producer_.terminal_error(), now);
     pending.result.error =
-        make_shared_error(Errc::unknown, "the cluster no longer remembers the outcome of the append");
+        make_shared_error(Errc::unknown, "the cluster no longer knows the outcome of the append");
     finish(pending, Outcome::unknown, now);
 }
 
@@ -527,7 +527,7 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
         if (halted_ && !pending.is_in_doubt) break;
         if (pending.state != State::done && pending.sequence() == 0 && pending.batch.series &&
             pending.batch.series->has_failed)
-            refuse(pending, make_shared_error(Errc::unavailable, "not sent because an earlier batch failed"),
+            refuse(pending, make_shared_error(Errc::unavailable, "the batch was not sent because an earlier batch failed"),
                    now);
         if (pending.state == State::done || !check_size_limits(pending, now)) {
             ++next_unsent_;

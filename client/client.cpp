@@ -214,7 +214,7 @@ bool Client::has_fatal_error() const {
 
 void Client::cancel_unsent() {
     const auto scope = impl_->use_check.enter();
-    impl_->session.cancel_unsent(error(Errc::unavailable, "canceled before it was sent"));
+    impl_->session.cancel_unsent(error(Errc::unavailable, "the request was canceled before it was sent"));
 }
 
 Result<ProducerInfo> Client::open_producer(Duration wait) {

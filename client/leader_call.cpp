@@ -111,7 +111,7 @@ void LeaderCall::renew_precondition(const pb::Error& refusal) {
     has_precondition_ = true;
     if (!is_in_doubt_ || !is_overwrite_ || !refusal.superseded()) return;
     const Error cause =
-        error(Errc::unknown, "the response was lost, and another client has made a newer change since",
+        error(Errc::unknown, "the response was lost, and another client has since made a newer change",
               "check the current value before repeating the change");
     auto parsed_response = std::make_shared<pb::Response>();
     encode_error(cause, *parsed_response->mutable_error());

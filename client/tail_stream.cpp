@@ -164,16 +164,16 @@ void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
 
 const char* TailStream::check_position(const proto::TailData& data) {
     if (resume_lsn_ != Lsn{})
-        return data.prev_lsn_next > raw(resume_lsn_) ? "they start after the requested LSN" : nullptr;
+        return data.prev_lsn_next > raw(resume_lsn_) ? "the entries start after the requested LSN" : nullptr;
     if (position_) {
         if (data.prev_index != raw(position_->index) || data.prev_lsn_next != raw(position_->lsn_next))
-            return "they do not continue from the previous entries";
+            return "the entries are not contiguous with the previous ones";
         if (data.prev_term != raw(position_->term) || data.prev_chain != position_->chain)
-            return "they belong to a different log history";
+            return "the entries belong to a different log history";
         return nullptr;
     }
     if (tail_options_.from == StartPosition::lsn && data.prev_lsn_next > raw(next_lsn_))
-        return "they start after the requested LSN";
+        return "the entries start after the requested LSN";
     return nullptr;
 }
 
@@ -279,7 +279,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
                              name + " has been lagging for a long time: it may be low on disk space");
             }
             return retry(now, Errc::unavailable,
-                         name + " cannot prove that it is at most " +
+                         name + " cannot confirm that it is at most " +
                              std::to_string(tail_options_.max_lag_ms) +
                              " ms behind: it is lagging, or no leader responded in time");
         case TailCode::busy: return retry(now, Errc::unavailable, name + " is busy: too many tail streams");
@@ -292,7 +292,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
             if (corrupt_since_ == kDistantPast) corrupt_since_ = now;
             return retry(now, Errc::damaged, name + " found corruption in its log at that position");
     }
-    on_invalid_data("the tail ended with an unknown status code", now);
+    on_invalid_data("the tail stream ended with an unknown status code", now);
 }
 
 void TailStream::grant_credit(ConnectionPool::Link& link) {
@@ -343,7 +343,7 @@ void TailStream::run(Instant now) {
         link.leaderless_pongs >= kLeaderlessPongsMax) {
         link.leaderless_pongs = 0;
         needs_leader_ = true;
-        return retry(now, Errc::unavailable, display_name(&link) + " has lost its leader");
+        return retry(now, Errc::unavailable, display_name(&link) + " has lost contact with the leader");
     }
     grant_credit(link);
     pool_.watch(link);

@@ -50,7 +50,7 @@ void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& 
     settings.connections_max =
         reader.read_number("connections_max", 16, kGatewayCountMax, affordable * 3 / 8);
     if (settings.connections_max > affordable / 2)
-        reader.report_error("connections_max", fmt::format("needs a memory_bytes_max of at least {}",
+        reader.report_error("connections_max", fmt::format("requires memory_bytes_max to be at least {}",
                                                            format_bytes(2 * settings.connections_max *
                                                                         kGatewayConnectionBytes)));
     settings.caller_connections_max =

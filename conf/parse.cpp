@@ -156,7 +156,7 @@ void check_unknown_keys(const toml::table& root, ProblemReport& report) {
         if (node == nullptr) continue;
         if (!node->is_table()) {
             report.add_at(node->source(), std::string(section),
-                          fmt::format("must be a table, [{}]", section));
+                          fmt::format("must be a table, written as [{}]", section));
             continue;
         }
         std::vector<std::string_view> known;
@@ -179,8 +179,7 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
     if (raft.election_timeout < raft.heartbeat_interval * 3)
         report_conflict(
             "raft", "election_timeout", "heartbeat_interval",
-            fmt::format("is {}, less than 3 x raft.heartbeat_interval ({}): one late heartbeat could depose "
-                        "a healthy leader; use at least \"{}\", preferably \"{}\"",
+            fmt::format("is {}, which is less than 3 times raft.heartbeat_interval ({}): one late heartbeat could depose a healthy leader; use at least \"{}\", preferably \"{}\"",
                         format_duration(raft.election_timeout), format_duration(raft.heartbeat_interval),
                         format_duration(raft.heartbeat_interval * 3),
                         format_duration(raft.heartbeat_interval * 10)));
@@ -250,14 +249,14 @@ std::string http_scope(const MemberSpec& member) {
 void read_members(const toml::table& root, ClusterSpec& spec, ProblemReport& report) {
     const toml::array* array = root["member"].as_array();
     if (array == nullptr || array->empty())
-        return report.add_at_end("the file has no [[member]]",
+        return report.add_at_end("the file has no [[member]] section",
                                  "raftctl init DIR creates a cluster and its cluster.toml");
     UniquenessChecker uniqueness;
     size_t voters = 0;
     for (const toml::node& node : *array) {
         const toml::table* table = node.as_table();
         if (table == nullptr) {
-            report.add_at(node.source(), "member", "must be a table, [[member]]");
+            report.add_at(node.source(), "member", "must be a table, written as [[member]]");
             continue;
         }
         report.add_unknown_keys(*table, "member.",
@@ -278,7 +277,7 @@ void read_members(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
         spec.members.push_back(std::move(member));
     }
     if (voters == 0)
-        report.add_at_end("the cluster has no voter", "set role = \"voter\" for at least one member");
+        report.add_at_end("the cluster has no voters", "set role = \"voter\" for at least one member");
     if (voters > kVotersMax || spec.members.size() > kMembersMax)
         report.add_at_end(
             fmt::format("the cluster has {} voters and {} members; the limits are {} voters and {} members",
@@ -288,7 +287,7 @@ void read_members(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
 void read_cluster(const toml::table& root, ClusterSpec& spec, ProblemReport& report) {
     const toml::table* cluster = root["cluster"].as_table();
     if (cluster == nullptr)
-        return report.add_at_end("the file has no [cluster]",
+        return report.add_at_end("the file has no [cluster] section",
                                  "raftctl init DIR creates a cluster and its cluster.toml");
     report.add_unknown_keys(*cluster, "cluster.", {"name", "id", "config_index"});
     TableReader reader(*cluster, "cluster.", report);

@@ -28,8 +28,7 @@ constexpr Setting kTable[] = {
      "bind address for client connections, if different from the address in cluster.toml"},
     {"listen", "exposure", StringField{[](S& s) -> std::string& { return s.listen_exposure; }}, 0, 0,
      "loopback|unencrypted", false,
-     "\"unencrypted\" accepts remote connections without TLS, so anyone who can reach the ports can read and "
-     "append"},
+     "\"unencrypted\" accepts remote connections without TLS, so anyone who can reach the ports can read and append records"},
 
     {"raft", "heartbeat_interval", DurationField{[](S& s) -> Duration& { return s.raft.heartbeat_interval; }},
      kMs, 10 * kSecond, "", false, "maximum interval between messages from the leader to each member"},
@@ -40,7 +39,7 @@ constexpr Setting kTable[] = {
      4 * kKiB, 16 * kMiB, "", false,
      "maximum size of a batch that a client can append; a single record can be larger"},
     {"raft", "in_flight_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.raft.in_flight_bytes_max; }},
-     64 * kKiB, kGiB, "", false, "maximum unacknowledged data sent to one follower"},
+     64 * kKiB, kGiB, "", false, "maximum amount of unacknowledged data sent to one follower"},
     {"raft", "clock_skew_max", DurationField{[](S& s) -> Duration& { return s.raft.clock_skew_max; }}, kMs,
      3600 * kSecond, "", false,
      "if the voters' clocks differ by more than this, log timestamps stop following the leader's clock"},
@@ -61,8 +60,7 @@ constexpr Setting kTable[] = {
 
     {"snapshot", "wal_keep_bytes", BytesField{[](S& s) -> uint64_t& { return s.snapshot.wal_keep_bytes; }}, 0,
      kTiB, "", false,
-     "size of the segments retained after archiving, so that lagging members can catch up; after heavy load, "
-     "up to the same amount again may be kept for recycling",
+     "total size of the segments retained after archiving so that lagging members can catch up; after heavy load, up to this much additional space may be kept for recycling",
      kReloadable},
     {"snapshot", "compression", CountField{[](S& s) -> uint32_t& { return s.snapshot.compression; }}, 1, 19,
      "", false, "zstd compression level for archives; higher levels are slower but compress better",
@@ -72,12 +70,11 @@ constexpr Setting kTable[] = {
      kReloadable},
     {"snapshot", "transfer_keep_bytes",
      BytesField{[](S& s) -> uint64_t& { return s.snapshot.transfer_keep_bytes; }}, 0, kTiB, "", false,
-     "size of the segments retained while another member downloads a snapshot from this member", kReloadable},
+     "total size of the segments retained while another member downloads a snapshot from this member", kReloadable},
 
     {"limits", "connections_max", CountField{[](S& s) -> uint32_t& { return s.limits.connections_max; }}, 8,
      65536, "", false,
-     "maximum number of client connections; at the limit, the connection that has been idle longest is "
-     "closed. A client can open another connection only while it holds fewer than remain available"},
+     "maximum number of client connections; at the limit, the connection that has been idle longest is closed. A client can open another connection only if it holds fewer connections than there are free slots"},
     {"limits", "tails_max", CountField{[](S& s) -> uint32_t& { return s.limits.tails_max; }}, 1, 65536, "",
      false, "maximum number of concurrent readers", kReloadable},
     {"limits", "append_queue_bytes_max",
@@ -175,8 +172,7 @@ std::vector<std::string> find_warnings(const NodeSettings& settings) {
                   "recovering from a full disk can require space for two segments (log.segment_bytes)");
     warn_if_below(log.disk_free_min, "log.disk_free_min",
                   std::max(log.disk_free_reserve, 2 * log.segment_bytes) + log.segment_bytes,
-                  "accepted appends can consume log.disk_free_reserve unless there is space for one more "
-                  "segment (log.segment_bytes)");
+                  "accepted appends can use up the space reserved by log.disk_free_reserve unless there is space for one more segment (log.segment_bytes)");
     warn_if_below(settings.limits.append_queue_bytes_max, "limits.append_queue_bytes_max",
                   std::max(settings.raft.batch_bytes_max, settings.log.record_bytes_max) + kKiB,
                   "the largest allowed records and batches would be rejected as too large");

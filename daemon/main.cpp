@@ -64,13 +64,13 @@ Result<bool> parse_arguments(int argc, char** argv, Arguments& arguments) {
     parser.add_string("--log-format FORMAT", arguments.log_format,
                       "text or json (default: from the settings)");
     parser.add_string("--peer HOST:PORT", arguments.peer,
-                      "peer address to listen on until the member joins (`raftctl member replace`)");
+                      "peer address to listen on until the member joins the cluster (`raftctl member replace`)");
     parser.add_string("--client HOST:PORT", arguments.client,
-                      "client address to listen on until the member joins");
+                      "client address to listen on until the member joins the cluster");
     TRY(should_run, parser.parse(argc, argv));
     if (!should_run) return false;
     if (arguments.config.empty())
-        return error(Errc::bad_input, "--config FILE is missing", "raftd --config NODE/raftd.toml");
+        return error(Errc::bad_input, "--config FILE is required", "raftd --config NODE/raftd.toml");
     if (!arguments.log_format.empty() && arguments.log_format != "text" && arguments.log_format != "json")
         return error(Errc::bad_input,
                      fmt::format("invalid --log-format {}: expected text or json", arguments.log_format));

@@ -118,7 +118,7 @@ void Node::Impl::update_membership() {
     members.commit_to(context.committed.index);
     if (was_member && !members.committed().infos.contains(dir.identity.id))
         context.log(LogLevel::warn, "removed")("index", raw(members.committed().index))(
-            "hint", "this member is no longer part of the cluster: stop it");
+            "hint", "this member is no longer part of the cluster and should be stopped");
     if (members.version() != config_version) activate_config();
     if (std::exchange(committed_config_index, members.committed().index) != members.committed().index)
         peers.set_committed_members(members.committed().infos);

@@ -102,10 +102,9 @@ Result<MemberInfo> resolve_self(const Context& context) {
     if (!info.peer.empty() || !options.settings.listen_peer.empty()) return info;
     const std::string listing = id_differs
                                     ? fmt::format("cluster.toml lists {} with id {}", self.name, listed->id)
-                                    : "cluster.toml does not list it";
+                                    : "cluster.toml does not list the member";
     return error(Errc::conflict,
-                 fmt::format("{} (id {}) is not in the configuration in its log, and {}: the member was "
-                             "removed, replaced or never added",
+                 fmt::format("{} (id {}) is not in the cluster configuration stored in its log, and {}: the member was removed, replaced or never added",
                              self.name, self.id, listing),
                  "list the members with raftctl member list, or add a new member with raftctl member add");
 }

@@ -63,7 +63,7 @@ Result<Arguments> apply_member_config(Arguments arguments) {
     // Every member's systemd unit starts the gateway's unit, so a missing `http` is not a failure under
     // systemd.
     arguments.is_disabled = member != nullptr && !conf::has_gateway(*member) &&
-                            io::asio::notify_service_manager("READY=1\nSTATUS=no `http` in cluster.toml");
+                            io::asio::notify_service_manager("READY=1\nSTATUS=no `http` address in cluster.toml");
     if (arguments.is_disabled) return arguments;
     if (member == nullptr || !conf::has_gateway(*member))
         return error(Errc::bad_input,
@@ -160,7 +160,7 @@ Result<void> check_listen(const Arguments& arguments, bool requires_auth) {
     const size_t colon = address.rfind(':');
     const bool any_port = colon != std::string::npos && address.substr(colon) == ":0";
     if (!any_port && !conf::parse_host_port(address))
-        return error(Errc::bad_input, fmt::format("--listen: `{}` is not HOST:PORT", address),
+        return error(Errc::bad_input, fmt::format("--listen: `{}` is not a valid HOST:PORT address", address),
                      "--listen 127.0.0.1:7301");
     if (requires_auth || conf::is_loopback(any_port ? address.substr(0, colon) + ":1" : address)) return {};
     return error(Errc::denied,
@@ -230,7 +230,7 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
         const std::string_view endpoint = rest.substr(0, comma);
         // A member's admin socket would give every caller all permissions, even in a cluster with TLS.
         if (endpoint.starts_with("unix:") || !conf::parse_host_port(endpoint))
-            return error(Errc::bad_input, fmt::format("--endpoint: `{}` is not HOST:PORT", endpoint),
+            return error(Errc::bad_input, fmt::format("--endpoint: `{}` is not a valid HOST:PORT address", endpoint),
                          "--endpoint 127.0.0.1:7201");
         options.session.endpoints.emplace_back(endpoint);
         rest.remove_prefix(std::min(comma + 1, rest.size()));

@@ -87,7 +87,7 @@ Result<void> ArchiveReader::read_index() {
     if (size.error != 0) return error_in_file(Errc::io, {path_, {}, std::strerror(size.error)});
     info_.file_bytes = size.bytes;
     if (size.bytes < kSkippableHeaderBytes + kIndexBytesMin)
-        return corruption_error(size.bytes, "too short for an archive");
+        return corruption_error(size.bytes, "the file is too short to be an archive");
 
     ArchiveFooter footer{};
     const uint64_t footer_offset = size.bytes - sizeof footer;
@@ -127,7 +127,7 @@ Result<void> ArchiveReader::check_frames(const ArchiveHeader& header) {
     const uint64_t index_offset = header.frames_bytes + kSkippableHeaderBytes;
     if (header.content_bytes > kArchiveContentBytesMax || !can_precede(header.before, header.end) ||
         header.end.index - header.before.index > kArchiveEntriesMax)
-        return corruption_error(index_offset, "the index exceeds the limits of an archive");
+        return corruption_error(index_offset, "the index exceeds the limits of the archive format");
     uint64_t offset = 0, content = 0;
     for (size_t i = 0; i < frames_.size(); ++i) {
         const FrameRecord& frame = frames_[i];
@@ -263,7 +263,7 @@ Result<ArchiveInfo> verify_archive(io::Files& files, const std::string& dir, con
     if (reader.info().name() != name)
         return error_in_file(
             Errc::damaged,
-            {path, 0, "the file name does not match the content, which is archive " + reader.info().name()});
+            {path, 0, "the file name does not match its contents, which belong to archive " + reader.info().name()});
     TRY_VOID(reader.verify());
     return reader.info();
 }

@@ -39,7 +39,7 @@ Result<void> ChunkVerifier::verify_archive_chunk(io::Files& files, const ChunkVi
     TRY(reader, ArchiveReader::open(files, path_));
     if (reader.info().name() != name_)
         return corruption_error(
-            0, "the file name does not match the content, which is archive " + reader.info().name());
+            0, "the file name does not match its contents, which belong to archive " + reader.info().name());
     const std::vector<FrameRecord>& frames = reader.frames();
     while (next_frame_ < frames.size() &&
            frames[next_frame_].offset + frames[next_frame_].compressed_bytes <= chunk.offset)

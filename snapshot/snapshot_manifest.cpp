@@ -102,7 +102,7 @@ std::optional<std::string> find_inconsistency(const SnapshotManifest& manifest) 
             return "the archives are not contiguous";
     }
     if (manifest.configs.empty() || manifest.configs.back().index > manifest.at.index)
-        return "no configuration at the snapshot position";
+        return "there is no cluster configuration at the snapshot position";
     for (size_t i = 1; i < manifest.configs.size(); ++i)
         if (manifest.configs[i - 1].index >= manifest.configs[i].index)
             return "the configurations are out of order";
@@ -160,7 +160,7 @@ Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text) {
                 Errc::too_new,
                 fmt::format("the snapshot manifest has format {}, but this version supports only format {}",
                             format, kSnapshotFormat));
-        if (!has_archives) return corrupt_manifest_error("not in canonical form");
+        if (!has_archives) return corrupt_manifest_error("the manifest is not in canonical form");
         SnapshotManifest manifest = manifest_from_json(json);
         manifest.archives = std::move(*archives);
         if (manifest.feature_level > feature_level_max())
@@ -170,7 +170,7 @@ Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text) {
                             manifest.feature_level, feature_level_max()),
                 "install the version that the other members run, then restart this member");
         if (auto reason = find_inconsistency(manifest)) return corrupt_manifest_error(*reason);
-        if (encode_after_archives(manifest) != rest) return corrupt_manifest_error("not in canonical form");
+        if (encode_after_archives(manifest) != rest) return corrupt_manifest_error("the manifest is not in canonical form");
         return manifest;
     } catch (const std::exception& e) {
         return corrupt_manifest_error(e.what());

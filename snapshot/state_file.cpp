@@ -124,7 +124,7 @@ Result<StateFile> StateFile::parse(std::string content, const std::string& path)
     file.content_ = std::move(content);
     ByteReader reader(as_bytes(file.content_));
     const auto header = reader.get<StateFileHeader>();
-    if (!reader.ok()) return corrupt_state_file_error(path, 0, "too short for a state file");
+    if (!reader.ok()) return corrupt_state_file_error(path, 0, "the file is too short to be a state file");
     if (header.magic_version != kStateFileMagic) {
         if ((header.magic_version & ~kStateVersionMask) != (kStateFileMagic & ~kStateVersionMask))
             return corrupt_state_file_error(path, 0, "not a state file");

@@ -175,7 +175,7 @@ private:
         } else if (scanned.status == GroupStatus::out_of_order) {
             dump_group(scanned.header);
             report_corruption(position_.offset, SegmentPart::group,
-                              "the group does not follow the previous group");
+                              "the group is not contiguous with the previous group");
         } else {
             report_corruption(
                 position_.offset,

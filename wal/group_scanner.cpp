@@ -30,7 +30,7 @@ std::string GroupScanner::describe_group(const ScannedGroup& scanned) const {
         case GroupStatus::zero: return fmt::format("group {} is missing (zeros)", number);
         case GroupStatus::bad_header: return fmt::format("group {} has a corrupt header", number);
         case GroupStatus::out_of_order:
-            return fmt::format("group {} does not follow the previous group", number);
+            return fmt::format("group {} is not contiguous with the previous group", number);
         case GroupStatus::bad_entries:
             return fmt::format("group {} has a corrupt entry at byte {} ({})", number, scanned.error_offset,
                                text_of(scanned.entry_error));

@@ -61,7 +61,7 @@ bool ReadJob::read_range(io::Files& files, const EntryRange& range, bool is_firs
     }
     FileWindow window(files, file.id(), window_bytes());
     if (!is_first_range && position_ != range.base)
-        return report_corruption(path, 0, "the segment does not follow the previous segment");
+        return report_corruption(path, 0, "the segment is not contiguous with the previous segment");
     seek_to_start(window, range, is_first_range);
     bool has_more = read_entries(window, range, path);
     if (window.error() != 0 && code != ReadCode::ok) {

@@ -103,7 +103,7 @@ Result<void> Recovery::read_file_headers() {
     }
     if (all_files_.empty())
         return error_in_file(
-            Errc::damaged, {options_.dir, {}, "the data directory has an identity but no log segments"},
+            Errc::damaged, {options_.dir, {}, "the data directory has an identity file but no log segments"},
             "if init was interrupted and this member never ran, remove its data directory and run init "
             "again; otherwise restore the directory or run raftctl member replace NAME --local");
     std::sort(all_files_.begin(), all_files_.end(),
@@ -219,7 +219,7 @@ Result<void> Recovery::apply_outcome(FileOutcome outcome, SegmentFile* file) {
         case FileOutcome::foreign:
             return error(Errc::conflict,
                          path + " belongs to another cluster or another member's data directory",
-                         "restore the correct directory");
+                         "restore the correct data directory");
         case FileOutcome::too_new:
             return error(Errc::too_new, path + " was written by a newer version",
                          "upgrade raftd to that version or later");
@@ -362,7 +362,7 @@ Result<void> Recovery::read_segment(size_t i) {
     while (later < segment_files_.size() && !segment.can_continue_from(segment_files_[later]->header.base))
         ++later;
     if (next != nullptr && later == segment_files_.size())
-        return corruption_error(next->path, 0, "the segment begins after the end of the previous segment");
+        return corruption_error(next->path, 0, "there is a gap between this segment and the previous one");
     truncate_segments(log_files_.segments, segment.base);
     log_files_.segments.push_back(segment);
     indexes_.push_back(std::move(index));
@@ -390,7 +390,7 @@ Result<void> Recovery::check_base() const {
     if (first.index == options_.base.index && first != options_.base)
         return error_in_file(Errc::conflict,
                              {path, {}, "the log does not begin with this directory's genesis or snapshot"},
-                             "restore the correct directory");
+                             "restore the correct data directory");
     return {};
 }
 

@@ -14,7 +14,7 @@ namespace raftd::daemon {
 namespace {
 
 Error backup_ended_error() {
-    return error(Errc::not_found, "the backup is no longer active: it was idle or ran for too long",
+    return error(Errc::not_found, "the backup is no longer active: it was idle for too long or exceeded its time limit",
                  "run raftctl snapshot save again");
 }
 
@@ -89,7 +89,7 @@ void BackupRequests::begin(const ClientConn& conn, uint32_t stream, Index index_
                                                        : compaction_.last_error());
     if (compaction_.is_pruned())
         return send_error(clients_, {conn.id, stream},
-                          error(Errc::conflict, "the log was trimmed since the snapshot was taken",
+                          error(Errc::conflict, "the log has been trimmed since the snapshot was taken",
                                 "run raftctl snapshot save again"),
                           {});
     if (!has_capacity({clients_.count_owned_by(conn, backups_), backups_.size(), kBackupsMax},

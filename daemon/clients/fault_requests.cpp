@@ -62,7 +62,7 @@ Result<void> FaultRequests::execute(const pb::FaultRequest& request) {
             break;
         case Request::CLEAR: peers_.faults().clear_all(context_.now); break;
         default:
-            return error(Errc::bad_input, self_name + " does not support this fault",
+            return error(Errc::bad_input, self_name + " does not support this type of fault",
                          "compare the output of raftctl version on both hosts");
     }
     context_.log(LogLevel::info, "fault_over")("why", "cleared on request");

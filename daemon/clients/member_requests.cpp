@@ -32,14 +32,14 @@ Error error_of(raft::ChangeRefusal refusal) {
                 "fewer than a majority of the voters would be able to write, so the cluster would stop",
                 "raftctl status shows which members are down or behind; try again when they have caught up");
         case ChangeRefusal::would_stop_appends:
-            return error(Errc::conflict, "appends would depend on a member that cannot accept them",
+            return error(Errc::conflict, "after this change, commits would depend on a member that cannot accept appends",
                          "raftctl why shows the cause; correct it and try again");
         case ChangeRefusal::not_caught_up:
             return error(Errc::unavailable, "a new voter has not caught up yet",
                          "add it as a learner first; it becomes a voter automatically once it has caught up");
         case ChangeRefusal::id_reused:
             return error(Errc::conflict, Reason::member_id_reused, "a former member's ID cannot be reused",
-                         "raftctl member add picks the next free id automatically");
+                         "raftctl member add picks the next free ID automatically");
         case ChangeRefusal::too_many_members:
             return error(Errc::bad_input,
                          "too many members: a cluster can have at most 9 voters and 16 members");
@@ -76,13 +76,13 @@ void encode_member(const MemberInfo& info, const Member& member, pb::MemberInfo&
 /// Validates the id, name and addresses of one requested member.
 std::optional<Error> validate_member(const MemberInfo& info) {
     std::string label = info.name.empty() ? fmt::format("member {}", info.id) : info.name;
-    if (info.id == NodeId{}) return error(Errc::bad_input, label + ": the id is missing");
+    if (info.id == NodeId{}) return error(Errc::bad_input, label + ": the member ID is missing");
     if (!conf::is_valid_name(info.name))
         return error(Errc::bad_input, fmt::format("invalid member name `{}`", info.name),
                      "use up to 63 letters, digits, `.`, `_` and `-`, starting with a letter or digit");
     for (const std::string* address : {&info.peer, &info.client})
         if (!conf::parse_host_port(*address))
-            return error(Errc::bad_input, fmt::format("{}: `{}` is not HOST:PORT", label, *address));
+            return error(Errc::bad_input, fmt::format("{}: `{}` is not a valid HOST:PORT address", label, *address));
     return std::nullopt;
 }
 
@@ -184,13 +184,13 @@ std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& param
             if (id_reused)
                 return error(
                     Errc::conflict,
-                    info.name + " has a different data directory than the existing member with that id",
+                    info.name + " has a different data directory than the existing member with that ID",
                     "to replace a lost disk, run raftctl member replace " + info.name);
             info.incarnation = before->second.incarnation;
         } else if (info.id < next_id()) {
             return error_of(raft::ChangeRefusal::id_reused);
         } else if (raw(info.id) > raw(next_id()) + kIdGapMax) {  // large gaps could exhaust the ids
-            return error(Errc::bad_input, fmt::format("{}: id {} is too far above the next free id, {}",
+            return error(Errc::bad_input, fmt::format("{}: member ID {} is too far above the next free ID ({})",
                                                       info.name, info.id, next_id()));
         }
         pending.target.current.push_back(
@@ -200,7 +200,7 @@ std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& param
     std::sort(pending.target.current.begin(), pending.target.current.end(),
               [](const Member& a, const Member& b) { return a.id < b.id; });
     if (pending.infos.size() != pending.target.current.size())
-        return error(Errc::bad_input, "an id appears twice in the requested membership");
+        return error(Errc::bad_input, "a member ID appears twice in the requested membership");
     return check_member_limit(pending.infos);
 }
 

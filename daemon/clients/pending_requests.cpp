@@ -106,7 +106,7 @@ void PendingRequests::on_read_confirmed(ReadId read, Index index) {
 
 void PendingRequests::on_read_failed(ReadId read) {
     if (auto node = queries_.extract(read))
-        send_error(clients_, node.mapped().from, error(Errc::unavailable, "the leader is changing"));
+        send_error(clients_, node.mapped().from, error(Errc::unavailable, "a leader change is in progress"));
 }
 
 void PendingRequests::on_applied(const EntryHeader& header, const ApplyResult& effects) {

@@ -59,7 +59,7 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
         return refuse(from, Errc::bad_input,
                       fmt::format("a producer name must be at most {} bytes long", kProducerNameBytesMax));
     if (params.id() == 0 && params.epoch() != 0)
-        return refuse(from, Errc::bad_input, "an epoch requires a producer id");
+        return refuse(from, Errc::bad_input, "an epoch requires a producer ID");
     if (params.epoch() != 0) {
         // Sequence 0 is never valid, so this lookup checks only the epoch.
         auto kind = table_.look_up(params.id(), params.epoch(), 0, 0).kind;
@@ -84,7 +84,7 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
         if (!plan_evictions(client, command, context_.log_time(replica_.buffer().end().timestamp_ms))) {
             refused_at_ = context_.now;
             return refuse(from, Errc::unavailable,
-                          fmt::format("all {} producers are in use", state_.limits().producers_max));
+                          fmt::format("all {} producer slots are in use", state_.limits().producers_max));
         }
     }
     const auto entry = propose(from, command);
@@ -169,7 +169,7 @@ void ProducerService::handle_close(const Requester& from, const pb::Request& req
     const pb::CloseProducer& params = request.close_producer();
     if (!check_ready(from)) return;
     if (params.id() == 0 || params.epoch() == 0)
-        return refuse(from, Errc::bad_input, "closing a producer requires its id and epoch");
+        return refuse(from, Errc::bad_input, "closing a producer requires its ID and epoch");
     propose(from, command_of(request));
 }
 

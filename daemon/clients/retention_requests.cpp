@@ -63,7 +63,7 @@ Error RetentionRequests::error_of(Rejection rejection, const std::string& cursor
                                "run raftctl checkpoint put again");
         case Rejection::full:
             return error(Errc::unavailable,
-                         fmt::format("all {} cursors are in use", state_.limits().retention.cursors_max),
+                         fmt::format("all {} cursor slots are in use", state_.limits().retention.cursors_max),
                          "raftctl cursor delete NAME");
         case Rejection::trimmed:
             return error(Errc::not_found, Reason::trimmed,
@@ -85,12 +85,11 @@ void RetentionRequests::handle_trim(const Requester& from, const pb::Request& re
     if (const std::string divergent = context_.divergent_member(); !divergent.empty())
         return send_error(clients_, from,
                           error(Errc::conflict,
-                                fmt::format("cannot trim: the log or state of {} differs from that of {}, "
-                                            "and the records are kept for diagnosis",
+                                fmt::format("cannot trim the log: the data on {} is inconsistent with the data on {}, so the records are being kept for diagnosis",
                                             divergent, context_.dir.identity.name),
                                 "run raftctl verify --deep to find the faulty member, then raftctl member "
                                 "replace to replace it"));
-    if (before == Lsn{}) return send_error(clients_, from, error(Errc::bad_input, "the first LSN is 1"));
+    if (before == Lsn{}) return send_error(clients_, from, error(Errc::bad_input, "LSNs start at 1"));
     if (before > replica_.buffer().end().lsn_next)
         return send_error(clients_, from, error_of(Rejection::beyond_end));
     if (!pending_.check_precondition(from, request, "trim")) return;
@@ -160,7 +159,7 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
                                                              kCursorNameBytesMax)));
     const bool remove = params.op() == pb::CursorChange::REMOVE;
     if (!remove && params.lsn() == 0)
-        return send_error(clients_, from, error(Errc::bad_input, "the first LSN is 1"));
+        return send_error(clients_, from, error(Errc::bad_input, "LSNs start at 1"));
     // Reserve some cursors for admins, so that consumers cannot use them all.
     const auto& cursors = state_.retention().cursors();
     const uint64_t max = state_.limits().retention.cursors_max;

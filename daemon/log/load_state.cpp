@@ -27,14 +27,14 @@ Result<LogPoint> log_at(wal::Wal& wal, const LogPoint& log_end, Index index) {
 /// store is empty, and Errc::conflict if it belongs to another data directory or is older than the snapshot.
 Result<LogPoint> store_applied_point(const StartupContext& startup, const snapshot::Store& store) {
     TRY(mark, store.marker());
-    if (!mark) return error(Errc::not_found, "the store is empty");
+    if (!mark) return error(Errc::not_found, "the state store is empty");
     const auto& identity = startup.dir.identity;
     if (mark->cluster_id != identity.cluster_id)
-        return error(Errc::conflict, "the store belongs to cluster " + to_hex(mark->cluster_id));
+        return error(Errc::conflict, "the state store belongs to cluster " + to_hex(mark->cluster_id));
     if (mark->incarnation != identity.incarnation)
-        return error(Errc::conflict, "the store belongs to another member or an earlier incarnation");
+        return error(Errc::conflict, "the state store belongs to another member or an earlier incarnation");
     if (mark->applied.index < startup.dir.base.index)
-        return error(Errc::conflict, fmt::format("the store is at entry {}, before the latest snapshot",
+        return error(Errc::conflict, fmt::format("the state store is at entry {}, which is older than the latest snapshot",
                                                  mark->applied.index));
     return mark->applied;
 }
@@ -59,7 +59,7 @@ Result<State> load_snapshot_state(const StartupContext& startup) {
         snapshot::StateFile::open(startup.files, startup.dir.path + "/snapshot", current.snapshot->state));
     TRY(state, State::load(startup.options.state_limits, file));
     if (state.point() != startup.dir.base)
-        return error(Errc::damaged, "the state file is for a different entry");
+        return error(Errc::damaged, "the state file corresponds to a different log entry");
     return state;
 }
 
@@ -104,7 +104,7 @@ Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, con
         fatal(
             ExitCode::too_new,
             fmt::format(
-                "the cluster's feature level is {}, but this version supports up to {}; nothing was changed",
+                "the cluster's feature level is {}, but this version only supports levels up to {}; nothing was changed",
                 loaded->feature_level(), feature_level_max()),
             "install the version that the other members run, then restart this member");
     if (loaded && has_missed_snapshot(startup, *loaded, log_end))

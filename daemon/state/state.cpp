@@ -455,7 +455,7 @@ private:
 
 Result<State> State::load(const StateLimits& limits, const Store& store) {
     TRY(mark, store.marker());
-    if (!mark) return error(Errc::not_found, "the store is empty");
+    if (!mark) return error(Errc::not_found, "the state store is empty");
     Loader loader;
     std::optional<std::string> bad_key;
     TRY_VOID(store.for_each([&](std::string_view key, std::string_view value) {

@@ -31,7 +31,7 @@ void DivergenceDetector::on_append_rejected(NodeId from, const PeerMessage& mess
     if (!point) return;
     Index first = replica_.buffer().first();
     if (raw(*keep) > kCheckEntriesMax) first = std::max(first, *keep - kCheckEntriesMax);
-    check_memory(first, *keep, "the leader's entries did not continue the chain");
+    check_memory(first, *keep, "the leader's entries did not match the local hash chain");
 }
 
 void DivergenceDetector::fill_trailer(proto::Trailer& trailer, const LogPoint& committed) const {

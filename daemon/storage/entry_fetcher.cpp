@@ -117,7 +117,7 @@ void EntryFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
     const Slice entries = Slice::copy_of(frame.bytes.suffix(proto::fixed_size(frame.bytes.view())).view());
     if (entries.empty() || checksum(entries.view()) != chunk.checksum)
         return finish(false, "checksum mismatch in a chunk");
-    if (!range_->append(entries)) return finish(true, "the source's entries do not match the chain");
+    if (!range_->append(entries)) return finish(true, "the source's entries do not match the hash chain");
     if (range_->is_complete()) return finish(true, {});
     send_request();
 }

@@ -197,7 +197,7 @@ void Repair::exit_with_data_loss() {
     std::string details;
     for (const auto& [id, reason] : refusals_) details += fmt::format("; {}: {}", name_of(id), reason);
     if (furthest_.index > hole_->from.index)
-        details += fmt::format("; the entries up to {} are available", furthest_.index);
+        details += fmt::format("; entries up to index {} are available", furthest_.index);
     const std::string hint =
         refusals_.empty() && has_known_peers()
             ? "start the other members so that they can repair this member; if they are lost"
@@ -210,7 +210,7 @@ void Repair::exit_with_data_loss() {
             ? "no records"
             : fmt::format("records {} to {}", furthest_.lsn_next, raw(hole_->to.lsn_next) - 1);
     fatal(ExitCode::damaged,
-          fmt::format("entries {} to {} ({}) are lost on this member and no other member has them: {}{}",
+          fmt::format("entries {} to {} ({}) are missing from this member, and no other member has a copy: {}{}",
                       raw(furthest_.index) + 1, hole_->to.index, records, hole_->message, details),
           hint + ", run raftctl recover --force-new-cluster on a member whose log is intact");
 }

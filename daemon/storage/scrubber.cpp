@@ -247,7 +247,7 @@ void Scrubber::on_read_done(const wal::ReadResult& result) {
         if (skip_entries_ != 0) end_corruption_at(result.first - 1);
         if (before_next_ && skip_entries_ == 0 && result.before != *before_next_)
             report_corruption({relative_path(wal_.path_of_entry(result.first)),
-                               "the entry does not chain to the previous entry", result.first, result.first,
+                               "the hash chain is broken between this entry and the previous one", result.first, result.first,
                                before_next_->lsn_next});
         skip_entries_ = 0;
         EntryCursor cursor(result.entries.view());

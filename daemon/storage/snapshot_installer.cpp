@@ -226,8 +226,7 @@ void SnapshotInstaller::on_fetch_done(FileFetcher::Outcome&& outcome) {
             return retry_later(
                 failures_ < kTooSlowFailures
                     ? "the source has a newer snapshot"
-                    : "the source keeps trimming files before they are fetched; the transfer must "
-                      "be faster than the appends ([snapshot] transfer_rate)");
+                    : "the source keeps trimming files before they are fetched; the transfer rate ([snapshot] transfer_rate) must exceed the append rate");
         case Kind::disconnected: return retry_later("the connection was closed");
         case Kind::failed: return retry_later(outcome.text);
     }

@@ -36,7 +36,7 @@ const std::vector<Route> kRoutes{
      {{"format", ParamType::framing,
        "split the body into records: `lines`, `nul` or `length` (a big-endian u32 length before each "
        "record)"},
-      {"expect_lsn", ParamType::lsn, "append only if the first record gets this LSN"},
+      {"expect_lsn", ParamType::lsn, "append only if the first record would be assigned this LSN"},
       {"atomic", ParamType::flag,
        "commit all records or none; respond with 413 if they do not fit in one batch"},
       kProducer,
@@ -64,7 +64,7 @@ const std::vector<Route> kRoutes{
       {"local", ParamType::flag,
        "read from any member without contacting the leader; the result may be stale"},
       {"max_lag", ParamType::duration,
-       "with `local`: fail if the member may lag by more than this duration"}},
+       "with `local`: fail if the member may be lagging by more than this duration"}},
      "'URL/v1/records?from=first&count=3'"},
     {"GET",
      "/v1/records/LSN",
@@ -174,8 +174,7 @@ const std::vector<Route> kRoutes{
      "/v1/watch",
      Operation::watch,
      Permission::read,
-     "Streams the three documents above as server-sent events named `status`, `why` and `events`. Sends each "
-     "document on connection and again when it changes. The gateway checks for changes once per second.",
+     "Streams the status, why and events documents as server-sent events named `status`, `why` and `events`. Sends each document on connection and again when it changes. The gateway checks for changes once per second.",
      {},
      "-N URL/v1/watch"},
     {"GET",
@@ -332,7 +331,7 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
                                     fmt::format("{} {} has no parameter `{}`", route.method, route.path,
                                                 name->substr(0, 200)),
                                     suggestion     ? fmt::format("did you mean {}?", *suggestion)
-                                    : list.empty() ? "this request has no parameters"
+                                    : list.empty() ? "this request takes no parameters"
                                                    : list)};
     }
     if (auto invalid = validate_value(match->type, *value)) {

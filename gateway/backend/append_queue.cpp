@@ -166,7 +166,7 @@ void AppendQueue::expire(Queue& queue, Instant now) {
                    error(Errc::unavailable, "the append timed out in the gateway's queue"));
         else if (queued->batch.series && queued->batch.series->has_failed)
             refuse(queue, queued, client::Refusal::other,
-                   error(Errc::unavailable, "not sent because an earlier batch failed"));
+                   error(Errc::unavailable, "the batch was not sent because an earlier batch failed"));
     }
 }
 

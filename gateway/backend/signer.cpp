@@ -45,7 +45,7 @@ std::optional<HttpError> Signer::check_cluster(std::string_view parameter, std::
     return HttpError{
         409, error(Errc::conflict, Reason::wrong_cluster,
                    fmt::format("`{}` is malformed or was issued by a different cluster", parameter),
-                   "if this cluster was restored from a backup, check which records it has and start over")};
+                   "if this cluster was restored from a backup, check which records it contains and start over")};
 }
 
 std::optional<HttpError> Signer::verify(std::string_view parameter, const std::string& subject,

@@ -110,7 +110,7 @@ public:
         if (producer_params != 0 && producer_params != 4)
             error_ = HttpError{400, error(Errc::bad_input,
                                           "`producer`, `key`, `epoch` and `sequence` must be given together",
-                                          "POST /v1/producers returns the first three")};
+                                          "POST /v1/producers returns the producer ID, key and epoch")};
         if (parsed.number("epoch") > UINT32_MAX)
             error_ =
                 HttpError{400, error(Errc::bad_input, "invalid value for `epoch`: " + parsed.text("epoch"),
@@ -282,15 +282,15 @@ private:
         if (is_single_record_ && too_long) return record_too_large_error(record_bytes_max_ + 1);
         HttpError http_error{too_long ? 413 : 400, cause};
         if (framing_ == Framing::length)
-            http_error.error.hint = "format=length reads a big-endian u32 before each record";
+            http_error.error.hint = "format=length expects a big-endian u32 length before each record";
         http_error.number_fields.emplace_back("record", splitter_->record_number());
         return http_error;
     }
 
     void fail_body(io::HttpParseError fault) {
         const bool slow = fault == io::HttpParseError::timed_out;
-        error_ = HttpError{slow ? 408 : 400, error(Errc::bad_input, slow ? "the body was sent too slowly"
-                                                                         : "the body is malformed")};
+        error_ = HttpError{slow ? 408 : 400, error(Errc::bad_input, slow ? "the request body was sent too slowly"
+                                                                         : "the request body is malformed")};
     }
 
     void add_records(const std::vector<ByteView>& records) {
@@ -299,8 +299,7 @@ private:
             if (!builder_.end_offsets.empty() && builder_.body_bytes_with(record) > batch_bytes_max_) {
                 if (is_atomic_) {
                     error_ = HttpError{413, error(Errc::bad_input, Reason::too_large,
-                                                  fmt::format("the records do not fit in one batch of {} "
-                                                              "bytes, which includes 4 bytes per record",
+                                                  fmt::format("the records do not fit in one batch of {} bytes, including 4 bytes of overhead per record",
                                                               batch_bytes_max_),
                                                   "send fewer records per request")};
                     return;
@@ -372,7 +371,7 @@ private:
     bool finish_with_error() {
         HttpError http_error = receipt_.unknown.empty() ? *error_ : unknown_outcome_error(error_->error);
         if (record_count_ > 0) {
-            http_error.error.message += fmt::format("; the first {} records are committed", record_count_);
+            http_error.error.message += fmt::format("; the first {} records were committed", record_count_);
             if (last_lsn_ != Lsn{}) http_error.number_fields.emplace_back("last_lsn", raw(last_lsn_));
         }
         if (record_count_ > 0 && receipt_.unknown.empty()) {

@@ -187,7 +187,7 @@ private:
             if (!parse_precondition(precondition.substr(signer_->prefix().size()),
                                     *request.mutable_precondition()))
                 return HttpError{400, error(Errc::bad_input, "invalid value for `precondition`",
-                                            "pass `new` or the value from a 412 response")};
+                                            "pass `new` or the `precondition` value from a 412 response")};
         }
         leader_call_.start(request.SerializeAsString());
         return std::nullopt;
@@ -286,7 +286,7 @@ private:
         HttpError http_error{
             412,
             error(Errc::conflict, refusal.superseded() ? Reason::superseded : Reason::precondition_expired,
-                  message, "repeat the request with the value of `precondition`")};
+                  message, "repeat the request with the `precondition` value from this response")};
         http_error.string_fields.emplace_back(
             "precondition", fmt::format("{}{}.{}", signer_->prefix(), refusal.precondition().term(),
                                         refusal.precondition().serial()));
@@ -315,8 +315,7 @@ private:
             !request_.permissions.admin)
             http_error.error =
                 permission_error({{}, {}, request_.permissions, request_.caller}, Permission::admin,
-                                 "a cursor with a hold can be advanced only by an admin or by the client "
-                                 "with the cursor's name");
+                                 "a cursor with a hold can be advanced only by an admin or by a client whose name matches the cursor name");
         if (cause.code == Errc::not_found && request_.route->operation == Operation::set_cursor) {
             if (cause.reason == Reason::beyond_end)
                 return respond_error(cursor_range_error(cause, request_.number("lsn"), {}));
@@ -391,7 +390,7 @@ private:
         if (has_tried_name_ && info.id != 0 && sequence != 0)
             return respond_error(gateway::to_http_error(error(
                 Errc::conflict,
-                fmt::format("no producer has the ID {}, but a producer has that name", request_.path_param),
+                fmt::format("no producer has the ID {}, but a producer with that name exists", request_.path_param),
                 fmt::format("GET /v1/producers/{}?sequence={}", info.id, sequence))));
         if (sequence == 0) {
             if (info.id != 0)

@@ -368,7 +368,7 @@ private:
         if (tail_)
             return gateway::to_http_error(
                 error(Errc::unavailable, "timed out waiting for a member to respond"));
-        return quota_error("timed out waiting for memory to read records",
+        return quota_error("timed out waiting for enough free memory to read the records",
                            "caller_buffer_bytes_max and memory_bytes_max");
     }
 

@@ -33,7 +33,7 @@ const char* text_of(EntryError entry_error) {
         case EntryError::out_of_sequence: return "out of sequence";
         case EntryError::chain_mismatch: return "chain mismatch";
         case EntryError::checksum_mismatch: return "body checksum mismatch";
-        case EntryError::invalid_records: return "invalid record count or lengths";
+        case EntryError::invalid_records: return "invalid record count or record lengths";
     }
     return "?";
 }

@@ -28,7 +28,7 @@ FrameHeader make_header(FrameType type, uint32_t stream, ByteView fixed, uint64_
 const char* text_of(FrameError frame_error) {
     switch (frame_error) {
         case FrameError::none: return "none";
-        case FrameError::too_long: return "longer than the limit";
+        case FrameError::too_long: return "frame exceeds the size limit";
         case FrameError::too_short: return "too short";
         case FrameError::unknown_type: return "unknown frame type";
         case FrameError::checksum_mismatch: return "checksum mismatch";

@@ -175,7 +175,7 @@ Result<void> check_member_ids(const BackupReader& backup, const RestorePlan& pla
     for (const GenesisMember& member : plan.members)
         if (member.id < lowest)
             return error(Errc::bad_input,
-                         fmt::format("member id {} was used in the saved cluster; new ids start at {}",
+                         fmt::format("member ID {} was already used in the backed-up cluster; new IDs start at {}",
                                      member.id, lowest));
     return {};
 }
@@ -193,7 +193,7 @@ Result<NodeId> next_member_id(const BackupReader& backup) {
         if (auto id = parse_state_key(key, kUsedIdKeys)) highest = std::max(highest, NodeId{*id});
     }));
     if (raw(highest) >= uint64_t{1} << 52)
-        return error(Errc::damaged, backup.path() + ": a member id is out of range");
+        return error(Errc::damaged, backup.path() + ": a member ID is out of range");
     return highest + 1;
 }
 

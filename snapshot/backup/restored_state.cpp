@@ -44,7 +44,7 @@ Result<void> roll_back_state(const BackupReader& backup, const LogPoint& at, uin
     std::optional<ArchiveMarkRecord> mark;
     if (it != state.keys.end()) mark = decode_archive_mark(it->second);
     if (!mark || mark->bytes_before < dropped_bytes)
-        return corrupt_state_error(backup, "the mark for the end of the archives is missing or invalid");
+        return corrupt_state_error(backup, "the end-of-archives marker is missing or invalid");
     auto header = decode_state_header(state.keys.at(std::string(kStateHeaderKey)));
     // The number of record bytes in the last archive is unknown. Assume zero, so that a size-based retention
     // policy never keeps less than its limit.

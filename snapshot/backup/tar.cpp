@@ -188,7 +188,7 @@ Result<uint64_t> TarFiles::parse_header(uint64_t offset, const TarHeader& header
     const std::optional<uint64_t> bytes = get_octal_field(header, kSize);
     const uint64_t data_offset = offset + kTarBlockBytes;
     if (!bytes || *bytes > bytes_max)
-        return corruption_error(offset, name + " has an invalid or excessive size");
+        return corruption_error(offset, name + " has a size that is invalid or too large");
     if (data_offset > bytes_ || *bytes > bytes_ - data_offset)
         return corruption_error(offset, name + " is truncated");
     if (!entries_.emplace(name, Entry{data_offset, *bytes}).second)

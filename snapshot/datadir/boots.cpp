@@ -150,7 +150,7 @@ Result<BootsFile> parse_boots(ByteView bytes) {
     bool is_too_new = false;
     std::optional<BootsFile> copies[] = {parse_copy(bytes.first(half), is_too_new),
                                          parse_copy(bytes.subspan(half), is_too_new)};
-    if (is_too_new) return error(Errc::too_new, "boots was written by a newer version");
+    if (is_too_new) return error(Errc::too_new, "the boots file was written by a newer version");
     if (!copies[0] && !copies[1]) return corrupt_boots_error("checksum mismatch in both copies");
     const bool are_both_intact = copies[0] && copies[1];
     const size_t newest = !copies[1] || (are_both_intact && copies[0]->version > copies[1]->version) ? 0 : 1;

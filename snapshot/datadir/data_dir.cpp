@@ -162,8 +162,8 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
     std::vector<std::string> names = files.list(path, err);
     if (err == ENOENT)
         return error(
-            Errc::not_found, "there is no data directory " + data_dir.path,
-            "create one with raftctl init; never recreate a lost data directory with the same member id");
+            Errc::not_found, "cannot find the data directory " + data_dir.path,
+            "create one with raftctl init; never recreate a lost data directory with the same member ID");
     if (err != 0) return io_error("cannot list", data_dir.path, err);
     if (std::find(names.begin(), names.end(), "identity.toml") == names.end())
         return error(

@@ -186,12 +186,12 @@ private:
         }));
         if (status.IsNotFound()) {
             if (hashes_.empty()) return {};
-            return error(Errc::damaged, path_ + ": the store has keys but no applied marker");
+            return error(Errc::damaged, path_ + ": the store has keys but no applied-index marker");
         }
         ByteReader reader(as_bytes(value));
         auto record = reader.get<MarkerRecord>();
         if (!reader.is_at_end() || record.format != kMarkerFormat)
-            return error(Errc::damaged, path_ + ": invalid applied marker");
+            return error(Errc::damaged, path_ + ": invalid applied-index marker");
         if (record.sum != sum_)
             return error(Errc::damaged, path_ + ": checksum mismatch: keys are missing or were modified");
         marker_ = {record.cluster_id, record.incarnation,

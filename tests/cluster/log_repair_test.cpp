@@ -271,8 +271,8 @@ TEST(SimRepair, ExitsWithoutTruncatingWhenLogsDivergeInHole) {
         return !world.cluster.is_up(old_leader);
     });
     const std::string& line = world.cluster.last_exit_message(old_leader);
-    EXPECT_NE(line.find("no other member has them"), std::string::npos) << line;
-    EXPECT_NE(line.find("the source's entries do not match the chain"), std::string::npos) << line;
+    EXPECT_NE(line.find("no other member has a copy"), std::string::npos) << line;
+    EXPECT_NE(line.find("the source's entries do not match the hash chain"), std::string::npos) << line;
 }
 
 // The same entries are corrupt on all members. No member may vote or acknowledge appends based on those
@@ -295,7 +295,7 @@ TEST(SimRepair, ExitsAndReportsEntriesLostOnAllMembers) {
         [&] { return !world.cluster.is_up(1) && !world.cluster.is_up(2) && !world.cluster.is_up(3); });
     for (uint32_t i = 1; i <= 3; ++i) {
         const std::string& line = world.cluster.last_exit_message(i);
-        EXPECT_NE(line.find("are lost on this member"), std::string::npos) << line;
+        EXPECT_NE(line.find("are missing from this member"), std::string::npos) << line;
         EXPECT_NE(line.find("wal"), std::string::npos) << line;
         EXPECT_NE(line.find("member replace"), std::string::npos) << line;
         EXPECT_NE(line.find("the source cannot read the entries"), std::string::npos) << line;

@@ -231,7 +231,7 @@ TEST_F(BoundedReads, PartitionedFollowerRejectsRead) {
     run_sampling(seconds(3));
     std::string error;
     EXPECT_FALSE(read_last_lsn(follower, 500, &error));
-    EXPECT_NE(error.find("cannot prove that it is at most 500 ms behind"), std::string::npos) << error;
+    EXPECT_NE(error.find("cannot confirm that it is at most 500 ms behind"), std::string::npos) << error;
     auto old = read_last_lsn(follower, 0);
     ASSERT_TRUE(old) << "a read without a bound must succeed";
     EXPECT_LT(*old, writer->acked());

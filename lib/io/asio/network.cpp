@@ -51,7 +51,7 @@ void RealNetwork::send(ConnId id, std::span<const Slice> parts) {
     for (const Slice& part : parts) conn->queue.push(part);
     if (queued_bytes(id) >= high_water(*conn)) conn->above_high_water = true;
     if (conn->queue.bytes() > options_.queued_bytes_max) {
-        LogLine(log_, LogLevel::warn, "connection_dropped")("why", "send queue too long")(
+        LogLine(log_, LogLevel::warn, "connection_dropped")("why", "the send queue is too long")(
             "bytes", conn->queue.bytes());
         disconnect(*conn, CloseReason::timed_out);
         return;

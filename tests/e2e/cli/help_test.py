@@ -96,7 +96,7 @@ class Programs(unittest.TestCase):
 
     def test_raftd_and_raftsim_report_invalid_arguments(self):
         for line, code, words in (
-                ("raftd", 2, "--config FILE is missing"),
+                ("raftd", 2, "--config FILE is required"),
                 ("raftd --conf=x", 2, "unknown argument --conf\n"),
                 ("raftd --config", 2, "--config needs a value"),
                 ("raftd --config=x --log-format=xml", 2, "invalid --log-format xml: expected text or json"),

@@ -77,7 +77,7 @@ class Settings(GatewayCase):
             for text, message in (('host = ["a"]', "2:1: host: unknown setting; did you mean hosts?"),
                                   ('origins = ["*"]', "2:11: origins: expected a list"),
                                   ('memory_bytes_max = "1MiB"', 'from "96MiB"'),
-                                  ("connections_max = 4096", "memory_bytes_max of at least 512MiB"),
+                                  ("connections_max = 4096", "memory_bytes_max to be at least 512MiB"),
                                   ("body_timeout = 5", "expected a duration"),
                                   ('key = "a"', "certificate: missing"),
                                   ('key = "a"\ncertificate = "b"', "requires a cluster with TLS")):

@@ -134,7 +134,7 @@ class Members(unittest.TestCase):
             self.remove(cluster, "n4")
             code, output = run_foreground(cluster, "n4")
             self.assertEqual(code, 23, output)
-            self.assertIn("n4 (id 4) is not in the configuration in its log, and cluster.toml does not list it", output)
+            self.assertIn("n4 (id 4) is not in the cluster configuration stored in its log, and cluster.toml does not list the member", output)
             self.assertIn("raftctl member list", output)
 
             replaced = next(name for name in cluster.names if name != cluster.wait_leader())
@@ -148,7 +148,7 @@ class Members(unittest.TestCase):
             self.assertFalse(cluster.alive(replaced))  # cluster.toml no longer refers to this process
             code, output = run_foreground(cluster, replaced)
             self.assertEqual(code, 23, output)
-            self.assertIn(f"{replaced} (id {old}) is not in the configuration in its log", output)
+            self.assertIn(f"{replaced} (id {old}) is not in the cluster configuration stored in its log", output)
             self.assertIn(f"cluster.toml lists {replaced} with id ", output)
 
     def test_failed_replacement_keeps_the_old_member_and_can_be_retried(self):

@@ -40,7 +40,7 @@ class MaxLag(unittest.TestCase):
                 # The reads above confirmed that the member is current, which remains valid for 200 ms.
                 done = until(lambda: (done := cluster.run("tail", *flags, check=False)).returncode == 4 and done,
                              "a rejected read")
-                self.assertIn("cannot prove that it is at most 200 ms behind", done.stderr)
+                self.assertIn("cannot confirm that it is at most 200 ms behind", done.stderr)
                 self.assertEqual(done.stdout, "")
                 cluster.run("get", "1", *flags, check=4)
                 self.assertEqual(cluster.run("tail", *local).stdout, "one\n")  # without --max-lag, stale reads succeed

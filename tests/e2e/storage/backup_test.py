@@ -270,7 +270,7 @@ class Backup(unittest.TestCase):
             with Restored(cluster.work, joined, ["m1", "m2", "m3"], ["m1", "m3"]) as fresh:
                 code, output = run_foreground(fresh, "m2")
                 self.assertEqual(code, 23, output)
-                self.assertIn("have the same cluster id", output)
+                self.assertIn("have the same cluster ID", output)
                 self.assertIn("with the same backup", output)
                 self.assertEqual(fresh.run("append", "on").stdout, "11\n")
                 # If only two members are up and they differ, neither is known to be wrong. Both keep running, but they

@@ -107,7 +107,7 @@ class Repair(unittest.TestCase):
             flip_in_record(segment, b"first-25-")
             started = cluster.run("start", check=False)
             output = started.stdout + started.stderr + cluster.run("logs", "n1", check=False).stdout
-            self.assertIn("are lost on this member and no other member has them", output)
+            self.assertIn("are missing from this member, and no other member has a copy", output)
             self.assertIn(segment.name, output)
 
 

@@ -226,7 +226,7 @@ TEST_F(ClientAppend, RefusedAtTimeoutWithoutLeader) {
     ASSERT_TRUE(wait_for(3));
     EXPECT_EQ(count(Outcome::refused), 3u);
     EXPECT_EQ(completed[0].error->code, Errc::unavailable);
-    EXPECT_NE(completed[0].error->message.find("knows of no leader"), std::string::npos)
+    EXPECT_NE(completed[0].error->message.find("does not know which member is"), std::string::npos)
         << completed[0].error->message;
     EXPECT_TRUE(cluster.log().entries.empty());
     EXPECT_LT(cluster.now() - before, seconds(11));

@@ -75,7 +75,7 @@ TEST(NodeSettings, RejectsInvalidTypesUnitsAndRanges) {
               "n1/raftd.toml:6:9: logging.level: \"loud\" must be error, warn, info or debug");
     EXPECT_EQ(first_node_problem("[log]\nrecord_bytes_max = \"17MiB\"\n"),
               "n1/raftd.toml:6:20: log.record_bytes_max: must be 1 to 16MiB");
-    EXPECT_EQ(first_node_problem("raft = 3\n"), "n1/raftd.toml:5:8: raft: must be a table, [raft]");
+    EXPECT_EQ(first_node_problem("raft = 3\n"), "n1/raftd.toml:5:8: raft: must be a table, written as [raft]");
     EXPECT_NE(first_node_problem("[raft\n"), "");
 }
 
@@ -95,7 +95,7 @@ TEST(NodeSettings, ExplainsSyntaxErrors) {
 
 TEST(NodeSettings, RejectsHeartbeatTooCloseToElectionTimeout) {
     std::string problem = first_node_problem("[raft]\nheartbeat_interval = \"400ms\"\n");
-    EXPECT_NE(problem.find("n1/raftd.toml:6:22: raft.election_timeout: is 1s, less than 3 x"),
+    EXPECT_NE(problem.find("n1/raftd.toml:6:22: raft.election_timeout: is 1s, which is less than 3 times"),
               std::string::npos)
         << problem;
     EXPECT_NE(problem.find("use at least \"1200ms\""), std::string::npos) << problem;
@@ -226,7 +226,7 @@ TEST(ClusterSpec, RejectsDuplicateOrInvalidMemberFields) {
 }
 
 TEST(ClusterSpec, RequiresAVoter) {
-    EXPECT_EQ(first_cluster_problem("role = \"learner\"\n"), "cluster.toml:12:1: the cluster has no voter");
+    EXPECT_EQ(first_cluster_problem("role = \"learner\"\n"), "cluster.toml:12:1: the cluster has no voters");
     EXPECT_EQ(first_cluster_problem("role = \"king\"\n"),
               "cluster.toml:11:8: member.role: \"king\" must be \"voter\" or \"learner\"");
 }

@@ -198,7 +198,7 @@ TEST_F(AdminRequestsTest, ReportsLostLeadershipDuringWriteCheck) {
 TEST_F(AdminRequestsTest, ErrorIdentifiesUnnamedMemberById) {
     start_as_leader();
     EXPECT_TRUE(
-        is_error(rpc("change_members { target {} }"), Errc::bad_input, "member 0: the id is missing"));
+        is_error(rpc("change_members { target {} }"), Errc::bad_input, "member 0: the member ID is missing"));
 }
 
 // While one member replaces another, the cluster has one member too many. A second change must report the

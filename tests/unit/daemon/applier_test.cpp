@@ -165,7 +165,7 @@ TEST_F(ApplierTest, RejectsStoreOfDifferentClusterOrLog) {
 
     ++dir.identity.cluster_id.low;
     EXPECT_EQ(load().state.applied(), Index{});
-    EXPECT_TRUE(has_logged("the store belongs to cluster")) << logged;
+    EXPECT_TRUE(has_logged("the state store belongs to cluster")) << logged;
 
     LogComponents other;
     other.store.copy_from(store);
@@ -239,7 +239,7 @@ TEST_F(ApplierTest, StartupExitsIfSnapshotStateIsForDifferentEntry) {
     dir.base = write(log.records(1, 4));
     ASSERT_FALSE(rig.world->machine().run([&] { load(); }));
     EXPECT_EQ(rig.world->exit_status()->code, ExitCode::damaged);
-    EXPECT_NE(rig.failure_message().find("the state file is for a different entry"), std::string::npos)
+    EXPECT_NE(rig.failure_message().find("the state file corresponds to a different log entry"), std::string::npos)
         << rig.failure_message();
 }
 

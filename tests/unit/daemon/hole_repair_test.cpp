@@ -182,7 +182,7 @@ TEST(HoleRepair, SoleMemberWaitsOneRoundForDisconnectedPeer) {
     ASSERT_TRUE(sources.run_until([&] { return sources.dial_count == 1; })) << wait_for_hole_exit(sources);
     sources.run_for(milliseconds(100));
     EXPECT_FALSE(sources.harness.exit_status());
-    EXPECT_NE(wait_for_hole_exit(sources).find("are lost on this member"), std::string::npos);
+    EXPECT_NE(wait_for_hole_exit(sources).find("are missing from this member"), std::string::npos);
 }
 
 // The hole may contain the configuration that added them.
@@ -232,7 +232,7 @@ TEST(HoleRepair, ExitsIfSnapshotCannotReplaceLostEntries) {
         sources.harness.send_append_as(sources.harness.peer(2),
                                        {sources.term, last.id(), last.index, last.index, 0}, 0, {});
         sources.verify();
-        EXPECT_NE(wait_for_hole_exit(sources).find("are lost on this member"), std::string::npos);
+        EXPECT_NE(wait_for_hole_exit(sources).find("are missing from this member"), std::string::npos);
     }
 }
 

@@ -30,7 +30,7 @@ struct InvalidRequestsTest : testing::Test {
 TEST_F(InvalidRequestsTest, RejectsUnsupportedRequests) {
     expect_refused(Errc::bad_input, "does not support the request");
     request.mutable_fault()->set_kind(static_cast<pb::FaultRequest::Kind>(99));
-    expect_refused(Errc::bad_input, "does not support this fault");
+    expect_refused(Errc::bad_input, "does not support this type of fault");
 }
 
 TEST_F(InvalidRequestsTest, RejectsInvalidFaults) {
@@ -58,10 +58,10 @@ TEST_F(InvalidRequestsTest, RejectsInvalidFaults) {
 
 TEST_F(InvalidRequestsTest, RejectsInvalidStateChanges) {
     request.mutable_open_producer()->set_epoch(3);
-    expect_refused(Errc::bad_input, "an epoch requires a producer id");
+    expect_refused(Errc::bad_input, "an epoch requires a producer ID");
     request.mutable_change_cursor()->set_name("reader");
     request.mutable_change_cursor()->set_op(pb::CursorChange::SET);
-    expect_refused(Errc::bad_input, "the first LSN is 1");
+    expect_refused(Errc::bad_input, "LSNs start at 1");
     pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
     part.set_upto(1);
     part.set_sha256(std::string(32, 'h'));

@@ -101,12 +101,12 @@ TEST_F(MemberChangesTest, RejectsInvalidTargetMembership) {
         return await_response(add_learners(added)).error().message();
     };
     const NewMember valid{4, "n4", "first:7001"};
-    EXPECT_EQ(add_error({{0, "n4", "first:7001"}}), "n4: the id is missing");
+    EXPECT_EQ(add_error({{0, "n4", "first:7001"}}), "n4: the member ID is missing");
     EXPECT_EQ(add_error({{4, "4 n", "first:7001"}}), "invalid member name `4 n`");
-    EXPECT_EQ(add_error({{4, "n4", "first"}}), "n4: `first` is not HOST:PORT");
+    EXPECT_EQ(add_error({{4, "n4", "first"}}), "n4: `first` is not a valid HOST:PORT address");
     EXPECT_EQ(add_error({valid, {5, "n4", "second:7001"}}), "`n4` appears twice in the requested membership");
     EXPECT_EQ(add_error({valid, {4, "n5", "second:7001"}}),
-              "an id appears twice in the requested membership");
+              "a member ID appears twice in the requested membership");
     std::vector<NewMember> many;
     for (uint64_t id = 4; id <= 17; ++id)
         many.push_back({id, "n" + std::to_string(id), "n" + std::to_string(id) + ":7001"});
@@ -197,7 +197,7 @@ TEST(MemberIds, IdRecordedOnlyInStateIsNotReused) {
         << refused.error().message();
     // A single request must not exhaust the id space either.
     refused = harness.rpc(harness.change_members_request({1, 2, 3}, {5000}));
-    EXPECT_NE(refused.error().message().find("the next free id, 10"), std::string::npos)
+    EXPECT_NE(refused.error().message().find("the next free ID (10)"), std::string::npos)
         << refused.error().message();
     EXPECT_TRUE(harness.rpc(harness.change_members_request({1, 2, 3}, {10})).has_member_list());
 }

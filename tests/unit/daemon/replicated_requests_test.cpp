@@ -50,7 +50,7 @@ TEST_F(ReplicatedRequestsTest, StoppingLeaderRejectsRequests) {
         EXPECT_TRUE(is_error(rpc(text), Errc::unavailable, "not accepting requests")) << text;
     EXPECT_EQ(last(), before);
     const pb::Response invalid = rpc("close_producer { id: 1 }");
-    EXPECT_TRUE(is_error(invalid, Errc::bad_input, "requires its id and epoch"));
+    EXPECT_TRUE(is_error(invalid, Errc::bad_input, "requires its ID and epoch"));
     EXPECT_EQ(invalid.error().leader(), 0u) << "the leader must not redirect to itself";
 }
 
@@ -249,7 +249,7 @@ TEST_F(ReplicatedRequestsTest, EvictsLeastRecentlyUsedProducerOfGreediestClient)
     for (size_t i = 0; i < ids.size(); ++i)
         if (has_producer(ids[i]))
             harness.send_append(AppendDraft::of({"a"}).with_producer(ids[i], 1, i < 2 ? 2 : 1));
-    EXPECT_TRUE(is_error(rpc(open_request("third")), Errc::unavailable, "producers are in use"));
+    EXPECT_TRUE(is_error(rpc(open_request("third")), Errc::unavailable, "producer slots are in use"));
     EXPECT_TRUE(has_producer(modest_id));
 }
 

@@ -41,7 +41,7 @@ TEST(Routes, SuggestSimilarNames) {
               "400 invalid value `json` for `format`: expected one of jsonl, lines, nul, length, raw; did "
               "you mean jsonl?");
     EXPECT_EQ(describe_routing("GET", "/healthz?x=1"),
-              "400 GET /healthz has no parameter `x`; this request has no parameters");
+              "400 GET /healthz has no parameter `x`; this request takes no parameters");
 }
 
 TEST(Routes, ValidateParameterValues) {

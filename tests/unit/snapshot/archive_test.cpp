@@ -349,7 +349,7 @@ TEST_F(Archive, ReportsWrongFileNameAsCorruption) {
     ASSERT_FALSE(misnamed);
     EXPECT_EQ(misnamed.error().code, Errc::damaged);
     EXPECT_TRUE(
-        misnamed.error().message.ends_with("does not match the content, which is archive " + info.name()))
+        misnamed.error().message.ends_with("does not match its contents, which belong to archive " + info.name()))
         << misnamed.error().message;
 }
 

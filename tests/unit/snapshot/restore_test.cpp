@@ -249,13 +249,13 @@ TEST(Restore, RejectsInvalidState) {
          "not at an archive boundary"},
         {[](StateKeys& keys) { edit_state_header(keys, [](StateHeader& h) { ++h.feature_level; }); },
          "wrong feature level"},
-        {[](StateKeys& keys) { keys.erase(last_mark_key(keys)); }, "the mark for the end of the archives"},
+        {[](StateKeys& keys) { keys.erase(last_mark_key(keys)); }, "the end-of-archives marker"},
         {[](StateKeys& keys) {
              keys[last_mark_key(keys)] = encode_archive_mark({1, 0, 0, 0});
          },
-         "the mark for the end of the archives"},
+         "the end-of-archives marker"},
         {[](StateKeys& keys) { keys[state_key(kUsedIdKeys, UINT64_MAX)] = ""; },
-         "a member id is out of range"},
+         "a member ID is out of range"},
     };
     for (const auto& [change, message] : cases) {
         RestoreRig rig;

@@ -133,7 +133,7 @@ TEST(LevelDbStore, ReportsForeignKeysAsCorruption) {
         return store ? Error{} : store.error();
     };
     EXPECT_EQ(open_error("key").code, Errc::damaged);
-    EXPECT_EQ(open_error("!mark").message, "/data/state: invalid applied marker");
+    EXPECT_EQ(open_error("!mark").message, "/data/state: invalid applied-index marker");
 }
 
 TEST(LevelDbStore, RejectsSecondOpenOfSameDirectory) {
@@ -192,7 +192,7 @@ TEST(LevelDbStore, ReportsMarkerMismatchAsCorruption) {
         ++mark[0];
         db.Put({}, "!mark", mark);
     };
-    EXPECT_EQ(open_error(next_format), "/data/state: invalid applied marker");
+    EXPECT_EQ(open_error(next_format), "/data/state: invalid applied-index marker");
 }
 
 /// An environment that returns `status` when a table is opened or a file is removed.

@@ -103,7 +103,7 @@ TEST(WalDump, ReportsInconsistenciesDespiteValidChecksums) {
             set_checksum(group, key);
             write_struct(storage, 1, second, group);
         },
-        "the group does not follow the previous group");
+        "the group is not contiguous with the previous group");
     expect_reported(
         [&](auto& storage) {
             auto group = read_struct<GroupHeader>(storage, 1, second);

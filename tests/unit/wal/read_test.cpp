@@ -252,7 +252,7 @@ TEST(WalRead, ReportsMissingEntryAsCorruption) {
         EXPECT_EQ(result.code, ReadCode::corrupt);
         EXPECT_EQ(result.first, location.last);
         EXPECT_TRUE(
-            result.message.ends_with(last ? "does not follow the previous segment" : "the group is corrupt"))
+            result.message.ends_with(last ? "is not contiguous with the previous segment" : "the group is corrupt"))
             << result.message;
     }
 }

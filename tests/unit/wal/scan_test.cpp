@@ -66,8 +66,8 @@ TEST_F(WalScan, RejectsSuccessorThatDoesNotMatchPredecessor) {
         {true, group_at(6), 11, not_a_successor},
         {false, group_at(5), 12, "group 5 is past the end of the segment"},
         // The base is a different entry 15.
-        {false, group_at(6), 15, "begins after the end of the previous segment"},
-        {false, group_at(6), 16, "begins after the end of the previous segment"},
+        {false, group_at(6), 15, "gap between this segment and the previous one"},
+        {false, group_at(6), 16, "gap between this segment and the previous one"},
     };
     for (const auto& test_case : cases) {
         SCOPED_TRACE(&test_case - cases);
@@ -88,7 +88,7 @@ TEST_F(WalScan, RejectsOutOfSequenceGroup) {
         sim::SimStorage disk = unsealed_disk();
         rewrite_signed<GroupHeader>(disk, 1, group_at(number), [](auto& group) { group.before.chain ^= 1; });
         expect_recovery_error(disk,
-                              "group " + std::to_string(number) + " does not follow the previous group");
+                              "group " + std::to_string(number) + " is not contiguous with the previous group");
     }
 }
 
