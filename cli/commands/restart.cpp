@@ -20,6 +20,7 @@ struct RestartOptions {
 };
 
 constexpr Duration kRestartQueryTimeout = milliseconds(500), kRestartPollInterval = milliseconds(20);
+constexpr Duration kHealthCheckTimeout = seconds(2);  // longer, because a slow response aborts the restart
 
 /// Runs `raftctl start` for `members` in this process.
 ExitCode invoke_start(const Context& context, const std::vector<LocalMember>& members) {
@@ -77,7 +78,7 @@ Result<void> wait_until_safe_to_stop(const Context& context, const LocatedCluste
 /// Performs one step of a rolling restart. With JSON output, prints only errors, because the caller prints a
 /// single document for all members.
 ExitCode restart_member(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
-    const ClusterView before = observe(cluster, kRestartQueryTimeout);
+    const ClusterView before = observe(cluster, kHealthCheckTimeout);
     if (before.state != ClusterState::healthy) {
         const NextStep step = choose_next_step(before, cluster);
         return fail(context,

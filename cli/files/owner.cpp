@@ -186,7 +186,7 @@ ScopedImpersonation::~ScopedImpersonation() {
 
 std::string impersonation_hint() {
     if (!last_impersonated) return {};
-    return fmt::format("raftctl runs as {0}, the owner of {1}: chown the inaccessible file to {0}",
+    return fmt::format("this command runs as {0}, the owner of {1}; chown the inaccessible file to {0}",
                        last_impersonated->name, last_impersonated->owned_root.string());
 }
 

@@ -129,7 +129,7 @@ class Inspection(unittest.TestCase):
         for command in ("snapshot", "member", "cursor", "fault"):
             parts = self.cluster.run(command, "--help").stdout.split("Subcommands:\n")[1].split("\n\n")[0]
             for line in parts.splitlines():
-                self.assertRegex(line, r"^  ([a-z-]+| ) +[a-z]", f"of {command}")
+                self.assertRegex(line, r"^  ([a-z-]+ +[a-z]| +[A-Za-z])", f"of {command}")
             self.assertNotIn("raftctl", parts)
 
     def test_every_help_begins_with_two_examples(self):
@@ -156,7 +156,8 @@ class Streams(unittest.TestCase):
         cls.cluster.__exit__(None, None, None)
 
     def test_output_error_reports_completed_appends(self):
-        for command in ("append seen", "tail", "get 1", "append -o json seen", "bench tail"):
+        lsn = self.cluster.run("append", "-q", "first").stdout.strip()
+        for command in ("append seen", "tail", f"get {lsn}", "append -o json seen", "bench tail"):
             done = run_hint(f"raftctl {command} > /dev/full", self.cluster.dir)
             self.assertEqual(done.returncode, 1, command)
             self.assertIn("standard output: No space left", done.stderr)

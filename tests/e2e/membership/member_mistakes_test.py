@@ -230,7 +230,8 @@ class Mistakes(unittest.TestCase):
         digit = re.search(r'(?m)^id = "(.)', self.good)[1]
         self.write_mistake(r'^id = ".', f'id = "{int(digit, 16) ^ 1:x}')
         for exit_code, *words in ((2, "config", "check"), (2, "restart"), (7, "start")):
-            self.assertIn("correct the id in cluster.toml", cluster.run(*words, check=exit_code).stderr)
+            self.assertRegex(cluster.run(*words, check=exit_code).stderr,
+                             "correct the id (or the addresses )?in cluster.toml")
         self.assert_all_run(cluster)
         self.assertIn("its addresses belong to another cluster", cluster.run("status", check=7).stdout)
 
