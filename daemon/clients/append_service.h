@@ -39,8 +39,10 @@ public:
     void on_leadership_lost(Index index) override;
     void on_read_confirmed(ReadId read, Index) override { refusals_.on_read_confirmed(read); }
     void on_read_failed(ReadId read) override { refusals_.on_read_failed(read); }
-    /// Queues the deferred refusals that can now be sent. Call after this turn's commit and ReadIndex
-    /// notifications and before flush().
+    /// Queues the refusals that depend on this leader's log, such as a failed LSN condition, once ReadIndex
+    /// has confirmed leadership and the entry that they depend on is committed. Queues `retry` instead if
+    /// ReadIndex failed or leadership was lost. Call after this turn's commit and ReadIndex notifications and
+    /// before flush().
     void queue_ready_refusals();
     /// Sends the queued responses, one frame per connection. Each frame names `leader` as the current leader.
     void flush(NodeId leader);

@@ -30,9 +30,11 @@ struct StartupContext {
     const snapshot::DataDir& dir;
     LogLine log(LogLevel level, std::string_view event) const { return LogLine(sink, level, event); }
 };
-/// Loads the replicated state from the store if the store belongs to this data directory and matches the log.
-/// Otherwise starts from the latest snapshot or from the genesis. Blocks on I/O. Returns Errc::damaged if the
-/// store has applied an entry that the log no longer contains.
+/// Loads the replicated state from the store if the store is readable, belongs to this data directory and
+/// matches the log. Otherwise, or if a missed snapshot must be taken by replaying the log, starts from the
+/// latest snapshot or the genesis. Blocks on I/O. Returns Errc::damaged if the store has applied an entry
+/// that the log no longer contains. Exits the process if the stored feature level is too new or a required
+/// snapshot is unreadable.
 ///
 /// Must run before the Raft core is created: member IDs are never reused, and only the state remembers the
 /// IDs from configurations that are no longer in the log.

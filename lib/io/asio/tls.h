@@ -106,7 +106,8 @@ public:
     /// Returns false if the peer's certificate has expired or is not signed by a CA in `keys`. Returns true
     /// before the handshake has completed and if the peer presented no certificate.
     bool is_trusted_by(const TlsKeys& keys) const;
-    /// Returns true if the peer's certificate has expired. Much cheaper than is_trusted_by().
+    /// Returns true if any certificate in the peer's chain, including the CA, has expired. Much cheaper than
+    /// is_trusted_by().
     bool is_peer_expired() const;
     /// Returns the expiry time of the peer's certificate chain in Unix seconds. Requires is_established().
     int64_t peer_expiry_s() const;
