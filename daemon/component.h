@@ -3,6 +3,7 @@
 // order. Loop thread only.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -15,6 +16,15 @@ namespace raftd::daemon {
 struct ClientConn;
 struct Context;
 struct ApplyResult;
+
+/// Removes and returns the first element of `queue`, or returns std::nullopt if `queue` is empty.
+template <class Queue>
+std::optional<typename Queue::value_type> take_first(Queue& queue) {
+    if (queue.empty()) return std::nullopt;
+    auto first = std::move(queue.front());
+    queue.erase(queue.begin());
+    return first;
+}
 
 /// A part of the daemon that is called once per turn (one iteration of the event loop).
 class Component {
@@ -36,6 +46,9 @@ public:
 
     /// Notifies the component that a client connection has closed or is about to close.
     virtual void on_client_closed(const ClientConn&) {}
+
+protected:
+    Context& context_;
 };
 
 /// Receives the outcome of log entries and linearizable reads. Registers with the Context on construction.

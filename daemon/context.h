@@ -1,6 +1,7 @@
 // State shared by all components of a node. Loop thread only.
 #pragma once
 
+#include <algorithm>
 #include <map>
 #include <set>
 
@@ -14,10 +15,9 @@
 
 namespace raftd::daemon {
 
-/// Statistics since process start. All except `rounds` are reported by `raftctl debug dump` and in the
-/// status.
+/// Statistics since process start, which are reported by `raftctl debug dump` and in the status.
 struct Counters {
-    uint64_t turns = 0, events = 0, rounds = 0;
+    uint64_t turns = 0, events = 0;
     uint64_t appends = 0, append_bytes = 0, appends_refused = 0, appends_unknown = 0;
     uint64_t appends_repeated = 0;
     uint64_t tail_bytes = 0, tail_frames = 0;
@@ -84,6 +84,14 @@ struct Context {
             if (members.contains(id)) return name_of(id);
         return {};
     }
+    /// Returns `path` relative to the data directory, or `path` itself if it is outside that directory.
+    std::string relative_path(const std::string& path) const {
+        return path.starts_with(dir.path + "/") ? path.substr(dir.path.size() + 1) : path;
+    }
+    /// Returns how long a file transfer or a lagging tail waits for progress before it fails.
+    Duration progress_timeout() const {
+        return std::max(options.settings.raft.election_timeout * 2, seconds(2));
+    }
     /// Returns the name of member `id`, or the ID in decimal if it is not in the active configuration.
     std::string name_of(NodeId id) const {
         auto found = members.find(id);
@@ -91,7 +99,7 @@ struct Context {
     }
 };
 
-inline Component::Component(Context& context) { context.components.push_back(this); }
+inline Component::Component(Context& context) : context_(context) { context.components.push_back(this); }
 inline LogListener::LogListener(Context& context) { context.listeners.push_back(this); }
 
 }  // namespace raftd::daemon

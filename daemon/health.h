@@ -17,7 +17,6 @@ public:
                   const Applier& applier, const Peers& peers, const DivergenceDetector& divergence,
                   const Compaction& compaction)
         : Component(context),
-          context_(context),
           replica_(replica),
           wal_(wal),
           disk_(disk),
@@ -39,7 +38,6 @@ private:
     bool has_successor() const;
     Duration log_time_ahead() const;
 
-    Context& context_;
     Replica& replica_;
     const wal::Wal& wal_;
     DiskMonitor& disk_;

@@ -65,13 +65,11 @@ void LogClock::evaluate(Instant now, int64_t wall_ms) {
     for (const auto* voter_set : {&members_.current, &members_.incoming})
         for (const Member& member : *voter_set) {
             if (member.learner || member.id == self_) continue;
-            bool seen = std::any_of(offsets_.begin(), offsets_.end(),
-                                    [&](const ClockOffset& offset) { return offset.member == member.id; });
+            bool seen = std::ranges::count(offsets_, member.id, &ClockOffset::member) != 0;
             auto ms = offset_of(member.id, now, wall_ms);
             if (ms && !seen) offsets_.push_back({member.id, *ms});
         }
-    auto [low, high] = std::minmax_element(offsets_.begin(), offsets_.end(),
-                                           [](const auto& a, const auto& b) { return a.ms < b.ms; });
+    auto [low, high] = std::ranges::minmax_element(offsets_, {}, &ClockOffset::ms);
     if (high->ms - low->ms > to_milliseconds(skew_max_)) {
         agreement_ = Agreement::skewed;
         return;

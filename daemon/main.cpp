@@ -2,6 +2,7 @@
 // runs turns until the node stops. raftd never creates a data directory; raftctl commands such as `init` do.
 // The exit codes are listed in lib/base/check.h and `raftctl help exit-codes`.
 #include <fcntl.h>
+#include <fmt/ranges.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -175,9 +176,7 @@ void log_setting_warnings(const conf::NodeSettings& settings, LogSink& log) {
 }
 
 std::string join_or_none(const std::vector<std::string>& words) {
-    std::string text;
-    for (const std::string& word : words) text += (text.empty() ? "" : ",") + word;
-    return text.empty() ? "none" : text;
+    return words.empty() ? "none" : fmt::to_string(fmt::join(words, ","));
 }
 
 /// Loads this member's TLS keys, or returns nullptr if TLS is not configured. Validity dates are checked only
@@ -296,8 +295,7 @@ int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::
     }
     if (auto started = node.start(); !started) return report_failure(log, "start_failed", started.error());
     lock.keep();
-    const bool supervised =
-        io::asio::notify_service_manager("READY=1\nMAINPID=" + std::to_string(::getpid()));
+    const bool supervised = io::asio::notify_service_manager(fmt::format("READY=1\nMAINPID={}", ::getpid()));
     Process process(arguments, loop, node, log);
     for (io::Event& event : *early_events) process.handle(event);
     if (!early_events->empty()) {

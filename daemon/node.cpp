@@ -122,7 +122,8 @@ const conf::NodeSettings& Node::settings() const { return impl_->options.setting
 
 void Node::handle(io::Event& event) {
     impl_->context.now = std::max(impl_->context.now, event.now);
-    impl_->handle(event);
+    ++impl_->context.counters.events;
+    std::visit([this](auto& payload) { impl_->on(payload); }, event.payload);
 }
 
 void Node::end_turn(Instant now) {

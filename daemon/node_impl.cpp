@@ -2,15 +2,9 @@
 
 #include <algorithm>
 
-#include "base/check.h"
 #include "proto/frame.h"
 
 namespace raftd::daemon {
-
-void Node::Impl::handle(io::Event& event) {
-    ++context.counters.events;
-    std::visit([this](auto& what) { on(what); }, event.payload);
-}
 
 void Node::Impl::on(io::Frame& frame) {
     if (clients.owns(frame.conn)) return dispatcher.on_frame(frame);
@@ -152,13 +146,12 @@ void Node::Impl::update_alarms() {
     if (context.now < alarm_check_at) return;
     alarm_check_at = context.now + milliseconds(100);
     std::vector<std::string> current = context.alarms();
-    auto contains = [](const std::vector<std::string>& list, const std::string& alarm) {
-        return std::find(list.begin(), list.end(), alarm) != list.end();
-    };
     for (const std::string& alarm : current)
-        if (!contains(alarms, alarm)) context.log(LogLevel::warn, "alarm_raised")("alarm", alarm);
+        if (std::ranges::count(alarms, alarm) == 0)
+            context.log(LogLevel::warn, "alarm_raised")("alarm", alarm);
     for (const std::string& alarm : alarms)
-        if (!contains(current, alarm)) context.log(LogLevel::info, "alarm_cleared")("alarm", alarm);
+        if (std::ranges::count(current, alarm) == 0)
+            context.log(LogLevel::info, "alarm_cleared")("alarm", alarm);
     alarms = std::move(current);
 }
 

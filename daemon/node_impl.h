@@ -101,7 +101,6 @@ struct Node::Impl {
         return context;
     }
 
-    void handle(io::Event& event);
     void on(io::Frame& frame);
     void on_bulk_frame(NodeId peer, const io::Frame& frame);
     void deliver(Peers::Incoming& incoming);
@@ -109,10 +108,7 @@ struct Node::Impl {
     void on(io::Opened& opened);
     bool reject_unauthenticated(const io::Opened& opened);
     void on(io::Closed& closed);
-    void on(io::Writable& ready) {
-        tails.on_writable(ready.conn);
-        file_server.on_writable(ready.conn);
-    }
+    void on(io::Writable& ready) { file_server.on_writable(ready.conn); }  // tails resume in serve()
     void on(io::Wakeup&) {}
     void on(io::Stop&);
     void on(io::Reload&) {}  // daemon/main.cpp reads the file and calls reload()

@@ -14,7 +14,6 @@
 #include "daemon/pump.h"
 
 #include <algorithm>
-#include <bit>
 
 #include "base/check.h"
 #include "base/format.h"
@@ -60,7 +59,6 @@ void Pump::turn() {
         replica_.flush_proposals();
         replica_.collect(output_);
         again = process_output();
-        ++context_.counters.rounds;
     }
     has_more_work_ |= again;
     has_more_work_ |= applier_.turn(std::min(output_.commit, output_.durable));

@@ -66,8 +66,7 @@ NodeId Shutdown::next_successor() const {
         const auto& trailer = peers_.trailer(follower.id);
         bool is_eligible =
             trailer && (trailer->flags & proto::kTrailerCannotLead) == 0 && !follower.regressed;
-        if (!is_eligible || std::count(failed_targets_.begin(), failed_targets_.end(), follower.id) != 0)
-            continue;
+        if (!is_eligible || std::ranges::count(failed_targets_, follower.id) != 0) continue;
         if (best == NodeId{} || follower.match > best_match) {
             best = follower.id;
             best_match = follower.match;

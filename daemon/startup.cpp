@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/format.h"
-#include "base/uuid.h"
 #include "conf/load.h"
 
 namespace raftd::daemon {
@@ -42,12 +41,6 @@ Result<std::vector<ClusterConfig>> recover_configs(const snapshot::CurrentManife
             configs.insert(position, snapshot::to_cluster_config(saved));
     }
     return configs;
-}
-
-std::vector<ConfigEntry> to_core_configs(const std::vector<ClusterConfig>& configs) {
-    std::vector<ConfigEntry> entries;
-    for (const ClusterConfig& config : configs) entries.push_back({config.index, config.membership});
-    return entries;
 }
 
 Index snapshot_commit_index(const snapshot::CurrentManifest& current, Index last) {

@@ -24,8 +24,6 @@ raft::Options core_options(const conf::NodeSettings& settings, const snapshot::G
 /// are taken from the snapshot.
 Result<std::vector<ClusterConfig>> recover_configs(const snapshot::CurrentManifest& current,
                                                    const wal::RecoveryResult& recovered);
-/// Converts `configs` to the Raft core's representation, which omits names and addresses.
-std::vector<ConfigEntry> to_core_configs(const std::vector<ClusterConfig>& configs);
 /// Returns the index that the latest snapshot proves to be committed, capped at `last`, the end of the log.
 /// Returns 0 if there is no snapshot.
 Index snapshot_commit_index(const snapshot::CurrentManifest& current, Index last);

@@ -32,12 +32,7 @@ public:
 
     BackupRequests(Context& context, Clients& clients, const State& state, Compaction& compaction,
                    LogReader& reader)
-        : Component(context),
-          context_(context),
-          clients_(clients),
-          state_(state),
-          compaction_(compaction),
-          reader_(reader) {}
+        : Component(context), clients_(clients), state_(state), compaction_(compaction), reader_(reader) {}
 
     /// Handles a request to begin a backup, list its files, read a chunk or end the backup.
     void handle_request(const Requester& from, const pb::Request& request);
@@ -82,7 +77,6 @@ private:
     void end(uint64_t id, std::string_view reason);
     Backup* find(uint64_t id, io::ConnId conn);
 
-    Context& context_;
     Clients& clients_;
     const State& state_;
     Compaction& compaction_;

@@ -2,7 +2,6 @@
 
 #include "daemon/peers/certificate_monitor.h"
 #include "daemon/peers/handshake.h"
-#include "proto/frame.h"
 
 namespace raftd::daemon {
 namespace {

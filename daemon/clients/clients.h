@@ -48,7 +48,7 @@ struct ClientConn {
 /// Owns all client connections of this member and enforces their limits.
 class Clients final : public Component {
 public:
-    explicit Clients(Context& context) : Component(context), context_(context) {}
+    explicit Clients(Context& context) : Component(context) {}
 
     /// Returns true if `conn` is an open client connection.
     bool owns(io::ConnId conn) const { return conns_.contains(conn); }
@@ -97,7 +97,6 @@ private:
     bool make_room_for(const io::Opened& opened);
     bool evict_idle_conn();
 
-    Context& context_;
     std::map<io::ConnId, std::unique_ptr<ClientConn>> conns_;
     /// Keyed by certificate name, or by connection for clients without a certificate.
     std::map<std::pair<std::string, io::ConnId>, ClientUsage> usage_;

@@ -119,7 +119,7 @@ Result<FaultRequests::Channels> FaultRequests::channels_of(const pb::FaultReques
     for (Direction direction : {Direction::outbound, Direction::inbound}) {
         for (const std::string& name : direction == Direction::outbound ? request.to() : request.from()) {
             auto has_name = [&](const auto& item) { return item.second.name == name; };
-            auto found = std::find_if(context_.members.begin(), context_.members.end(), has_name);
+            auto found = std::ranges::find_if(context_.members, has_name);
             if (found == context_.members.end())
                 return error(Errc::not_found, Reason::unknown_member,
                              fmt::format("no member is named `{}`", name),

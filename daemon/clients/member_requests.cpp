@@ -90,12 +90,7 @@ std::optional<Error> validate_member(const MemberInfo& info) {
 
 MemberRequests::MemberRequests(Context& context, Replica& replica, Peers& peers, Clients& clients,
                                const DiskMonitor& disk)
-    : Component(context),
-      context_(context),
-      replica_(replica),
-      peers_(peers),
-      clients_(clients),
-      disk_(disk) {}
+    : Component(context), replica_(replica), peers_(peers), clients_(clients), disk_(disk) {}
 
 void MemberRequests::handle_list(const Requester& from, const pb::Request& request) {
     pb::Response response;
@@ -126,10 +121,9 @@ void MemberRequests::fill(pb::MemberList& list) const {
     list.set_settled(!joint && is_committed && !replica_.core().is_checking_writes());
     for (const Member& member : target)
         encode_member(active.infos.at(member.id), member, *list.add_members());
-    for (const Member& member : active.membership.current) {
-        auto stays = [&](const Member& other) { return other.id == member.id; };
-        if (joint && std::none_of(target.begin(), target.end(), stays)) list.add_leaving(raw(member.id));
-    }
+    for (const Member& member : active.membership.current)
+        if (joint && std::ranges::count(target, member.id, &Member::id) == 0)
+            list.add_leaving(raw(member.id));
     list.set_next_id(raw(next_id()));
     list.set_leader(raw(replica_.core().leader()));
     list.set_max_members(context_.dir.genesis.max_members);
@@ -197,8 +191,7 @@ std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& param
             {info.id, info.learner, from.promote() && info.learner, info.priority});
         pending.infos.emplace(info.id, std::move(info));
     }
-    std::sort(pending.target.current.begin(), pending.target.current.end(),
-              [](const Member& a, const Member& b) { return a.id < b.id; });
+    std::ranges::sort(pending.target.current, {}, &Member::id);
     if (pending.infos.size() != pending.target.current.size())
         return error(Errc::bad_input, "a member ID appears twice in the requested membership");
     return check_member_limit(pending.infos);
@@ -329,9 +322,7 @@ void MemberRequests::begin_turn() {
     if (!pending_ || !pending_->probes.empty()) return;
     // Proposed addresses last for one turn, and the write check may end in any turn.
     if (pending_->first_entry) return replica_.config_history().set_proposed(pending_->infos);
-    PendingChange retry = std::move(*pending_);
-    pending_.reset();
-    try_to_begin(std::move(retry));
+    try_to_begin(*std::exchange(pending_, std::nullopt));
 }
 
 void MemberRequests::on_probe_result(const Peers::ProbeResult& probe) {
@@ -351,8 +342,7 @@ void MemberRequests::on_probe_result(const Peers::ProbeResult& probe) {
     }
     if (probe.incarnation) found->second.incarnation = *probe.incarnation;
     if (!pending_->probes.empty()) return;
-    PendingChange ready = std::move(*pending_);
-    pending_.reset();
+    PendingChange ready = *std::exchange(pending_, std::nullopt);
     if (ready.dry_run) return send_plan(ready);
     try_to_begin(std::move(ready));
 }

@@ -89,7 +89,6 @@ private:
     void fill(pb::MemberList& list) const;
     void refuse(const Requester& from, const Error& err);
 
-    Context& context_;
     Replica& replica_;
     Peers& peers_;
     Clients& clients_;

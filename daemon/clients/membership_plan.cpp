@@ -8,7 +8,7 @@ namespace raftd::daemon {
 namespace {
 
 bool contains_member(const std::vector<Member>& members, NodeId id) {
-    return std::any_of(members.begin(), members.end(), [&](const Member& member) { return member.id == id; });
+    return std::ranges::count(members, id, &Member::id) != 0;
 }
 
 PlanStep make_step(PlanStep::Kind kind, Configuration after, const std::set<NodeId>& accepting) {
@@ -35,7 +35,7 @@ std::vector<Member> with_learners(const Configuration& from, const Configuration
         member.promote = false;  // the joint step makes it a voter
         members.push_back(member);
     }
-    std::sort(members.begin(), members.end(), [](const Member& a, const Member& b) { return a.id < b.id; });
+    std::ranges::sort(members, {}, &Member::id);
     return members;
 }
 
@@ -126,32 +126,6 @@ Plan plan_change(const Configuration& from, const Configuration& to, const PlanI
         before = &step.after;
     }
     return result;
-}
-
-bool survives(const Configuration& members, std::span<const NodeId> lost) {
-    return raft::quorum_value(members, [&](NodeId id) -> uint64_t {
-               return std::find(lost.begin(), lost.end(), id) == lost.end() ? 1 : 0;
-           }) == 1;
-}
-
-std::vector<std::vector<NodeId>> maximal_failure_sets(const Configuration& members) {
-    const std::vector<NodeId> voters = raft::voters_of(members);
-    auto chosen = [&](uint32_t mask) {
-        std::vector<NodeId> out;
-        for (size_t at = 0; at < voters.size(); ++at)
-            if ((mask >> at & 1) != 0) out.push_back(voters[at]);
-        return out;
-    };
-    std::vector<std::vector<NodeId>> maximal;
-    for (uint32_t mask = 0; mask < (1u << voters.size()); ++mask) {
-        if (!survives(members, chosen(mask))) continue;
-        bool can_lose_more = false;
-        for (size_t at = 0; at < voters.size() && !can_lose_more; ++at)
-            can_lose_more = (mask >> at & 1) == 0 && survives(members, chosen(mask | 1u << at));
-        if (!can_lose_more) maximal.push_back(chosen(mask));
-    }
-    std::sort(maximal.begin(), maximal.end());
-    return maximal;
 }
 
 }  // namespace raftd::daemon

@@ -5,7 +5,6 @@
 #include <cstdint>
 #include <optional>
 #include <set>
-#include <span>
 #include <vector>
 
 #include "base/configuration.h"
@@ -57,11 +56,5 @@ Plan plan_change(const Configuration& from, const Configuration& to, const PlanI
 std::vector<NodeId> missing_voters(const Configuration& members, const std::set<NodeId>& available);
 /// Returns the members that can accept clients' appends.
 std::set<NodeId> accepting_members(const PlanInputs& inputs);
-
-/// Returns true if `members` still has a quorum without the members in `lost`.
-bool survives(const Configuration& members, std::span<const NodeId> lost);
-/// Returns every maximal set of voters that can fail together without a loss of quorum. Each set is sorted by
-/// id.
-std::vector<std::vector<NodeId>> maximal_failure_sets(const Configuration& members);
 
 }  // namespace raftd::daemon

@@ -21,7 +21,6 @@ public:
                     Clients& clients)
         : Component(context),
           LogListener(context),
-          context_(context),
           replica_(replica),
           wal_(wal),
           state_(state),
@@ -72,7 +71,6 @@ private:
     void refuse_unknown(const PendingChange& change);
     std::optional<Error> check_capacity(const Requester& from, const pb::Command& command) const;
 
-    Context& context_;
     Replica& replica_;
     const wal::Wal& wal_;
     const State& state_;

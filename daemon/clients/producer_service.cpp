@@ -11,7 +11,6 @@ ProducerService::ProducerService(Context& context, Replica& replica, const State
                                  PendingRequests& pending)
     : Component(context),
       LogListener(context),
-      context_(context),
       replica_(replica),
       state_(state),
       clients_(clients),
@@ -72,7 +71,7 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
     pb::Command command = command_of(request);
     const ClientConn& conn = *clients_.find(from.conn);
     std::string client =
-        conn.principal ? conn.principal->name : "#" + std::to_string(static_cast<uint64_t>(conn.id));
+        conn.principal ? conn.principal->name : fmt::format("#{}", static_cast<uint64_t>(conn.id));
     // Each caller of a gateway has its own quota. Without TLS, a gateway cannot be told from other clients.
     constexpr size_t kCallerBytesMax = 64;
     if (!request.caller().empty() && (!conn.principal || conn.principal->is_gateway))

@@ -72,7 +72,6 @@ private:
     static constexpr size_t kIdleScanCount = 256;
     static constexpr Duration kAlarmDuration = seconds(60);  // measured from the last refusal
 
-    Context& context_;
     Replica& replica_;
     const State& state_;
     Clients& clients_;

@@ -106,9 +106,7 @@ bool RequestRouter::on_frame(ClientConn& conn, const io::Frame& frame) {
     request.DiscardUnknownFields();
     const Requester from{conn.id, frame.stream};
     const raft::Core& core = replica_.core();
-    const auto* route = std::find_if(std::begin(kRoutes), std::end(kRoutes), [&](const Route& candidate) {
-        return candidate.request == request.body_case();
-    });
+    const auto* route = std::ranges::find(kRoutes, request.body_case(), &Route::request);
     if (route == std::end(kRoutes))
         send_error(clients_, from,
                    error(Errc::bad_input, "this member does not support the request",

@@ -16,8 +16,7 @@ constexpr uint64_t kAdminCursorDivisor = 100;  // 1 in this many cursors is rese
 /// interpolated between them.
 uint64_t bytes_below(const State& state, Lsn lsn) {
     const auto& marks = state.archives().marks();
-    auto after = std::upper_bound(marks.begin(), marks.end(), lsn,
-                                  [](Lsn a, const ArchiveMark& b) { return a < b.lsn_first; });
+    auto after = std::ranges::upper_bound(marks, lsn, {}, &ArchiveMark::lsn_first);
     const ArchiveMark& mark = after == marks.begin() ? marks.front() : *std::prev(after);
     const Lsn from = mark.lsn_first, to = after == marks.end() ? state.point().lsn_next : after->lsn_first;
     const uint64_t bytes = mark.record_bytes_before;

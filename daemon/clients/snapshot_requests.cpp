@@ -85,8 +85,8 @@ void SnapshotRequests::fill(pb::Snapshots& snapshots, Index from) const {
     snapshots.set_lsn(raw(newest->at.lsn_next) - 1);
     snapshots.set_state_bytes(newest->state.bytes);
     const auto& archives = newest->archives;
-    auto next = std::partition_point(archives.begin(), archives.end(),
-                                     [from](const auto& archive) { return archive.last() < from; });
+    auto next =
+        std::ranges::partition_point(archives, [from](const auto& archive) { return archive.last() < from; });
     for (size_t count = 0; count < kArchivesPerResponse && next != archives.end(); ++count, ++next) {
         const snapshot::ArchiveInfo& archive = *next;
         pb::Archive& to = *snapshots.add_archives();

@@ -21,7 +21,6 @@ public:
     SnapshotRequests(Context& context, Replica& replica, Clients& clients, PendingRequests& pending,
                      const LogReader& reader, const Applier& applier, const Compaction& compaction)
         : Component(context),
-          context_(context),
           replica_(replica),
           clients_(clients),
           pending_(pending),
@@ -52,7 +51,6 @@ private:
     bool is_boundary_in_flight() const;
     void propose_boundary();
 
-    Context& context_;
     Replica& replica_;
     Clients& clients_;
     PendingRequests& pending_;

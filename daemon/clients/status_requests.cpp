@@ -1,5 +1,6 @@
 #include "daemon/clients/status_requests.h"
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "proto/control.pb.h"
 
@@ -10,13 +11,7 @@ const char* role_text(const raft::Status& view, NodeId self) {
     if (view.role == raft::Role::leader) return "leader";  // even if it is configured as a learner
     for (const Member& member : view.membership.members.current)
         if (member.id == self && member.learner) return "learner";
-    switch (view.role) {
-        case raft::Role::leader: return "leader";
-        case raft::Role::follower: return "follower";
-        case raft::Role::pre_candidate:
-        case raft::Role::candidate: return "candidate";
-    }
-    return "?";
+    return view.role == raft::Role::follower ? "follower" : "candidate";
 }
 
 const char* mode_text(raft::FollowerMode mode) {
@@ -28,12 +23,7 @@ const char* mode_text(raft::FollowerMode mode) {
     return "?";
 }
 
-struct NamedCounter {
-    const char* name;
-    uint64_t value;
-};
-
-std::vector<NamedCounter> named_counters(const Counters& c, const wal::Counters& w) {
+std::vector<std::pair<const char*, uint64_t>> named_counters(const Counters& c, const wal::Counters& w) {
     return {{"turns", c.turns},
             {"events", c.events},
             {"appends", c.appends},
@@ -250,19 +240,19 @@ void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) 
     for (const Member& member : view.membership.members.incoming)
         if (!member.learner) status.add_next_voters(raw(member.id));
     status.set_certificates_end_s(static_cast<uint64_t>(context_.options.certificates_expiry_s));
-    for (const NamedCounter& counter : named_counters(context_.counters, wal_.counters()))
-        (*status.mutable_counters())[counter.name] = counter.value;
+    for (const auto& [name, value] : named_counters(context_.counters, wal_.counters()))
+        (*status.mutable_counters())[name] = value;
 }
 
 std::string StatusRequests::dump_text() const {
     raft::Status view = replica_.core().status();
     const LogPoint& committed = context_.committed;
     std::string text;
-    auto line = [&text](std::string_view key, uint64_t value) {
-        text.append(key).append("=").append(std::to_string(value)).append("\n");
+    auto line = [&text](std::string_view key, const auto& value) {
+        text += fmt::format("{}={}\n", key, value);
     };
-    text.append("member=").append(context_.dir.identity.name).append("\n");
-    text.append("role=").append(role_text(view, context_.dir.identity.id)).append("\n");
+    line("member", context_.dir.identity.name);
+    line("role", role_text(view, context_.dir.identity.id));
     line("term", raw(view.term));
     line("vote", raw(view.vote));
     line("leader", raw(view.leader));
@@ -272,7 +262,7 @@ std::string StatusRequests::dump_text() const {
     line("base", raw(view.base.index));
     line("delivered", raw(committed.index));
     line("delivered_lsn", raw(committed.lsn_next) - 1);
-    text.append("delivered_chain=").append(to_hex(committed.chain)).append("\n");
+    line("delivered_chain", to_hex(committed.chain));
     line("buffer_first", raw(replica_.buffer().first()));
     line("buffer_bytes", replica_.buffer().bytes());
     line("chunk_bytes", Chunk::live_bytes());
@@ -280,7 +270,7 @@ std::string StatusRequests::dump_text() const {
     const State& state = applier_.state();
     line("state_applied", raw(state.applied()));
     line("state_stored", raw(applier_.stored_index()));
-    text.append("state_digest=").append(to_hex(state.digest())).append("\n");
+    line("state_digest", to_hex(state.digest()));
     line("state_feature_level", state.feature_level());
     line("state_producers", state.producer_count());
     line("state_used_ids", state.used_ids().size());
@@ -290,17 +280,12 @@ std::string StatusRequests::dump_text() const {
     line("state_checkpoints", state.retention().checkpoints().size());
     line("state_archives", state.archives().marks().size());
     line("state_bytes", state.memory_bytes());
-    for (const std::string& alarm : context_.alarms()) text.append("alarm=").append(alarm).append("\n");
-    for (const auto& follower : view.followers) {
-        text.append("follower=").append(std::to_string(raw(follower.id)));
-        text.append(" mode=").append(mode_text(follower.mode));
-        text.append(" match=").append(std::to_string(raw(follower.match)));
-        text.append(" next=").append(std::to_string(raw(follower.next)));
-        text.append(" in_flight=").append(std::to_string(follower.in_flight_bytes));
-        text.append(peers_.is_connected(follower.id) ? " linked\n" : " not-linked\n");
-    }
-    for (const NamedCounter& counter : named_counters(context_.counters, wal_.counters()))
-        line(counter.name, counter.value);
+    for (const std::string& alarm : context_.alarms()) line("alarm", alarm);
+    for (const auto& follower : view.followers)
+        text += fmt::format("follower={} mode={} match={} next={} in_flight={} {}\n", follower.id,
+                            mode_text(follower.mode), follower.match, follower.next, follower.in_flight_bytes,
+                            peers_.is_connected(follower.id) ? "linked" : "not-linked");
+    for (const auto& [name, value] : named_counters(context_.counters, wal_.counters())) line(name, value);
     return text;
 }
 

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 
-#include "base/check.h"
 #include "proto/frame.h"
 
 namespace raftd::daemon {
@@ -36,7 +35,6 @@ TailService::TailService(Context& context, Replica& replica, LogReader& reader, 
                          const State& state)
     : Component(context),
       LogListener(context),
-      context_(context),
       replica_(replica),
       reader_(reader),
       clients_(clients),
@@ -123,7 +121,7 @@ Instant TailService::deadline() const {
 }
 
 Instant TailService::catch_up_deadline(const Tail& tail) const {
-    return tail.read_started.at + std::max(context_.options.settings.raft.election_timeout * 2, seconds(2));
+    return tail.read_started.at + context_.progress_timeout();
 }
 
 bool TailService::on_credit(ClientConn& conn, const io::Frame& frame) {
@@ -438,7 +436,5 @@ void TailService::send(Tail& tail, const LogPoint& before, const LogPoint& after
     if (tail.to_lsn != 0 && raw(after.lsn_next) > tail.to_lsn)
         end(tail, TailCode::end, raw(committed_.lsn_next) - 1);
 }
-
-void TailService::on_writable(io::ConnId) {}  // serve() resumes sending in the next turn
 
 }  // namespace raftd::daemon

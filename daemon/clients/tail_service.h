@@ -30,7 +30,6 @@ public:
     /// Closes the tail on the frame's stream, if there is one. Always returns true.
     bool on_close(ClientConn& conn, const io::Frame& frame);
     void on_client_closed(const ClientConn& conn) override;
-    void on_writable(io::ConnId conn);
 
     void on_read_confirmed(ReadId read, Index index) override;
     void on_read_failed(ReadId read) override;
@@ -108,7 +107,6 @@ private:
     Lsn first_lsn() const { return std::max(reader_.base().lsn_next, state_.first_lsn()); }
     Tail* find(const Key& key, uint64_t generation);
 
-    Context& context_;
     Replica& replica_;
     LogReader& reader_;
     Clients& clients_;

@@ -142,8 +142,7 @@ void VerifyRequests::fill_entry(pb::Chain& chain, const EntryHeader& header) con
 std::string VerifyRequests::file_of(Index index) const {
     if (const auto* archive = snapshot::find_archive(reader_.archives(), index))
         return "snapshot/" + archive->name();
-    const std::string path = wal_.path_of_entry(index), dir = context_.dir.path + "/";
-    return path.starts_with(dir) ? path.substr(dir.size()) : path;
+    return context_.relative_path(wal_.path_of_entry(index));
 }
 
 void VerifyRequests::handle_verify(const Requester& from, const pb::Request& control) {

@@ -106,7 +106,6 @@ struct Applier::StoreJob {
 
 Applier::Applier(Context& context, LogReader& reader, snapshot::StoreFactory* factory, LoadedState loaded)
     : Component(context),
-      context_(context),
       reader_(reader),
       store_factory_(factory),
       state_(std::move(loaded.state)),

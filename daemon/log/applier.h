@@ -128,7 +128,6 @@ private:
     void write_if_due();
     void on_write_done(StoreJob& job);
 
-    Context& context_;
     LogReader& reader_;
     snapshot::StoreFactory* store_factory_;
     State state_;

@@ -21,7 +21,7 @@ inline uint64_t append_capacity(const Context& context, const wal::Wal& wal) {
 /// Measures the latency of log writes, and reports a slow, stalled or full disk through logs and alarms.
 class DiskMonitor final : public Component {
 public:
-    DiskMonitor(Context& context, const wal::Wal& wal) : Component(context), context_(context), wal_(wal) {}
+    DiskMonitor(Context& context, const wal::Wal& wal) : Component(context), wal_(wal) {}
 
     /// Records that write `id` was submitted to the log.
     void on_write_submitted(WriteId id);
@@ -60,7 +60,6 @@ private:
     };
     void mark_started();
 
-    Context& context_;
     const wal::Wal& wal_;
     std::deque<Write> writes_;  // submitted but not yet durable
     size_t started_count_ = 0;  // how many of writes_ have started

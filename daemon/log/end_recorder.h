@@ -15,11 +15,7 @@ public:
     static constexpr Duration kDelay = seconds(1);
 
     EndRecorder(Context& context, const wal::Wal& wal, const State& state)
-        : Component(context),
-          context_(context),
-          wal_(wal),
-          state_(state),
-          recorded_(*context.dir.boots.durable_end) {}
+        : Component(context), wal_(wal), state_(state), recorded_(*context.dir.boots.durable_end) {}
 
     void end_turn() override;
     Instant deadline() const override { return is_writing_ ? kNever : due_at_; }
@@ -35,7 +31,6 @@ private:
     bool is_outdated() const;
     void write();
 
-    Context& context_;
     const wal::Wal& wal_;
     const State& state_;
     DurableEnd recorded_;

@@ -56,7 +56,6 @@ struct LogReader::ArchiveJob {
 
 LogReader::LogReader(Context& context, Replica& replica, wal::Wal& wal)
     : context_(context), replica_(replica), wal_(wal) {}
-LogReader::~LogReader() = default;
 
 std::optional<Index> LogReader::read_from_memory(Index first, Index upto, uint64_t bytes_max,
                                                  std::vector<Slice>& out) const {

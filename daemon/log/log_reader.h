@@ -24,7 +24,6 @@ enum class ReadFrom : uint8_t { segments, segments_or_archives };
 class LogReader {
 public:
     LogReader(Context& context, Replica& replica, wal::Wal& wal);
-    ~LogReader();
 
     /// Appends buffered entries from `first` up to at most `upto` to `out`, limited to `bytes_max` bytes but
     /// at least one entry. Returns the index of the last entry read, or std::nullopt if `first` is not in

@@ -11,7 +11,7 @@ inline constexpr int64_t kExpiryWarningSeconds = 30 * 86'400;
 /// Raises an alarm if one of this member's certificates has expired or expires within 30 days.
 class CertificateMonitor final : public Component {
 public:
-    explicit CertificateMonitor(Context& context) : Component(context), context_(context) {}
+    explicit CertificateMonitor(Context& context) : Component(context) {}
     void add_alarms(std::vector<std::string>& alarms) const override {
         const int64_t expiry_s = context_.options.certificates_expiry_s;
         const int64_t remaining_s = expiry_s - context_.world.clock.wall_ms() / 1000;
@@ -19,9 +19,6 @@ public:
             alarms.emplace_back(format_alarm(remaining_s > 0 ? AlarmKind::certificate_ends_soon
                                                              : AlarmKind::certificate_ended));
     }
-
-private:
-    const Context& context_;
 };
 
 }  // namespace raftd::daemon

@@ -31,8 +31,7 @@ FaultInjector::Channel& FaultInjector::channel(NodeId peer, Direction direction)
     return peer == NodeId{} ? defaults : channels_.try_emplace({peer, direction}, defaults).first->second;
 }
 
-void FaultInjector::update(FaultKind kind, NodeId peer, Direction direction, const Fault& fault,
-                           Instant now) {
+void FaultInjector::set(FaultKind kind, NodeId peer, Direction direction, const Fault& fault, Instant now) {
     channel(peer, direction).fault(kind) = fault;
     for (auto& [key, target] : channels_) {
         if (key.second != direction || (peer != NodeId{} && key.first != peer)) continue;
@@ -42,12 +41,8 @@ void FaultInjector::update(FaultKind kind, NodeId peer, Direction direction, con
     refresh(now);
 }
 
-void FaultInjector::set(FaultKind kind, NodeId peer, Direction direction, const Fault& fault, Instant now) {
-    update(kind, peer, direction, fault, now);
-}
-
 void FaultInjector::clear(FaultKind kind, NodeId peer, Direction direction, Instant now) {
-    update(kind, peer, direction, {}, now);
+    set(kind, peer, direction, {}, now);
 }
 
 void FaultInjector::clear_all(Instant now) {

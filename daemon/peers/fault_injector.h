@@ -113,7 +113,6 @@ private:
 
     const Channel& channel(NodeId peer, Direction direction) const;
     Channel& channel(NodeId peer, Direction direction);
-    void update(FaultKind kind, NodeId peer, Direction direction, const Fault& fault, Instant now);
     void hold(Channel& channel, Message message, Instant due);
     static void release(Channel& channel, Instant now);
     bool triggers(const Fault& fault, Instant now);

@@ -33,6 +33,34 @@ uint32_t feature_level_of(uint64_t advertised) {
     return static_cast<uint32_t>(std::clamp<uint64_t>(advertised, 1, UINT32_MAX));
 }
 
+/// Sets the fields that identify this member in a Hello or HelloAccept message.
+template <class Message>
+void encode_identity(const Context& context, bool to_member, Message& hello) {
+    set_id(hello.mutable_cluster_id(), context.dir.identity.cluster_id);
+    hello.set_genesis(context.genesis);
+    hello.set_node_id(raw(context.dir.identity.id));
+    set_id(hello.mutable_incarnation(), context.dir.identity.incarnation);
+    hello.set_boot(context.dir.boots.own.number);
+    hello.set_features(feature_level_max());
+    if (to_member) {  // without TLS, anyone who knows the nonces can impersonate this member
+        hello.set_boot_nonce(context.dir.boots.own.nonce);
+        for (uint64_t nonce : context.dir.boots.previous_nonces) hello.add_boots_before(nonce);
+    }
+}
+
+/// Returns the fields that identify the sender of a Hello or HelloAccept message, except for the cluster ID.
+template <class Message>
+HelloInfo decode_identity(const Message& hello) {
+    HelloInfo remote;
+    remote.genesis = hello.genesis();
+    remote.id = NodeId{hello.node_id()};
+    remote.incarnation = get_id(hello.incarnation());
+    remote.boot = {hello.boot(), hello.boot_nonce()};
+    remote.feature_level = feature_level_of(hello.features());
+    remote.previous_boots = {hello.boots_before().begin(), hello.boots_before().end()};
+    return remote;
+}
+
 std::string name_of(const Context& context, NodeId id) {
     auto found = context.members.find(id);
     return found != context.members.end() ? found->second.name : fmt::format("member {}", id);
@@ -43,16 +71,10 @@ std::string name_of(const Context& context, NodeId id) {
 std::optional<HelloInfo> decode_hello(ByteView payload) {
     pb::Hello hello;
     if (!parse(payload, hello) || hello.magic() != kHelloMagic) return std::nullopt;
-    HelloInfo remote;
+    HelloInfo remote = decode_identity(hello);
     remote.version_min = hello.version_min();
     remote.version_max = hello.version_max();
     if (hello.has_cluster_id()) remote.cluster_id = get_id(hello.cluster_id());
-    remote.genesis = hello.genesis();
-    remote.id = NodeId{hello.node_id()};
-    remote.incarnation = get_id(hello.incarnation());
-    remote.boot = {hello.boot(), hello.boot_nonce()};
-    remote.feature_level = feature_level_of(hello.features());
-    remote.previous_boots = {hello.boots_before().begin(), hello.boots_before().end()};
     remote.expected_id = NodeId{hello.expect_node_id()};
     remote.probe = hello.probe();
     remote.bulk = hello.bulk();
@@ -63,15 +85,9 @@ std::optional<HelloInfo> decode_hello(ByteView payload) {
 std::optional<HelloInfo> decode_hello_accept(ByteView payload) {
     pb::HelloAccept hello;
     if (!parse(payload, hello)) return std::nullopt;
-    HelloInfo remote;
+    HelloInfo remote = decode_identity(hello);
     remote.version_min = remote.version_max = hello.version();
     remote.cluster_id = get_id(hello.cluster_id());
-    remote.genesis = hello.genesis();
-    remote.id = NodeId{hello.node_id()};
-    remote.incarnation = get_id(hello.incarnation());
-    remote.boot = {hello.boot(), hello.boot_nonce()};
-    remote.feature_level = feature_level_of(hello.features());
-    remote.previous_boots = {hello.boots_before().begin(), hello.boots_before().end()};
     return remote;
 }
 
@@ -88,14 +104,7 @@ Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose)
     hello.set_magic(kHelloMagic);
     hello.set_version_min(kProtocolVersion);
     hello.set_version_max(kProtocolVersion);
-    set_id(hello.mutable_cluster_id(), context.dir.identity.cluster_id);
-    hello.set_genesis(context.genesis);
-    hello.set_node_id(raw(context.dir.identity.id));
-    set_id(hello.mutable_incarnation(), context.dir.identity.incarnation);
-    hello.set_boot(context.dir.boots.own.number);
-    hello.set_features(feature_level_max());
-    hello.set_boot_nonce(context.dir.boots.own.nonce);
-    for (uint64_t nonce : context.dir.boots.previous_nonces) hello.add_boots_before(nonce);
+    encode_identity(context, true, hello);
     hello.set_expect_node_id(raw(expected));
     hello.set_probe(purpose == DialPurpose::probe);
     hello.set_bulk(purpose == DialPurpose::bulk);
@@ -108,16 +117,7 @@ Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose)
 Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member) {
     pb::HelloAccept hello;
     hello.set_version(kProtocolVersion);
-    set_id(hello.mutable_cluster_id(), context.dir.identity.cluster_id);
-    hello.set_genesis(context.genesis);
-    hello.set_node_id(raw(context.dir.identity.id));
-    set_id(hello.mutable_incarnation(), context.dir.identity.incarnation);
-    hello.set_boot(context.dir.boots.own.number);
-    hello.set_features(feature_level_max());
-    if (to_member) {  // without TLS, anyone who knows the nonces can impersonate this member
-        hello.set_boot_nonce(context.dir.boots.own.nonce);
-        for (uint64_t nonce : context.dir.boots.previous_nonces) hello.add_boots_before(nonce);
-    }
+    encode_identity(context, to_member, hello);
     hello.set_name(context.dir.identity.name);
     hello.set_cluster_name(context.dir.identity.cluster_name);
     hello.set_leader(raw(leader));

@@ -1,6 +1,7 @@
 #include "daemon/peers/peers.h"
 
 #include <algorithm>
+#include <cstring>
 
 #include "base/check.h"
 #include "base/format.h"
@@ -35,7 +36,6 @@ struct BootsJob {
 
 Peers::Peers(Context& context)
     : Component(context),
-      context_(context),
       random_(context.world.seed ^ 0x7065657273),
       faults_(context.world.seed ^ 0x6661756c7473) {
     for (const auto& [id, member] : context.members)
@@ -71,8 +71,7 @@ void Peers::update_members() {
 
 Peers::Peer& Peers::find_or_add(NodeId id) {
     if (Peer* existing = find(id)) return *existing;
-    auto position =
-        std::find_if(peers_.begin(), peers_.end(), [&](const Peer& peer) { return peer.id > id; });
+    auto position = std::ranges::find_if(peers_, [&](const Peer& peer) { return peer.id > id; });
     return *peers_.insert(position, Peer{.id = id, .name = {}, .address = {}, .is_member = false});
 }
 
@@ -124,8 +123,7 @@ void Peers::on_opened(const io::Opened& opened) {
     const DialPurpose purpose = conn.probe != 0 ? DialPurpose::probe
                                 : conn.bulk     ? DialPurpose::bulk
                                                 : DialPurpose::messages;
-    Slice hello = encode_hello(context_, conn.peer, purpose);
-    context_.world.network.send(conn.id, {&hello, 1});
+    send_frame(conn.id, encode_hello(context_, conn.peer, purpose));
 }
 
 void Peers::on_closed(const io::Closed& closed) {
@@ -212,22 +210,19 @@ void Peers::send(NodeId to, const Slice& head, std::span<const Slice> entries) {
         if (!faults_.filter({to, Direction::outbound, std::move(slices), std::nullopt}, context_.now)) return;
     }
     ++context_.counters.peer_messages_out;
-    send_slices(context_.world.network, peer->conn, head, entries);
+    send_frame(peer->conn, head, entries);
 }
 
-void Peers::send_slices(io::Network& network, io::ConnId conn, const Slice& head,
-                        std::span<const Slice> entries) {
-    network.send(conn, {&head, 1});
-    if (!entries.empty()) network.send(conn, entries);
+void Peers::send_frame(io::ConnId conn, const Slice& head, std::span<const Slice> entries) {
+    context_.world.network.send(conn, {&head, 1});
+    if (!entries.empty()) context_.world.network.send(conn, entries);
 }
 
 std::optional<Peers::Incoming> Peers::take_delayed() {
-    while (!delayed_.empty()) {
-        io::Frame frame = std::move(delayed_.front());
-        delayed_.erase(delayed_.begin());
-        auto conn = conns_.find(frame.conn);
+    while (const auto frame = take_first(delayed_)) {
+        auto conn = conns_.find(frame->conn);
         if (conn == conns_.end()) continue;
-        if (auto incoming = decode_incoming(frame, conn->second.peer)) return incoming;
+        if (auto incoming = decode_incoming(*frame, conn->second.peer)) return incoming;
     }
     return std::nullopt;
 }
@@ -244,7 +239,7 @@ void Peers::tick_faults(Instant now) {
         } else if (Peer* peer = find(message->peer); peer != nullptr && peer->connected) {
             std::span<const Slice> slices(message->slices);
             ++context_.counters.peer_messages_out;
-            send_slices(context_.world.network, peer->conn, slices.front(), slices.subspan(1));
+            send_frame(peer->conn, slices.front(), slices.subspan(1));
         }
     }
 }
@@ -308,20 +303,6 @@ void Peers::finish_probe(Conn& conn, std::optional<Incarnation> incarnation, Fai
     drop(conn.id);
 }
 
-std::optional<Peers::ProbeResult> Peers::take_probe_result() {
-    if (probe_results_.empty()) return std::nullopt;
-    ProbeResult first = std::move(probe_results_.front());
-    probe_results_.erase(probe_results_.begin());
-    return first;
-}
-
-std::optional<LinkChange> Peers::take_link_change() {
-    if (link_changes_.empty()) return std::nullopt;
-    LinkChange change = link_changes_.front();
-    link_changes_.erase(link_changes_.begin());
-    return change;
-}
-
 Instant Peers::deadline() const {
     Instant at = faults_.deadline();
     for (const Peer& peer : peers_) at = std::min(at, peer.dial_at);
@@ -361,15 +342,14 @@ void Peers::on_hello(Conn& conn, const io::Frame& frame) {
     if (auto refusal = validate_hello(context_, *remote, conn.principal))
         return refuse(conn, *refusal, remote->id);
     if (remote->probe) {
-        Slice response = encode_hello_accept(context_, NodeId{}, true);
-        context_.world.network.send(conn.id, {&response, 1});
+        send_frame(conn.id, encode_hello_accept(context_, NodeId{}, true));
         return;  // the prober closes the connection, or the handshake times out
     }
     if (remote->bulk) return on_bulk_validated(conn, *remote);
     auto is_unknown = [](const Peer& peer) { return !peer.is_member; };
     // Do not count disconnected peers. tick() also removes them, but it does not run while all links are up.
     std::erase_if(peers_, [&](const Peer& peer) { return is_unknown(peer) && peer.conn == io::kNoConn; });
-    auto unknown_count = static_cast<size_t>(std::count_if(peers_.begin(), peers_.end(), is_unknown));
+    auto unknown_count = static_cast<size_t>(std::ranges::count_if(peers_, is_unknown));
     if (find(remote->id) == nullptr && unknown_count >= kUnknownPeersMax)
         return refuse(conn, {HandshakeError::Code::busy, "too many connections from unknown members", ""});
     // A new boot of a member that is still connected indicates a copy of its data directory, which must not
@@ -390,8 +370,7 @@ void Peers::on_hello(Conn& conn, const io::Frame& frame) {
         return drop(conn.id);
     if (peer.conn != io::kNoConn) {
         io::ConnId older = std::exchange(peer.conn, io::kNoConn);
-        bool was_connected = std::exchange(peer.connected, false);
-        if (was_connected) link_changes_.push_back({peer.id, false});
+        if (std::exchange(peer.connected, false)) link_changes_.push_back({peer.id, false});
         drop(older);
     }
     peer.dial_at = kNever;
@@ -442,8 +421,7 @@ void Peers::on_bulk_validated(Conn& conn, const HelloInfo& remote) {
                                  ""});
         conn.peer = remote.id;
         conn.bulk = true;
-        Slice response = encode_hello_accept(context_, NodeId{}, true);
-        context_.world.network.send(conn.id, {&response, 1});
+        send_frame(conn.id, encode_hello_accept(context_, NodeId{}, true));
     }
     conn.ready = true;
     bulk_events_.push_back({conn.id, conn.peer, conn.accepted, true});
@@ -463,11 +441,17 @@ io::ConnId Peers::dial_bulk(NodeId id) {
     return conn;
 }
 
-std::optional<Peers::BulkEvent> Peers::take_bulk_event() {
-    if (bulk_events_.empty()) return std::nullopt;
-    BulkEvent first = bulk_events_.front();
-    bulk_events_.erase(bulk_events_.begin());
-    return first;
+void Peers::request_file(io::ConnId conn, uint64_t request_id, std::string_view name, uint32_t bytes_max,
+                         uint64_t offset, uint64_t tag) {
+    proto::FileRequest request{};
+    request.size = sizeof request;
+    request.bytes_max = bytes_max;
+    request.request_id = request_id;
+    request.offset = offset;
+    request.tag = tag;
+    CHECK_LT(name.size(), sizeof request.name);
+    std::memcpy(request.name, name.data(), name.size());
+    send_frame(conn, proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request)));
 }
 
 std::optional<NodeId> Peers::bulk_peer(io::ConnId id) const {
@@ -524,9 +508,8 @@ void Peers::write_boots() {
 void Peers::on_boots_written(uint64_t version, int error) {
     boots_in_flight_ = false;
     if (error == 0) boots_on_disk_ = std::max(boots_on_disk_, version);
-    if (boots_on_disk_ < boots_version_) {
-        if (error == 0) write_boots();  // after an error, the next handshake retries the write
-    }
+    // After an error, the next handshake retries the write.
+    if (error == 0 && boots_on_disk_ < boots_version_) write_boots();
     for (Peer& peer : peers_) {
         auto found = conns_.find(peer.conn);
         if (found == conns_.end() || found->second.ready || found->second.boots_needed == 0) continue;
@@ -540,10 +523,7 @@ void Peers::on_boots_written(uint64_t version, int error) {
 void Peers::finish_handshake(Conn& conn) {
     conn.ready = true;
     Peer& peer = *find(conn.peer);
-    if (conn.accepted) {
-        Slice response = encode_hello_accept(context_, NodeId{}, true);
-        context_.world.network.send(conn.id, {&response, 1});
-    }
+    if (conn.accepted) send_frame(conn.id, encode_hello_accept(context_, NodeId{}, true));
     peer.connected = true;
     peer.backoff = {};
     peer.last_failure = {};
@@ -558,8 +538,7 @@ void Peers::refuse(Conn& conn, const HandshakeError& refusal, NodeId claimed_id)
         context_.log(LogLevel::warn, "peer_refused")(
             "peer", raw(claimed_id != NodeId{} ? claimed_id : conn.peer))("why", refusal.message)(
             "hint", refusal.hint);
-    Slice response = encode_hello_reject(context_, refusal);
-    context_.world.network.send(conn.id, {&response, 1});
+    send_frame(conn.id, encode_hello_reject(context_, refusal));
     if (peer != nullptr) {
         if (claimed_id == NodeId{}) peer->backoff = kBackoffMax;
         peer->last_refusal = refusal.message;
@@ -579,8 +558,8 @@ bool Peers::must_exit(const Peer& peer, const HandshakeError& refusal) const {
     if (refusal.code != HandshakeError::Code::other_incarnation && it != seen_boots.end() &&
         it->second.is_same_directory(refusal.nonce))
         return true;
-    auto rejecting = std::count_if(peers_.begin(), peers_.end(),
-                                   [](const Peer& other) { return other.is_member && other.rejects_us; });
+    auto rejecting =
+        std::ranges::count_if(peers_, [](const Peer& other) { return other.is_member && other.rejects_us; });
     return 2 * static_cast<size_t>(rejecting) > context_.members.size();
 }
 

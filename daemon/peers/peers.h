@@ -71,7 +71,7 @@ public:
         Failure failure;
     };
     /// Removes and returns the result of the next finished probe, or std::nullopt if there is none.
-    std::optional<ProbeResult> take_probe_result();
+    std::optional<ProbeResult> take_probe_result() { return take_first(probe_results_); }
 
     /// Reports that a bulk connection opened or closed. Bulk connections carry file transfers, so that large
     /// files do not delay Raft messages.
@@ -85,10 +85,14 @@ public:
     /// The peer's address must be known.
     io::ConnId dial_bulk(NodeId peer);
     /// Removes and returns the next event of a bulk connection, or std::nullopt if there is none.
-    std::optional<BulkEvent> take_bulk_event();
+    std::optional<BulkEvent> take_bulk_event() { return take_first(bulk_events_); }
     /// Returns the peer at the other end of `conn`, or std::nullopt if `conn` is not an established bulk
     /// connection.
     std::optional<NodeId> bulk_peer(io::ConnId conn) const;
+    /// Requests up to `bytes_max` bytes at `offset` of the file `name` over the bulk connection `conn`. A
+    /// nonzero `tag` identifies the expected content.
+    void request_file(io::ConnId conn, uint64_t request_id, std::string_view name, uint32_t bytes_max,
+                      uint64_t offset = 0, uint64_t tag = 0);
     void close_bulk(io::ConnId conn) { drop(conn); }
 
     /// Sends the frame that consists of `head` and `entries` to a peer. Drops the frame if the peer is not
@@ -103,7 +107,7 @@ public:
     /// Returns the highest feature level that `peer` supports, or std::nullopt if the peer is not connected.
     std::optional<uint32_t> feature_level(NodeId peer) const;
     /// Removes and returns the oldest unreported link change, or std::nullopt if there is none.
-    std::optional<LinkChange> take_link_change();
+    std::optional<LinkChange> take_link_change() { return take_first(link_changes_); }
 
     Instant deadline() const override;
     /// Runs the timers that are due: fault expiry, handshake timeouts and reconnects.
@@ -160,8 +164,7 @@ private:
     Peer& find_or_add(NodeId id);
     bool dials_first(NodeId id) const { return id < context_.dir.identity.id; }
     std::optional<Incoming> decode_incoming(const io::Frame& frame, NodeId from);
-    static void send_slices(io::Network& network, io::ConnId conn, const Slice& head,
-                            std::span<const Slice> entries);
+    void send_frame(io::ConnId conn, const Slice& head, std::span<const Slice> entries = {});
     void tick_faults(Instant now);
     void dial(Peer& peer);
     void redial_later(Peer& peer);
@@ -179,7 +182,6 @@ private:
     void remove_conn(io::ConnId conn);
     void write_boots();
 
-    Context& context_;
     Random random_;
     std::vector<Peer> peers_;           // sorted by ID
     std::map<io::ConnId, Conn> conns_;  // ordered for deterministic iteration

@@ -1,8 +1,5 @@
 #include "daemon/state/archive_bounds.h"
 
-#include <algorithm>
-
-#include "base/check.h"
 #include "daemon/state/command.h"
 
 namespace raftd::daemon {

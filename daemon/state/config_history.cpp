@@ -1,5 +1,7 @@
 #include "daemon/state/config_history.h"
 
+#include <algorithm>
+
 #include "base/check.h"
 
 namespace raftd::daemon {
@@ -21,8 +23,7 @@ void ConfigHistory::push(ClusterConfig config) {
 }
 
 void ConfigHistory::insert(ClusterConfig config) {
-    auto position = configs_.begin();
-    while (position != configs_.end() && position->index < config.index) ++position;
+    const auto position = std::ranges::lower_bound(configs_, config.index, {}, &ClusterConfig::index);
     if (position == configs_.begin() || (position != configs_.end() && position->index == config.index))
         return;
     configs_.insert(position, std::move(config));
@@ -74,6 +75,12 @@ MemberInfos ConfigHistory::infos_for(const Configuration& membership) const {
     }
     CHECK(snapshot::has_matching_infos(membership, infos));
     return infos;
+}
+
+std::vector<ConfigEntry> to_core_configs(const std::vector<ClusterConfig>& configs) {
+    std::vector<ConfigEntry> entries;
+    for (const ClusterConfig& config : configs) entries.push_back({config.index, config.membership});
+    return entries;
 }
 
 }  // namespace raftd::daemon

@@ -57,4 +57,7 @@ private:
     uint64_t version_ = 1;
 };
 
+/// Converts `configs` to the Raft core's representation, which omits names and addresses.
+std::vector<ConfigEntry> to_core_configs(const std::vector<ClusterConfig>& configs);
+
 }  // namespace raftd::daemon

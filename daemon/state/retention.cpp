@@ -20,8 +20,7 @@ RetentionResult rejected(Rejection rejection) {
 
 /// Returns the mark of the archive after the archive that contains record `lsn`.
 auto archive_after(const std::deque<ArchiveMark>& marks, Lsn lsn) {
-    return std::upper_bound(marks.begin(), marks.end(), lsn,
-                            [](Lsn a, const ArchiveMark& b) { return a < b.lsn_first; });
+    return std::ranges::upper_bound(marks, lsn, {}, &ArchiveMark::lsn_first);
 }
 
 using namespace snapshot;

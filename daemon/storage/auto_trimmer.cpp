@@ -20,7 +20,6 @@ AutoTrimmer::AutoTrimmer(Context& context, Replica& replica, const State& state,
                          const Compaction& compaction)
     : Component(context),
       LogListener(context),
-      context_(context),
       replica_(replica),
       state_(state),
       peers_(peers),
@@ -50,9 +49,7 @@ void AutoTrimmer::end_turn() {
 void AutoTrimmer::detect_clock_jump() {
     const int64_t wall_ms = context_.world.clock.wall_ms();
     const int64_t ahead_ms = wall_ms - wall_ms_ - (context_.now - clock_checked_at_).ns / 1'000'000;
-    if (wall_ms_ != 0 && ahead_ms > kClockJumpMinMs) {
-        jumps_.push_back({context_.now, ahead_ms});
-    }
+    if (wall_ms_ != 0 && ahead_ms > kClockJumpMinMs) jumps_.push_back({context_.now, ahead_ms});
     const auto age_ms = static_cast<int64_t>(state_.retention().policy().age_ms);
     std::erase_if(jumps_,
                   [&](const ClockJump& jump) { return (context_.now - jump.at).ns / 1'000'000 > age_ms; });

@@ -38,7 +38,6 @@ private:
     void detect_clock_jump();
     void log_trim(const RetentionResult& effects, uint64_t index);
 
-    Context& context_;
     Replica& replica_;
     const State& state_;
     const Peers& peers_;

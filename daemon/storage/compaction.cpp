@@ -27,7 +27,6 @@ snapshot::SnapshotConfig config_of(Index index, std::string_view body) {
 Compaction::Compaction(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier,
                        const TransferPin& pin)
     : Component(context),
-      context_(context),
       replica_(replica),
       wal_(wal),
       reader_(reader),
@@ -229,8 +228,7 @@ void Compaction::commit() {
 /// Removes pinned files from the job's deletion list and keeps them for a later job.
 void Compaction::exclude_pinned(Job& job) {
     auto is_pinned = [this](const std::string& name) {
-        return std::any_of(pinned_.begin(), pinned_.end(),
-                           [&](const auto& item) { return item.second->needs_file(name); });
+        return std::ranges::any_of(pinned_, [&](const auto& item) { return item.second->needs_file(name); });
     };
     auto kept = std::stable_partition(job.superseded.begin(), job.superseded.end(), std::not_fn(is_pinned));
     superseded_.insert(superseded_.end(), kept, job.superseded.end());

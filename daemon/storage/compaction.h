@@ -159,7 +159,6 @@ private:
     void submit(std::unique_ptr<Job> job);
     void on_job_done(Job& job);
 
-    Context& context_;
     Replica& replica_;
     wal::Wal& wal_;
     LogReader& reader_;

@@ -27,7 +27,7 @@ namespace raftd::daemon {
 class DivergenceDetector final : public Component {
 public:
     DivergenceDetector(Context& context, Replica& replica, const Compaction& compaction)
-        : Component(context), context_(context), replica_(replica), compaction_(compaction) {}
+        : Component(context), replica_(replica), compaction_(compaction) {}
 
     /// Records that an AppendEntries request was rejected because its entries do not continue the local chain
     /// or fail their checksums. Later responses report the disputed position to the leader. Exits if the
@@ -63,7 +63,6 @@ private:
     void compare_states(NodeId from, const proto::Trailer& trailer);
     void check_memory(Index first, Index last, const char* reason) const;
 
-    Context& context_;
     Replica& replica_;
     const Compaction& compaction_;
     std::optional<Dispute> dispute_;

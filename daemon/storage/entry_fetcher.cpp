@@ -1,6 +1,5 @@
 #include "daemon/storage/entry_fetcher.h"
 
-#include <algorithm>
 #include <charconv>
 
 #include "base/check.h"
@@ -57,13 +56,8 @@ bool EntryRange::validate_and_advance(const Slice& entries) {
     return cursor.remaining() == 0 && (at.index != to.index || at == to);
 }
 
-Duration EntryFetcher::timeout() const {
-    return std::max(context_.options.settings.raft.election_timeout * 2, seconds(2));
-}
-
 void EntryFetcher::begin(NodeId from, EntryRange range) {
     CHECK(!is_busy());
-    source_ = from;
     range_ = std::move(range);
     outcome_.reset();
     conn_ = peers_.dial_bulk(from);
@@ -90,15 +84,8 @@ void EntryFetcher::on_bulk_event(const Peers::BulkEvent& change) {
 }
 
 void EntryFetcher::send_request() {
-    proto::FileRequest request{};
-    request.size = sizeof request;
-    request.bytes_max = context_.options.transfer_chunk_bytes;
-    request.request_id = ++request_id_;
     const std::string name = range_name(range_->at.index + 1, range_->to.index);
-    CHECK_LT(name.size(), sizeof request.name);
-    std::memcpy(request.name, name.data(), name.size());
-    Slice frame = proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request));
-    context_.world.network.send(conn_, {&frame, 1});
+    peers_.request_file(conn_, ++request_id_, name, context_.options.transfer_chunk_bytes);
     last_progress_at_ = context_.now;
 }
 
@@ -122,10 +109,12 @@ void EntryFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
     send_request();
 }
 
-Instant EntryFetcher::deadline() const { return is_busy() ? last_progress_at_ + timeout() : kNever; }
+Instant EntryFetcher::deadline() const {
+    return is_busy() ? last_progress_at_ + context_.progress_timeout() : kNever;
+}
 
 void EntryFetcher::tick(Instant now) {
-    if (is_busy() && now >= last_progress_at_ + timeout()) finish(false, "the request timed out");
+    if (is_busy() && now >= deadline()) finish(false, "the request timed out");
 }
 
 }  // namespace raftd::daemon

@@ -68,11 +68,9 @@ public:
 private:
     void send_request();
     void finish(bool definitive, std::string reason);
-    Duration timeout() const;
 
     Context& context_;
     Peers& peers_;
-    NodeId source_{};
     io::ConnId conn_ = io::kNoConn;
     std::optional<EntryRange> range_;
     uint64_t request_id_ = 0;

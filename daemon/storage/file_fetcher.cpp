@@ -41,10 +41,6 @@ struct FileFetcher::WriteJob {
     }
 };
 
-Duration FileFetcher::timeout() const {
-    return std::max(context_.options.settings.raft.election_timeout * 2, seconds(2));
-}
-
 std::string FileFetcher::partial_name() const {
     return name_ + "." + to_hex(purpose_ == Purpose::repair ? ~tag_ : tag_) + ".part";
 }
@@ -83,13 +79,6 @@ void FileFetcher::finish(Outcome::Kind kind, std::string text) {
     outcomes_.push_back({kind, std::move(text), std::move(path)});
 }
 
-std::optional<FileFetcher::Outcome> FileFetcher::take_outcome() {
-    if (outcomes_.empty()) return std::nullopt;
-    Outcome first = std::move(outcomes_.front());
-    outcomes_.pop_front();
-    return first;
-}
-
 void FileFetcher::on_bulk_event(const Peers::BulkEvent& change) {
     if (change.conn != conn_) return;
     last_progress_at_ = context_.now;
@@ -121,23 +110,14 @@ void FileFetcher::begin(std::map<std::string, uint64_t> partials) {
     tag_ = file_bytes_ = requested_upto_ = received_upto_ = written_upto_ = 0;
     // If a partial file might be resumed, request a single byte first to learn the source's tag.
     probing_ = !partials_.empty();
-    send_request(0, 0, name_, probing_ ? 1 : chunk_bytes());
+    send_request(0, probing_ ? 1 : chunk_bytes());
     if (!probing_) requested_upto_ = chunk_bytes();
 }
 
-void FileFetcher::send_request(uint64_t offset, uint64_t tag, std::string_view name, uint32_t bytes_max) {
-    proto::FileRequest request{};
-    request.size = sizeof request;
-    request.bytes_max = bytes_max;
-    request.request_id = ++last_request_id_;
-    request.offset = offset;
-    request.tag = tag;
-    CHECK_LT(name.size(), sizeof request.name);
-    std::memcpy(request.name, name.data(), name.size());
+void FileFetcher::send_request(uint64_t offset, uint32_t bytes_max) {
     if (requests_.empty()) last_progress_at_ = context_.now;  // idle time does not count toward the timeout
-    requests_.push_back(request.request_id);
-    Slice frame = proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request));
-    context_.world.network.send(conn_, {&frame, 1});
+    requests_.push_back(++last_request_id_);
+    peers_.request_file(conn_, last_request_id_, name_, bytes_max, offset, tag_);
 }
 
 /// Requests chunks until the window is full or the rate limit is reached.
@@ -148,7 +128,7 @@ void FileFetcher::fill_window() {
         const double wait = 1e9 * static_cast<double>(chunk_bytes()) / static_cast<double>(rate);
         next_request_at_ =
             std::max(next_request_at_, context_.now - kRateSlack) + Duration{static_cast<int64_t>(wait)};
-        send_request(requested_upto_, tag_, name_, chunk_bytes());
+        send_request(requested_upto_, chunk_bytes());
         requested_upto_ += chunk_bytes();
     }
 }
@@ -243,13 +223,14 @@ bool FileFetcher::is_rate_limited() const {
 Instant FileFetcher::deadline() const {
     Instant at = is_rate_limited() ? next_request_at_ : kNever;
     if (conn_ != io::kNoConn && (!connected_ || !requests_.empty()))
-        at = std::min(at, last_progress_at_ + timeout());
+        at = std::min(at, last_progress_at_ + context_.progress_timeout());
     return at;
 }
 
 void FileFetcher::tick(Instant now) {
     const bool is_waiting = conn_ != io::kNoConn && (!connected_ || !requests_.empty());
-    if (is_waiting && now >= last_progress_at_ + timeout()) return finish(Outcome::Kind::disconnected);
+    if (is_waiting && now >= last_progress_at_ + context_.progress_timeout())
+        return finish(Outcome::Kind::disconnected);
     if (is_rate_limited()) fill_window();
 }
 

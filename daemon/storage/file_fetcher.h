@@ -56,7 +56,7 @@ public:
     /// matching file is resumed. Requires is_connected() and !is_busy().
     void fetch(std::string name, const std::map<std::string, uint64_t>& partials);
     /// Removes and returns the oldest unreported outcome, or returns std::nullopt if there is none.
-    std::optional<Outcome> take_outcome();
+    std::optional<Outcome> take_outcome() { return take_first(outcomes_); }
 
     void on_bulk_event(const Peers::BulkEvent& change);
     void on_frame(io::ConnId conn, const io::Frame& frame);
@@ -77,14 +77,13 @@ private:
     void on_write_done(const WriteJob& job);
     void begin(std::map<std::string, uint64_t> partials);
     void fill_window();
-    void send_request(uint64_t offset, uint64_t tag, std::string_view name, uint32_t bytes_max);
+    void send_request(uint64_t offset, uint32_t bytes_max);
     void on_chunk(const proto::FileChunk& chunk, const Slice& bytes);
     void on_first_chunk(const proto::FileChunk& chunk);
     void finish(Outcome::Kind kind, std::string text = {});
     std::string partial_name() const;
     std::string partial_path() const;
     bool is_rate_limited() const;  // only the rate limit delays the next request
-    Duration timeout() const;
     uint32_t chunk_bytes() const { return context_.options.transfer_chunk_bytes; }
 
     Context& context_;

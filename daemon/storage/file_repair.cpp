@@ -1,10 +1,7 @@
 #include "daemon/storage/file_repair.h"
 
 #include <algorithm>
-#include <cerrno>
-#include <cstring>
 
-#include "base/check.h"
 #include "snapshot/fetched_file.h"
 
 namespace raftd::daemon {
@@ -45,7 +42,6 @@ FileRepair::FileRepair(Context& context, Peers& peers, LogReader& reader, Compac
       reader_(reader),
       compaction_(compaction),
       fetcher_(context, peers, FileFetcher::Purpose::repair) {}
-FileRepair::~FileRepair() = default;
 
 void FileRepair::report_corrupt(const std::string& name) {
     if (!is_needed(name) || !corrupt_.insert(name).second) return;
@@ -169,13 +165,6 @@ void FileRepair::on_source_failed(std::string_view reason) {
         "file", "snapshot/" + name_);
     fetcher_.disconnect();
     try_next_source();
-}
-
-std::optional<std::string> FileRepair::take_repaired() {
-    if (repaired_.empty()) return std::nullopt;
-    std::string name = std::move(repaired_.back());
-    repaired_.pop_back();
-    return name;
 }
 
 }  // namespace raftd::daemon

@@ -19,7 +19,6 @@ namespace raftd::daemon {
 class FileRepair {
 public:
     FileRepair(Context& context, Peers& peers, LogReader& reader, Compaction& compaction);
-    ~FileRepair();
 
     /// Schedules the repair of the file `name` in the snapshot directory, unless the current snapshot does
     /// not need it.
@@ -31,9 +30,8 @@ public:
     Instant deadline() const;
     /// Returns the names of the corrupt files that have not been repaired yet.
     const std::set<std::string>& corrupt_files() const { return corrupt_; }
-    /// Removes and returns the name of a file that was repaired or became obsolete. Returns std::nullopt if
-    /// there is none.
-    std::optional<std::string> take_repaired();
+    /// Returns the names of the files that were repaired or became obsolete since the last call.
+    std::vector<std::string> take_repaired() { return std::exchange(repaired_, {}); }
 
 private:
     struct Job;

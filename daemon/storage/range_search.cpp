@@ -7,8 +7,7 @@ namespace raftd::daemon {
 std::optional<NodeId> RangeSearch::next_source(const std::vector<NodeId>& candidates) {
     for (;;) {
         Attempt& last = attempts_.back();
-        auto found = std::find_if(candidates.begin(), candidates.end(),
-                                  [&](NodeId id) { return !last.tried.contains(id); });
+        auto found = std::ranges::find_if(candidates, [&](NodeId id) { return !last.tried.contains(id); });
         if (found != candidates.end()) {
             last.tried.insert(*found);
             return *found;

@@ -28,7 +28,6 @@ void set_hole_limits(raft::Health& health, const std::vector<wal::Hole>& holes) 
 Repair::Repair(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Peers& peers,
                Compaction& compaction)
     : Component(context),
-      context_(context),
       replica_(replica),
       wal_(wal),
       reader_(reader),
@@ -39,7 +38,8 @@ Repair::Repair(Context& context, Replica& replica, wal::Wal& wal, LogReader& rea
 
 void Repair::begin_turn() {
     file_repair_.turn();
-    while (auto name = file_repair_.take_repaired()) repaired_files_.push_back("snapshot/" + *name);
+    for (const std::string& name : file_repair_.take_repaired())
+        repaired_files_.push_back("snapshot/" + name);
     scan_corruption();
     if (fetcher_.deadline() <= context_.now) fetcher_.tick(context_.now);
     if (auto done = wal_.take_repair_result()) on_repair_done(*done);
@@ -83,9 +83,9 @@ void Repair::scan_corruption() {
     if (context_.now < scan_at_) return;
     while (!corrupt.empty()) {
         const Index index = *corrupt.begin();
-        const bool in_known_hole = std::any_of(
-            wal_.holes().begin(), wal_.holes().end(),
-            [&](const wal::Hole& hole) { return index > hole.from.index && index <= hole.to.index; });
+        const bool in_known_hole = std::ranges::any_of(wal_.holes(), [&](const wal::Hole& hole) {
+            return index > hole.from.index && index <= hole.to.index;
+        });
         if (!in_known_hole && wal_.is_repairing()) return;
         corrupt.erase(corrupt.begin());
         if (in_known_hole) continue;
@@ -95,7 +95,7 @@ void Repair::scan_corruption() {
 }
 
 bool Repair::is_hole_unchanged() const {
-    return std::any_of(wal_.holes().begin(), wal_.holes().end(), [this](const wal::Hole& hole) {
+    return std::ranges::any_of(wal_.holes(), [this](const wal::Hole& hole) {
         return hole.from == hole_->from && hole.to == hole_->to;
     });
 }
@@ -154,9 +154,6 @@ void Repair::on_read_done(const wal::ReadResult& result) {
     try_local_files();
 }
 
-/// Returns the reachable members, including those that are not in any configuration known to this member.
-std::vector<NodeId> Repair::sources() const { return peers_.reachable_peers(); }
-
 /// Requests entries from the next source, or ends the round. In each round, every member is tried once from
 /// every position that has been reached.
 void Repair::fetch_next() {
@@ -165,7 +162,7 @@ void Repair::fetch_next() {
         if (range_) search_->record_partial(context_.dir.identity.id, *range_);
         round_conclusive_ = true;
     }
-    if (auto next = search_->next_source(sources())) {
+    if (auto next = search_->next_source(peers_.reachable_peers())) {
         source_ = *next;
         stage_ = Stage::fetching;
         return fetcher_.begin(*next, search_->range());
@@ -183,7 +180,8 @@ void Repair::fetch_next() {
 /// Returns true if another member is known to exist. A configuration inside a hole may name unknown members.
 /// However, members connect before they can vote, so at least one of them has been seen and will reconnect.
 bool Repair::has_known_peers() const {
-    return context_.members.size() > 1 || !sources().empty() || !context_.dir.boots.peers.empty();
+    return context_.members.size() > 1 || !peers_.reachable_peers().empty() ||
+           !context_.dir.boots.peers.empty();
 }
 
 void Repair::end_round() {
@@ -195,7 +193,8 @@ void Repair::end_round() {
 
 void Repair::exit_with_data_loss() {
     std::string details;
-    for (const auto& [id, reason] : refusals_) details += fmt::format("; {}: {}", name_of(id), reason);
+    for (const auto& [id, reason] : refusals_)
+        details += fmt::format("; {}: {}", context_.name_of(id), reason);
     if (furthest_.index > hole_->from.index)
         details += fmt::format("; entries up to index {} are available", furthest_.index);
     const std::string hint =
@@ -218,7 +217,7 @@ void Repair::exit_with_data_loss() {
 void Repair::on_fetch_done(EntryFetcher::Outcome&& outcome) {
     stage_ = Stage::idle;
     if (outcome.complete) return write_entries(std::move(outcome.range));
-    context_.log(LogLevel::info, "repair_refused")("by", name_of(source_))("why", outcome.reason)(
+    context_.log(LogLevel::info, "repair_refused")("by", context_.name_of(source_))("why", outcome.reason)(
         "first", raw(hole_->from.index) + 1)("last", raw(hole_->to.index));
     if (outcome.definitive) refusals_[source_] = outcome.reason;
     round_conclusive_ = round_conclusive_ && refusals_.contains(source_);
@@ -244,9 +243,7 @@ void Repair::on_repair_done(const wal::RepairResult& done) {
         return;
     }
     if (!hole_remains) {
-        std::vector<ConfigEntry> configs;
-        for (const ClusterConfig& config : range_->configs)
-            configs.push_back({config.index, config.membership});
+        const std::vector<ConfigEntry> configs = to_core_configs(range_->configs);
         const Index first = hole_->from.index + 1, last = hole_->to.index;
         // The range may have been truncated and overwritten during the repair.
         if (last > replica_.core().status().base.index && replica_.core().term_at(last) == hole_->to.term) {
@@ -259,30 +256,17 @@ void Repair::on_repair_done(const wal::RepairResult& done) {
     context_.counters.repaired_entries += hole_->to.index - hole_->from.index;
     const std::string file = file_of(*hole_);
     const bool has_more_holes =
-        std::any_of(wal_.holes().begin(), wal_.holes().end(),
-                    [this](const wal::Hole& other) { return other.segment_id == hole_->segment_id; });
+        std::ranges::count(wal_.holes(), hole_->segment_id, &wal::Hole::segment_id) != 0;
     if (!has_more_holes) repaired_files_.push_back(file);
     context_.log(LogLevel::info, "repaired")("file", file)("first", raw(hole_->from.index) + 1)(
-        "last", raw(hole_->to.index))("from", source_ == NodeId{} ? "here" : name_of(source_))(
+        "last", raw(hole_->to.index))("from", source_ == NodeId{} ? "here" : context_.name_of(source_))(
         "ms", (context_.now - started_at_).ns / 1'000'000);
     hole_.reset();
     retry_at_ = context_.now;
 }
 
-std::string Repair::name_of(NodeId id) const {
-    auto found = context_.members.find(id);
-    return found != context_.members.end() ? found->second.name : std::to_string(raw(id));
-}
-
 std::string Repair::file_of(const wal::Hole& hole) const {
     return "wal/" + wal::segment_name(hole.segment_id);
-}
-
-std::optional<std::string> Repair::take_repaired_file() {
-    if (repaired_files_.empty()) return std::nullopt;
-    std::string file = std::move(repaired_files_.back());
-    repaired_files_.pop_back();
-    return file;
 }
 
 void Repair::add_alarms(std::vector<std::string>& alarms) const {

@@ -45,9 +45,9 @@ public:
     Instant deadline() const override;
     void add_alarms(std::vector<std::string>& alarms) const override;
 
-    /// Removes and returns the path, relative to the data directory, of a file that was repaired or became
-    /// obsolete. Returns std::nullopt if there is none.
-    std::optional<std::string> take_repaired_file();
+    /// Returns the paths, relative to the data directory, of the files that were repaired or became obsolete
+    /// since the last call.
+    std::vector<std::string> take_repaired_files() { return std::exchange(repaired_files_, {}); }
 
 private:
     enum class Stage : uint8_t { idle, reading_local, fetching, repairing };
@@ -65,12 +65,9 @@ private:
     void write_entries(EntryRange range);  // by value, because the argument may be range_
     void on_repair_done(const wal::RepairResult& done);
     bool is_hole_unchanged() const;
-    std::vector<NodeId> sources() const;
     bool has_known_peers() const;
-    std::string name_of(NodeId id) const;
     std::string file_of(const wal::Hole& hole) const;  // relative to the data directory
 
-    Context& context_;
     Replica& replica_;
     wal::Wal& wal_;
     LogReader& reader_;

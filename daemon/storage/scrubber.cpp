@@ -86,12 +86,7 @@ struct Scrubber::StateJob {
 
 Scrubber::Scrubber(Context& context, wal::Wal& wal, LogReader& reader, const Compaction& compaction,
                    Repair& repair)
-    : Component(context),
-      context_(context),
-      wal_(wal),
-      reader_(reader),
-      compaction_(compaction),
-      repair_(repair) {}
+    : Component(context), wal_(wal), reader_(reader), compaction_(compaction), repair_(repair) {}
 Scrubber::~Scrubber() = default;
 
 void Scrubber::begin_verify(uint64_t run, Lsn from, Index upto) {
@@ -246,9 +241,9 @@ void Scrubber::on_read_done(const wal::ReadResult& result) {
     if (result.code == wal::ReadCode::ok) {
         if (skip_entries_ != 0) end_corruption_at(result.first - 1);
         if (before_next_ && skip_entries_ == 0 && result.before != *before_next_)
-            report_corruption({relative_path(wal_.path_of_entry(result.first)),
-                               "the hash chain is broken between this entry and the previous one", result.first, result.first,
-                               before_next_->lsn_next});
+            report_corruption({context_.relative_path(wal_.path_of_entry(result.first)),
+                               "the hash chain is broken between this entry and the previous one",
+                               result.first, result.first, before_next_->lsn_next});
         skip_entries_ = 0;
         EntryCursor cursor(result.entries.view());
         while (const EntryHeader* header = cursor.next()) before_next_ = point_after(*header);
@@ -275,7 +270,7 @@ void Scrubber::on_read_done(const wal::ReadResult& result) {
         return;
     }
     if (skip_entries_ == 0)
-        report_corruption({relative_path(wal_.path_of_entry(next_)), result.message, next_, next_,
+        report_corruption({context_.relative_path(wal_.path_of_entry(next_)), result.message, next_, next_,
                            before_next_ ? before_next_->lsn_next : from_});
     skip_corruption(next_);
 }
@@ -334,13 +329,13 @@ void Scrubber::report_corruption(Corruption corruption) {
 
 void Scrubber::begin_turn() {
     for (const std::string& name : std::exchange(corrupt_files_, {})) repair_.report_corrupt_file(name);
-    while (std::optional<std::string> file = repair_.take_repaired_file()) {
-        std::erase(alarms_, *file);
-        if (is_running()) repaired_files_.push_back(*file);
+    for (const std::string& file : repair_.take_repaired_files()) {
+        std::erase(alarms_, file);
+        if (is_running()) repaired_files_.push_back(file);
     }
     if (alarms_.empty()) return;
     const std::string first = wal_.path_of_entry(wal_.base().index + 1);  // empty if the log is empty
-    const std::string oldest = relative_path(first);
+    const std::string oldest = context_.relative_path(first);
     std::erase_if(alarms_,
                   [&](const std::string& file) {  // clear the alarms of dropped segments
                       return file.starts_with("wal/") && (first.empty() || file < oldest);
@@ -367,9 +362,7 @@ void Scrubber::finish() {
     report_.done = true;
     alarms_.clear();
     for (const Corruption& corruption : report_.corruptions)
-        if (std::find(repaired_files_.begin(), repaired_files_.end(), corruption.file) ==
-            repaired_files_.end())
-            alarms_.push_back(corruption.file);
+        if (std::ranges::count(repaired_files_, corruption.file) == 0) alarms_.push_back(corruption.file);
     std::sort(alarms_.begin(), alarms_.end());
     alarms_.erase(std::unique(alarms_.begin(), alarms_.end()), alarms_.end());
     if (background_) ++context_.counters.scrub_passes;
@@ -382,10 +375,6 @@ void Scrubber::finish() {
 
 void Scrubber::add_alarms(std::vector<std::string>& alarms) const {
     for (const std::string& file : alarms_) alarms.push_back(format_alarm(AlarmKind::damaged, file));
-}
-
-std::string Scrubber::relative_path(const std::string& path) const {
-    return path.starts_with(context_.dir.path + "/") ? path.substr(context_.dir.path.size() + 1) : path;
 }
 
 }  // namespace raftd::daemon

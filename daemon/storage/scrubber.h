@@ -84,10 +84,7 @@ private:
     void report_corruption(Corruption corruption);
     void throttle(uint64_t bytes);
     void finish();
-    /// Returns `path` relative to the data directory.
-    std::string relative_path(const std::string& path) const;
 
-    Context& context_;
     wal::Wal& wal_;
     LogReader& reader_;
     const Compaction& compaction_;

@@ -1,8 +1,6 @@
 #include "daemon/storage/snapshot_installer.h"
 
 #include <algorithm>
-#include <cerrno>
-#include <cstring>
 
 #include "base/check.h"
 #include "base/format.h"
@@ -17,14 +15,6 @@ constexpr Duration kInstallRetryDelay = milliseconds(200);
 constexpr uint32_t kInstallRetryDoublings = 5;  // 0.2 s to 6.4 s between attempts
 constexpr uint32_t kTooSlowFailures = 2;        // failed attempts
 constexpr size_t kUncheckedMax = 5;             // fetching pauses at this many unverified files
-
-/// Returns the configuration that is active at the end of the snapshot.
-ClusterConfig configuration_of(const snapshot::SnapshotManifest& manifest) {
-    const snapshot::SnapshotConfig& newest = manifest.configs.back();
-    ClusterConfig config{newest.index, newest.membership, {}};
-    for (const snapshot::GenesisMember& info : newest.infos) config.infos.emplace(info.id, info);
-    return config;
-}
 
 NodeId highest_id(const std::set<NodeId>& ids) { return ids.empty() ? NodeId{} : *ids.rbegin(); }
 
@@ -141,7 +131,6 @@ struct SnapshotInstaller::Job {
 SnapshotInstaller::SnapshotInstaller(Context& context, Replica& replica, const wal::Wal& wal, Peers& peers,
                                      Applier& applier, Compaction& compaction, DivergenceDetector& divergence)
     : Component(context),
-      context_(context),
       replica_(replica),
       wal_(wal),
       peers_(peers),
@@ -149,7 +138,6 @@ SnapshotInstaller::SnapshotInstaller(Context& context, Replica& replica, const w
       compaction_(compaction),
       divergence_(divergence),
       fetcher_(context, peers, FileFetcher::Purpose::install) {}
-SnapshotInstaller::~SnapshotInstaller() = default;
 
 void SnapshotInstaller::on_snapshot_offered(const raft::Output::InstallRequest& install) {
     offer_ = install;
@@ -183,8 +171,9 @@ void SnapshotInstaller::begin_turn() {
         case Stage::waiting:
             if (offer_expired) return cancel("the leader no longer offers a snapshot");
             if (context_.now < retry_at_ || unchecked_ != 0 || fetcher_.is_writing()) return;
-            if (peers_.is_connected(offer_.from)) dial();
-            return;
+            if (!peers_.is_connected(offer_.from)) return;
+            stage_ = Stage::fetching_manifest;
+            return fetcher_.dial(offer_.from);
         case Stage::fetching_manifest:
             if (fetcher_.is_connected() && !fetcher_.is_busy()) fetcher_.request_manifest();
             return;
@@ -208,11 +197,6 @@ Instant SnapshotInstaller::deadline() const {
     if (context_.dir.was_installing) at = std::min(at, offer_expires_at());
     if (stage_ == Stage::waiting) at = std::min(at, std::max(retry_at_, context_.now + milliseconds(20)));
     return at;
-}
-
-void SnapshotInstaller::dial() {
-    stage_ = Stage::fetching_manifest;
-    fetcher_.dial(offer_.from);
 }
 
 void SnapshotInstaller::on_fetch_done(FileFetcher::Outcome&& outcome) {
@@ -359,7 +343,8 @@ void SnapshotInstaller::on_commit_done(Job& job) {
     manifest_ = std::move(job.manifest);
     compaction_.on_snapshot_installed(manifest_);
     compaction_.set_paused(false);
-    replica_.install(context_.now, manifest_.at, configuration_of(manifest_), highest_id(manifest_.used_ids));
+    replica_.install(context_.now, manifest_.at, snapshot::to_cluster_config(manifest_.configs.back()),
+                     highest_id(manifest_.used_ids));
     if (applier_.state().applied() < manifest_.at.index) applier_.replace(std::move(*job.state));
     context_.log(LogLevel::info, "snapshot_installed")("index", raw(manifest_.at.index))(
         "lsn", raw(manifest_.at.lsn_next) - 1)("from", raw(fetcher_.source()))(

@@ -24,7 +24,6 @@ class SnapshotInstaller final : public Component {
 public:
     SnapshotInstaller(Context& context, Replica& replica, const wal::Wal& wal, Peers& peers, Applier& applier,
                       Compaction& compaction, DivergenceDetector& divergence);
-    ~SnapshotInstaller() override;
 
     /// Records the leader's InstallSnapshot offer and starts an installation if none is in progress. The
     /// leader repeats the offer until it can replicate from its log.
@@ -65,7 +64,6 @@ private:
     };
     struct Job;
 
-    void dial();
     void on_fetch_done(FileFetcher::Outcome&& outcome);
     void on_manifest_fetched(std::string text);
     void on_manifest_parsed(Job& job);
@@ -91,7 +89,6 @@ private:
     }
     std::string dir() const { return context_.dir.path + "/snapshot"; }
 
-    Context& context_;
     Replica& replica_;
     const wal::Wal& wal_;
     Peers& peers_;

@@ -155,15 +155,10 @@ TEST(MembershipPlan, OversizedClusterCanShrink) {
 TEST(MembershipPlan, JointConfigurationNeedsBothMajorities) {
     Configuration joint = make_membership({1, 2, 3});
     joint.incoming = make_membership({3, 4, 5}).current;
-    EXPECT_TRUE(survives(joint, node_ids({1, 4})));
-    EXPECT_TRUE(survives(joint, node_ids({3})));
-    EXPECT_FALSE(survives(joint, node_ids({1, 3})));
-    EXPECT_FALSE(survives(joint, node_ids({4, 5})));
-    const std::vector<std::vector<NodeId>> expected{node_ids({1, 4}), node_ids({1, 5}), node_ids({2, 4}),
-                                                    node_ids({2, 5}), node_ids({3})};
-    EXPECT_EQ(maximal_failure_sets(joint), expected);
-    EXPECT_EQ(maximal_failure_sets(make_membership({1, 2, 3, 4, 5})).size(), 10u);
-    EXPECT_EQ(maximal_failure_sets(make_membership({1, 2})), std::vector<std::vector<NodeId>>{{}});
+    EXPECT_TRUE(missing_voters(joint, plan_input({2, 3, 5}, 5).up).empty());
+    EXPECT_TRUE(missing_voters(joint, plan_input({1, 2, 4, 5}, 5).up).empty());
+    EXPECT_EQ(missing_voters(joint, plan_input({2, 4, 5}, 5).up), node_ids({1, 3}));
+    EXPECT_EQ(missing_voters(joint, plan_input({1, 2, 3}, 5).up), node_ids({4, 5}));
 }
 
 }  // namespace
