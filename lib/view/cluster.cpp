@@ -127,10 +127,9 @@ void apply_leader_status(ClusterView& view) {
 /// Returns true if the leader is connected to a majority of `voters`.
 template <class Ids>
 bool is_quorum_connected(const ClusterView& view, const Ids& voters) {
-    const auto connected =
-        std::count_if(view.members.begin(), view.members.end(), [&](const MemberView& member) {
-            return member.is_connected && std::count(voters.begin(), voters.end(), member.id) != 0;
-        });
+    const auto connected = std::ranges::count_if(view.members, [&](const MemberView& member) {
+        return member.is_connected && std::ranges::count(voters, member.id) != 0;
+    });
     return connected * 2 > voters.size();
 }
 
@@ -189,15 +188,14 @@ ClusterState compute_state(const ClusterView& view) {
     if (view.count_up() == 0) return ClusterState::unknown;
     if (view.leader == nullptr)
         return may_have_hidden_leader(view) ? ClusterState::unknown : ClusterState::unavailable;
-    const bool all_healthy =
-        std::all_of(view.members.begin(), view.members.end(), [](const MemberView& member) {
-            // A voter that is fetching a snapshot cannot acknowledge appends.
-            if (!member.status || !member.is_connected || (member.is_voter && member.status->has_install()))
-                return false;
-            return find_member_alarm(member, [](const AlarmInfo& entry) {
-                       return entry.write_failure != nullptr || entry.degrades_cluster;
-                   }) == nullptr;
-        });
+    const bool all_healthy = std::ranges::all_of(view.members, [](const MemberView& member) {
+        // A voter that is fetching a snapshot cannot acknowledge appends.
+        if (!member.status || !member.is_connected || (member.is_voter && member.status->has_install()))
+            return false;
+        return find_member_alarm(member, [](const AlarmInfo& entry) {
+                   return entry.write_failure != nullptr || entry.degrades_cluster;
+               }) == nullptr;
+    });
     return all_healthy && view.refusal_name.empty() ? ClusterState::healthy : ClusterState::degraded;
 }
 
@@ -220,8 +218,8 @@ const char* to_string(ClusterState state) {
 }
 
 size_t ClusterView::count_up() const {
-    return static_cast<size_t>(std::count_if(
-        members.begin(), members.end(), [](const MemberView& member) { return member.status.has_value(); }));
+    return static_cast<size_t>(
+        std::ranges::count_if(members, [](const MemberView& member) { return member.status.has_value(); }));
 }
 
 VoterCount ClusterView::count_voters(const std::function<bool(const MemberView&)>& predicate) const {
@@ -235,6 +233,14 @@ VoterCount ClusterView::count_voters(const std::function<bool(const MemberView&)
 }
 VoterCount ClusterView::count_voters_up() const {
     return count_voters([](const MemberView& member) { return member.status.has_value(); });
+}
+
+const pb::Status* ClusterView::newest_config() const {
+    const pb::Status* result = nullptr;
+    for (const MemberView& member : members)
+        if (member.status && (result == nullptr || member.status->config_index() > result->config_index()))
+            result = &*member.status;
+    return result;
 }
 
 const MemberView* ClusterView::find(std::string_view member_name) const {
@@ -259,8 +265,7 @@ const AlarmInfo* find_write_alarm(const MemberView& member) {
 bool was_removed(const MemberView& other) {
     const pb::Status& status = *other.status;
     return status.config_index() != 0 ||
-           std::any_of(status.members().begin(), status.members().end(),
-                       [&](const auto& entry) { return entry.id() == other.id; });
+           std::ranges::count(status.members(), other.id, &pb::MemberInfo::id) != 0;
 }
 
 bool has_known_commit(const pb::Status& status) {
@@ -317,15 +322,14 @@ std::string to_string(const pb::InstallStatus& install) {
 }
 
 std::string describe_write_failures(const ClusterView& view, std::string_view alarm_filter) {
-    std::map<std::string, std::string> names;  // keyed by AlarmInfo::write_failure
+    std::map<std::string, std::vector<std::string>> names;  // keyed by AlarmInfo::write_failure
     for (const MemberView& member : view.members)
         if (const AlarmInfo* alarm = find_write_alarm(member);
-            alarm != nullptr && (alarm_filter.empty() || alarm_name(alarm->kind) == alarm_filter)) {
-            std::string& list = names[alarm->write_failure];
-            list += (list.empty() ? "" : ", ") + member.name;
-        }
+            alarm != nullptr && (alarm_filter.empty() || alarm_name(alarm->kind) == alarm_filter))
+            names[alarm->write_failure].push_back(member.name);
     std::string text;
-    for (const auto& [what, list] : names) text += (text.empty() ? "" : "; ") + what + " " + list;
+    for (const auto& [what, list] : names)
+        text += fmt::format("{}{} {}", text.empty() ? "" : "; ", what, fmt::join(list, ", "));
     return text;
 }
 
@@ -457,17 +461,13 @@ template <class Ids>
 Json member_names_json(const ClusterView& view, const Ids& ids) {
     Json names = Json::array();
     for (const MemberView& member : view.members)
-        if (std::count(ids.begin(), ids.end(), member.id) != 0) names.add(member.name);
+        if (std::ranges::count(ids, member.id) != 0) names.add(member.name);
     return names;
 }
 
 /// Returns the leader's configuration or, if there is no leader, the newest configuration of any member.
 Json config_json(const ClusterView& view) {
-    const pb::Status* source = view.leader == nullptr ? nullptr : &*view.leader->status;
-    for (const MemberView& member : view.members)
-        if (view.leader == nullptr && member.status &&
-            (source == nullptr || member.status->config_index() > source->config_index()))
-            source = &*member.status;
+    const pb::Status* source = view.leader == nullptr ? view.newest_config() : &*view.leader->status;
     Json voters = Json::array(), learners = Json::array();
     for (const MemberView& member : view.members) (member.is_voter ? voters : learners).add(member.name);
     const bool joint = source != nullptr && source->config_joint();

@@ -91,6 +91,8 @@ struct ClusterView {
     VoterCount count_voters(const std::function<bool(const MemberView&)>& predicate) const;
     /// Counts all voters and the voters that responded.
     VoterCount count_voters_up() const;
+    /// Returns the status with the newest configuration, or null if no member responded.
+    const pb::Status* newest_config() const;
     /// Returns the member or non-member called `member_name`, or null if there is none.
     const MemberView* find(std::string_view member_name) const;
     ClusterView() = default;

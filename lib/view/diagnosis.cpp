@@ -11,6 +11,11 @@ namespace {
 
 std::string format_millis(uint64_t ms) { return format_duration(milliseconds(static_cast<int64_t>(ms))); }
 
+bool prevents_voting(const std::string& alarm) {
+    const AlarmInfo* info = find_alarm(alarm);
+    return info != nullptr && (info->kind == AlarmKind::disk_stalled || info->kind == AlarmKind::log_removed);
+}
+
 class Diagnoser {
 public:
     Diagnoser(const ClusterView& view, const std::map<std::string, LocalProcessInfo>& processes)
@@ -36,9 +41,7 @@ public:
         if (view_.leader != nullptr) check_lag();
         if (view_.leader != nullptr) diagnose_refusal();
         if (lsn != 0) diagnose_record(lsn);
-        std::stable_sort(findings_.begin(), findings_.end(), [](const Finding& a, const Finding& b) {
-            return a.blocks_commits > b.blocks_commits;
-        });
+        std::ranges::stable_partition(findings_, &Finding::blocks_commits);
         return std::move(findings_);
     }
 
@@ -59,9 +62,8 @@ private:
                  fmt::format("the other members report {} as leader, but it is unreachable from this machine",
                              view_.reported_leader),
                  "check the network between this machine and " + view_.reported_leader, true});
-        const bool has_stopped = std::any_of(processes_.begin(), processes_.end(), [](const auto& entry) {
-            return entry.second.is_local && !entry.second.is_running;
-        });
+        const bool has_stopped = std::ranges::any_of(
+            processes_, [](const auto& entry) { return entry.second.is_local && !entry.second.is_running; });
         // If all members are running, the hint for one member applies to all. Prefer a member that denied
         // access.
         const MemberView* first = nullptr;
@@ -91,8 +93,7 @@ private:
 
     /// Adds a finding if appends are refused and no earlier finding explains why.
     void diagnose_refusal() {
-        const bool is_explained = std::any_of(findings_.begin(), findings_.end(),
-                                              [](const Finding& entry) { return entry.blocks_commits; });
+        const bool is_explained = std::ranges::any_of(findings_, &Finding::blocks_commits);
         if (is_explained || view_.refusal_name.empty()) return;
         const bool lacks_majority = view_.refusal() == Reason::no_majority;
         const Finding finding{
@@ -112,19 +113,11 @@ private:
              "raftctl wait leader", true});
     }
 
-    /// Returns the status with the newest configuration, or null if no member responded.
-    const pb::Status* newest_config() const {
-        const pb::Status* result = nullptr;
-        for (const MemberView& member : view_.members)
-            if (member.status &&
-                (result == nullptr || member.status->config_index() > result->config_index()))
-                result = &*member.status;
-        return result;
-    }
-
     void diagnose_no_leader() {
         // check_joint_config() reports this case.
-        if (newest_config()->config_joint() && !has_joint_quorum()) return;
+        const pb::Status& config = *view_.newest_config();
+        if (config.config_joint() && !(has_quorum(config.voters()) && has_quorum(config.next_voters())))
+            return;
         if (const VoterCount up = view_.count_voters_up(); !up.has_quorum())
             return add(with_start_hint({"no_quorum",
                                         "",
@@ -135,13 +128,7 @@ private:
         check_peer_links();
         // A member with a full disk can still persist a vote, unless its writes have stalled.
         const VoterCount voting = view_.count_voters([](const MemberView& entry) {
-            return is_reachable(entry) &&
-                   std::none_of(entry.status->alarms().begin(), entry.status->alarms().end(),
-                                [](const std::string& text) {
-                                    const AlarmInfo* alarm = find_alarm(text);
-                                    return alarm != nullptr && (alarm->kind == AlarmKind::disk_stalled ||
-                                                                alarm->kind == AlarmKind::log_removed);
-                                });
+            return is_reachable(entry) && std::ranges::none_of(entry.status->alarms(), prevents_voting);
         });
         add({"no_leader", "",
              "a majority of voters are responding, but there is no leader: " +
@@ -241,42 +228,28 @@ private:
                (is_local ? survivor->second.data_dir : "DATA_DIR on a surviving member");
     }
 
-    struct VoterSetStatus {
-        std::string missing;
-        bool has_quorum = false;
-    };
-    template <class Ids>
-    VoterSetStatus check_voter_set(const Ids& ids) const {
-        VoterSetStatus voter_set;
-        int up = 0;
-        for (uint64_t id : ids) {
-            const MemberView* member = find_member(id);
-            bool is_up = member != nullptr && is_reachable(*member);
-            up += is_up;
-            if (!is_up)
-                voter_set.missing += (voter_set.missing.empty() ? "" : ", ") +
-                                     (member != nullptr ? member->name : "member " + std::to_string(id));
-        }
-        voter_set.has_quorum = up * 2 > ids.size();
-        return voter_set;
+    /// Returns the names of the members in `ids` that did not respond.
+    std::vector<std::string> missing_members(const auto& ids) const {
+        std::vector<std::string> names;
+        for (uint64_t id : ids)
+            if (const MemberView* member = find_member(id); member == nullptr || !is_reachable(*member))
+                names.push_back(member != nullptr ? member->name : fmt::format("member {}", id));
+        return names;
     }
-    bool has_joint_quorum() const {
-        return check_voter_set(newest_config()->voters()).has_quorum &&
-               check_voter_set(newest_config()->next_voters()).has_quorum;
-    }
+    bool has_quorum(const auto& ids) const { return std::ssize(missing_members(ids)) * 2 < ids.size(); }
 
     /// Reports each voter set of a joint configuration that lacks a majority.
     void check_joint_config() {
-        if (newest_config() == nullptr || !newest_config()->config_joint()) return;
+        const pb::Status* config = view_.newest_config();
+        if (config == nullptr || !config->config_joint()) return;
         for (bool is_new : {false, true}) {
-            VoterSetStatus voter_set =
-                check_voter_set(is_new ? newest_config()->next_voters() : newest_config()->voters());
-            if (voter_set.has_quorum) continue;
+            const auto& ids = is_new ? config->next_voters() : config->voters();
+            if (has_quorum(ids)) continue;
             add(with_start_hint(
                 {"joint_half",
                  "",
                  fmt::format("the membership change is waiting for a majority of the {} voters; missing: {}",
-                             is_new ? "new" : "old", voter_set.missing),
+                             is_new ? "new" : "old", fmt::join(missing_members(ids), ", ")),
                  {},
                  true}));
         }

@@ -1,8 +1,8 @@
 #include "view/json.h"
 
 #include <algorithm>
-#include <cstdio>
 
+#include "base/format.h"
 #include "view/text.h"
 
 namespace raftd::view {
@@ -37,11 +37,7 @@ std::string quote_json(std::string_view text) {
     return out;
 }
 
-Json& Json::add(std::string_view key, double value) {
-    char text[32];
-    std::snprintf(text, sizeof text, "%.6g", value);
-    return put(key, text);
-}
+Json& Json::add(std::string_view key, double value) { return put(key, fmt::format("{:.6g}", value)); }
 
 Json& Json::put(std::string_view key, std::string_view value) {
     if (text_.size() > 1) text_ += ",";

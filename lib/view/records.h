@@ -41,8 +41,6 @@ public:
     /// delimiter is missing. With Framing::raw, appends a record even if the input was empty. Fails with
     /// Errc::bad_input if the input ends inside a length-prefixed record.
     Result<void> finish(std::vector<ByteView>& records);
-    /// Returns the number of buffered bytes of the incomplete record.
-    uint64_t partial_bytes() const { return partial_.size(); }
     /// Returns the size of the splitter's buffers.
     uint64_t buffer_bytes() const { return partial_.capacity() + assembled_.capacity(); }
     /// Returns the 1-based number of the record being parsed, for use in error messages.

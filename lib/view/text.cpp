@@ -1,7 +1,6 @@
 #include "view/text.h"
 
 #include <algorithm>
-#include <cstdio>
 
 #include "base/format.h"
 
@@ -75,10 +74,8 @@ std::string format_bytes(uint64_t bytes) {
         value /= 1024;
         ++unit;
     }
-    char text[32];
     bool is_integer = unit == 0 || value >= 100 || value == static_cast<double>(static_cast<uint64_t>(value));
-    std::snprintf(text, sizeof text, is_integer ? "%.0f %s" : "%.1f %s", value, kUnits[unit]);
-    return text;
+    return fmt::format("{:.{}f} {}", value, is_integer ? 0 : 1, kUnits[unit]);
 }
 
 /// Formats a duration such as `4 d 4 h`. Does not round, because the value may be a configured setting.
@@ -94,17 +91,11 @@ static std::string format_long_duration(int64_t seconds) {
 }
 
 std::string format_duration(Duration duration) {
-    char text[32];
-    double ms = static_cast<double>(duration.ns) / 1e6;
-    if (ms < 1)
-        std::snprintf(text, sizeof text, "%.0f us", ms * 1000);
-    else if (ms < 1000)
-        std::snprintf(text, sizeof text, "%.4g ms", ms);
-    else if (ms < 120'000)
-        std::snprintf(text, sizeof text, "%.3g s", ms / 1000);
-    else
-        return format_long_duration(duration.ns / 1'000'000'000);
-    return text;
+    const double ms = static_cast<double>(duration.ns) / 1e6;
+    if (ms < 1) return fmt::format("{:.0f} us", ms * 1000);
+    if (ms < 1000) return fmt::format("{:.4g} ms", ms);
+    if (ms < 120'000) return fmt::format("{:.3g} s", ms / 1000);
+    return format_long_duration(duration.ns / 1'000'000'000);
 }
 
 std::string colorize(std::string text, Highlight highlight) {

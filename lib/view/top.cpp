@@ -41,7 +41,7 @@ std::string format_rate_row(const std::string& name, const std::deque<double>& v
         return (bytes ? format_bytes(rounded) : std::to_string(rounded)) + "/s";
     };
     double last = values.empty() ? 0 : values.back();
-    double peak = values.empty() ? 0 : *std::max_element(values.begin(), values.end());
+    double peak = values.empty() ? 0 : *std::ranges::max_element(values);
     std::string row = name + text(last);
     row.resize(std::max<size_t>(row.size(), 24), ' ');
     return row + format_sparkline(values) + "  peak: " + text(peak) + "\n";
@@ -96,7 +96,7 @@ void RateHistory::sample(const ClusterView& view, Duration elapsed) {
 
 std::string format_sparkline(const std::deque<double>& values) {
     static constexpr const char* kHeights[] = {" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"};
-    double peak = values.empty() ? 0 : *std::max_element(values.begin(), values.end());
+    double peak = values.empty() ? 0 : *std::ranges::max_element(values);
     std::string text;
     // Round up so that every positive value is visible.
     for (double value : values) text += kHeights[value <= 0 ? 0 : std::lround(std::ceil(value / peak * 8))];

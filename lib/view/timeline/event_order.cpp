@@ -7,7 +7,7 @@ namespace raftd::view {
 namespace {
 
 uint32_t intern_node(const std::string& name, std::vector<std::string>& names) {
-    const auto it = std::find(names.begin(), names.end(), name);
+    const auto it = std::ranges::find(names, name);
     if (it == names.end()) {
         names.push_back(name);
         return static_cast<uint32_t>(names.size());
@@ -28,11 +28,6 @@ std::vector<LogEvent> parse_events(const std::vector<EventEntry>& entries, std::
         events.push_back(std::move(event));
     }
     return events;
-}
-
-void sort_by_time(std::vector<LogEvent>& events) {
-    std::stable_sort(events.begin(), events.end(),
-                     [](const LogEvent& a, const LogEvent& b) { return a.time_ms < b.time_ms; });
 }
 
 /// Shifts the events of members whose clocks were behind, and returns the largest shift per node. The
@@ -69,7 +64,7 @@ std::map<uint32_t, int64_t> correct_clock_skew(std::vector<LogEvent>& events, in
         event.time_ms = clock.last_ms = std::max(event.time_ms + clock.lag_ms, clock.last_ms);
         if (event.name() == "became_leader") leader->second.second = event.time_ms;
     }
-    sort_by_time(events);
+    std::ranges::stable_sort(events, {}, &LogEvent::time_ms);
     return max_lag_ms;
 }
 
@@ -130,7 +125,7 @@ void add_silence_events(std::vector<LogEvent>& events, const ClusterView& view, 
     }
     // Insert at the front so that a silence sorts before the other members' simultaneous reactions.
     events.insert(events.begin(), silences.begin(), silences.end());
-    sort_by_time(events);
+    std::ranges::stable_sort(events, {}, &LogEvent::time_ms);
 }
 
 }  // namespace

@@ -48,8 +48,7 @@ constexpr std::string_view kStateChangeEvents[] = {"alarm_cleared", "alarm_raise
                                                    "configuration", "following",    "peer_linked",
                                                    "peer_lost",     "recovered",    "stopping"};
 const EventDescription* find_description(std::string_view event) {
-    const auto* it = std::find_if(std::begin(kEventDescriptions), std::end(kEventDescriptions),
-                                  [&](const EventDescription& entry) { return entry.event == event; });
+    const auto* it = std::ranges::find(kEventDescriptions, event, &EventDescription::event);
     return it == std::end(kEventDescriptions) ? nullptr : it;
 }
 
@@ -109,7 +108,7 @@ private:
 
 uint32_t TimelineBuilder::find_node(const std::string& name) const {
     const auto& names = timeline_.names;
-    const auto it = std::find(names.begin(), names.end(), name);
+    const auto it = std::ranges::find(names, name);
     return it == names.end() ? 0 : static_cast<uint32_t>(it - names.begin()) + 1;
 }
 
@@ -359,16 +358,13 @@ void TimelineBuilder::finish(int64_t now_ms) {
         if (member == nullptr || !member->status) continue;
         add_extent(timeline_.end, node, member->status->last_index());
     }
-    std::stable_sort(timeline_.events.begin(), timeline_.events.end(),
-                     [](const Timeline::Event& a, const Timeline::Event& b) { return a.at < b.at; });
+    std::ranges::stable_sort(timeline_.events, {}, &Timeline::Event::at);
 }
 
 void TimelineBuilder::add_messages(std::vector<ReceivedMessage> messages) {
-    std::stable_sort(messages.begin(), messages.end(),
-                     [](const auto& a, const auto& b) { return a.time_us < b.time_us; });
+    std::ranges::stable_sort(messages, {}, &ReceivedMessage::time_us);
     for (ReceivedMessage& message : messages) {
-        const auto from = std::find_if(view_.members.begin(), view_.members.end(),
-                                       [&](const MemberView& member) { return member.id == message.from; });
+        const auto from = std::ranges::find(view_.members, message.from, &MemberView::id);
         const Instant received_at{(message.time_us - timeline_.begin_ms * 1000) * 1000};
         if (from != view_.members.end() && received_at >= Instant{})
             timeline_.messages.push_back({received_at, received_at, find_node(from->name),
@@ -381,8 +377,7 @@ void TimelineBuilder::add_messages(std::vector<ReceivedMessage> messages) {
 bool is_timeline_event(const EventEntry& event) {
     const std::string kind = LogRecord::parse_event(event.line).event;
     return find_description(kind) != nullptr || is_exit_event(kind) ||
-           std::find(std::begin(kStateChangeEvents), std::end(kStateChangeEvents), kind) !=
-               std::end(kStateChangeEvents);
+           std::ranges::count(kStateChangeEvents, kind) != 0;
 }
 
 Incident build_incident(const ClusterView& view, std::vector<EventEntry> events,

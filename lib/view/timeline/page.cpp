@@ -6,6 +6,7 @@
 #include <utility>
 #include <vector>
 
+#include "view/text.h"
 #include "view/timeline/page_html.h"
 
 namespace raftd::view {
@@ -50,7 +51,6 @@ private:
         write_separator();
         write_string(value);
     }
-    void write_value(const std::string& value) { write_value(std::string_view(value)); }
     template <class Number>
     requires std::is_arithmetic_v<Number>
     void write_value(Number value) {
@@ -58,17 +58,13 @@ private:
         out_ += std::to_string(value);
     }
     void write_string(std::string_view text) {
-        constexpr char kDigits[] = "0123456789abcdef";
         out_ += '"';
         for (const char c : text) {
             const auto byte = static_cast<unsigned char>(c);
-            if (byte < 0x20 || c == '"' || c == '\\' || c == '<') {
-                out_ += "\\u00";
-                out_ += kDigits[byte >> 4];
-                out_ += kDigits[byte & 15];
-            } else {
+            if (byte < 0x20 || c == '"' || c == '\\' || c == '<')
+                append_hex(out_, "\\u00", byte);
+            else
                 out_ += c;
-            }
         }
         out_ += '"';
     }
@@ -94,16 +90,11 @@ public:
 
     void write(const PageInfo& info) {
         json_.open('{');
-        json_.key("title")
-            .write_values(info.title)
-            .key("about")
-            .write_values(info.description)
-            .key("command")
-            .write_values(info.command);
-        json_.key("steps")
-            .write_values(int{timeline_.uses_step_time})
-            .key("end")
-            .write_values(to_us(timeline_.end));
+        json_.key("title").write_values(info.title);
+        json_.key("about").write_values(info.description);
+        json_.key("command").write_values(info.command);
+        json_.key("steps").write_values(int{timeline_.uses_step_time});
+        json_.key("end").write_values(to_us(timeline_.end));
         json_.key("messagesGone").write_values(timeline_.dropped_messages);
         json_.key("beginMs").write_values(timeline_.begin_ms).key("names").open('[');
         for (const std::string& name : timeline_.names) json_.write_values(name);

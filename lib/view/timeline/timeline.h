@@ -34,7 +34,6 @@ struct Timeline {
         note,        // a scenario's comment, or a minor event
         run_failed,  // the simulated run failed at this point
     };
-    static constexpr size_t kKindCount = static_cast<size_t>(Kind::run_failed) + 1;
 
     /// An entry in the page's event list.
     struct Event {
