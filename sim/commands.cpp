@@ -18,6 +18,12 @@ namespace {
 constexpr int kExitNotReached = 5;
 constexpr int kExitWriteFailed = 1;
 
+/// Prints a line to stdout. Unlike fmt::print(), does not throw if the write fails.
+template <class... Args>
+void print_line(fmt::format_string<Args...> format, Args&&... args) {
+    std::puts(fmt::format(format, std::forward<Args>(args)...).c_str());
+}
+
 bool usage_error(const std::string& message) {
     std::fprintf(stderr, "raftsim: %s; see raftsim --help\n", message.c_str());
     return false;
@@ -83,7 +89,7 @@ bool write_reports(const CommandLine& command, uint64_t seed, const SimulationRe
     file << page;
     file.close();
     if (file.good()) {
-        std::printf("page=%s bytes=%zu\n", command.html.c_str(), page.size());
+        print_line("page={} bytes={}", command.html, page.size());
         return true;
     }
     std::fprintf(stderr, "raftsim: cannot write %s\n", command.html.c_str());
@@ -119,33 +125,29 @@ struct BatchStats {
     }
     void print(double real_seconds) const {
         double virtual_seconds = static_cast<double>(virtual_ns) / 1e9;
-        std::printf("seeds=%llu virtual_hours=%.2f real_s=%.1f times_real=%.0f events_per_s=%.0f\n",
-                    static_cast<unsigned long long>(seeds), virtual_seconds / 3600, real_seconds,
-                    virtual_seconds / real_seconds, static_cast<double>(events) / real_seconds);
-        std::printf(
-            "elections=%llu records_acked=%llu starts=%llu frames=%llu dropped=%llu doubled=%llu "
-            "reordered=%llu delayed=%llu resets=%llu corrupted=%llu\n",
-            static_cast<unsigned long long>(elections), static_cast<unsigned long long>(acked),
-            static_cast<unsigned long long>(restarts), static_cast<unsigned long long>(net.frames),
-            static_cast<unsigned long long>(net.dropped), static_cast<unsigned long long>(net.duplicated),
-            static_cast<unsigned long long>(net.reordered), static_cast<unsigned long long>(net.delayed),
-            static_cast<unsigned long long>(net.resets), static_cast<unsigned long long>(net.corrupted));
+        print_line("seeds={} virtual_hours={:.2f} real_s={:.1f} times_real={:.0f} events_per_s={:.0f}", seeds,
+                   virtual_seconds / 3600, real_seconds, virtual_seconds / real_seconds,
+                   static_cast<double>(events) / real_seconds);
+        print_line(
+            "elections={} records_acked={} starts={} frames={} dropped={} doubled={} "
+            "reordered={} delayed={} resets={} corrupted={}",
+            elections, acked, restarts, net.frames, net.dropped, net.duplicated, net.reordered, net.delayed,
+            net.resets, net.corrupted);
         const uint64_t unknown = coverage[CoveragePoint::append_unknown];
         const uint64_t appends = unknown + coverage[CoveragePoint::append_committed] +
                                  coverage[CoveragePoint::append_refused_client];
-        std::printf("appends=%llu unknown=%llu unknown_percent=%.3f\n",
-                    static_cast<unsigned long long>(appends), static_cast<unsigned long long>(unknown),
-                    appends == 0 ? 0.0 : 100.0 * static_cast<double>(unknown) / static_cast<double>(appends));
+        print_line("appends={} unknown={} unknown_percent={:.3f}", appends, unknown,
+                   appends == 0 ? 0.0 : 100.0 * static_cast<double>(unknown) / static_cast<double>(appends));
         std::string line = "faults:";
         for (const auto& [name, times] : faults) line += fmt::format(" {}={}", name, times);
-        std::printf("%s\n", line.c_str());
+        print_line("{}", line);
         if (changes.completed() > 0)
-            std::printf("changes_completed=%llu (completed/refused/abandoned: %s)\n",
-                        static_cast<unsigned long long>(changes.completed()), changes.text().c_str());
+            print_line("changes_completed={} (completed/refused/abandoned: {})", changes.completed(),
+                       changes.text());
         line = "reached:";
         for (size_t i = 0; i < kCoveragePointCount; ++i)
             line += fmt::format(" {}={}", text_of(static_cast<CoveragePoint>(i)), coverage.counts[i]);
-        std::printf("%s\n", line.c_str());
+        print_line("{}", line);
     }
 };
 
@@ -169,8 +171,7 @@ bool add_to_ledger(const std::string& path, ChangeStats changes) {
     changes.parse(line);
     std::ofstream after(path);
     after << changes.text() << '\n';
-    std::printf("ledger: changes_completed=%llu (%s)\n", static_cast<unsigned long long>(changes.completed()),
-                changes.text().c_str());
+    print_line("ledger: changes_completed={} ({})", changes.completed(), changes.text());
     return after.good();
 }
 
@@ -185,36 +186,30 @@ int run_seeds(const CommandLine& command, double (*real_seconds)()) {
         if (result.history && last && !write_reports(command, seed, result)) return kExitWriteFailed;
         if (result.failure == FailureKind::none) {
             if (command.seeds == 1)
-                std::printf("knobs: %s\nhash=%016llx committed=%llu\n", result.knobs.c_str(),
-                            static_cast<unsigned long long>(result.hash),
-                            static_cast<unsigned long long>(result.committed));
+                print_line("knobs: {}\nhash={:016x} committed={}", result.knobs, result.hash,
+                           result.committed);
             continue;
         }
         const SimulationOptions options = options_of(command, seed);
-        std::printf(
-            "seed %llu failed after %.6f s: %s\nknobs: %s\n", static_cast<unsigned long long>(options.seed),
-            static_cast<double>(result.virtual_time.ns) / 1e9, result.message.c_str(), result.knobs.c_str());
-        if (!result.dumps.empty()) std::printf("%s", result.dumps.c_str());
+        print_line("seed {} failed after {:.6f} s: {}\nknobs: {}", options.seed,
+                   static_cast<double>(result.virtual_time.ns) / 1e9, result.message, result.knobs);
+        std::fputs(result.dumps.c_str(), stdout);
         if (options.schedule && i > 0)
-            std::printf("to reproduce the failure, set `timing %llu` in the scenario\n",
-                        static_cast<unsigned long long>(options.schedule->timing));
-        std::printf("%s --trace\n", repro_command(command, seed).c_str());
+            print_line("to reproduce the failure, set `timing {}` in the scenario", options.schedule->timing);
+        print_line("{} --trace", repro_command(command, seed));
         return static_cast<int>(result.failure);
     }
-    double real = real_seconds() - start;
-    stats.print(real);
+    stats.print(real_seconds() - start);
     if (!command.ledger.empty() && !add_to_ledger(command.ledger, stats.changes)) return 1;
     bool is_unconstrained =
         command.simulation.members == 0 && !command.simulation.length && !command.simulation.schedule;
     std::string missing = stats.coverage.missing(command.simulation.profile);
     if (command.seeds >= kBatchSeeds && is_unconstrained && !missing.empty()) {
-        std::printf("required coverage points not reached in %llu seeds: %s\n",
-                    static_cast<unsigned long long>(command.seeds), missing.c_str());
+        print_line("required coverage points not reached in {} seeds: {}", command.seeds, missing);
         return kExitNotReached;
     }
     if (stats.changes.completed() < command.changes_min) {
-        std::printf("too few membership changes completed: expected at least %llu\n",
-                    static_cast<unsigned long long>(command.changes_min));
+        print_line("too few membership changes completed: expected at least {}", command.changes_min);
         return 1;
     }
     return 0;
@@ -250,16 +245,16 @@ int replay_black_box(const std::string& path) {
         std::fprintf(stderr, "raftsim: cannot read %s\n", path.c_str());
         return kExitUsage;
     }
-    std::printf("replay=%s revision=%s\n", path.c_str(), kRevision);
+    print_line("replay={} revision={}", path, kRevision);
     auto events = daemon::replay(as_bytes(box), [](const std::string& line) {
-        std::printf("%s\n", line.c_str());
+        print_line("{}", line);
         std::fflush(stdout);  // the next event may abort the process
     });
     if (!events) {
         std::fprintf(stderr, "raftsim: %s: %s\n", path.c_str(), events.error().message.c_str());
         return kExitUsage;
     }
-    std::printf("replayed %llu events; no check failed\n", static_cast<unsigned long long>(*events));
+    print_line("replayed {} events; no check failed", *events);
     return 0;
 }
 
@@ -269,9 +264,8 @@ int run_command(CommandLine command, double (*real_seconds)()) {
     if (!prepare_command(command)) return kExitUsage;
     if (!command.replay.empty()) return replay_black_box(command.replay);
     if (command.shrink) return shrink_first_failure(command);
-    std::printf("seed=%llu revision=%s profile=%s\n",
-                static_cast<unsigned long long>(command.simulation.seed), kRevision,
-                std::string(text_of(command.simulation.profile)).c_str());
+    print_line("seed={} revision={} profile={}", command.simulation.seed, kRevision,
+               text_of(command.simulation.profile));
     return run_seeds(command, real_seconds);
 }
 

@@ -15,6 +15,10 @@ namespace {
 constexpr int64_t kRecoveryTimeouts = 20;  // election timeouts that a healed majority may take to recover
 constexpr Duration kCatchUpPerEntry = milliseconds(8);  // time allowed per missing entry, of any size
 
+[[noreturn]] void fail_liveness(const std::string& description) {
+    throw Violation(FailureKind::liveness, description);
+}
+
 class Simulation {
 public:
     explicit Simulation(const SimulationOptions& options)
@@ -50,7 +54,13 @@ private:
     std::string pending_cleanup(uint32_t member) const;
     template <class Done>
     void wait_for(Duration timeout, const std::string& description, Done&& done);
-    [[noreturn]] void fail_liveness(const std::string& description) const;
+    Duration recovery_timeout() const { return knobs_.cluster.election_timeout * kRecoveryTimeouts; }
+    Duration catch_up_timeout() const {
+        return recovery_timeout() + kCatchUpPerEntry * static_cast<int64_t>(cluster_->checker().committed());
+    }
+    const Configuration& committed_membership() const {
+        return cluster_->checker().configs.committed_config().membership;
+    }
 
     Knobs knobs_;
     Profile profile_;
@@ -68,10 +78,6 @@ private:
     std::unique_ptr<LogOperator> log_operator_;
     std::unique_ptr<ProgressChecker> progress_;
 };
-
-void Simulation::fail_liveness(const std::string& description) const {
-    throw Violation(FailureKind::liveness, description);
-}
 
 template <class Done>
 void Simulation::wait_for(Duration timeout, const std::string& description, Done&& done) {
@@ -108,7 +114,7 @@ void Simulation::set_up() {
     log_operator_ = std::make_unique<LogOperator>(context_, *cluster_, 198);
     progress_ = std::make_unique<ProgressChecker>(context_, *cluster_, clients_, knobs_.rate_spread);
     for (uint32_t i = 1; i <= cluster_->count(); ++i)
-        cluster_->start_in(i, Duration{static_cast<int64_t>(kernel_.random.below(500'000'000))});
+        cluster_->start_in(i, random_below(kernel_.random, milliseconds(500)));
     if (knobs_.retention_bytes != 0) set_retention();
     for (auto& client : clients_) client->start();
 }
@@ -119,7 +125,7 @@ void Simulation::set_retention() {
     pb::Request request;
     request.mutable_change_retention()->set_bytes(knobs_.retention_bytes);
     call.send(request);
-    wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts, "cannot set the retention policy", [&] {
+    wait_for(recovery_timeout(), "cannot set the retention policy", [&] {
         const std::optional<pb::Response> response = call.is_pending() ? std::nullopt : call.take_response();
         return response && response->has_retained();
     });
@@ -157,17 +163,15 @@ void Simulation::run_fault_phase() {
     if (cluster_->checker().elections() > 2) fail_liveness("more than two elections in a run without faults");
     if (oracle_->records_acked() == 0) fail_liveness("no append was acknowledged in a run without faults");
     if (coverage_[CoveragePoint::append_unknown] != 0)
-        throw Violation(FailureKind::correctness, "an append has an unknown outcome in a run without faults");
+        fail_run("an append has an unknown outcome in a run without faults");
 }
 
 /// Returns the machines in `healed` that are in the committed configuration. A membership change that was in
 /// progress may have removed some of them.
 std::set<uint32_t> Simulation::members_in(const std::set<uint32_t>& healed) const {
-    const ConfigChecker& configs = cluster_->checker().configs;
     std::set<uint32_t> members;
     for (uint32_t i : healed)
-        if (ConfigChecker::is_member(configs.at(configs.committed()).config.membership, NodeId{i}))
-            members.insert(i);
+        if (ConfigChecker::is_member(committed_membership(), NodeId{i})) members.insert(i);
     return members;
 }
 
@@ -187,10 +191,8 @@ bool Simulation::have_converged(const std::set<uint32_t>& healed) const {
 bool Simulation::is_config_stable() const {
     const InvariantChecker& checker = cluster_->checker();
     const uint32_t leader = checker.leader();
-    const ConfigChecker& configs = checker.configs;
-    return leader != 0 && configs.active(leader) == configs.committed() &&
-           !configs.at(configs.committed()).config.membership.is_joint() &&
-           cluster_->node(leader)->core().accepts_proposals();
+    return leader != 0 && checker.configs.active(leader) == checker.configs.committed() &&
+           !committed_membership().is_joint() && cluster_->node(leader)->core().accepts_proposals();
 }
 
 /// Starts a client that generates no load and knows only the members in `healed`.
@@ -216,32 +218,29 @@ SimClient& Simulation::add_idle_client(const std::set<uint32_t>& healed) {
 void Simulation::expect_append(const std::set<uint32_t>& members, const std::string& description) {
     SimClient& client = add_idle_client(members);
     client.probe();
-    wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts,
-             description + ": no new append was acknowledged", [&] {
-                 if (client.probes_acked() > 0) return true;
-                 client.probe();  // retries a probe that was refused or lost
-                 return false;
-             });
+    wait_for(recovery_timeout(), description + ": no new append was acknowledged", [&] {
+        if (client.probes_acked() > 0) return true;
+        client.probe();  // retries a probe that was refused or lost
+        return false;
+    });
 }
 
 /// L1 to L5: requires that a leader is elected, a new append is acknowledged, membership changes and
 /// leadership transfers finish, and all healed members have the same log.
 void Simulation::converge(const std::set<uint32_t>& healed, const char* description) {
-    const Duration bound = knobs_.cluster.election_timeout * kRecoveryTimeouts;
     expect_append(healed, description);
-    wait_for(bound, fmt::format("{}: a membership change or leadership transfer did not finish", description),
+    wait_for(recovery_timeout(),
+             fmt::format("{}: a membership change or leadership transfer did not finish", description),
              [&] { return is_config_stable(); });
     check_reconfiguration(healed);
-    wait_for(bound + kCatchUpPerEntry * static_cast<int64_t>(cluster_->checker().committed()),
-             fmt::format("{}: the members did not converge", description),
+    wait_for(catch_up_timeout(), fmt::format("{}: the members did not converge", description),
              [&] { return have_converged(healed); });
 }
 
 /// L5: requires that the membership can be changed and leadership can be transferred to another healed voter.
 void Simulation::check_reconfiguration(const std::set<uint32_t>& healed) {
     // A new member must receive the whole log before it becomes a voter.
-    const Duration bound = knobs_.cluster.election_timeout * kRecoveryTimeouts +
-                           kCatchUpPerEntry * static_cast<int64_t>(cluster_->checker().committed());
+    const Duration bound = catch_up_timeout();
     auto done = [&](auto&& begin) {
         if (churn_->is_final_pending()) return false;
         if (churn_->is_final_done()) return true;
@@ -251,11 +250,9 @@ void Simulation::check_reconfiguration(const std::set<uint32_t>& healed) {
     churn_->start_final_change(healed);
     wait_for(bound, "cannot change the membership",
              [&] { return done([&] { churn_->start_final_change(healed); }); });
-    const ConfigChecker& configs = cluster_->checker().configs;
-    const Configuration& current = configs.at(configs.committed()).config.membership;
     std::vector<uint32_t> others;
     for (uint32_t i : healed)
-        if (ConfigChecker::is_voter(current, NodeId{i}) && i != cluster_->checker().leader())
+        if (ConfigChecker::is_voter(committed_membership(), NodeId{i}) && i != cluster_->checker().leader())
             others.push_back(i);
     if (others.empty()) return;
     const uint32_t to = others[kernel_.random.below(others.size())];
@@ -273,13 +270,11 @@ void Simulation::check_full_reads(const std::set<uint32_t>& healed) {
         auto wanted =
             static_cast<int64_t>(raw(cluster_->checker().committed_lsn_end()) - 1);  // a lower bound
         client.read_all(cluster_->member_name(i));
-        wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts +
-                     kCatchUpPerEntry * static_cast<int64_t>(cluster_->checker().committed()),
-                 fmt::format("cannot read the log from n{}", i), [&] { return client.full_read_end() >= 0; });
+        wait_for(catch_up_timeout(), fmt::format("cannot read the log from n{}", i),
+                 [&] { return client.full_read_end() >= 0; });
         if (client.full_read_end() < wanted)
-            throw Violation(FailureKind::correctness,
-                            fmt::format("n{} returned records up to LSN {}, expected at least {}", i,
-                                        client.full_read_end(), wanted));
+            fail_run("n{} returned records up to LSN {}, expected at least {}", i, client.full_read_end(),
+                     wanted);
     }
 }
 
@@ -287,20 +282,17 @@ void Simulation::check_full_reads(const std::set<uint32_t>& healed) {
 void Simulation::check_stable_leader() {
     const InvariantChecker& checker = cluster_->checker();
     auto priority = [&](uint32_t member) {
-        for (const Member& listed : checker.configs.at(checker.configs.committed()).config.membership.current)
+        for (const Member& listed : committed_membership().current)
             if (listed.id == NodeId{member}) return static_cast<int>(listed.priority);
         return -1;
     };
-    wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts,
-             "leadership did not move to the member with the highest priority", [&] {
-                 bool preferred = is_config_stable();
-                 for (const Member& listed :
-                      checker.configs.at(checker.configs.committed()).config.membership.current)
-                     preferred =
-                         preferred && (listed.learner || listed.priority <= priority(checker.leader()) ||
-                                       cluster_->is_retired(static_cast<uint32_t>(raw(listed.id))));
-                 return preferred;
-             });
+    auto outranks_leader = [&](const Member& listed) {
+        return !listed.learner && listed.priority > priority(checker.leader()) &&
+               !cluster_->is_retired(static_cast<uint32_t>(raw(listed.id)));
+    };
+    wait_for(recovery_timeout(), "leadership did not move to the member with the highest priority", [&] {
+        return is_config_stable() && std::ranges::none_of(committed_membership().current, outranks_leader);
+    });
     const uint64_t elections = checker.elections();
     const Term term = checker.term_max();
     if (context_.history) context_.history->stop_recording_messages();
@@ -335,9 +327,8 @@ std::string Simulation::pending_cleanup(uint32_t member) const {
 /// L9: a lasting outage of name lookups does not stop a majority, and all members recover from it without a
 /// restart. Among the other faults, an outage rarely lasts long enough for ProgressChecker to detect a stall.
 void Simulation::check_dns_outage(const std::set<uint32_t>& all) {
-    const Duration bound = knobs_.cluster.election_timeout * kRecoveryTimeouts;
     Random random(kernel_.random.next());
-    const Duration fails_after = random.chance(0.5) ? milliseconds(1) : bound * 2;
+    const Duration fails_after = random.chance(0.5) ? milliseconds(1) : recovery_timeout() * 2;
     if (random.chance(0.3)) {  // the members must reconnect to the last known addresses
         for (uint32_t i : all) context_.network.fail_name_server(i, fails_after);
         for (uint32_t i : all) context_.network.reset_between(i, i);
@@ -350,16 +341,15 @@ void Simulation::check_dns_outage(const std::set<uint32_t>& all) {
             cluster_->kill(i);
             cluster_->start(i);
         }
-        const ConfigChecker& configs = cluster_->checker().configs;
         const auto is_available = [&](NodeId id) {
             return id != NodeId{unresolved} && all.contains(static_cast<uint32_t>(raw(id)));
         };
-        if (ConfigChecker::has_quorum(configs.at(configs.committed()).config.membership, is_available))
+        if (ConfigChecker::has_quorum(committed_membership(), is_available))
             expect_append(all, fmt::format("while the name of n{} does not resolve", unresolved));
     }
     context_.network.heal_all();
     expect_append(all, "after lookups recovered");
-    wait_for(bound, "after lookups recovered: the members did not converge",
+    wait_for(recovery_timeout(), "after lookups recovered: the members did not converge",
              [&] { return have_converged(all); });
 }
 
@@ -378,11 +368,11 @@ void Simulation::run() {
     // An idempotent producer resends its appends to the new leader. Any other client waits until its timeout
     // for the member that may have received the append.
     auto have_outcomes = [&](bool all) {
-        return std::all_of(clients_.begin(), clients_.end(), [all](const auto& client) {
+        return std::ranges::all_of(clients_, [all](const auto& client) {
             return client->outstanding() == 0 || (!all && !client->is_idempotent());
         });
     };
-    wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts, "idempotent appends still have no outcome",
+    wait_for(recovery_timeout(), "idempotent appends still have no outcome",
              [&] { return have_outcomes(false); });
     wait_for(knobs_.load.timeout, "appends still have no outcome", [&] { return have_outcomes(true); });
     faults_->heal_all();
@@ -394,8 +384,7 @@ void Simulation::run() {
     oracle_->check_complete(cluster_->checker().committed_lsn_end());
     check_stable_leader();
     if (source_ && !source_->has_no_new_acks())
-        throw Violation(FailureKind::correctness,
-                        "the restored cluster acknowledged an append that was sent to the source cluster");
+        fail_run("the restored cluster acknowledged an append that was sent to the source cluster");
     for (uint32_t i : all) {
         const daemon::Node& node = *cluster_->node(i);
         if (node.state().applied() != node.core().commit())

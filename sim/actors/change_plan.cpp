@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <charconv>
 
+#include "base/format.h"
+
 namespace raftd::sim {
 namespace {
 
@@ -35,8 +37,7 @@ pb::MemberInfo* find_in_target(TargetMembers& target, uint64_t id) {
 }
 
 int count_voters(const pb::MemberList& list) {
-    return static_cast<int>(std::count_if(list.members().begin(), list.members().end(),
-                                          [](const pb::MemberInfo& member) { return member.voter(); }));
+    return static_cast<int>(std::ranges::count_if(list.members(), &pb::MemberInfo::voter));
 }
 
 /// Returns a random member that satisfies `matches`, or null if there is none.
@@ -63,8 +64,7 @@ TargetBuilder target_without(uint64_t id) {
     return [id](const pb::MemberList& list) -> std::optional<TargetMembers> {
         TargetMembers target = client::copy_members(list);
         std::erase_if(target, [id](const pb::MemberInfo& member) { return member.id() == id; });
-        bool has_voter = std::any_of(target.begin(), target.end(),
-                                     [](const pb::MemberInfo& member) { return member.voter(); });
+        bool has_voter = std::ranges::any_of(target, &pb::MemberInfo::voter);
         return has_voter ? std::optional(target) : std::nullopt;
     };
 }
@@ -89,8 +89,7 @@ std::optional<ChangePlan> plan_join(ChangeKind kind, const pb::MemberList& list,
 /// Plans the steps of `raftctl member replace`: add a learner, then swap it for the old member in one change.
 std::optional<ChangePlan> plan_replace(const pb::MemberList& list, PlanContext& context) {
     const pb::MemberInfo* old = pick_member(list, context.random, [&](const pb::MemberInfo& member) {
-        return std::count_if(list.members().begin(), list.members().end(),
-                             [&](const pb::MemberInfo& other) { return other.name() == member.name(); }) == 1;
+        return std::ranges::count(list.members(), member.name(), &pb::MemberInfo::name) == 1;
     });
     if (old == nullptr || list.members_size() >= kPlanMembersMax) return std::nullopt;
     auto info = context.provision(list, 0, old->name());
@@ -122,7 +121,7 @@ std::optional<ChangePlan> plan_replace_all(const pb::MemberList& list, PlanConte
     auto only_new = [ids](const pb::MemberList& current) -> std::optional<TargetMembers> {
         TargetMembers target;
         for (pb::MemberInfo member : current.members()) {
-            if (std::find(ids.begin(), ids.end(), member.id()) == ids.end()) continue;
+            if (std::ranges::find(ids, member.id()) == ids.end()) continue;
             member.set_voter(true);
             target.push_back(std::move(member));
         }
@@ -255,11 +254,9 @@ uint64_t ChangeStats::completed() const {
 
 std::string ChangeStats::text() const {
     std::string line;
-    for (size_t kind = 0; kind < kChangeKinds; ++kind) {
-        line.append(line.empty() ? "" : " ").append(kChangeNames[kind]);
-        for (size_t outcome = 0; outcome < counts[kind].size(); ++outcome)
-            line.append(outcome == 0 ? "=" : "/").append(std::to_string(counts[kind][outcome]));
-    }
+    for (size_t kind = 0; kind < kChangeKinds; ++kind)
+        line +=
+            fmt::format("{}{}={}", kind == 0 ? "" : " ", kChangeNames[kind], fmt::join(counts[kind], "/"));
     return line;
 }
 

@@ -91,14 +91,14 @@ void SimClient::end_turn(Instant now) {
     collect_outcomes();
     check_producer();
     bool has_new_work = false;
-    if (probe_pending_ && submit(now, true)) {
+    if (probe_pending_ && submit(true)) {
         probe_pending_ = false;
         has_new_work = true;
     }
     while (appending_ && now >= next_append_ && load_.appends_per_second > 0) {
         next_append_ =
             std::max(next_append_ + random_interval(load_.appends_per_second), now + microseconds(1));
-        if (window_.size() < load_.window) has_new_work |= submit(now, false);
+        if (window_.size() < load_.window) has_new_work |= submit(false);
     }
     size_t tails = tail_.has_value() + read_.has_value() + full_read_.has_value();
     run_tail(now);
@@ -110,7 +110,7 @@ void SimClient::end_turn(Instant now) {
     if (load_.reads_per_second > 0 && !read_) machine_->io().clock.wake_at(next_read_);
 }
 
-bool SimClient::submit(Instant, bool is_probe) {
+bool SimClient::submit(bool is_probe) {
     auto count = static_cast<uint32_t>(is_probe ? 1 : random_.between(1, load_.batch_max));
     std::array<ByteView, 64> views;
     count = std::min<uint32_t>(count, views.size());
@@ -172,9 +172,8 @@ void SimClient::on_committed(const PendingAppend& append, const client::AppendRe
         return oracle_.on_acked_without_lsn(append.first, append.count);
     }
     if (result.first_lsn <= last_committed_)
-        throw Violation(FailureKind::correctness,
-                        fmt::format("client {} was assigned LSN {}, but an earlier append already has LSN {}",
-                                    number_, result.first_lsn, last_committed_));
+        fail_run("client {} was assigned LSN {}, but an earlier append already has LSN {}", number_,
+                 result.first_lsn, last_committed_);
     last_committed_ = result.last_lsn();
     oracle_.on_acked(append.first, append.count, result.first_lsn, append.lsn_min);
 }
@@ -198,7 +197,7 @@ void SimClient::check_producer() {
     const bool keeps_name = is_named_ || load_.producer.empty() || !has_seen_producer_;
     if (!ended && keeps_name && !load_.restarts_often) return;
     restart_pending_ = true;
-    kernel_.schedule_in(Duration{static_cast<int64_t>(random_.below(3'000'000'000))}, actor_, 0, 0);
+    kernel_.schedule_in(random_below(random_, seconds(3)), actor_, 0, 0);
 }
 
 /// Checks the producer's record count, on which `append --resume` relies. A count that is too low would
@@ -213,10 +212,10 @@ void SimClient::check_record_count(const client::ProducerInfo& info) {
     }
     coverage_.hit(CoveragePoint::producer_returned, is_new_id);
     if (info.records < named_acked_ || info.records > named_sent_)
-        throw Violation(FailureKind::correctness,
-                        fmt::format("client {} appended between {} and {} records under its producer name, "
-                                    "but the cluster counts {}",
-                                    number_, named_acked_, named_sent_, info.records));
+        fail_run(
+            "client {} appended between {} and {} records under its producer name, "
+            "but the cluster counts {}",
+            number_, named_acked_, named_sent_, info.records);
 }
 
 void SimClient::fire(uint32_t, uint64_t) {
@@ -226,9 +225,7 @@ void SimClient::fire(uint32_t, uint64_t) {
 }
 
 void SimClient::probe() {
-    if (probe_pending_ || std::any_of(window_.begin(), window_.end(),
-                                      [](const PendingAppend& append) { return append.is_probe; }))
-        return;
+    if (probe_pending_ || std::ranges::any_of(window_, &PendingAppend::is_probe)) return;
     probe_pending_ = true;
     machine_->io().clock.wake_at(machine_->io().clock.now());
 }
@@ -257,9 +254,7 @@ void SimClient::run_tail(Instant now) {
         if (options.window_bytes == 4096) options.max_lag_ms = 50;
         if (random_.chance(0.7)) options.member = random_member_name();
         tail_ = session_->open_tail(options);
-        tail_until_ =
-            now + load_.tail_lifetime / 2 +
-            Duration{static_cast<int64_t>(random_.below(static_cast<uint64_t>(load_.tail_lifetime.ns)))};
+        tail_until_ = now + load_.tail_lifetime / 2 + random_below(random_, load_.tail_lifetime);
         return;
     }
     client::TailStream& tail = session_->tail(*tail_);
@@ -267,16 +262,14 @@ void SimClient::run_tail(Instant now) {
     while (size_t count = tail.next(records)) {
         for (size_t i = 0; i < count; ++i) {
             if (records[i].lsn != tail_next_)
-                throw Violation(
-                    FailureKind::correctness,
-                    fmt::format("a tail returned LSN {}, expected LSN {}", records[i].lsn, tail_next_));
+                fail_run("a tail returned LSN {}, expected LSN {}", records[i].lsn, tail_next_);
             ++tail_next_;
             oracle_.on_delivered(records[i].lsn, records[i].data);
         }
     }
     if (tail.has_ended() && tail.failure() && tail.failure()->code == Errc::damaged &&
         !load_.expects_corruption)
-        throw Violation(FailureKind::correctness, "a tail failed: " + tail.failure()->message);
+        fail_run("a tail failed: {}", tail.failure()->message);
     machine_->io().clock.wake_at(tail_until_);
 }
 
@@ -311,10 +304,8 @@ void SimClient::run_read(Instant now) {
     if (lost && read.failure() && read.failure()->reason == Reason::unknown_member) lost = false;
     lost = lost && read_lsn_ >= oracle_.first_lsn();
     if (lost)
-        throw Violation(
-            FailureKind::correctness,
-            fmt::format("a linearizable read missed LSN {}, which was acknowledged before the read began",
-                        read_lsn_));
+        fail_run("a linearizable read missed LSN {}, which was acknowledged before the read began",
+                 read_lsn_);
     if (read_seen_) coverage_.hit(CoveragePoint::read_confirmed);
     session_->close_tail(*read_);
     read_.reset();
@@ -345,8 +336,7 @@ void SimClient::run_full_read() {
             if (full_read_lsn_ == 0 && records[i].lsn <= oracle_.first_lsn())
                 full_read_lsn_ = static_cast<int64_t>(raw(records[i].lsn)) - 1;
             if (raw(records[i].lsn) != static_cast<uint64_t>(++full_read_lsn_))
-                throw Violation(FailureKind::correctness, fmt::format("a tail of {} has a gap at LSN {}",
-                                                                      full_read_member_, full_read_lsn_));
+                fail_run("a tail of {} has a gap at LSN {}", full_read_member_, full_read_lsn_);
             oracle_.on_delivered(records[i].lsn, records[i].data);
         }
     if (!tail.has_ended()) return;

@@ -83,7 +83,7 @@ private:
         Lsn lsn_min;
         bool is_probe;
     };
-    bool submit(Instant now, bool is_probe);
+    bool submit(bool is_probe);
     void collect_outcomes();
     /// Records the outcome of the oldest pending append in the run's history.
     void record_outcome(History::Outcome outcome, Lsn first = {});

@@ -66,8 +66,7 @@ constexpr uint64_t kRecordBytesMax = 32u << 10;  // no simulated client sends la
 
 void Trace::print(Instant at, std::string_view source, std::string_view text) {
     if (!enabled) return;
-    std::printf("%13.6f %-4.*s %.*s\n", static_cast<double>(at.ns) / 1e9, static_cast<int>(source.size()),
-                source.data(), static_cast<int>(text.size()), text.data());
+    std::puts(fmt::format("{:13.6f} {:<4} {}", static_cast<double>(at.ns) / 1e9, source, text).c_str());
 }
 
 /// A member's process. Until the node has started, the process handles the machine's events by buffering
@@ -145,10 +144,8 @@ void Cluster::reset_disk(uint32_t member) {
 Cluster::~Cluster() { network_.observer = nullptr; }
 
 std::vector<std::string> Cluster::committed_addresses() const {
-    const ConfigChecker& configs = checker_.configs;
     std::vector<std::string> addresses;
-    for (const auto& [id, info] : configs.at(configs.committed()).config.infos)
-        addresses.push_back(info.client);
+    for (const auto& [id, info] : checker_.configs.committed_config().infos) addresses.push_back(info.client);
     return addresses;
 }
 
@@ -498,13 +495,12 @@ void Cluster::on_process_exit(uint32_t number) {
     } else {
         destroy_process(number, status.code == ExitCode::ok ? "stops" : "exits: " + status.message);
         if (!is_exit_expected(member, status, start_error))
-            throw Violation(FailureKind::correctness,
-                            fmt::format("n{} exited unexpectedly with exit code {}: {}", number,
-                                        static_cast<int>(status.code), status.message));
+            fail_run("n{} exited unexpectedly with exit code {}: {}", number, static_cast<int>(status.code),
+                     status.message);
         record_exit(number, member, status.code);
     }
     if (auto_restart && !member.retired)
-        start_in(number, milliseconds(50) + Duration{static_cast<int64_t>(random_.below(2'000'000'000))});
+        start_in(number, milliseconds(50) + random_below(random_, seconds(2)));
 }
 
 void Cluster::fire(uint32_t kind, uint64_t data) {
@@ -590,9 +586,7 @@ void Cluster::check_resource_use(uint32_t number, const daemon::Node& node) cons
     const daemon::Node::MemoryUsage usage = node.memory_usage();
     auto check_bound = [&](const char* resource, uint64_t bytes, uint64_t bound) {
         if (bytes > bound)
-            throw Violation(FailureKind::correctness,
-                            fmt::format("n{} uses {} bytes for {}, more than the limit of {}", number, bytes,
-                                        resource, bound));
+            fail_run("n{} uses {} bytes for {}, more than the limit of {}", number, bytes, resource, bound);
     };
     const uint64_t batch = options_.batch_bytes_max + kRecordBytesMax;
     check_bound("admitted appends", usage.admitted, options_.append_queue_bytes_max + batch);
@@ -601,13 +595,10 @@ void Cluster::check_resource_use(uint32_t number, const daemon::Node& node) cons
     check_bound("entries in flight", usage.in_flight, options_.in_flight_bytes_max + batch);
     const uint64_t free = members_[number]->storage.free_bytes();
     if (has_sized_disks() && free < options_.segment_bytes * options_.disk_free_reserve)
-        throw Violation(
-            FailureKind::correctness,
-            fmt::format("n{} has only {} bytes free on a disk of the documented size", number, free));
+        fail_run("n{} has only {} bytes free on a disk of the documented size", number, free);
     // A false alarm would stop compaction for an hour.
     if (node.has_divergent_member())
-        throw Violation(FailureKind::correctness,
-                        fmt::format("n{} reports that the members have diverged: {}", number, node.dump()));
+        fail_run("n{} reports that the members have diverged: {}", number, node.dump());
 }
 
 void Cluster::maybe_check_recovery(uint32_t number, double chance) {
@@ -621,16 +612,11 @@ void Cluster::check_snapshot(uint32_t number, io::Files& files) const {
     auto reader = snapshot::BackupReader::open_directory(files, std::string(kDataDir) + "/snapshot");
     auto file = reader ? reader->open_state() : reader.error();
     auto state = file ? daemon::State::load(options_.state, *file) : file.error();
-    if (!state)
-        throw Violation(FailureKind::correctness,
-                        fmt::format("cannot read the snapshot of n{}: {}", number, state.error().message));
+    if (!state) fail_run("cannot read the snapshot of n{}: {}", number, state.error().message);
     const snapshot::SnapshotManifest& manifest = reader->snapshot();
     const bool restored = manifest.at.index == snapshot::genesis_point(reader->genesis()).index;
     if ((manifest.log_start().index + 1 > state->first_index()) != manifest.has_trimmed_archives(restored))
-        throw Violation(
-            FailureKind::correctness,
-            fmt::format("the snapshot manifest of n{} and its state disagree about trimmed archives",
-                        number));
+        fail_run("the snapshot manifest of n{} and its state disagree about trimmed archives", number);
 }
 
 void Cluster::check_recovery(uint32_t number) {
@@ -643,19 +629,14 @@ void Cluster::check_recovery(uint32_t number) {
         wal::Options options = wal_options(number);
         io::Files& files = world.machine().files();
         auto dir = snapshot::inspect_data_dir(files, kDataDir);
-        if (!dir)
-            throw Violation(
-                FailureKind::correctness,
-                fmt::format("n{} would not start after a power loss: {}", number, dir.error().message));
+        if (!dir) fail_run("n{} would not start after a power loss: {}", number, dir.error().message);
         options.base = dir->base;
         options.durable_end = dir->boots.durable_end;
         options.was_installing = snapshot::is_installing(files, dir->path);
         if (dir->current.snapshot) check_snapshot(number, files);
         auto recovered = wal::open(world.io(), options);
         if (!recovered)
-            throw Violation(
-                FailureKind::correctness,
-                fmt::format("n{} would not start after a power loss: {}", number, recovered.error().message));
+            fail_run("n{} would not start after a power loss: {}", number, recovered.error().message);
         if (recovered->stats.segments > 1) coverage_.hit(CoveragePoint::segment_rolled);
         checker_.check_promises(number, recovered->hard_state, recovered->last);
     });

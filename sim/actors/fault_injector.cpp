@@ -12,7 +12,8 @@ namespace {
 /// The text of a fault in the history, where @ stands for the member. `scenario_line` is the equivalent
 /// command in a Raft scenario. Crashes and pauses are absent because Cluster records them.
 struct FaultDescription {
-    const char *name, *text, *scenario_line;
+    std::string_view name;
+    const char *text, *scenario_line;
     const char* disk_label = nullptr;  // for a disk fault: its label in the timeline
 };
 constexpr FaultDescription kFaultDescriptions[] = {
@@ -69,8 +70,8 @@ void FaultInjector::start() {
 }
 
 void FaultInjector::schedule_recovery_check() {
-    const uint64_t wait = random_.below(static_cast<uint64_t>(knobs_.audit_every.ns) * 2) + 1;
-    kernel_.schedule_in(Duration{static_cast<int64_t>(wait)}, actor_, recovery_check, 0);
+    kernel_.schedule_in(random_below(random_, knobs_.audit_every * 2) + Duration{1}, actor_, recovery_check,
+                        0);
 }
 
 void FaultInjector::inject(Schedule::Event& event) {
@@ -99,8 +100,7 @@ void FaultInjector::record(std::string_view name, uint32_t member) {
 }
 
 void FaultInjector::add_to_history(std::string_view name, uint32_t member) {
-    const auto* description = std::find_if(std::begin(kFaultDescriptions), std::end(kFaultDescriptions),
-                                           [&](const FaultDescription& entry) { return name == entry.name; });
+    const auto* description = std::ranges::find(kFaultDescriptions, name, &FaultDescription::name);
     if (description == std::end(kFaultDescriptions)) return;
     const bool is_disk_fault = description->disk_label != nullptr;
     if (is_disk_fault)
@@ -244,12 +244,11 @@ void FaultInjector::inject_process_fault() {
             record("kill_in_job", member);
             arm_kill(member);
             break;
-        case 0: {
+        case 0:
             record("pause", member);
             cluster_.set_paused(member, true);
             kernel_.schedule_in(random_duration(), actor_, resume_member, member);
             break;
-        }
         case 1:
             record("stop", member);
             cluster_.stop(member);
@@ -264,14 +263,13 @@ void FaultInjector::inject_process_fault() {
             for (uint32_t i : cluster_.machines()) {
                 if (cluster_.start_count(i) == 0) continue;
                 cluster_.cut_power(i, CrashPolicy::sample(random_));
-                cluster_.start_in(i, Duration{static_cast<int64_t>(random_.below(2'000'000'000))});
+                cluster_.start_in(i, random_below(random_, seconds(2)));
             }
             break;
-        case 4: {  // crash again during recovery
+        case 4:  // crash again during recovery
             crash(member);
             arm_power_loss(member);
             break;
-        }
         default: crash(member);
     }
 }
@@ -315,8 +313,7 @@ void FaultInjector::heal_member(uint32_t member) {
     cluster_.set_paused(member, false);
     if (cluster_.is_stopping(member)) cluster_.kill(member);
     if (!cluster_.is_reachable(member)) {  // an operator would correct the address
-        const ConfigChecker& configs = cluster_.checker().configs;
-        const daemon::MemberInfos& infos = configs.at(configs.committed()).config.infos;
+        const daemon::MemberInfos& infos = cluster_.checker().configs.committed_config().infos;
         if (auto self = infos.find(NodeId{member}); self != infos.end())
             cluster_.set_peer_address(member, self->second.peer);
         cluster_.kill(member);

@@ -56,8 +56,7 @@ void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
             knobs.disk = random.chance(0.5);
             knobs.time = random.chance(0.5);
             knobs.client_faults = random.chance(0.5);
-            knobs.corruption = random.chance(0.4);
-            knobs.corruption = knobs.corruption && profile != Profile::restored;
+            knobs.corruption = random.chance(0.4) && profile != Profile::restored;
             knobs.churn = random.chance(knobs.corruption ? 0.2 : 0.5);
             break;
         case Profile::crash: knobs.process = true; break;

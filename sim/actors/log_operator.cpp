@@ -63,9 +63,7 @@ void LogOperator::check_holds() const {
     const uint64_t first = raw(cluster_.checker().first_lsn());
     for (const auto& [name, lsn] : holds_)
         if (first > lsn)
-            throw Violation(FailureKind::correctness,
-                            fmt::format("the log begins at LSN {}, but cursor {} has a hold at LSN {}", first,
-                                        name, lsn));
+            fail_run("the log begins at LSN {}, but cursor {} has a hold at LSN {}", first, name, lsn);
 }
 
 void LogOperator::on_response(const pb::Response& response) {
@@ -216,20 +214,18 @@ void LogOperator::check_backup() {
     const io::FileId file = files.open("/save", io::OpenMode::truncate, error_code);
     files.write(file, 0, as_bytes(tar_->bytes));
     files.close(file);
-    auto fail = [](const std::string& message) {
-        throw Violation(FailureKind::correctness, "invalid backup: " + message);
-    };
     auto backup = snapshot::BackupReader::open(files, "/save");
-    if (!backup) return fail(backup.error().message);
-    if (auto verified = backup->verify(); !verified) return fail(verified.error().message);
+    if (!backup) fail_run("invalid backup: {}", backup.error().message);
+    if (auto verified = backup->verify(); !verified) fail_run("invalid backup: {}", verified.error().message);
     const InvariantChecker& checker = cluster_.checker();
     const LogPoint& at = backup->snapshot().at;
     if (raw(at.index) > checker.committed() || checker.commit_chain(raw(at.index)) != at.chain)
-        return fail(fmt::format("entry {} differs from the committed entry", at.index));
+        fail_run("invalid backup: entry {} differs from the committed entry", at.index);
     if (at.lsn_next < backup_lsn_min_)
-        return fail(fmt::format(
-            "records below LSN {} were committed before the backup was requested, but some are missing",
-            backup_lsn_min_));
+        fail_run(
+            "invalid backup: records below LSN {} were committed before the backup was requested, but some "
+            "are missing",
+            backup_lsn_min_);
     cluster_.checker().check_archives(backup_member_, backup->snapshot().archives);
 }
 

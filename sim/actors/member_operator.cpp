@@ -102,8 +102,7 @@ void MemberOperator::step() {
         case Phase::change:
             if (response->has_error()) return on_refusal(raftd::decode_error(response->error()));
             if (must_be_refused(plan_->kind))
-                throw Violation(FailureKind::correctness,
-                                "the cluster accepted an invalid membership change: " + change_name());
+                fail_run("the cluster accepted an invalid membership change: {}", change_name());
             return send(Phase::list);
         case Phase::list:
         case Phase::await_transfer: return on_member_list(response->member_list());
@@ -171,9 +170,7 @@ std::optional<pb::MemberInfo> MemberOperator::provision(const pb::MemberList& li
         cluster_.add_member(*genesis_, named ? name : Cluster::name_of(cluster_.next_number()));
     }
     const std::string& machine_name = cluster_.member_name(number);
-    bool is_name_taken =
-        std::any_of(list.members().begin(), list.members().end(),
-                    [&](const pb::MemberInfo& member) { return member.name() == machine_name; });
+    const bool is_name_taken = std::ranges::count(list.members(), machine_name, &pb::MemberInfo::name) != 0;
     if (cluster_.is_retired(number) || (is_name_taken && machine_name != name)) return std::nullopt;
     if (!cluster_.is_up(number)) cluster_.start(number);
     pb::MemberInfo info;
@@ -210,7 +207,7 @@ void MemberOperator::run_stage(const pb::MemberList& list) {
 void MemberOperator::on_status(const pb::Status& status) {
     uint64_t progress = 0;
     for (const auto& follower : status.followers()) {
-        if (std::find(lagging_.begin(), lagging_.end(), follower.id()) == lagging_.end()) continue;
+        if (std::ranges::find(lagging_, follower.id()) == lagging_.end()) continue;
         progress += follower.match_index();
         if (follower.connected() && follower.caught_up()) std::erase(lagging_, follower.id());
     }
@@ -266,10 +263,8 @@ void MemberOperator::check_settled(const pb::MemberList& list) const {
                ConfigChecker::is_voter(entry.config.membership, NodeId{member.id()}) == member.voter();
     }
     if (!same)
-        throw Violation(
-            FailureKind::correctness,
-            fmt::format("n{} reports configuration {} as settled, but no such configuration is committed",
-                        list.leader(), list.config_index()));
+        fail_run("n{} reports configuration {} as settled, but no such configuration is committed",
+                 list.leader(), list.config_index());
 }
 
 void MemberOperator::complete(const pb::MemberList& list) {

@@ -15,10 +15,8 @@ MembershipChurn::MembershipChurn(SimContext& context, Cluster& cluster,
       random_(context.kernel.random.next()) {
     for (uint32_t i = 0; i < knobs.operators; ++i)
         operators_.push_back(std::make_unique<MemberOperator>(context, cluster, 190 + i));
-    cluster.checker().configs.on_committed = [this](const TrackedConfig& entry) {
-        on_config_committed(entry);
-    };
-    cluster.checker().configs.on_proposed = [this](const TrackedConfig& entry) { on_config_proposed(entry); };
+    cluster.checker().configs.on_committed = std::bind_front(&MembershipChurn::on_config_committed, this);
+    cluster.checker().configs.on_proposed = std::bind_front(&MembershipChurn::on_config_proposed, this);
 }
 
 MembershipChurn::~MembershipChurn() {
@@ -35,8 +33,8 @@ void MembershipChurn::start_change(Schedule::Event& event) {
                     .allows_overlap = random_.chance(0.3),
                     .event = &event});
     if (random_.chance(0.1))
-        kernel_.schedule_in(Duration{static_cast<int64_t>(random_.below(2'000'000'000))}, actor_,
-                            restart_operator, static_cast<uint64_t>(idle - operators_.begin()));
+        kernel_.schedule_in(random_below(random_, seconds(2)), actor_, restart_operator,
+                            static_cast<uint64_t>(idle - operators_.begin()));
 }
 
 void MembershipChurn::stop() {
@@ -64,8 +62,8 @@ void MembershipChurn::on_config_committed(const TrackedConfig& entry) {
         if (NodeId{number} > entry.id_max || entry.config.infos.contains(NodeId{number})) continue;
         if (!leaving_.insert(number).second) continue;
         const bool soon = random_.chance(0.2);
-        kernel_.schedule_in(Duration{static_cast<int64_t>(random_.below(soon ? 50'000'000 : 20'000'000'000))},
-                            actor_, retire_machine, number);
+        kernel_.schedule_in(random_below(random_, soon ? milliseconds(50) : seconds(20)), actor_,
+                            retire_machine, number);
     }
 }
 
@@ -73,7 +71,7 @@ void MembershipChurn::on_config_committed(const TrackedConfig& entry) {
 /// bug.
 void MembershipChurn::on_config_proposed(const TrackedConfig& entry) {
     if (is_stopped_ || !random_.chance(knobs_.change_crash_chance)) return;
-    const Duration wait{static_cast<int64_t>(random_.below(random_.chance(0.5) ? 3'000'000 : 100'000'000))};
+    const Duration wait = random_below(random_, random_.chance(0.5) ? milliseconds(3) : milliseconds(100));
     uint32_t victim = entry.proposer;
     if (random_.chance(0.3)) {
         const std::vector<uint32_t> machines = cluster_.machines();
@@ -106,10 +104,9 @@ void MembershipChurn::start_final_change(const std::set<uint32_t>& healed) {
             const bool is_healthy =
                 healed.contains(static_cast<uint32_t>(member.id())) ||
                 (new_member && member.id() == new_member->id());  // may be a voter already
-            const bool half_replaced =
-                std::any_of(list.members().begin(), list.members().end(), [&](const pb::MemberInfo& other) {
-                    return other.name() == member.name() && other.id() != member.id();
-                });
+            const bool half_replaced = std::ranges::any_of(list.members(), [&](const pb::MemberInfo& other) {
+                return other.name() == member.name() && other.id() != member.id();
+            });
             if (half_replaced && !member.voter()) continue;
             if (variant != 0 && !is_healthy && (!member.voter() || healthy_voters * 2 > voters - 1)) {
                 voters -= member.voter();
@@ -123,9 +120,8 @@ void MembershipChurn::start_final_change(const std::set<uint32_t>& healed) {
             new_member = admin.provision(list, 0, {});
             if (new_member) new_member->set_promote(true);
         }
-        const bool joined = new_member && std::any_of(target.begin(), target.end(), [&](const auto& member) {
-                                return member.id() == new_member->id();
-                            });
+        const bool joined =
+            new_member && std::ranges::count(target, new_member->id(), &pb::MemberInfo::id) != 0;
         if (new_member && !joined) target.push_back(*new_member);
         if (!new_member) target.front().set_priority(priority);
         return target;
@@ -134,8 +130,7 @@ void MembershipChurn::start_final_change(const std::set<uint32_t>& healed) {
 }
 
 void MembershipChurn::start_final_transfer(uint32_t to) {
-    MemberOperator& admin = *operators_[0];
-    admin.start({.kind = ChangeKind::transfer, .timeout = seconds(1000), .transfer_to = to});
+    operators_[0]->start({.kind = ChangeKind::transfer, .timeout = seconds(1000), .transfer_to = to});
 }
 
 }  // namespace raftd::sim

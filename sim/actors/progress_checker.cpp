@@ -106,13 +106,13 @@ bool ProgressChecker::can_extend_to_quorum(MemberSet group, MemberSet candidates
 
 bool ProgressChecker::is_quorum(MemberSet group) const {
     auto is_in_group = [&](NodeId id) { return raw(id) <= 64 && (group >> (raw(id) - 1) & 1) != 0; };
-    return std::all_of(configs_.begin(), configs_.end(), [&](const Configuration* membership) {
+    return std::ranges::all_of(configs_, [&](const Configuration* membership) {
         return ConfigChecker::has_quorum(*membership, is_in_group);
     });
 }
 
 bool ProgressChecker::is_reachable_by_client(MemberSet group, Instant cutoff) const {
-    return std::any_of(clients_.begin(), clients_.end(), [&](const auto& client) {
+    return std::ranges::any_of(clients_, [&](const auto& client) {
         bool reaches = true;
         for (MemberSet rest = group; rest != 0 && reaches; rest &= rest - 1)
             reaches = is_connected(static_cast<uint32_t>(std::countr_zero(rest)) + 1, 100 + client->number(),

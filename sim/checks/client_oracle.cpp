@@ -33,8 +33,6 @@ const std::byte* random_bytes(uint64_t seq, size_t bytes) {
 
 }  // namespace
 
-void ClientOracle::fail(const std::string& message) { throw Violation(FailureKind::correctness, message); }
-
 std::string ClientOracle::describe(RecordId id) {
     return fmt::format("record {} of client {}", id.seq, id.client);
 }
@@ -73,22 +71,20 @@ void ClientOracle::assign_lsn(RecordId id, uint64_t lsn, const char* verb) {
         records_by_lsn_.resize(std::max<size_t>(lsn + 1, records_by_lsn_.size() * 2));
     RecordId& existing = records_by_lsn_[lsn];
     if (existing.client != 0 && (existing.client != id.client || existing.seq != id.seq))
-        fail(fmt::format("{} was {} at LSN {}, which already holds {}", describe(id), verb, lsn,
-                         describe(existing)));
+        fail_run("{} was {} at LSN {}, which already holds {}", describe(id), verb, lsn, describe(existing));
     existing = id;
     RecordState& state = state_of(id);
     if (state.lsn != 0 && state.lsn != lsn)
-        fail(fmt::format("{} was {} at LSN {} but is also at LSN {}", describe(id), verb, lsn, state.lsn));
+        fail_run("{} was {} at LSN {} but is also at LSN {}", describe(id), verb, lsn, state.lsn);
     state.lsn = lsn;
     if (raw(checker_.committed_lsn_end()) <= lsn)
-        fail(fmt::format("{} was {} at LSN {} before it was committed", describe(id), verb, lsn));
+        fail_run("{} was {} at LSN {} before it was committed", describe(id), verb, lsn);
 }
 
 void ClientOracle::on_acked(RecordId first, uint32_t count, Lsn lsn, Lsn lsn_min) {
     if (lsn < lsn_min)
-        fail(fmt::format(
-            "{} was acknowledged at LSN {}, but all LSNs below {} were committed before it was sent",
-            describe(first), lsn, lsn_min));
+        fail_run("{} was acknowledged at LSN {}, but all LSNs below {} were committed before it was sent",
+                 describe(first), lsn, lsn_min);
     for (uint32_t i = 0; i < count; ++i) {
         RecordId id{first.client, first.seq + i};
         assign_lsn(id, raw(lsn) + i, "acknowledged");
@@ -109,7 +105,7 @@ void ClientOracle::on_refused(RecordId first, uint32_t count) {
     for (uint32_t i = 0; i < count; ++i) {
         RecordState& state = state_of({first.client, first.seq + i});
         if (state.lsn != 0)
-            fail(fmt::format("{} was refused but is in the log at LSN {}", describe(first), state.lsn));
+            fail_run("{} was refused but is in the log at LSN {}", describe(first), state.lsn);
         state.status = AppendStatus::refused;
     }
     coverage_.hit(CoveragePoint::append_refused_client);
@@ -136,12 +132,12 @@ void ClientOracle::add_restored_records(const std::vector<RecordId>& records) {
 void ClientOracle::on_delivered(Lsn lsn, ByteView record) {
     RecordId id;
     if (!decode(record, id))
-        fail(fmt::format("the record at LSN {} does not match any record that a client sent", lsn));
+        fail_run("the record at LSN {} does not match any record that a client sent", lsn);
     RecordState& state = state_of(id);
     if (id.client >= first_source_client_ && state.lsn != raw(lsn))
-        fail(fmt::format("{} was sent to another cluster but is in the log at LSN {}", describe(id), lsn));
+        fail_run("{} was sent to another cluster but is in the log at LSN {}", describe(id), lsn);
     if (state.status == AppendStatus::refused)
-        fail(fmt::format("{} was refused but is in the log at LSN {}", describe(id), lsn));
+        fail_run("{} was refused but is in the log at LSN {}", describe(id), lsn);
     if (state.status == AppendStatus::unknown && state.lsn == 0)
         coverage_.hit(CoveragePoint::append_unknown_landed);
     assign_lsn(id, raw(lsn), "delivered");
@@ -150,16 +146,15 @@ void ClientOracle::on_delivered(Lsn lsn, ByteView record) {
 void ClientOracle::check_complete(Lsn end) const {
     for (uint64_t lsn = raw(first_lsn()); lsn < raw(end); ++lsn)
         if (lsn >= records_by_lsn_.size() || records_by_lsn_[lsn].client == 0)
-            fail(fmt::format("no client has seen the record at LSN {}", lsn));
+            fail_run("no client has seen the record at LSN {}", lsn);
     for (uint32_t client = 0; client < records_by_client_.size(); ++client)
         for (uint64_t seq = 0; seq < records_by_client_[client].size(); ++seq)
             // A record that was acknowledged without an LSN may have been trimmed before any client read it.
             if (records_by_client_[client][seq].status == AppendStatus::acked &&
                 records_by_client_[client][seq].lsn == 0 && first_lsn() == Lsn{1})
-                fail(describe({client, seq}) + " was acknowledged but is not in the log");
+                fail_run("{} was acknowledged but is not in the log", describe({client, seq}));
     if (acked_end_ > end)
-        fail(fmt::format("the log ends at LSN {}, but appends up to LSN {} were acknowledged", end,
-                         acked_end_));
+        fail_run("the log ends at LSN {}, but appends up to LSN {} were acknowledged", end, acked_end_);
 }
 
 }  // namespace raftd::sim

@@ -69,7 +69,6 @@ private:
     };
     RecordState& state_of(RecordId id);
     void assign_lsn(RecordId id, uint64_t lsn, const char* verb);
-    [[noreturn]] static void fail(const std::string& message);
     static std::string describe(RecordId id);
 
     const InvariantChecker& checker_;

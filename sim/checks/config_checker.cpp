@@ -33,13 +33,6 @@ const Member* find_in_set(const std::vector<Member>& voter_set, NodeId id) {
     return nullptr;
 }
 
-/// Returns true if no voter of `a` is a member of `b`.
-bool are_disjoint(const Configuration& a, const Configuration& b) {
-    return std::none_of(a.current.begin(), a.current.end(), [&](const Member& member) {
-        return !member.learner && find_in_set(b.current, member.id) != nullptr;
-    });
-}
-
 }  // namespace
 
 ConfigChecker::ConfigChecker(const daemon::ClusterConfig& genesis, uint64_t chain, Coverage& coverage)
@@ -69,7 +62,7 @@ bool ConfigChecker::is_voter(const Configuration& membership, NodeId id) {
 }
 
 bool ConfigChecker::is_voter_after(uint64_t index, NodeId id) const {
-    return std::any_of(configs_.begin(), configs_.end(), [&](const TrackedConfig& entry) {
+    return std::ranges::any_of(configs_, [&](const TrackedConfig& entry) {
         return entry.index > index && is_voter(entry.config.membership, id);
     });
 }
@@ -244,14 +237,12 @@ void ConfigChecker::commit_upto(uint32_t member, uint64_t upto) {
 void ConfigChecker::record_commit_coverage(uint32_t member, const TrackedConfig& entry) {
     coverage_.hit(CoveragePoint::config_committed);
     const Configuration& current = entry.config.membership;
-    if (current.is_joint()) {
-        coverage_.hit(CoveragePoint::joint_committed);
-        return;
-    }
+    if (current.is_joint()) return coverage_.hit(CoveragePoint::joint_committed);
     const TrackedConfig& before = configs_[entry.previous];
     if (!before.config.membership.is_joint()) return;
-    const Configuration old_config{before.config.membership.current, {}, false};
-    if (are_disjoint(old_config, current)) coverage_.hit(CoveragePoint::all_replaced);
+    const auto is_kept = [&](NodeId id) { return find_in_set(current.current, id) != nullptr; };
+    if (std::ranges::none_of(voter_ids(before.config.membership.current), is_kept))
+        coverage_.hit(CoveragePoint::all_replaced);
     if (entry.proposer == member && !is_voter(current, NodeId{member}))
         coverage_.hit(CoveragePoint::leader_removed_itself);
 }

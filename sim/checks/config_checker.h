@@ -41,6 +41,7 @@ public:
     const TrackedConfig& at(Ref ref) const { return configs_[ref]; }
     /// Returns the latest committed configuration.
     Ref committed() const { return committed_.back(); }
+    const daemon::ClusterConfig& committed_config() const { return at(committed()).config; }
     /// Returns the latest committed configuration whose index is at most `index`.
     const TrackedConfig& committed_at(uint64_t index) const;
     /// Returns the latest configuration in the member's log, whether or not it is committed.

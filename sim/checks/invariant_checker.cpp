@@ -46,10 +46,6 @@ void InvariantChecker::add_member() {
     configs.add_member();
 }
 
-void InvariantChecker::fail(uint32_t member, const std::string& message) const {
-    throw Violation(FailureKind::correctness, fmt::format("member {}: {}", member, message));
-}
-
 const InvariantChecker::EntryVersion* InvariantChecker::find_version(uint64_t index, uint64_t chain) const {
     if (index >= versions_.size()) return nullptr;
     for (const EntryVersion& version : versions_[index])
@@ -71,21 +67,19 @@ std::optional<uint64_t> InvariantChecker::chain_at(uint64_t index, const LogPoin
 void InvariantChecker::check_promises(uint32_t number, const HardState& hard, const LogPoint& last) const {
     const Member& member = members_[number];
     if (hard.term < member.sent_term)
-        fail(number, fmt::format("would restart in term {} after sending a message in term {}", hard.term,
-                                 member.sent_term));
+        fail(number, "would restart in term {} after sending a message in term {}", hard.term,
+             member.sent_term);
     auto vote = member.votes.find(hard.term);
     if (vote != member.votes.end() && vote->second != hard.vote)
-        fail(number,
-             fmt::format("would restart without its vote for member {} in term {}", vote->second, hard.term));
+        fail(number, "would restart without its vote for member {} in term {}", vote->second, hard.term);
     if (member.acked_index == 0) return;
     if (raw(last.index) < member.acked_index)
-        fail(number,
-             fmt::format("would restart with a log that ends at entry {} after acknowledging entry {}",
-                         last.index, member.acked_index));
+        fail(number, "would restart with a log that ends at entry {} after acknowledging entry {}",
+             last.index, member.acked_index);
     std::optional<uint64_t> chain = chain_at(member.acked_index, last);
     if (!chain || *chain != member.acked_chain)
-        fail(number, fmt::format("would restart with a different entry at index {} than it acknowledged",
-                                 member.acked_index));
+        fail(number, "would restart with a different entry at index {} than it acknowledged",
+             member.acked_index);
 }
 
 void InvariantChecker::on_started(uint32_t number, const daemon::Node& node) {
@@ -106,8 +100,7 @@ void InvariantChecker::on_started(uint32_t number, const daemon::Node& node) {
         while (at >= member.chains.size() || member.chains[at] != chain) {
             chains[at] = chain;
             const EntryVersion* found = find_version(at, chain);
-            if (found == nullptr)
-                fail(number, fmt::format("recovered an entry at index {} that no leader created", at));
+            if (found == nullptr) fail(number, "recovered an entry at index {} that no leader created", at);
             chain = found->previous_chain;
             --at;
         }
@@ -135,8 +128,7 @@ void InvariantChecker::on_stopped(uint32_t number) {
         coverage_.hit(CoveragePoint::leader_lost_while_joint);
     member.alive = false;
     member.role = Role::follower;
-    if (std::none_of(members_.begin(), members_.end(), [](const Member& m) { return m.alive; }))
-        coverage_.hit(CoveragePoint::all_down);
+    if (std::ranges::none_of(members_, &Member::alive)) coverage_.hit(CoveragePoint::all_down);
 }
 
 void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
@@ -182,8 +174,8 @@ void InvariantChecker::check_state(uint32_t number, const daemon::State& state) 
     const uint64_t digest = state.digest();
     auto [at, is_new] = states_.try_emplace(state.applied(), StateDigest{digest, number});
     if (at->second.digest != digest)
-        fail(number, fmt::format("its state at entry {} differs from the state of n{}", state.applied(),
-                                 at->second.member));
+        fail(number, "its state at entry {} differs from the state of n{}", state.applied(),
+             at->second.member);
     if (!is_new && at->second.member != number) coverage_.hit(CoveragePoint::states_compared);
 }
 
@@ -191,8 +183,8 @@ void InvariantChecker::check_archives(uint32_t number, const std::vector<snapsho
     for (const snapshot::ArchiveInfo& archive : archives) {
         auto [at, is_new] = archives_.try_emplace(archive.first(), SeenArchive{archive, number});
         if (at->second.archive.end != archive.end || at->second.archive.hash != archive.hash)
-            fail(number, fmt::format("its archive {} differs from archive {} of n{}", archive.name(),
-                                     at->second.archive.name(), at->second.member));
+            fail(number, "its archive {} differs from archive {} of n{}", archive.name(),
+                 at->second.archive.name(), at->second.member);
         if (!is_new && at->second.member != number) coverage_.hit(CoveragePoint::archives_compared);
     }
 }
@@ -208,9 +200,9 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
     if (keep < before) {
         if (member.role == Role::leader && node.core().role() == Role::leader &&
             node.core().term() == member.term)
-            fail(number, fmt::format("truncated its own log to entry {} while it was the leader", keep));
+            fail(number, "truncated its own log to entry {} while it was the leader", keep);
         if (keep < raw(member.commit))
-            fail(number, fmt::format("truncated its log to entry {}, below its commit index", keep));
+            fail(number, "truncated its log to entry {}, below its commit index", keep);
         member.truncated_to = keep;
         coverage_.hit(CoveragePoint::log_cut);
         coverage_.hit(CoveragePoint::config_cut, configs.truncate(number, keep));
@@ -258,7 +250,7 @@ void InvariantChecker::track_configs(uint32_t number, Member& member, const daem
             [&](NodeId id) { return lag(number, id); }, lag_max_};
         auto violation = configs.append(number, index, chain, config.members,
                                         newest.index == config.index ? &newest.infos : nullptr, proposer);
-        if (violation) fail(number, *violation);
+        if (violation) fail(number, "{}", *violation);
     }
 }
 
@@ -299,9 +291,8 @@ void InvariantChecker::check_removed(uint32_t reporter, uint32_t number, Index a
     // last index.
     if (raw(at) > committed() || ConfigChecker::is_member(config.config.membership, NodeId{number}))
         fail(reporter,
-             fmt::format(
-                 "considers member {} removed as of entry {}, but no committed configuration removes it",
-                 number, at));
+             "considers member {} removed as of entry {}, but no committed configuration removes it", number,
+             at);
 }
 
 void InvariantChecker::record_entry(uint32_t number, const LogPoint& point, uint64_t chain_before) {
@@ -310,12 +301,12 @@ void InvariantChecker::record_entry(uint32_t number, const LogPoint& point, uint
     for (const EntryVersion& known : versions_[at]) {
         if (known.chain == point.chain) return;
         if (known.term == point.term)
-            fail(number, fmt::format("has a second, different entry at index {} in term {}", at, point.term));
+            fail(number, "has a second, different entry at index {} in term {}", at, point.term);
     }
     const EntryVersion& before = *find_version(at - 1, chain_before);
     if (auto violation = log_time.check_timestamp(point.timestamp_ms, before.timestamp_ms, before.stamped_at,
                                                   [&] { return voters_at(number); }))
-        fail(number, *violation);
+        fail(number, "{}", *violation);
     // Timestamps stall while a leader's clock is behind. A later entry may make up for the whole stall.
     const Instant stamped_at = point.timestamp_ms == before.timestamp_ms ? before.stamped_at : kernel_.now();
     versions_[at].push_back(
@@ -325,9 +316,8 @@ void InvariantChecker::record_entry(uint32_t number, const LogPoint& point, uint
 void InvariantChecker::check_new_leader(uint32_t number, const Member& member) {
     auto [it, is_new] = leaders_.try_emplace(member.term, number);
     if (!is_new && it->second != number)
-        fail(number, fmt::format("became the leader of term {}, which already has leader n{}", member.term,
-                                 it->second));
-    if (!is_new) fail(number, fmt::format("became the leader of term {} for the second time", member.term));
+        fail(number, "became the leader of term {}, which already has leader n{}", member.term, it->second);
+    if (!is_new) fail(number, "became the leader of term {} for the second time", member.term);
     check_elected(number, member);
     coverage_.hit(CoveragePoint::leader_elected);
     for (const Member& other : members_)
@@ -337,9 +327,8 @@ void InvariantChecker::check_new_leader(uint32_t number, const Member& member) {
     if (later == commit_by_term_.begin()) return;
     uint64_t needed = std::prev(later)->second;
     if (needed >= member.chains.size() || member.chains[needed] != committed_[needed])
-        fail(number,
-             fmt::format("became the leader of term {} without entry {}, which was committed in term {}",
-                         member.term, needed, std::prev(later)->first));
+        fail(number, "became the leader of term {} without entry {}, which was committed in term {}",
+             member.term, needed, std::prev(later)->first);
 }
 
 /// Checks that a new leader has a quorum of votes and is eligible. Three kinds of members are eligible:
@@ -362,8 +351,7 @@ void InvariantChecker::check_elected(uint32_t number, const Member& member) cons
         return vote != members_[raw(id)].votes.end() && vote->second == NodeId{number};
     };
     if (!has_quorum_at(number, voted_for_it))
-        fail(number,
-             fmt::format("became the leader of term {} without a majority of the votes", member.term));
+        fail(number, "became the leader of term {} without a majority of the votes", member.term);
 }
 
 /// `previous_leader_term` is the term that the member led when the turn began, or 0. A leader may commit and
@@ -378,7 +366,7 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
         if (leader_term == Term{}) fail(number, "committed an entry that no leader has committed");
         Term last = find_version(to, member.chains[to])->term;
         if (last != leader_term && last != previous_leader_term)
-            fail(number, fmt::format("committed entry {} of an older term by counting replicas", to));
+            fail(number, "committed entry {} of an older term by counting replicas", to);
         check_majority(number, to, node);
         if (known > 0 && member.chains[known] != committed_[known])
             fail(number, "committed a log that conflicts with earlier committed entries");
@@ -400,8 +388,7 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
         commit_by_term_[last] = to;
         last_commit_at_ = kernel_.now();
     } else if (member.chains[to] != committed_[to]) {
-        fail(number,
-             fmt::format("its committed entries up to index {} differ from those of other members", to));
+        fail(number, "its committed entries up to index {} differ from those of other members", to);
     }
     member.commit = commit;
 }
@@ -422,7 +409,7 @@ void InvariantChecker::check_majority(uint32_t number, uint64_t index, const dae
         return agrees;
     };
     if (!has_quorum_at(number, holds))
-        fail(number, fmt::format("committed entry {}, which only {} voters acknowledged", index, holders));
+        fail(number, "committed entry {}, which only {} voters acknowledged", index, holders);
 }
 
 uint64_t InvariantChecker::committed_time_ms() const {
@@ -445,15 +432,15 @@ void InvariantChecker::record_sent_term(uint32_t number, Term term) {
         member.earlier_sent_term = member.sent_term;
     }
     if (term < member.earlier_sent_term)
-        fail(number, fmt::format("sent a message in term {} after sending one in term {}", term,
-                                 member.earlier_sent_term));
+        fail(number, "sent a message in term {} after sending one in term {}", term,
+             member.earlier_sent_term);
     member.sent_term = std::max(member.sent_term, term);
 }
 
 void InvariantChecker::record_sent_vote(uint32_t number, Term term, NodeId to) {
     auto [it, is_new] = members_[number].votes.try_emplace(term, to);
     if (!is_new && it->second != to)
-        fail(number, fmt::format("voted for both member {} and member {} in term {}", to, it->second, term));
+        fail(number, "voted for both member {} and member {} in term {}", to, it->second, term);
 }
 
 void InvariantChecker::check_not_stale(uint32_t number) const {
@@ -511,8 +498,8 @@ void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass, const 
                 response.match <= member.last_before_turn)
                 break;
             if (response.match >= member.chains.size())
-                fail(from, fmt::format("acknowledged entry {} in term {}, but its log ends at entry {}",
-                                       response.match, response.term, member.chains.size() - 1));
+                fail(from, "acknowledged entry {} in term {}, but its log ends at entry {}", response.match,
+                     response.term, member.chains.size() - 1);
             if (response.match > member.acked_index) {
                 member.acked_index = response.match;
                 member.acked_chain = member.chains[response.match];
@@ -559,9 +546,10 @@ void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass, const 
                                             response.id);
             };
             if (!has_quorum_at(from, confirms))
-                fail(from, fmt::format("confirmed a read for member {} before a majority responded to a "
-                                       "message sent after the read arrived",
-                                       to));
+                fail(from,
+                     "confirmed a read for member {} before a majority responded to a "
+                     "message sent after the read arrived",
+                     to);
             break;
         }
         default: break;

@@ -22,6 +22,7 @@
 #include <map>
 #include <vector>
 
+#include "base/format.h"
 #include "daemon/node.h"
 #include "sim/checks/config_checker.h"
 #include "sim/checks/coverage.h"
@@ -47,6 +48,12 @@ struct Violation : std::exception {
     Violation(FailureKind k, std::string t) : kind(k), message(std::move(t)) {}
     const char* what() const noexcept override { return message.c_str(); }
 };
+
+/// Ends the run with a correctness violation. The arguments are those of fmt::format().
+template <class... Args>
+[[noreturn]] void fail_run(fmt::format_string<Args...> format, Args&&... args) {
+    throw Violation(FailureKind::correctness, fmt::format(format, std::forward<Args>(args)...));
+}
 
 /// Observes the state and the frames of all members, and throws Violation if a Raft safety invariant is
 /// broken.
@@ -137,7 +144,10 @@ private:
         uint64_t acked_index = 0, acked_chain = 0;
     };
 
-    [[noreturn]] void fail(uint32_t member, const std::string& message) const;
+    template <class... Args>
+    [[noreturn]] static void fail(uint32_t member, fmt::format_string<Args...> format, Args&&... args) {
+        fail_run("member {}: {}", member, fmt::format(format, std::forward<Args>(args)...));
+    }
     const EntryVersion* find_version(uint64_t index, uint64_t chain) const;
     void track_log(uint32_t number, Member& member, const daemon::Node& node, const LogPoint& end);
     void record_entry(uint32_t number, const LogPoint& point, uint64_t chain_before);

@@ -24,10 +24,9 @@ bool LogTimeChecker::has_shown(const ClockModel& clock, uint64_t timestamp_ms) c
         return std::abs(since_start + offset_ms - static_cast<int64_t>(timestamp_ms)) <= kSkewMsMax;
     };
     return is_near(clock.wall_offset_ms) ||
-           std::any_of(clock.past_offsets.begin(), clock.past_offsets.end(),
-                       [&](const ClockModel::PastOffset& past) {
-                           return now - past.until <= kResponseAgeMax && is_near(past.wall_offset_ms);
-                       });
+           std::ranges::any_of(clock.past_offsets, [&](const ClockModel::PastOffset& past) {
+               return now - past.until <= kResponseAgeMax && is_near(past.wall_offset_ms);
+           });
 }
 
 std::optional<std::string> LogTimeChecker::check_timestamp(
@@ -41,10 +40,8 @@ std::optional<std::string> LogTimeChecker::check_timestamp(
         return std::nullopt;
     if (clocks_.empty()) return std::nullopt;
     const std::vector<uint32_t> voter_list = voters();
-    auto agreeing =
-        static_cast<size_t>(std::count_if(voter_list.begin(), voter_list.end(), [&](uint32_t number) {
-            return has_shown(*clocks_[number - 1], timestamp_ms);
-        }));
+    auto agreeing = static_cast<size_t>(std::ranges::count_if(
+        voter_list, [&](uint32_t number) { return has_shown(*clocks_[number - 1], timestamp_ms); }));
     if (agreeing * 2 > voter_list.size()) return std::nullopt;
     return fmt::format("advanced the log's timestamp by {} ms within {} ms, but only {} of {} clocks agree",
                        timestamp_ms - previous_ms, elapsed_ms, agreeing, voter_list.size());

@@ -1,7 +1,6 @@
 #include "sim/history/explain.h"
 
 #include <algorithm>
-#include <cstdio>
 
 #include "base/format.h"
 
@@ -19,12 +18,8 @@ std::string format_lines(const std::vector<Line>& lines, bool steps) {
         if (line.text.size() <= 70) width = std::max(width, line.text.size());
     std::string out;
     for (const Line& line : lines) {
-        char time[32];
-        if (steps)
-            std::snprintf(time, sizeof time, "%5lld  ", static_cast<long long>(line.at.ns / 1'000'000));
-        else
-            std::snprintf(time, sizeof time, "%13.6f  ", static_cast<double>(line.at.ns) / 1e9);
-        out += time + line.text;
+        out += steps ? fmt::format("{:5}  {}", line.at.ns / 1'000'000, line.text)
+                     : fmt::format("{:13.6f}  {}", static_cast<double>(line.at.ns) / 1e9, line.text);
         if (!line.reason.empty())
             out += std::string(width - std::min(width, line.text.size()) + 2, ' ') + line.reason;
         out += '\n';
@@ -69,8 +64,7 @@ public:
         // These lines are added last so that, within one turn, the stable sort puts the cause before the
         // effect.
         lines_.insert(lines_.end(), commit_lines_.begin(), commit_lines_.end());
-        std::stable_sort(lines_.begin(), lines_.end(),
-                         [](const Line& a, const Line& b) { return a.at < b.at; });
+        std::ranges::stable_sort(lines_, {}, &Line::at);
         return std::move(lines_);
     }
 

@@ -228,8 +228,7 @@ void History::track_log(Instant at, uint32_t node, const raft::Core& core) {
     Member& member = member_at(node);
     const raft::Log& log = core.state().log;
     const uint64_t last = raw(log.last()), base = raw(log.base().index);
-    const bool same_runs =
-        std::equal(log.runs().begin(), log.runs().end(), member.runs.begin(), member.runs.end());
+    const bool same_runs = std::ranges::equal(log.runs(), member.runs);
     const LogExtent now{at, node, last, raw(core.state().durable), raw(core.commit())};
     const LogExtent before = member.extent;
     if (!same_runs && !member.runs.empty()) {
@@ -338,7 +337,7 @@ void History::on_link_blocked(Instant at, uint32_t from, uint32_t to, bool on) {
     if (on == is_blocked(from, to) || from == to) return;
     end = std::max(end, at);
     if (on) {
-        blocked_links_.emplace(std::pair{from, to}, true);
+        blocked_links_.emplace(from, to);
         push_bounded(faults, Fault{at, kNever, from, to}, kFaultsMax);
         return;
     }

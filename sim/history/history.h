@@ -58,7 +58,7 @@ private:
         bool up = false, paused = false;
         MemberState state;
         LogExtent extent;
-        uint64_t last_term = 0, base = 0;
+        uint64_t base = 0;
         std::vector<TermRun> runs;
         uint32_t last_leader = 0;         // the last leader that this member heard from
         Instant last_heard_at{};          // when it last heard from that leader
@@ -79,7 +79,7 @@ private:
     bool is_blocked(uint32_t from, uint32_t to) const;
 
     std::map<uint32_t, Member> members_;
-    std::map<std::pair<uint32_t, uint32_t>, bool> blocked_links_;
+    std::set<std::pair<uint32_t, uint32_t>> blocked_links_;
     std::map<std::pair<uint64_t, std::string>, bool> configs_;  // (index, text) -> is committed
     uint64_t committed_ = 0;
     bool skips_messages_ = false;

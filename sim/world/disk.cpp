@@ -11,11 +11,6 @@ namespace {
 // File IDs are disjoint from those of SimFiles, so that passing an ID to the wrong object fails a check.
 constexpr uint32_t kFirstId = 0x4000'0000;
 
-std::string_view parent_of(std::string_view path) {
-    size_t slash = path.rfind('/');
-    return slash == std::string_view::npos ? std::string_view() : path.substr(0, slash);
-}
-
 }  // namespace
 
 io::FileId SimDisk::add_handle(InodeRef file) {

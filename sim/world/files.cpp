@@ -55,8 +55,7 @@ void SimFiles::close(FileId file) {
 }
 
 uint32_t SimFiles::open_count() const {
-    return static_cast<uint32_t>(
-        std::count_if(handles_.begin(), handles_.end(), [](const auto& h) { return h != nullptr; }));
+    return static_cast<uint32_t>(std::ranges::count_if(handles_, [](const auto& h) { return h != nullptr; }));
 }
 
 FileResult SimFiles::read(FileId file, uint64_t offset, MutableBytes into) {

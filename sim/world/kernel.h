@@ -10,6 +10,11 @@
 
 namespace raftd::sim {
 
+/// Returns a uniformly distributed duration in [0, limit).
+inline Duration random_below(Random& random, Duration limit) {
+    return {static_cast<int64_t>(random.below(static_cast<uint64_t>(limit.ns)))};
+}
+
 /// A pending call of Actor::fire() at virtual time `at`, in nanoseconds. The actor defines the meaning of
 /// `kind` and `data`.
 struct ScheduledEvent {

@@ -87,7 +87,7 @@ struct Machine::Workers : io::Worker {
         machine_.post({machine_.local_now(), std::move(done)}, kCompletions);
     }
     bool is_idle() const {
-        return std::all_of(queues_.begin(), queues_.end(), [](const auto& queue) { return queue.empty(); }) &&
+        return std::ranges::all_of(queues_, [](const auto& queue) { return queue.empty(); }) &&
                std::ranges::none_of(reading_jobs_, [](const auto& job) { return job != nullptr; });
     }
 

@@ -124,10 +124,8 @@ void SimNetwork::finish_dial(Conn& conn) {
         conn.ends[0].is_open)
         return;
     conn.dialing = false;
-    if (conn.ends[1].endpoint == nullptr && conn.ends[1].in_flight.empty()) {
-        close_end(conn, 0, conn.ends[1].is_open ? CloseReason::reset : CloseReason::refused);
-        return;
-    }
+    if (conn.ends[1].endpoint == nullptr && conn.ends[1].in_flight.empty())
+        return close_end(conn, 0, conn.ends[1].is_open ? CloseReason::reset : CloseReason::refused);
     conn.ends[0].is_open = true;
     io::Opened opened{ConnId{id_of(conn, 0)}, conn.ends[0].kind, false, conn.address,
                       principal_of(conn.ends[1].host)};
@@ -145,14 +143,18 @@ void SimNetwork::close_end(Conn& conn, size_t end, CloseReason reason) {
     release_end(conn, end);
 }
 
+/// Discards the frames that one end has in flight, sends a reset to the other end, and closes this end.
+void SimNetwork::abort_end(Conn& conn, size_t end, CloseReason reason) {
+    conn.ends[end].drop_in_flight();
+    enqueue_close(conn, end, CloseReason::reset);
+    close_end(conn, end, reason);
+}
+
 /// Detaches one end from the connection. The slot is freed when both ends are detached.
 void SimNetwork::release_end(Conn& conn, size_t end) {
     conn.ends[end].endpoint = nullptr;
     conn.ends[end].unflushed.clear();
-    if (conn.ends[1 - end].endpoint != nullptr) {
-        schedule_timeout_check();
-        return;
-    }
+    if (conn.ends[1 - end].endpoint != nullptr) return schedule_timeout_check();
     conn.in_use = false;
     conn.ends[0].in_flight.clear();
     conn.ends[1].in_flight.clear();
@@ -177,8 +179,7 @@ void SimNetwork::detach(Endpoint& endpoint) {
                 }
                 enqueue_close(conn, end, CloseReason::reset);
             } else {
-                local.in_flight.clear();
-                local.in_flight_bytes = 0;
+                local.drop_in_flight();
             }
             release_end(conn, end);
         }
@@ -196,20 +197,15 @@ void SimNetwork::check_timeout(Conn& conn, size_t end) {
     Socket &local = conn.ends[end], &remote = conn.ends[1 - end];
     bool is_reachable = !is_blocked(local.host, remote.host) && !is_blocked(remote.host, local.host) &&
                         is_host_up(remote.host);
-    if (is_reachable && remote.endpoint == nullptr && remote.in_flight.empty()) {
-        close_end(conn, end, CloseReason::reset);
-        return;
-    }
+    if (is_reachable && remote.endpoint == nullptr && remote.in_flight.empty())
+        return close_end(conn, end, CloseReason::reset);
     if (is_reachable) {
         if (local.in_flight.empty()) local.unacked_since = kNever;
         return;
     }
     if (local.unacked_since == kNever) local.unacked_since = kernel_.now();
     if (kernel_.now() - local.unacked_since <= model.user_timeout) return;
-    local.in_flight.clear();
-    local.in_flight_bytes = 0;
-    enqueue_close(conn, end, CloseReason::reset);
-    close_end(conn, end, CloseReason::timed_out);
+    abort_end(conn, end, CloseReason::timed_out);
 }
 
 void SimNetwork::schedule_timeout_check() {
@@ -278,9 +274,7 @@ void SimNetwork::block_link(uint32_t from, uint32_t to, bool blocked) {
     for (Conn& conn : conns_)
         for (size_t end = 0; end < 2 && conn.in_use; ++end)
             if (conn.ends[end].host == from && conn.ends[1 - end].host == to)
-                resume_delivery(conn, end,
-                                Duration{static_cast<int64_t>(
-                                    random_.below(static_cast<uint64_t>(milliseconds(400).ns)))});
+                resume_delivery(conn, end, random_below(random_, milliseconds(400)));
 }
 
 void SimNetwork::heal_all() {
@@ -332,18 +326,12 @@ void SimNetwork::reset_between(uint32_t a, uint32_t b) {
         if (!matches) continue;
         size_t end = random_.below(2);
         if (conn.ends[end].endpoint == nullptr) continue;
-        conn.ends[end].in_flight.clear();
-        conn.ends[end].in_flight_bytes = 0;
-        enqueue_close(conn, end, CloseReason::reset);
-        close_end(conn, end, CloseReason::reset);
+        abort_end(conn, end, CloseReason::reset);
     }
     run_notified_machines();
 }
 
 // Frame delivery: arrival times and the faults that affect frames in flight.
-
-using io::CloseReason;
-using io::ConnId;
 
 namespace {
 
@@ -397,12 +385,7 @@ void SimNetwork::enqueue(Conn& conn, size_t end, std::span<const Slice> frames) 
     if (local.in_flight_bytes > model.kernel_bytes + io::Network::kHighWaterBytes)
         local.above_high_water = true;
     if (!local.in_flight.empty()) schedule_arrival(conn, end, local.in_flight.front().at);
-    if (model.reset > 0 && random_.chance(model.reset)) {
-        local.in_flight.clear();
-        local.in_flight_bytes = 0;
-        enqueue_close(conn, end, CloseReason::reset);
-        close_end(conn, end, CloseReason::reset);
-    }
+    if (model.reset > 0 && random_.chance(model.reset)) abort_end(conn, end, CloseReason::reset);
 }
 
 /// May drop, duplicate or reorder a Raft message. Returns true if the normal delivery must be skipped.
@@ -478,13 +461,9 @@ void SimNetwork::deliver_arrived(Conn& conn, size_t end) {
     local.arrival_scheduled = false;
     bool is_acked = is_host_up(remote.host) && !is_blocked(remote.host, local.host);
     while (!local.in_flight.empty() && local.in_flight.front().at <= kernel_.now()) {
-        if (is_blocked(local.host, remote.host) || !is_host_up(remote.host)) {
-            schedule_timeout_check();
-            return;
-        }
+        if (is_blocked(local.host, remote.host) || !is_host_up(remote.host)) return schedule_timeout_check();
         if (remote.endpoint == nullptr) {  // the peer is closed: reset, if the reverse link works
-            local.in_flight.clear();
-            local.in_flight_bytes = 0;
+            local.drop_in_flight();
             if (local.endpoint != nullptr && is_acked) close_end(conn, end, CloseReason::reset);
             return;
         }
@@ -496,10 +475,7 @@ void SimNetwork::deliver_arrived(Conn& conn, size_t end) {
         }
         Packet parcel = std::move(local.in_flight.front());
         local.in_flight.pop_front();
-        if (parcel.frame.empty()) {
-            close_end(conn, 1 - end, parcel.close_reason);
-            return;
-        }
+        if (parcel.frame.empty()) return close_end(conn, 1 - end, parcel.close_reason);
         local.in_flight_bytes -= parcel.frame.size();
         deliver(conn, 1 - end, parcel.frame);
         if (!conn.in_use) return;  // a corrupt frame closed the connection

@@ -122,6 +122,11 @@ private:
         uint64_t in_flight_bytes = 0;
         Instant last_arrival{};
         Instant unacked_since = kNever;  // when this end began to wait for an acknowledgment
+
+        void drop_in_flight() {
+            in_flight.clear();
+            in_flight_bytes = 0;
+        }
     };
     struct Conn {
         uint64_t serial = 0;
@@ -179,6 +184,7 @@ private:
     Duration random_delay(uint32_t from, uint32_t to);
     void enqueue(Conn& conn, size_t end, std::span<const Slice> frames);
     void enqueue_close(Conn& conn, size_t end, io::CloseReason reason);
+    void abort_end(Conn& conn, size_t end, io::CloseReason reason);
     bool inject_datagram_fault(Conn& conn, size_t end, const Slice& frame);
     bool should_duplicate_append(const Slice& frame);
     void schedule_arrival(Conn& conn, size_t end, Instant at);

@@ -12,10 +12,6 @@ namespace {
 
 constexpr size_t kFreedBlocksMax = 256;
 
-std::string_view dir_of(std::string_view path) {
-    size_t slash = path.rfind('/');
-    return slash == std::string_view::npos ? std::string_view() : path.substr(0, slash);
-}
 std::string_view strip_trailing_slashes(std::string_view dir) {
     while (!dir.empty() && dir.back() == '/') dir.remove_suffix(1);
     return dir;
@@ -27,7 +23,19 @@ void heal_sectors(Inode& file, uint64_t from, uint64_t to) {
     });
 }
 
+std::vector<std::string> file_paths(const auto& names) {
+    std::vector<std::string> paths;
+    for (const auto& [path, inode] : names)
+        if (!inode->is_directory) paths.push_back(path);
+    return paths;
+}
+
 }  // namespace
+
+std::string_view parent_of(std::string_view path) {
+    size_t slash = path.rfind('/');
+    return slash == std::string_view::npos ? std::string_view() : path.substr(0, slash);
+}
 
 const char* text_of(DiskOp op) {
     static constexpr const char* kNames[] = {"open",     "read",   "write",  "sync",
@@ -78,7 +86,7 @@ DiskFault SimStorage::begin_call(const DiskCall& call) {
 }
 
 bool SimStorage::has_parent(std::string_view path) const {
-    std::string_view parent = dir_of(path);
+    std::string_view parent = parent_of(path);
     if (parent.empty()) return true;
     auto found = visible_.find(parent);
     return found != visible_.end() && found->second->is_directory;
@@ -162,8 +170,7 @@ int SimStorage::write(Inode& file, uint64_t offset, ByteView content, uint64_t& 
 }
 
 int SimStorage::fill(Inode& file, uint64_t from, uint64_t to) {
-    DiskFault fault = begin_call({DiskOp::fill, file.path, from, to - from});
-    if (fault.error != 0) return fault.error;
+    if (int error = begin_call({DiskOp::fill, file.path, from, to - from}).error) return error;
     uint64_t before = file.visible.size();
     if (!can_grow(file, to)) return ENOSPC;
     if (from >= to) return 0;
@@ -175,8 +182,7 @@ int SimStorage::fill(Inode& file, uint64_t from, uint64_t to) {
 }
 
 int SimStorage::resize(Inode& file, uint64_t bytes) {
-    DiskFault fault = begin_call({DiskOp::resize, file.path, 0, bytes});
-    if (fault.error != 0) return fault.error;
+    if (int error = begin_call({DiskOp::resize, file.path, 0, bytes}).error) return error;
     uint64_t before = file.visible.size();
     if (bytes == before) return 0;
     if (!can_grow(file, bytes)) return ENOSPC;
@@ -204,9 +210,10 @@ int SimStorage::sync_dir(std::string_view path) {
     path = strip_trailing_slashes(path);
     DiskFault fault = begin_call({DiskOp::sync_dir, path});
     if (fault.error != 0 || fault.skip_sync) return fault.error;
-    if (!path.empty() && visible_.find(path) == visible_.end()) return ENOENT;
+    if (!path.empty() && !visible_.contains(path)) return ENOENT;
     std::erase_if(unsynced_names_, [&](const NameChange& change) {
-        bool is_in_dir = dir_of(change.path) == path || (!change.to.empty() && dir_of(change.to) == path);
+        bool is_in_dir =
+            parent_of(change.path) == path || (!change.to.empty() && parent_of(change.to) == path);
         if (is_in_dir) apply(durable_, change);
         return is_in_dir;
     });
@@ -236,8 +243,7 @@ void SimStorage::apply(NameTable& names, const NameChange& change) {
 }
 
 int SimStorage::rename(std::string_view from, std::string_view to) {
-    DiskFault fault = begin_call({DiskOp::rename, from});
-    if (fault.error != 0) return fault.error;
+    if (int error = begin_call({DiskOp::rename, from}).error) return error;
     auto found = visible_.find(from);
     if (found == visible_.end() || !has_parent(to)) return ENOENT;
     InodeRef inode = found->second;
@@ -253,8 +259,7 @@ int SimStorage::rename(std::string_view from, std::string_view to) {
 }
 
 int SimStorage::remove(std::string_view path) {
-    DiskFault fault = begin_call({DiskOp::remove, path});
-    if (fault.error != 0) return fault.error;
+    if (int error = begin_call({DiskOp::remove, path}).error) return error;
     auto found = visible_.find(path);
     if (found == visible_.end()) return ENOENT;
     if (found->second->is_directory) {
@@ -270,9 +275,8 @@ int SimStorage::remove(std::string_view path) {
 
 int SimStorage::make_dir(std::string_view path) {
     path = strip_trailing_slashes(path);
-    DiskFault fault = begin_call({DiskOp::make_dir, path});
-    if (fault.error != 0) return fault.error;
-    if (visible_.find(path) != visible_.end()) return EEXIST;
+    if (int error = begin_call({DiskOp::make_dir, path}).error) return error;
+    if (visible_.contains(path)) return EEXIST;
     if (!has_parent(path)) return ENOENT;
     InodeRef inode = std::make_shared<Inode>();
     inode->is_directory = true;
@@ -283,8 +287,7 @@ int SimStorage::make_dir(std::string_view path) {
 }
 
 int SimStorage::drop_cache(Inode& file) {
-    DiskFault fault = begin_call({DiskOp::drop_cache, file.path});
-    if (fault.error != 0) return fault.error;
+    if (int error = begin_call({DiskOp::drop_cache, file.path}).error) return error;
     if (file.unsynced.empty()) file.visible = file.durable;  // dirty pages cannot be dropped
     return 0;
 }
@@ -294,7 +297,7 @@ std::vector<std::string> SimStorage::list(std::string_view dir, int& error) {
     error = begin_call({DiskOp::list, dir}).error;
     std::vector<std::string> names;
     if (error != 0) return names;
-    if (!dir.empty() && visible_.find(dir) == visible_.end()) {
+    if (!dir.empty() && !visible_.contains(dir)) {
         error = ENOENT;
         return names;
     }
@@ -359,19 +362,8 @@ void SimStorage::copy_directory(const SimStorage& image, const std::string& dire
     recount_used();
 }
 
-std::vector<std::string> SimStorage::paths() const {
-    std::vector<std::string> all;
-    for (const auto& [path, inode] : visible_)
-        if (!inode->is_directory) all.push_back(path);
-    return all;
-}
-
-std::vector<std::string> SimStorage::durable_paths() const {
-    std::vector<std::string> all;
-    for (const auto& [path, inode] : durable_)
-        if (!inode->is_directory) all.push_back(path);
-    return all;
-}
+std::vector<std::string> SimStorage::paths() const { return file_paths(visible_); }
+std::vector<std::string> SimStorage::durable_paths() const { return file_paths(durable_); }
 
 uint64_t SimStorage::size_of(std::string_view path) const {
     auto found = visible_.find(path);
@@ -395,10 +387,8 @@ std::vector<std::byte> SimStorage::visible_bytes(std::string_view path) const {
 }
 
 bool SimStorage::has_unsynced() const {
-    if (!unsynced_names_.empty()) return true;
-    for (const auto& [path, inode] : visible_)
-        if (!inode->unsynced.empty()) return true;
-    return false;
+    return !unsynced_names_.empty() ||
+           std::ranges::any_of(visible_, [](const auto& name) { return !name.second->unsynced.empty(); });
 }
 
 // Simulation of a power loss. The comment at the top of storage.h describes the model.

@@ -103,6 +103,9 @@ struct Inode {
 };
 using InodeRef = std::shared_ptr<Inode>;
 
+/// Returns the directory that contains `path`, or an empty string for the root directory.
+std::string_view parent_of(std::string_view path);
+
 /// One machine's simulated disk and file system. Tracks which changes are durable, simulates power loss and
 /// corruption, and lets a hook inject a fault into any call.
 class SimStorage {
