@@ -349,10 +349,9 @@ bool Client::connect_leader(Duration wait) {
     impl_->session.require_connection(true, true);
     const ConnectionPool& pool = impl_->session.pool();
     auto is_leader_ready = [&pool] {
-        return std::any_of(pool.links().begin(), pool.links().end(),
-                           [&pool](const ConnectionPool::Link& link) {
-                               return link.id == pool.leader() && link.state == ConnectionPool::State::ready;
-                           });
+        return std::ranges::any_of(pool.links(), [&pool](const ConnectionPool::Link& link) {
+            return link.id == pool.leader() && link.state == ConnectionPool::State::ready;
+        });
     };
     impl_->pump_until(wait, [&] { return is_leader_ready() || pool.leader() == NodeId{}; });
     impl_->session.require_connection(false);
@@ -481,8 +480,8 @@ std::vector<Reply> Client::call_each(const pb::Request& request, const std::func
         const bool is_canceled = should_cancel && should_cancel();
         const Duration remaining = is_canceled ? Duration{} : pending.front().deadline - now();
         impl_->pump_until(std::min(remaining, kCancelPollInterval), [&] {
-            return std::any_of(pending.begin(), pending.end(),
-                               [](const PendingCall& entry) { return entry.call->has_reply(); });
+            return std::ranges::any_of(pending,
+                                       [](const PendingCall& entry) { return entry.call->has_reply(); });
         });
         std::erase_if(pending, [&](const PendingCall& entry) {
             if (!is_canceled && !entry.call->has_reply() && now() < entry.deadline) return false;

@@ -72,7 +72,7 @@ ConnectionPool::Link* ConnectionPool::find_ready_by_name(std::string_view name) 
 }
 
 bool ConnectionPool::has_member(std::string_view name) const {
-    return std::any_of(links_.begin(), links_.end(), [&](const Link& link) { return link.name == name; });
+    return std::ranges::any_of(links_, [&](const Link& link) { return link.name == name; });
 }
 
 ConnectionPool::Link* ConnectionPool::next_ready() {
@@ -84,8 +84,8 @@ ConnectionPool::Link* ConnectionPool::next_ready() {
 }
 
 bool ConnectionPool::has_ready(io::ConnId exclude) const {
-    return std::any_of(links_.begin(), links_.end(),
-                       [&](const Link& link) { return link.state == State::ready && link.conn != exclude; });
+    return std::ranges::any_of(
+        links_, [&](const Link& link) { return link.state == State::ready && link.conn != exclude; });
 }
 
 ConnectionPool::Link* ConnectionPool::next_idle(Instant now) {
@@ -219,8 +219,8 @@ void ConnectionPool::update_members(NodeId self, const pb::HelloAccept& accept) 
 void ConnectionPool::drop_removed(const pb::HelloAccept& accept) {
     std::erase_if(links_, [&](const Link& link) {
         if (link.is_seed || link.state != State::idle) return false;
-        return std::none_of(accept.members().begin(), accept.members().end(),
-                            [&](const pb::MemberInfo& member) { return NodeId{member.id()} == link.id; });
+        return std::ranges::none_of(
+            accept.members(), [&](const pb::MemberInfo& member) { return NodeId{member.id()} == link.id; });
     });
 }
 
@@ -361,8 +361,8 @@ void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
 }
 
 std::optional<Error> ConnectionPool::fatal_error() const {
-    const bool denied = std::any_of(links_.begin(), links_.end(),
-                                    [](const Link& link) { return link.error == Errc::denied; });
+    const bool denied =
+        std::ranges::any_of(links_, [](const Link& link) { return link.error == Errc::denied; });
     // Members that were reachable before may come back, but a certificate rejection is permanent.
     bool all_rejected = true, is_unreachable = options_.fail_fast && (!has_connected_ || denied);
     for (const Link& link : links_) {

@@ -18,9 +18,10 @@ TargetMembers copy_members(const pb::MemberList& list) {
 
 bool has_same_members(const pb::MemberList& list, const TargetMembers& target) {
     return static_cast<size_t>(list.members_size()) == target.size() &&
-           std::all_of(target.begin(), target.end(), [&](const pb::MemberInfo& member) {
-               return std::any_of(list.members().begin(), list.members().end(),
-                                  [&](const pb::MemberInfo& other) { return is_same_member(member, other); });
+           std::ranges::all_of(target, [&](const pb::MemberInfo& member) {
+               return std::ranges::any_of(list.members(), [&](const pb::MemberInfo& other) {
+                   return is_same_member(member, other);
+               });
            });
 }
 

@@ -1,7 +1,5 @@
 #include "client/producer.h"
 
-#include <algorithm>
-
 namespace raftd::client {
 
 std::shared_ptr<const Error> make_shared_error(Errc code, std::string message, std::string hint) {

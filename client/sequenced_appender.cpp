@@ -85,7 +85,7 @@ void SequencedAppender::defer(Pending& pending, std::string message, Instant now
 
 /// Returns true if a batch with the same producer and epoch and a lower sequence number is pending.
 bool SequencedAppender::has_pending_predecessor(const Pending& pending) const {
-    return std::any_of(pending_.begin(), pending_.end(), [&](const auto& entry) {
+    return std::ranges::any_of(pending_, [&](const auto& entry) {
         const BatchId& other = entry.second.id;
         return other.producer == pending.id.producer && other.epoch == pending.id.epoch &&
                other.sequence < pending.id.sequence;
@@ -204,8 +204,8 @@ Instant SequencedAppender::run(Instant now) {
         ConnectionPool::Link* link = leader;
         if (link == nullptr && !pool_.is_leader_pending()) link = pool_.next_ready();
         // Keep the old connection until its in-flight batches have a response or are lost.
-        const bool has_in_flight = std::any_of(pending_.begin(), pending_.end(),
-                                               [](const auto& entry) { return entry.second.sent; });
+        const bool has_in_flight =
+            std::ranges::any_of(pending_, [](const auto& entry) { return entry.second.sent; });
         if (link != nullptr && !has_in_flight) conn_ = link->conn;
         if (ConnectionPool::Link* chosen = pool_.find_ready(conn_)) {
             if (leader == nullptr || leader == chosen) send(*chosen, now);  // otherwise let it drain

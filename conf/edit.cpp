@@ -143,8 +143,8 @@ private:
 const MemberSpec* find_member_for_block(const ClusterSpec& before, const MemberSpec& block,
                                         const ClusterSpec& spec) {
     auto has_member = [](const ClusterSpec& cluster, NodeId id) {
-        return std::any_of(cluster.members.begin(), cluster.members.end(),
-                           [&](const MemberSpec& member) { return member.id == id; });
+        return std::ranges::any_of(cluster.members,
+                                   [&](const MemberSpec& member) { return member.id == id; });
     };
     const bool keeps_id = block.id != NodeId{} && has_member(spec, block.id);
     for (const MemberSpec& member : spec.members)
@@ -152,14 +152,6 @@ const MemberSpec* find_member_for_block(const ClusterSpec& before, const MemberS
                      : member.name == block.name && (member.id == NodeId{} || !has_member(before, member.id)))
             return &member;
     return nullptr;
-}
-
-bool has_same_members(const ClusterSpec& a, const ClusterSpec& b) {
-    auto in_b = [&](const MemberSpec& member) {
-        return std::any_of(b.members.begin(), b.members.end(),
-                           [&](const MemberSpec& other) { return other == member; });
-    };
-    return a.members.size() == b.members.size() && std::all_of(a.members.begin(), a.members.end(), in_b);
 }
 
 }  // namespace
@@ -186,7 +178,8 @@ Result<std::string> edit_cluster_toml(const std::string& text, const ClusterSpec
         if (!written.contains(&member)) editor.add_member(member);
     std::string edited = editor.text();
     const ClusterSpec after = parse_cluster_spec(edited, "cluster.toml", problems);
-    if (problems.empty() && after.config_index == spec.config_index && has_same_members(after, spec))
+    if (problems.empty() && after.config_index == spec.config_index &&
+        std::ranges::is_permutation(after.members, spec.members))
         return edited;
     return error(Errc::bad_input, "cluster.toml is valid, but its layout cannot be edited automatically",
                  "write each member as a [[member]] block with one setting per line, as raftctl init does");

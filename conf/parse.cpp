@@ -2,7 +2,6 @@
 // invalid setting, so that one pass reports every problem with its position.
 #include <toml++/toml.h>
 #include <algorithm>
-#include <set>
 
 #include "base/format.h"
 #include "base/uuid.h"
@@ -63,13 +62,13 @@ public:
         if (check_range(*value)) field(settings_) = *value;
     }
     void operator()(CountField field) const {
-        std::optional<int64_t> value = node_.is_integer() ? node_.value<int64_t>() : std::nullopt;
+        std::optional<int64_t> value = node_.value_exact<int64_t>();
         if (!value) return report_error(describe_wrong_type());
         if (check_range(*value < 0 ? UINT64_MAX : static_cast<uint64_t>(*value)))
             field(settings_) = static_cast<uint32_t>(*value);
     }
     void operator()(BoolField field) const {
-        std::optional<bool> value = node_.is_boolean() ? node_.value<bool>() : std::nullopt;
+        std::optional<bool> value = node_.value_exact<bool>();
         if (!value) return report_error(describe_wrong_type());
         field(settings_) = *value;
     }
@@ -94,8 +93,7 @@ private:
     std::optional<std::string> require_string() const {
         if (node_.is_string()) return node_.value<std::string>();
         std::string message = describe_wrong_type();
-        if (std::optional<int64_t> number = node_.is_integer() ? node_.value<int64_t>() : std::nullopt)
-            message += suggest_unit(*number);
+        if (std::optional<int64_t> number = node_.value_exact<int64_t>()) message += suggest_unit(*number);
         report_error(message);
         return std::nullopt;
     }
@@ -166,6 +164,10 @@ void check_unknown_keys(const toml::table& root, ProblemReport& report) {
     }
 }
 
+std::string describe_invalid_name(const std::string& name) {
+    return toml_quote(name) + " is not a valid name; use letters, digits, '.', '_' and '-'";
+}
+
 /// Checks the constraints between settings. Reports a conflict at whichever setting appears in the file.
 void check_consistency(const toml::table& root, const NodeSettings& settings, ProblemReport& report) {
     auto report_conflict = [&](std::string_view section, std::string_view key, std::string_view other,
@@ -192,18 +194,19 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
         report_conflict("log", "buffer_bytes", "record_bytes_max",
                         "must be at least twice log.record_bytes_max");
     if (!settings.name.empty() && !is_valid_name(settings.name))
-        report.add_at(
-            root["name"].node()->source(), "name",
-            toml_quote(settings.name) + " is not a valid name; use letters, digits, '.', '_' and '-'");
+        report.add_at(root["name"].node()->source(), "name", describe_invalid_name(settings.name));
+}
+
+std::string read_name(TableReader& reader) {
+    std::string name = reader.read_string("name", true);
+    if (!name.empty() && !is_valid_name(name)) reader.report_error("name", describe_invalid_name(name));
+    return name;
 }
 
 MemberSpec read_member(TableReader& reader) {
     MemberSpec member;
     member.id = NodeId{reader.read_number("id", 1, kMemberIdMax, 0)};
-    member.name = reader.read_string("name", true);
-    if (!member.name.empty() && !is_valid_name(member.name))
-        reader.report_error(
-            "name", toml_quote(member.name) + " is not a valid name; use letters, digits, '.', '_' and '-'");
+    member.name = read_name(reader);
     member.peer = reader.read_address("peer", true);
     member.client = reader.read_address("client", false);
     if (auto peer = parse_host_port(member.peer); member.client.empty() && peer) {
@@ -291,10 +294,7 @@ void read_cluster(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
                                  "raftctl init DIR creates a cluster and its cluster.toml");
     report.add_unknown_keys(*cluster, "cluster.", {"name", "id", "config_index"});
     TableReader reader(*cluster, "cluster.", report);
-    spec.name = reader.read_string("name", true);
-    if (!spec.name.empty() && !is_valid_name(spec.name))
-        reader.report_error(
-            "name", toml_quote(spec.name) + " is not a valid name; use letters, digits, '.', '_' and '-'");
+    spec.name = read_name(reader);
     std::string id = reader.read_string("id", true);
     std::optional<Uuid> parsed = parse_uuid(id);
     if (!parsed && !id.empty())
@@ -330,8 +330,7 @@ std::optional<toml::table> parse_toml(std::string_view text, const std::string& 
 void check_format(const toml::table& root, ProblemReport& report) {
     const toml::node* node = root.get("format");
     if (node == nullptr) return report.add_at_top("format: missing; write `format = 1` on the first line");
-    std::optional<int64_t> format = node->is_integer() ? node->value<int64_t>() : std::nullopt;
-    if (!format || *format != 1)
+    if (node->value_exact<int64_t>() != 1)
         report.add_at(node->source(), "format", "must be 1, the only format that this version supports");
 }
 

@@ -97,20 +97,6 @@ constexpr Setting kTable[] = {
      "allows fault injection with `raftctl fault`; for test clusters only"},
 };
 
-std::string format_field(const Setting& setting, NodeSettings& settings) {
-    struct Formatter {
-        NodeSettings& settings;
-        std::string operator()(DurationField field) const {
-            return "\"" + format_duration(field(settings)) + "\"";
-        }
-        std::string operator()(BytesField field) const { return "\"" + format_bytes(field(settings)) + "\""; }
-        std::string operator()(CountField field) const { return std::to_string(field(settings)); }
-        std::string operator()(BoolField field) const { return field(settings) ? "true" : "false"; }
-        std::string operator()(StringField field) const { return toml_quote(field(settings)); }
-    };
-    return std::visit(Formatter{settings}, setting.field);
-}
-
 std::string describe_choices(std::string_view choices) {
     std::string text(choices);
     size_t last = text.rfind('|');
@@ -130,7 +116,17 @@ std::string setting_path(const Setting& setting) {
 
 std::string format_setting_value(const Setting& setting, const NodeSettings& settings) {
     NodeSettings copy = settings;  // copied because the field accessors are not const
-    return format_field(setting, copy);
+    struct Formatter {
+        NodeSettings& settings;
+        std::string operator()(DurationField field) const {
+            return "\"" + format_duration(field(settings)) + "\"";
+        }
+        std::string operator()(BytesField field) const { return "\"" + format_bytes(field(settings)) + "\""; }
+        std::string operator()(CountField field) const { return std::to_string(field(settings)); }
+        std::string operator()(BoolField field) const { return field(settings) ? "true" : "false"; }
+        std::string operator()(StringField field) const { return toml_quote(field(settings)); }
+    };
+    return std::visit(Formatter{copy}, setting.field);
 }
 
 std::string format_setting_default(const Setting& setting) {

@@ -108,7 +108,7 @@ public:
             if (!fallback) report_error(key, "missing");
             return fallback.value_or(0);
         }
-        std::optional<int64_t> value = node->is_integer() ? node->value<int64_t>() : std::nullopt;
+        std::optional<int64_t> value = node->value_exact<int64_t>();
         if (!value || *value < static_cast<int64_t>(min) || static_cast<uint64_t>(*value) > max) {
             report_error(key, fmt::format("expected an integer from {} to {}{}", min, max,
                                           value ? "" : ", not " + describe_type(*node)));

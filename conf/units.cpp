@@ -3,10 +3,11 @@
 #include <arpa/inet.h>
 
 #include <algorithm>
-#include <array>
 #include <charconv>
 #include <numeric>
 #include <vector>
+
+#include "base/format.h"
 
 namespace raftd::conf {
 namespace {
@@ -101,8 +102,7 @@ std::optional<HostPort> parse_host_port(std::string_view text) {
     if (bracketed) host = host.substr(1, host.size() - 2);
     if (host.empty() || bracketed != is_ipv6(host)) return std::nullopt;
     if (host.size() > kHostBytesMax || host.find_first_of("\"'/\\[]@,") != std::string_view::npos ||
-        std::any_of(host.begin(), host.end(),
-                    [](char c) { return static_cast<unsigned char>(c) <= ' ' || c == 0x7f; }))
+        std::ranges::any_of(host, [](char c) { return static_cast<unsigned char>(c) <= ' ' || c == 0x7f; }))
         return std::nullopt;
     uint16_t port = 0;
     auto [end, ec] = std::from_chars(port_text.data(), port_text.data() + port_text.size(), port);
@@ -138,13 +138,11 @@ std::optional<std::string_view> closest_match(std::string_view word,
 }
 
 std::string toml_quote(std::string_view text) {
-    static constexpr char kDigits[] = "0123456789abcdef";
     std::string out = "\"";
     for (char c : text) {
         auto byte = static_cast<unsigned char>(c);
         if (byte < 0x20 || byte == 0x7f) {
-            out.append("\\u00").push_back(kDigits[byte >> 4]);
-            out.push_back(kDigits[byte & 15]);
+            out += fmt::format("\\u{:04x}", byte);
             continue;
         }
         if (c == '"' || c == '\\') out.push_back('\\');
@@ -155,8 +153,8 @@ std::string toml_quote(std::string_view text) {
 
 bool is_valid_name(std::string_view name) {
     if (name.empty() || name.size() > 63 || !is_alphanumeric(name.front())) return false;
-    return std::all_of(name.begin(), name.end(),
-                       [](char c) { return is_alphanumeric(c) || c == '.' || c == '_' || c == '-'; });
+    return std::ranges::all_of(name,
+                               [](char c) { return is_alphanumeric(c) || c == '.' || c == '_' || c == '-'; });
 }
 
 bool is_loopback(std::string_view address) {

@@ -128,12 +128,9 @@ public:
     void poll(Instant now) {
         if (now >= poll_at_) {
             poll_at_ = now + kFilePollInterval;
-            if (certificate_watcher_.poll_changed()) {
-                failures_ = 0;
-                reload_certificate();
-            } else if (failures_ > 0) {
-                reload_certificate();
-            }
+            const bool has_changed = certificate_watcher_.poll_changed();
+            if (has_changed) failures_ = 0;
+            if (has_changed || failures_ > 0) reload_certificate();
             if (tokens_unreadable_) reload_tokens();
         }
         if (requires_auth_ && tokens_watcher_.poll_changed()) {

@@ -20,8 +20,7 @@ std::optional<HttpError> check_parse_error(io::HttpParseError fault) {
             return HttpError{408, error(Errc::bad_input, "the request headers were sent too slowly")};
         case io::HttpParseError::malformed: break;
     }
-    return HttpError{
-        400, error(Errc::bad_input, "the request is not valid HTTP/1.1 or specifies its length twice")};
+    return bad_request("the request is not valid HTTP/1.1 or specifies its length twice");
 }
 
 /// Returns the dashboard's headers. The content security policy allows only the page's own script and style,
@@ -92,7 +91,7 @@ void Gateway::stop() {
             http_.abort_response(entry.first);  // a normal end would mean that the result is complete
         else
             send_error(http_, entry.first,
-                       gateway::to_http_error(error(Errc::unavailable, "the gateway is stopping")));
+                       to_http_error(error(Errc::unavailable, "the gateway is stopping")));
         return true;
     });
 }

@@ -1,9 +1,9 @@
 #include "snapshot/archive.h"
 
-#include <openssl/evp.h>
 #include <zstd.h>
 
 #include <algorithm>
+#include <bit>
 #include <charconv>
 #include <cstring>
 
@@ -11,14 +11,11 @@
 #include "base/checksum.h"
 #include "base/codec.h"
 #include "base/format.h"
+#include "snapshot/file_io.h"
+#include "snapshot/sha256.h"
 
 namespace raftd::snapshot {
 namespace {
-
-template <class T>
-ByteView object_bytes(const T& value) {
-    return {reinterpret_cast<const std::byte*>(&value), sizeof(T)};
-}
 
 // Random or encrypted records barely compress at any level; only the entry headers between them do.
 // kFastestLevel is almost as fast as copying. kHeadersLevel also compresses the headers between small
@@ -44,8 +41,7 @@ std::string to_hex(const ContentHash& hash) {
 }
 
 std::string ArchiveInfo::name() const {
-    return std::to_string(raw(first())) + "-" + std::to_string(raw(last())) + "-" +
-           to_hex(hash).substr(0, kNameHashDigits) + ".zst";
+    return fmt::format("{}-{}-{}.zst", first(), last(), to_hex(hash).substr(0, kNameHashDigits));
 }
 
 bool is_archive_name(std::string_view name) {
@@ -77,44 +73,30 @@ const ArchiveInfo* find_archive(const std::vector<ArchiveInfo>& archives, std::s
 /// Keeps the unfinished archive file open for the duration of one call.
 class ArchiveWriter::TempFile {
 public:
-    TempFile(io::Files& files, std::string path, bool is_started) : files_(files), path_(std::move(path)) {
-        file_ = files_.open(path_, is_started ? io::OpenMode::read_write : io::OpenMode::truncate, error_);
-    }
-    ~TempFile() {
-        if (file_ != io::kNoFile) files_.close(file_);
-    }
-    TempFile(const TempFile&) = delete;
-    TempFile& operator=(const TempFile&) = delete;
+    TempFile(io::Files& files, std::string path, bool is_started)
+        : files_(files),
+          path_(std::move(path)),
+          file_(files, path_, is_started ? io::OpenMode::read_write : io::OpenMode::truncate) {}
 
-    Result<void> check_open() const {
-        if (file_ != io::kNoFile) return {};
-        return make_error("cannot open", error_);
-    }
+    Result<void> check_open() const { return check("cannot open", file_.error()); }
     Result<void> write(uint64_t offset, ByteView bytes) {
-        const int err = io::write_with_periodic_sync(files_, file_, offset, bytes, io::CacheMode::bypass);
-        if (err != 0) return make_error("cannot write", err);
-        return {};
+        return check("cannot write",
+                     io::write_with_periodic_sync(files_, file_.id(), offset, bytes, io::CacheMode::bypass));
     }
-    Result<void> sync() {
-        if (io::FileResult result = files_.sync(file_); result.error != 0)
-            return make_error("cannot sync", result.error);
-        return {};
-    }
+    Result<void> sync() { return check("cannot sync", files_.sync(file_.id()).error); }
     Result<void> rename(const std::string& to) {
-        io::FileResult result = files_.rename(path_, to);
-        if (result.error != 0) return make_error("cannot rename", result.error);
-        return {};
+        return check("cannot rename", files_.rename(path_, to).error);
     }
 
 private:
-    Error make_error(std::string_view action, int err) const {
-        return os_error(Errc::io, std::string(action) + " " + path_, err);
+    Result<void> check(std::string_view action, int err) const {
+        if (err != 0) return file_error(action, path_, err);
+        return {};
     }
 
     io::Files& files_;
     std::string path_;
-    int error_ = 0;
-    io::FileId file_;
+    io::ScopedFile file_;
 };
 
 /// Buffers the unwritten tail of the file so that it can be written in aligned blocks.
@@ -149,13 +131,10 @@ private:
 
 struct ArchiveWriter::Encoder {
     std::unique_ptr<ZSTD_CCtx, size_t (*)(ZSTD_CCtx*)> zstd{ZSTD_createCCtx(), ZSTD_freeCCtx};
-    std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> sha{EVP_MD_CTX_new(), EVP_MD_CTX_free};
+    Sha256Hasher hasher;
     OutputBuffer output;
 
-    Encoder() {
-        CHECK(zstd && sha);
-        CHECK(EVP_DigestInit_ex(sha.get(), EVP_sha256(), nullptr) == 1);
-    }
+    Encoder() { CHECK(zstd); }
     void set_parameter(ZSTD_cParameter name, int value) {
         CHECK(!ZSTD_isError(ZSTD_CCtx_setParameter(zstd.get(), name, value)));
     }
@@ -221,7 +200,7 @@ Result<void> ArchiveWriter::write_frame(TempFile& file, ByteView tail) {
     if (!frame_.empty()) frame_.insert(frame_.end(), tail.begin(), tail.end());
     const ByteView content = frame_.empty() ? tail : ByteView(frame_);
     CHECK_LE(content.size(), kFrameContentBytesMax);
-    CHECK(EVP_DigestUpdate(encoder_->sha.get(), content.data(), content.size()) == 1);
+    encoder_->hasher.add(content);
     OutputBuffer& output = encoder_->output;
     if (frame_records_.size() % kFramesPerSample == 0) frame_level_ = encoder_->choose_level(content, level_);
     const ByteView compressed = output.commit(encoder_->compress(content, frame_level_));
@@ -259,8 +238,7 @@ Result<ArchiveInfo> ArchiveWriter::finish(io::Files& files) {
     TempFile file(files, dir_ + "/" + kTempName, true);
     TRY_VOID(file.check_open());
     if (!frame_.empty()) TRY_VOID(write_frame(file, {}));
-    ArchiveInfo info{before_, end_, content_bytes_, 0, {}};
-    CHECK(EVP_DigestFinal_ex(encoder_->sha.get(), info.hash.data(), nullptr) == 1);
+    ArchiveInfo info{before_, end_, content_bytes_, 0, std::bit_cast<ContentHash>(encoder_->hasher.finish())};
     TRY_VOID(write_index(file, info.hash));
     info.file_bytes = file_bytes_;
     TRY_VOID(file.sync());

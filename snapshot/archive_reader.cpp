@@ -1,8 +1,8 @@
 #include "snapshot/archive_reader.h"
 
-#include <openssl/evp.h>
 #include <zstd.h>
 
+#include <bit>
 #include <cerrno>
 #include <cstring>
 
@@ -10,6 +10,7 @@
 #include "base/checksum.h"
 #include "base/codec.h"
 #include "base/format.h"
+#include "snapshot/sha256.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -243,14 +244,12 @@ Result<ArchiveReadResult> ArchiveReader::read(const ArchiveReadRequest& request,
 }
 
 Result<void> ArchiveReader::verify() {
-    std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> sha(EVP_MD_CTX_new(), EVP_MD_CTX_free);
-    CHECK(sha && EVP_DigestInit_ex(sha.get(), EVP_sha256(), nullptr) == 1);
+    Sha256Hasher hasher;
     for (size_t i = 0; i < frames_.size(); ++i) {
         TRY(bytes, read_frame(i));
-        CHECK(EVP_DigestUpdate(sha.get(), bytes.data(), bytes.size()) == 1);
+        hasher.add(bytes);
     }
-    ContentHash hash{};
-    CHECK(EVP_DigestFinal_ex(sha.get(), hash.data(), nullptr) == 1);
+    const auto hash = std::bit_cast<ContentHash>(hasher.finish());
     if (hash == info_.hash) return {};
     return corruption_error(
         0, fmt::format("content hash mismatch: the SHA-256 is {}, but the index specifies {}", to_hex(hash),

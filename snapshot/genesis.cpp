@@ -56,7 +56,7 @@ Incarnation genesis_incarnation(ClusterId cluster, NodeId member) {
 }
 
 std::string genesis_file_name(const Genesis& genesis) {
-    return "manifest-" + std::to_string(raw(genesis.at.index)) + ".json";
+    return fmt::format("manifest-{}.json", genesis.at.index);
 }
 
 std::string encode_genesis(const Genesis& genesis) {

@@ -1,8 +1,5 @@
 #include "snapshot/incoming.h"
 
-#include <cerrno>
-#include <cstring>
-
 namespace raftd::snapshot {
 namespace {
 

@@ -1,35 +1,19 @@
 #include "snapshot/snapshot_dir.h"
 
-#include <algorithm>
 #include <cerrno>
-#include <cstring>
 
 #include "base/checksum.h"
 #include "base/format.h"
 #include "base/uuid.h"
+#include "snapshot/file_io.h"
 
 namespace raftd::snapshot {
 namespace {
 
 constexpr std::string_view kCurrentName = "CURRENT";
 
-Error file_error(std::string_view action, const std::string& path, int err) {
-    return os_error(Errc::io, std::string(action) + " " + path, err);
-}
-
-Result<void> write_text(io::Files& files, const std::string& dir, std::string_view name,
-                        std::string_view content) {
-    io::FileResult result = io::write_file_atomically(files, dir, name, as_bytes(content));
-    if (result.error != 0) return file_error("cannot write", dir + "/" + std::string(name), result.error);
-    return {};
-}
-
 Result<std::string> read_snapshot_file(io::Files& files, const std::string& dir, std::string_view name) {
-    std::string path = dir + "/" + std::string(name), content;
-    io::FileResult result = io::read_file(files, path, kManifestBytesMax, content);
-    if (result.error == ENOENT) return error(Errc::damaged, path + " is missing");
-    if (result.error != 0) return file_error("cannot read", path, result.error);
-    return content;
+    return read_required_file(files, dir + "/" + std::string(name), kManifestBytesMax);
 }
 
 Error with_file_location(const Error& cause, const std::string& path, std::optional<uint64_t> offset = {}) {
@@ -49,14 +33,6 @@ bool is_snapshot_file_name(std::string_view name) {
     return is_archive_name(name) || is_state_file_name(name) || name.starts_with("manifest-") ||
            name.ends_with(".tmp") || name.ends_with(".part") || name == "incoming";
 }
-
-}  // namespace
-
-bool SnapshotManifest::needs_file(std::string_view file) const {
-    return file == state.name || find_archive(archives, file) != nullptr || file == name();
-}
-
-namespace {
 
 Result<CurrentManifest> resolve_current(io::Files& files, const std::string& snapshot_dir,
                                         const std::string& line) {
@@ -116,6 +92,10 @@ std::optional<std::string> correct_current_line(io::Files& files, const std::str
 
 }  // namespace
 
+bool SnapshotManifest::needs_file(std::string_view file) const {
+    return file == state.name || find_archive(archives, file) != nullptr || file == name();
+}
+
 Result<CurrentManifest> read_current(io::Files& files, const std::string& snapshot_dir) {
     TRY(line, read_snapshot_file(files, snapshot_dir, kCurrentName));
     return resolve_current(files, snapshot_dir, line);
@@ -135,7 +115,7 @@ Result<CurrentManifest> read_and_correct_current(io::Files& files, const std::st
 Result<void> repair_current(io::Files& files, const std::string& snapshot_dir,
                             const CurrentManifest& current) {
     if (current.corrected_line.empty()) return {};
-    return write_text(files, snapshot_dir, kCurrentName, current.corrected_line);
+    return write_atomically(files, snapshot_dir, kCurrentName, as_bytes(current.corrected_line));
 }
 
 Result<void> publish(io::Files& files, const std::string& snapshot_dir, const SnapshotManifest& manifest) {
@@ -144,17 +124,17 @@ Result<void> publish(io::Files& files, const std::string& snapshot_dir, const Sn
         return error(Errc::failed,
                      fmt::format("{}/{}: there are too many archives", snapshot_dir, manifest.name()));
     // Writing the manifest syncs the directory, which also makes the archive and state file names durable.
-    TRY_VOID(write_text(files, snapshot_dir, manifest.name(), text));
-    return write_text(files, snapshot_dir, kCurrentName, make_current_line(manifest.name(), text));
+    TRY_VOID(write_atomically(files, snapshot_dir, manifest.name(), as_bytes(text)));
+    return write_atomically(files, snapshot_dir, kCurrentName,
+                            as_bytes(make_current_line(manifest.name(), text)));
 }
 
 void update_archive_sizes(io::Files& files, const std::string& snapshot_dir, SnapshotManifest& manifest) {
     for (ArchiveInfo& archive : manifest.archives) {
-        int err = 0;
-        const io::FileId file = files.open(snapshot_dir + "/" + archive.name(), io::OpenMode::read, err);
-        if (file == io::kNoFile) continue;
-        if (const io::FileResult size = files.size(file); size.error == 0) archive.file_bytes = size.bytes;
-        files.close(file);
+        const io::ScopedFile file(files, snapshot_dir + "/" + archive.name(), io::OpenMode::read);
+        if (!file) continue;
+        if (const io::FileResult size = files.size(file.id()); size.error == 0)
+            archive.file_bytes = size.bytes;
     }
 }
 

@@ -111,16 +111,6 @@ std::optional<std::string> find_inconsistency(const SnapshotManifest& manifest) 
     return std::nullopt;
 }
 
-}  // namespace
-
-std::string SnapshotManifest::name() const {
-    std::string text = "manifest-" + std::to_string(raw(at.index));
-    if (revision != 0) text += "-" + std::to_string(revision);
-    return text + ".json";
-}
-
-namespace {
-
 /// Encodes the part of the manifest that follows the archive list.
 std::string encode_after_archives(const SnapshotManifest& manifest) {
     Json configs = Json::array(), ids = Json::array();
@@ -141,6 +131,11 @@ std::string encode_after_archives(const SnapshotManifest& manifest) {
 }
 
 }  // namespace
+
+std::string SnapshotManifest::name() const {
+    if (revision == 0) return fmt::format("manifest-{}.json", at.index);
+    return fmt::format("manifest-{}-{}.json", at.index, revision);
+}
 
 std::string encode_snapshot_manifest(const SnapshotManifest& manifest) {
     std::string text(kArchivesKey);

@@ -1,7 +1,6 @@
 #include "snapshot/state_file.h"
 
-#include <openssl/evp.h>
-
+#include <bit>
 #include <cerrno>
 #include <cstring>
 #include <optional>
@@ -9,6 +8,7 @@
 #include "base/check.h"
 #include "base/codec.h"
 #include "base/format.h"
+#include "snapshot/sha256.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -24,15 +24,8 @@ Error corrupt_state_file_error(const std::string& path, uint64_t offset, std::st
 /// Writes a new file through a buffer and computes its SHA-256. Errors are deferred until finish().
 class StateFileWriter {
 public:
-    StateFileWriter(io::Files& files, std::string path) : files_(files), path_(std::move(path)) {
-        file_ = files_.open(path_, io::OpenMode::truncate, error_);
-        CHECK(sha_ && EVP_DigestInit_ex(sha_.get(), EVP_sha256(), nullptr) == 1);
-    }
-    ~StateFileWriter() {
-        if (file_ != io::kNoFile) files_.close(file_);
-    }
-    StateFileWriter(const StateFileWriter&) = delete;
-    StateFileWriter& operator=(const StateFileWriter&) = delete;
+    StateFileWriter(io::Files& files, std::string path)
+        : files_(files), path_(std::move(path)), file_(files, path_, io::OpenMode::truncate) {}
 
     void append(ByteView bytes) {
         buffer_.insert(buffer_.end(), bytes.begin(), bytes.end());
@@ -40,33 +33,31 @@ public:
     }
     Result<StateFileInfo> finish(std::string name) {
         flush();
-        if (error_ == 0) error_ = files_.sync(file_).error;
+        if (error_ == 0) error_ = files_.sync(file_.id()).error;
         if (error_ != 0) return os_error(Errc::io, "cannot write " + path_, error_);
-        StateFileInfo info{std::move(name), bytes_, {}};
-        CHECK(EVP_DigestFinal_ex(sha_.get(), info.hash.data(), nullptr) == 1);
-        return info;
+        return StateFileInfo{std::move(name), bytes_, std::bit_cast<ContentHash>(hasher_.finish())};
     }
     /// Removes the incomplete file to free its space, since the disk may be full.
     void remove() {
-        if (file_ != io::kNoFile) (void)files_.remove(path_);
+        if (file_) (void)files_.remove(path_);
     }
 
 private:
     void flush() {
         if (error_ != 0) return;
-        CHECK(EVP_DigestUpdate(sha_.get(), buffer_.data(), buffer_.size()) == 1);
-        error_ = io::write_with_periodic_sync(files_, file_, bytes_, buffer_, io::CacheMode::keep);
+        hasher_.add(buffer_);
+        error_ = io::write_with_periodic_sync(files_, file_.id(), bytes_, buffer_, io::CacheMode::keep);
         bytes_ += buffer_.size();
         buffer_.clear();
     }
 
     io::Files& files_;
     std::string path_;
-    int error_ = 0;
-    io::FileId file_;
+    io::ScopedFile file_;
+    int error_ = file_.error();
     uint64_t bytes_ = 0;
     std::vector<std::byte> buffer_;
-    std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> sha_{EVP_MD_CTX_new(), EVP_MD_CTX_free};
+    Sha256Hasher hasher_;
 };
 
 template <class T>
@@ -112,9 +103,9 @@ Result<StateFile> StateFile::open(io::Files& files, const std::string& dir, cons
     const io::FileResult result = io::read_file(files, path, kStateFileBytesMax, content);
     if (result.error == ENOENT) return error(Errc::not_found, path + " is missing");
     if (result.error != 0) return os_error(Errc::io, "cannot read " + path, result.error);
-    ContentHash hash{};
-    CHECK(EVP_Digest(content.data(), content.size(), hash.data(), nullptr, EVP_sha256(), nullptr) == 1);
-    if (content.size() != info.bytes || hash != info.hash)
+    Sha256Hasher hasher;
+    hasher.add(as_bytes(content));
+    if (content.size() != info.bytes || std::bit_cast<ContentHash>(hasher.finish()) != info.hash)
         return corrupt_state_file_error(path, 0, "the size or hash does not match the manifest");
     return parse(std::move(content), path);
 }

@@ -72,7 +72,7 @@ Result<void> create_first_segment(io::Files& files, const Options& options) {
     int err = files.create_dir(options.dir).error;
     if (err != 0 && err != EEXIST) return io_error(options.dir, "create", err);
     std::string path = segment_path(options.dir, 1);
-    OpenFile file(files, path, io::OpenMode::create_new);
+    io::ScopedFile file(files, path, io::OpenMode::create_new);
     if (!file) {
         if (file.error() == EEXIST)
             return error(Errc::conflict, fmt::format("cannot create a new log: {} already exists", path));

@@ -232,7 +232,7 @@ private:
 }  // namespace
 
 Result<SegmentDump> dump_segment(io::Files& files, const std::string& path, DumpFormat format) {
-    OpenFile file(files, path, io::OpenMode::read);
+    io::ScopedFile file(files, path, io::OpenMode::read);
     if (!file)
         return os_error(file.error() == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path,
                         file.error());

@@ -198,7 +198,7 @@ Result<void> OfflineWriter::finish() {
 // --- repair
 
 Result<void> rebuild_footer(io::Files& files, const std::string& path) {
-    OpenFile file(files, path, io::OpenMode::read_write);
+    io::ScopedFile file(files, path, io::OpenMode::read_write);
     if (!file) return io_error(path, "open", file.error());
     FileWindow window(files, file.id(), kReadAheadBytes);
     const std::optional<uint64_t> id = parse_segment_name(path.substr(path.rfind('/') + 1));

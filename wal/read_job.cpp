@@ -51,7 +51,7 @@ uint64_t ReadJob::window_bytes_for(const GroupHeader& group) const {
 /// Reads entries from one segment. Returns true if the read should continue with the next range.
 bool ReadJob::read_range(io::Files& files, const EntryRange& range, bool is_first_range) {
     std::string path = segment_path(dir, range.key.id);
-    OpenFile file(files, path, io::OpenMode::read);
+    io::ScopedFile file(files, path, io::OpenMode::read);
     if (!file) {
         if (bytes != 0) return false;
         code = file.error() == ENOENT ? ReadCode::discarded : ReadCode::failed;

@@ -148,7 +148,7 @@ NextFileState Recovery::next_file_state(const SegmentFile& file) const {
 /// Searches a file without a valid header for groups. The groups of other files are verified later.
 Result<FileBody> Recovery::probe_file_body(SegmentFile& file) {
     if (segment_files_.empty() || file.header_status == BlockStatus::valid) return FileBody::no_groups;
-    OpenFile opened(files_, file.path, io::OpenMode::read);
+    io::ScopedFile opened(files_, file.path, io::OpenMode::read);
     if (!opened) return io_error(file.path, "open", opened.error());
     FileWindow window(files_, opened.id(), kScanReadAheadBytes);
     const SegmentKey key{file.id, derive_salt(segment_files_.back()->header.salt, file.id)};
@@ -279,7 +279,7 @@ Result<RecoveredFiles> Recovery::finish_reset() {
         make_segment_header(options_, key, options_.base, &log_files_.segments.back(), hard, bytes, true);
     std::vector<std::byte> block(kBlockBytes);
     std::memcpy(block.data(), &header, sizeof header);
-    OpenFile file(files_, path, io::OpenMode::create_new);
+    io::ScopedFile file(files_, path, io::OpenMode::create_new);
     if (!file) return segment_create_error(path, file.error());
     io::FileResult io_result = files_.fill_zeros(file.id(), 0, bytes);
     if (io_result.error == 0)
@@ -319,7 +319,7 @@ Result<Footer> Recovery::load_sealed_index(const SegmentFile& file, const Segmen
 Result<void> Recovery::read_segment(size_t i) {
     const SegmentFile& file = *segment_files_[i];
     const SegmentFile* next = i + 1 < segment_files_.size() ? segment_files_[i + 1] : nullptr;
-    OpenFile opened(files_, file.path, io::OpenMode::read);
+    io::ScopedFile opened(files_, file.path, io::OpenMode::read);
     if (!opened) return io_error(file.path, "open", opened.error());
     FileWindow window(files_, opened.id(), kScanReadAheadBytes);
     Segment segment;
@@ -404,7 +404,7 @@ Result<void> Recovery::collect_terms_and_configs() {
             if (result_.term_runs.empty() || result_.term_runs.back().term != run.term)
                 result_.term_runs.push_back(run);
         if (live_index.configs.empty()) continue;
-        OpenFile opened(files_, segment_files_[i]->path, io::OpenMode::read);
+        io::ScopedFile opened(files_, segment_files_[i]->path, io::OpenMode::read);
         if (!opened) return io_error(segment_files_[i]->path, "open", opened.error());
         FileWindow window(files_, opened.id(), kConfigReadBytes);
         for (const ConfigLocation& location : live_index.configs) {
@@ -424,7 +424,7 @@ Result<void> Recovery::finish_rolls() {
     for (size_t i = 0; i + 1 < segment_files_.size(); ++i) {
         if (!segment_files_[i]->needs_seal) continue;
         Segment& segment = log_files_.segments[i];
-        OpenFile file(files_, segment_files_[i]->path, io::OpenMode::read_write);
+        io::ScopedFile file(files_, segment_files_[i]->path, io::OpenMode::read_write);
         if (!file) return io_error(segment_files_[i]->path, "open", file.error());
         std::vector<std::byte> footer = encode_footer(segment.key.id, segment.end, indexes_[i]);
         FooterLocation location{segment.end_offset, footer.size(), checksum(footer, segment.key.salt)};
@@ -485,7 +485,7 @@ Result<void> Recovery::zero_range(io::FileId file, uint64_t from, uint64_t to) {
 Result<void> Recovery::repair_torn_end() {
     Segment& active = log_files_.segments.back();
     const std::string& path = segment_files_.back()->path;
-    OpenFile file(files_, path, io::OpenMode::read_write);
+    io::ScopedFile file(files_, path, io::OpenMode::read_write);
     if (!file) return io_error(path, "open", file.error());
     TRY_VOID(zero_range(file.id(), active.end_offset, std::min(torn_end_, active.file_bytes)));
     if (!is_hard_state_torn_) return {};

@@ -35,13 +35,6 @@ ByteView FileWindow::read(uint64_t offset, uint64_t bytes) {
     return ByteView(window_).subspan(offset - start_, std::min(bytes, start_ + window_.size() - offset));
 }
 
-OpenFile::OpenFile(io::Files& files, const std::string& path, io::OpenMode mode)
-    : files_(files), file_(files.open(path, mode, error_)) {}
-
-OpenFile::~OpenFile() {
-    if (file_ != io::kNoFile) files_.close(file_);
-}
-
 EntryError read_entry(FileWindow& window, uint64_t offset, uint64_t group_end, const LogPoint& before,
                       BodyCheck body_check, EntryHeader& header, ByteView* entry) {
     if (offset + kEntryHeaderBytes > group_end) return EntryError::truncated;

@@ -41,24 +41,6 @@ private:
     std::vector<std::byte> window_;
 };
 
-/// Opens a file and closes it on destruction. Converts to false if the file could not be opened.
-class OpenFile {
-public:
-    OpenFile(io::Files& files, const std::string& path, io::OpenMode mode);
-    ~OpenFile();
-    OpenFile(const OpenFile&) = delete;
-    OpenFile& operator=(const OpenFile&) = delete;
-    explicit operator bool() const { return file_ != io::kNoFile; }
-    io::FileId id() const { return file_; }
-    /// Returns the errno value of a failed open, or 0.
-    int error() const { return error_; }
-
-private:
-    io::Files& files_;
-    int error_ = 0;
-    io::FileId file_;
-};
-
 /// Selects whether read_entry() reads and verifies the entry body, or only the header.
 enum class BodyCheck : uint8_t { verify, skip };
 

@@ -9,7 +9,7 @@
 namespace raftd::wal {
 
 Result<void> sync_and_drop_cache(io::Files& files, const std::string& path) {
-    OpenFile file(files, path, io::OpenMode::read_write);
+    io::ScopedFile file(files, path, io::OpenMode::read_write);
     if (!file) return io_error(path, "open", file.error());
     if (int err = files.sync(file.id()).error; err != 0) return io_error(path, "sync", err);
     if (int err = files.drop_cache(file.id()).error; err != 0)
@@ -18,7 +18,7 @@ Result<void> sync_and_drop_cache(io::Files& files, const std::string& path) {
 }
 
 Result<void> read_header_and_seal(io::Files& files, SegmentFile& file, uint64_t& bytes_read) {
-    OpenFile opened(files, file.path, io::OpenMode::read);
+    io::ScopedFile opened(files, file.path, io::OpenMode::read);
     if (!opened) return io_error(file.path, "open", opened.error());
     FileWindow window(files, opened.id(), kFirstGroupOffset);
     file.bytes = window.file_bytes();

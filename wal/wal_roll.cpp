@@ -2,7 +2,6 @@
 #include <algorithm>
 #include <cerrno>
 
-#include "base/check.h"
 #include "base/checksum.h"
 #include "base/log.h"
 #include "wal/create.h"

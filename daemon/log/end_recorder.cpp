@@ -16,7 +16,7 @@ struct RecordEndJob {
     void run(io::Files& files) noexcept {
         // Do not recreate the file in a data directory that is being deleted.
         const std::string path = directory + "/boots";
-        const int err = wal::OpenFile(files, path, io::OpenMode::read).error();
+        const int err = io::ScopedFile(files, path, io::OpenMode::read).error();
         result = err != 0 ? wal::io_error(path, "open", err) : snapshot::write_boots(files, directory, boots);
     }
 };

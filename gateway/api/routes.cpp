@@ -1,5 +1,6 @@
 #include "gateway/api/routes.h"
 
+#include <fmt/ranges.h>
 #include <algorithm>
 #include <charconv>
 
@@ -174,7 +175,9 @@ const std::vector<Route> kRoutes{
      "/v1/watch",
      Operation::watch,
      Permission::read,
-     "Streams the status, why and events documents as server-sent events named `status`, `why` and `events`. Sends each document on connection and again when it changes. The gateway checks for changes once per second.",
+     "Streams the status, why and events documents as server-sent events named `status`, `why` and `events`. "
+     "Sends each document on connection and again when it changes. The gateway checks for changes once per "
+     "second.",
      {},
      "-N URL/v1/watch"},
     {"GET",
@@ -219,10 +222,8 @@ bool is_positive_number(std::string_view text) {
 }
 
 Error invalid_choice_error(std::string_view value, std::span<const std::string_view> choices) {
-    std::string list;
-    for (std::string_view choice : choices) list += (list.empty() ? "" : ", ") + std::string(choice);
     const auto suggestion = conf::closest_match(value, choices);
-    return error(Errc::bad_input, "expected one of " + list,
+    return error(Errc::bad_input, fmt::format("expected one of {}", fmt::join(choices, ", ")),
                  suggestion ? fmt::format("did you mean {}?", *suggestion) : "");
 }
 
@@ -313,9 +314,8 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
     const auto name = percent_decode(pair.substr(0, equals));
     auto value = percent_decode(pair.substr(std::min(equals + 1, pair.size())));
     if (!name || !value)
-        return HttpError{
-            400, error(Errc::bad_input, fmt::format("invalid percent-encoding in `{}`", pair.substr(0, 200)),
-                       "encode a literal percent sign as %25")};
+        return bad_request(fmt::format("invalid percent-encoding in `{}`", pair.substr(0, 200)),
+                           "encode a literal percent sign as %25");
     std::vector<std::string_view> names;
     const Parameter* match = nullptr;
     for (const Parameter& parameter : route.parameters) {
@@ -324,15 +324,12 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
     }
     if (match == nullptr) {
         const auto suggestion = conf::closest_match(*name, names);
-        std::string list;
-        for (std::string_view known_name : names)
-            list += (list.empty() ? "valid parameters: " : ", ") + std::string(known_name);
-        return HttpError{400, error(Errc::bad_input,
-                                    fmt::format("{} {} has no parameter `{}`", route.method, route.path,
-                                                name->substr(0, 200)),
-                                    suggestion     ? fmt::format("did you mean {}?", *suggestion)
-                                    : list.empty() ? "this request takes no parameters"
-                                                   : list)};
+        const std::string list = fmt::format("valid parameters: {}", fmt::join(names, ", "));
+        return bad_request(
+            fmt::format("{} {} has no parameter `{}`", route.method, route.path, name->substr(0, 200)),
+            suggestion      ? fmt::format("did you mean {}?", *suggestion)
+            : names.empty() ? "this request takes no parameters"
+                            : list);
     }
     if (auto invalid = validate_value(match->type, *value)) {
         invalid->message =
@@ -340,8 +337,7 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
         return HttpError{400, std::move(*invalid)};
     }
     if (!into.params.emplace(*name, std::move(*value)).second)
-        return HttpError{400, error(Errc::bad_input, fmt::format("duplicate parameter `{}`", *name),
-                                    "pass each parameter only once")};
+        return bad_request(fmt::format("duplicate parameter `{}`", *name), "pass each parameter only once");
     return std::nullopt;
 }
 
@@ -396,8 +392,8 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
             if (auto http_error = parse_parameter(*into.route, pair, into)) return http_error;
     for (const Parameter& parameter : into.route->parameters)
         if (parameter.is_required && !into.has(parameter.name))
-            return HttpError{400, error(Errc::bad_input, fmt::format("missing parameter `{}`: {}",
-                                                                     parameter.name, parameter.description))};
+            return bad_request(
+                fmt::format("missing parameter `{}`: {}", parameter.name, parameter.description));
     return std::nullopt;
 }
 

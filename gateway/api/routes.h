@@ -103,6 +103,11 @@ struct HttpError {
     std::vector<std::pair<std::string, std::string>> string_fields = {};  // additional string fields
 };
 
+/// Returns an error with status 400 and the code Errc::bad_input.
+inline HttpError bad_request(std::string message, std::string hint = {}) {
+    return {400, error(Errc::bad_input, std::move(message), std::move(hint))};
+}
+
 /// Matches `method` and `target` (the raw path and query) to a route and validates the parameters. Fills
 /// `into` and returns std::nullopt on success. Otherwise returns an error with status 400, 404 or 405.
 std::optional<HttpError> parse_request(std::string_view method, std::string_view target, ParsedRequest& into);

@@ -14,7 +14,7 @@ constexpr size_t kSignatureDigits = 24;
 std::string key_subject(uint64_t producer) { return "key " + std::to_string(producer); }
 
 std::string receipt_subject(uint64_t producer, std::string_view numbers) {
-    return "receipt " + std::to_string(producer) + std::string(numbers);
+    return fmt::format("receipt {}{}", producer, numbers);
 }
 
 /// Removes a dot and a number from the front of `text` and returns the number.
@@ -70,7 +70,7 @@ std::optional<HttpError> Signer::check_key(uint64_t producer, std::string_view k
 std::string Signer::encode(const Receipt& receipt) const {
     std::string numbers = "." + std::to_string(receipt.committed);
     for (const Receipt::Batch& batch : receipt.unknown)
-        numbers += "." + std::to_string(batch.sequence) + "." + std::to_string(batch.count);
+        numbers += fmt::format(".{}.{}", batch.sequence, batch.count);
     return sign(receipt_subject(receipt.producer, numbers)) + numbers;
 }
 

@@ -2,7 +2,6 @@
 // ended only if the batch is full or the body has no declared length. The committed records are always a
 // prefix of the body. Once any record may be committed, an error has a status that clients and proxies do not
 // retry.
-#include <algorithm>
 #include <deque>
 
 #include "base/format.h"
@@ -60,7 +59,7 @@ Framing parse_framing(const ParsedRequest& parsed) {
 
 /// Returns the response for a refused batch.
 HttpError to_append_error(const AppendResult& result) {
-    HttpError http_error = gateway::to_http_error(*result.error);
+    HttpError http_error = to_http_error(*result.error);
     const auto add_observed = [&](Reason reason, const char* name) {
         http_error.error.reason = reason;
         http_error.number_fields.emplace_back(name, raw(result.observed));
@@ -108,13 +107,11 @@ public:
         const int producer_params =
             parsed.has("producer") + parsed.has("epoch") + parsed.has("sequence") + parsed.has("key");
         if (producer_params != 0 && producer_params != 4)
-            error_ = HttpError{400, error(Errc::bad_input,
-                                          "`producer`, `key`, `epoch` and `sequence` must be given together",
-                                          "POST /v1/producers returns the producer ID, key and epoch")};
+            error_ = bad_request("`producer`, `key`, `epoch` and `sequence` must be given together",
+                                 "POST /v1/producers returns the producer ID, key and epoch");
         if (parsed.number("epoch") > UINT32_MAX)
-            error_ =
-                HttpError{400, error(Errc::bad_input, "invalid value for `epoch`: " + parsed.text("epoch"),
-                                     "use the epoch that POST /v1/producers returned")};
+            error_ = bad_request("invalid value for `epoch`: " + parsed.text("epoch"),
+                                 "use the epoch that POST /v1/producers returned");
         if (producer_params != 0)
             batch_id_ = {parsed.number("producer"), static_cast<uint32_t>(parsed.number("epoch")),
                          parsed.number("sequence")};
@@ -141,12 +138,10 @@ public:
         if (!status && !error_) error_ = input_error(status.error());
         is_body_complete_ = chunk.is_last;
         if (is_body_complete_ && batch_id_ && builder_.end_offsets.empty() && !error_)
-            error_ =
-                HttpError{400, error(Errc::bad_input, "an append with `sequence` needs at least one record",
-                                     "skip empty batches, and use the sequence number for the next batch")};
+            error_ = bad_request("an append with `sequence` needs at least one record",
+                                 "skip empty batches, and use the sequence number for the next batch");
         if (is_body_complete_ && expected_lsn_ != 0 && builder_.end_offsets.empty() && !error_)
-            error_ = HttpError{
-                400, error(Errc::bad_input, "an append with `expect_lsn` needs at least one record")};
+            error_ = bad_request("an append with `expect_lsn` needs at least one record");
         if (is_body_complete_ || (!body_bytes_ && !is_atomic_)) seal_batch();
         if (!is_body_complete_ && !error_) needs_read_ = true;
     }
@@ -154,7 +149,7 @@ public:
     bool run(Instant now) override {
         if (!splitter_ && !error_ && !try_start(now)) return false;
         if (!is_body_complete_ && !error_ && now >= context_.append_queue.read_deadline())
-            error_ = gateway::to_http_error(error(Errc::unavailable, "the gateway is shutting down"));
+            error_ = to_http_error(error(Errc::unavailable, "the gateway is shutting down"));
         collect_outcomes(now);
         if (failure_ && in_flight_.empty()) retry_or_fail(now);
         if (error_) unsubmitted_.clear();
@@ -253,8 +248,7 @@ private:
         const client::Limits* limits = context_.append_queue.limits();
         if (limits == nullptr) {
             if (now >= start_deadline_)
-                error_ = gateway::to_http_error(
-                    error(Errc::unreachable, context_.append_queue.connection_summary()));
+                error_ = to_http_error(error(Errc::unreachable, context_.append_queue.connection_summary()));
             return now >= start_deadline_;
         }
         record_bytes_max_ = limits->record_bytes_max;
@@ -289,8 +283,9 @@ private:
 
     void fail_body(io::HttpParseError fault) {
         const bool slow = fault == io::HttpParseError::timed_out;
-        error_ = HttpError{slow ? 408 : 400, error(Errc::bad_input, slow ? "the request body was sent too slowly"
-                                                                         : "the request body is malformed")};
+        error_ =
+            HttpError{slow ? 408 : 400, error(Errc::bad_input, slow ? "the request body was sent too slowly"
+                                                                    : "the request body is malformed")};
     }
 
     void add_records(const std::vector<ByteView>& records) {
@@ -298,10 +293,12 @@ private:
             if (error_) return;
             if (!builder_.end_offsets.empty() && builder_.body_bytes_with(record) > batch_bytes_max_) {
                 if (is_atomic_) {
-                    error_ = HttpError{413, error(Errc::bad_input, Reason::too_large,
-                                                  fmt::format("the records do not fit in one batch of {} bytes, including 4 bytes of overhead per record",
-                                                              batch_bytes_max_),
-                                                  "send fewer records per request")};
+                    error_ =
+                        HttpError{413, error(Errc::bad_input, Reason::too_large,
+                                             fmt::format("the records do not fit in one batch of {} bytes, "
+                                                         "including 4 bytes of overhead per record",
+                                                         batch_bytes_max_),
+                                             "send fewer records per request")};
                     return;
                 }
                 seal_batch();

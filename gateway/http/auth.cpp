@@ -20,10 +20,10 @@ std::string extract_host(std::string_view authority) {
 }
 
 std::optional<HttpError> check_host_header(const io::HttpRequest& request) {
-    const auto host_headers = std::count_if(request.headers.begin(), request.headers.end(),
-                                            [](const auto& field) { return field.first == "host"; });
+    const auto host_headers =
+        std::ranges::count_if(request.headers, [](const auto& field) { return field.first == "host"; });
     if (host_headers == 1) return std::nullopt;
-    return HttpError{400, error(Errc::bad_input, "the request must have exactly one Host header")};
+    return bad_request("the request must have exactly one Host header");
 }
 
 std::string_view extract_authority(std::string_view url) {
@@ -34,8 +34,8 @@ std::string_view extract_authority(std::string_view url) {
 }
 
 bool is_allowed_host(const std::string& host, std::span<const std::string> hosts) {
-    return std::any_of(hosts.begin(), hosts.end(),
-                       [&](const std::string& allowed) { return extract_host(allowed) == host; });
+    return std::ranges::any_of(hosts,
+                               [&](const std::string& allowed) { return extract_host(allowed) == host; });
 }
 
 HttpError unauthenticated_error(std::string message) {

@@ -95,11 +95,10 @@ public:
         if (signer_ == nullptr) {
             if (context_.append_queue.signer() == nullptr)
                 return now >= deadline_ &&
-                       respond_error(gateway::to_http_error(
-                           error(Errc::unreachable, context_.append_queue.connection_summary())));
+                       respond_error(error(Errc::unreachable, context_.append_queue.connection_summary()));
             if (now >= deadline_)
-                return respond_error(gateway::to_http_error(
-                    error(Errc::unavailable, "the request timed out in the gateway's queue")));
+                return respond_error(
+                    error(Errc::unavailable, "the request timed out in the gateway's queue"));
             if (!acquire_quota()) return false;
             signer_ = context_.append_queue.signer();
             if (const auto http_error = start()) return respond_error(*http_error);
@@ -116,15 +115,14 @@ public:
             leader_call_.cancel();
             const Error cause = last_error ? *last_error : error(Errc::unavailable, "no leader responded");
             if (is_in_doubt()) return respond_unknown(cause);
-            return respond_error(
-                gateway::to_http_error(wrap_error(cause, Errc::unavailable, cause.message, cause.hint)));
+            return respond_error(wrap_error(cause, Errc::unavailable, cause.message, cause.hint));
         }
         if (receipt_) return resolve_receipt(*response);
         if (response->error) return handle_error(*response);
         if (response->fenced) return respond_fenced(response->producer);
         switch (request_.route->operation) {
             case Operation::open_producer:
-                return this->respond_json(
+                return respond_json(
                     to_json(response->producer).add("key", signer_->make_key(response->producer.id)));
             case Operation::get_producer: return respond_producer(*response);
             case Operation::list_cursors: return respond_cursors(*response);
@@ -186,8 +184,8 @@ private:
             if (auto http_error = signer_->check_cluster("precondition", precondition)) return http_error;
             if (!parse_precondition(precondition.substr(signer_->prefix().size()),
                                     *request.mutable_precondition()))
-                return HttpError{400, error(Errc::bad_input, "invalid value for `precondition`",
-                                            "pass `new` or the `precondition` value from a 412 response")};
+                return bad_request("invalid value for `precondition`",
+                                   "pass `new` or the `precondition` value from a 412 response");
         }
         leader_call_.start(request.SerializeAsString());
         return std::nullopt;
@@ -198,10 +196,9 @@ private:
         const bool is_valid = request_.has("name") ? reopen_params == 0
                                                    : reopen_params % 3 == 0 && !request_.has("precondition");
         if (!is_valid)
-            return HttpError{400,
-                             error(Errc::bad_input, "invalid combination of parameters",
-                                   "pass `name` with an optional `precondition`; or `id`, `key` and `epoch`; "
-                                   "or no parameters")};
+            return bad_request("invalid combination of parameters",
+                               "pass `name` with an optional `precondition`; or `id`, `key` and `epoch`; "
+                               "or no parameters");
         if (reopen_params != 0)
             if (auto http_error = signer_->check_key(request_.number("id"), request_.text("key")))
                 return http_error;
@@ -214,8 +211,7 @@ private:
 
     std::optional<HttpError> start_query() {
         if (request_.params.size() > 1)
-            return HttpError{400,
-                             error(Errc::bad_input, "pass only one of `sequence`, `batches` and `receipt`")};
+            return bad_request("pass only one of `sequence`, `batches` and `receipt`");
         const uint64_t id = parse_id(request_.path_param);
         if (request_.has("receipt")) {
             if (auto http_error = signer_->decode(id, request_.text("receipt"), receipt_.emplace()))
@@ -231,8 +227,7 @@ private:
 
     /// Counts the receipt's committed records after the producer was reopened, then looks up their last LSN.
     bool resolve_receipt(const LeaderResponse& response) {
-        if (response.error && response.error->code != Errc::not_found)
-            return respond_error(gateway::to_http_error(*response.error));
+        if (response.error && response.error->code != Errc::not_found) return respond_error(*response.error);
         const bool is_reopened = !std::exchange(has_followed_up_, true);
         if (is_reopened && !response.error) last_sequence_ = response.producer.last_sequence;
         uint64_t committed = receipt_->committed, sequence = 0;
@@ -266,8 +261,7 @@ private:
     bool is_in_doubt() { return request_.route->method != "GET" && leader_call_.take_lost_attempts() != 0; }
 
     bool respond_unknown(const Error& cause) {
-        return respond_error(gateway::to_http_error(
-            error(Errc::unknown, "the change may have taken effect: " + cause.message)));
+        return respond_error(error(Errc::unknown, "the change may have taken effect: " + cause.message));
     }
 
     bool handle_error(const LeaderResponse& response) {
@@ -296,9 +290,9 @@ private:
     /// Reports that the producer was fenced. If a lost attempt of this same request may have raised the
     /// epoch, reports an unknown outcome instead, as if the response to the client had been lost.
     bool respond_fenced(const client::ProducerInfo& info) {
-        HttpError http_error = gateway::to_http_error(
-            error(Errc::conflict,
-                  fmt::format("producer {} was reopened and now has epoch {}", info.id, info.epoch)));
+        HttpError http_error =
+            to_http_error(error(Errc::conflict, fmt::format("producer {} was reopened and now has epoch {}",
+                                                            info.id, info.epoch)));
         if (is_in_doubt()) return respond_unknown(http_error.error);
         http_error.error.reason = Reason::fenced;
         http_error.number_fields = {{"epoch", info.epoch}, {"last_sequence", info.last_sequence}};
@@ -308,14 +302,15 @@ private:
     /// Handles a refusal from the leader. A cursor position outside the log gets the same status as a read of
     /// that position. Returns false if a follow-up request to the leader is needed.
     bool handle_refusal(const Error& cause) {
-        HttpError http_error = gateway::to_http_error(cause);
+        HttpError http_error = to_http_error(cause);
         // The leader's message names the gateway, but more permissions for the gateway would not help this
         // caller.
         if (cause.code == Errc::denied && request_.route->permission == Permission::read &&
             !request_.permissions.admin)
             http_error.error =
                 permission_error({{}, {}, request_.permissions, request_.caller}, Permission::admin,
-                                 "a cursor with a hold can be advanced only by an admin or by a client whose name matches the cursor name");
+                                 "a cursor with a hold can be advanced only by an admin or by a client whose "
+                                 "name matches the cursor name");
         if (cause.code == Errc::not_found && request_.route->operation == Operation::set_cursor) {
             if (cause.reason == Reason::beyond_end)
                 return respond_error(cursor_range_error(cause, request_.number("lsn"), {}));
@@ -335,15 +330,14 @@ private:
     bool respond_cursor(const LeaderResponse& response) {
         if (response.retention && !response.retention->cursors().empty())
             return respond_with_cluster(to_json(response.retention->cursors(0)));
-        return respond_error(gateway::to_http_error(
-            error(Errc::not_found, fmt::format("cursor {} does not exist", request_.path_param),
-                  "GET /v1/cursors lists all cursors")));
+        return respond_error(error(Errc::not_found,
+                                   fmt::format("cursor {} does not exist", request_.path_param),
+                                   "GET /v1/cursors lists all cursors"));
     }
 
     bool respond_retention(const LeaderResponse& response) {
         if (!response.retention)
-            return respond_error(
-                gateway::to_http_error(error(Errc::failed, "unexpected response from the leader")));
+            return respond_error(error(Errc::failed, "unexpected response from the leader"));
         const pb::RetentionInfo& state = *response.retention;
         return respond_with_cluster(view::Json::object()
                                         .add("bytes", view::null_if_empty(state.bytes()))
@@ -388,29 +382,24 @@ private:
         // Other clients can give a producer an all-digit name. Reporting a batch of that producer when the
         // caller meant an ID would describe the wrong producer.
         if (has_tried_name_ && info.id != 0 && sequence != 0)
-            return respond_error(gateway::to_http_error(error(
-                Errc::conflict,
-                fmt::format("no producer has the ID {}, but a producer with that name exists", request_.path_param),
-                fmt::format("GET /v1/producers/{}?sequence={}", info.id, sequence))));
-        if (sequence == 0) {
-            if (info.id != 0)
-                return request_.has("batches") ? respond_batches(response)
-                                               : this->respond_json(to_json(info));
-            return respond_error(gateway::to_http_error(
-                error(Errc::not_found, fmt::format("producer {} does not exist", request_.path_param),
-                      "POST /v1/producers?name=NAME opens a producer")));
-        }
-        if (info.id == 0 && parse_id(request_.path_param) == 0)
-            return respond_error(gateway::to_http_error(
-                error(Errc::not_found, fmt::format("producer {} does not exist", request_.path_param),
-                      "POST /v1/producers?name=NAME opens a producer")));
+            return respond_error(
+                error(Errc::conflict,
+                      fmt::format("no producer has the ID {}, but a producer with that name exists",
+                                  request_.path_param),
+                      fmt::format("GET /v1/producers/{}?sequence={}", info.id, sequence)));
+        if (info.id != 0 && sequence == 0)
+            return request_.has("batches") ? respond_batches(response) : respond_json(to_json(info));
+        if (info.id == 0 && (sequence == 0 || parse_id(request_.path_param) == 0))
+            return respond_error(error(Errc::not_found,
+                                       fmt::format("producer {} does not exist", request_.path_param),
+                                       "POST /v1/producers?name=NAME opens a producer"));
         const Resolution resolution = client::resolve_sequence(response, sequence);
-        return this->respond_json(view::Json::object()
-                                      .add("producer", info.id == 0 ? parse_id(request_.path_param) : info.id)
-                                      .add("sequence", sequence)
-                                      .add("outcome", status_name(resolution.status))
-                                      .add("first_lsn", view::null_if_empty(raw(resolution.first_lsn)))
-                                      .add("count", view::null_if_empty(resolution.count)));
+        return respond_json(view::Json::object()
+                                .add("producer", info.id == 0 ? parse_id(request_.path_param) : info.id)
+                                .add("sequence", sequence)
+                                .add("outcome", status_name(resolution.status))
+                                .add("first_lsn", view::null_if_empty(raw(resolution.first_lsn)))
+                                .add("count", view::null_if_empty(resolution.count)));
     }
 
     const ParsedRequest request_;

@@ -56,8 +56,7 @@ std::optional<HttpError> check_headers(const io::HttpRequest& request, const Par
     if (parsed.route->method == "GET") return std::nullopt;
     const bool is_append = parsed.route->operation == Operation::append;
     if (!is_append && request.body_bytes.value_or(1) != 0)
-        return HttpError{400, error(Errc::bad_input, "this request does not accept a body",
-                                    "pass the parameters in the URL")};
+        return bad_request("this request does not accept a body", "pass the parameters in the URL");
     for (const auto& [name, value] : request.headers) {
         for (const UnsupportedHeader& header : kUnsupportedHeaders)
             if (name == header.name && !value.empty() && to_lower(value) != header.harmless_value)

@@ -44,8 +44,7 @@ public:
         if (is_event_stream() && query_.record_format.id_prefix.empty()) {
             const client::ConnectionPool& links = context_.session.pool();
             if (!links.has_connected() || !links.cluster())
-                return now >= headers_deadline_ &&
-                       respond_error(gateway::to_http_error(error(Errc::unreachable, links.summary())));
+                return now >= headers_deadline_ && respond_error(error(Errc::unreachable, links.summary()));
             query_.record_format.id_prefix = short_cluster_id(*links.cluster()) + "-";
             if (!last_event_id_.empty() && !query_.resume(last_event_id_))
                 return respond_error(*query_.parse_error);
@@ -359,21 +358,19 @@ private:
         const bool is_empty =
             failure && failure->code == Errc::not_found && (options.from != StartPosition::lsn || is_next);
         if (failure && !is_empty) return respond_error(tail_error(*failure, tail));
-        if (query_.is_single)
-            return respond_error(gateway::to_http_error(error(Errc::not_found, "the record does not exist")));
+        if (query_.is_single) return respond_error(error(Errc::not_found, "the record does not exist"));
         return finish(now);
     }
 
     HttpError timeout_error() const {
         if (tail_)
-            return gateway::to_http_error(
-                error(Errc::unavailable, "timed out waiting for a member to respond"));
+            return to_http_error(error(Errc::unavailable, "timed out waiting for a member to respond"));
         return quota_error("timed out waiting for enough free memory to read the records",
                            "caller_buffer_bytes_max and memory_bytes_max");
     }
 
     HttpError tail_error(const Error& failure, const client::TailStream& tail) const {
-        HttpError http_error = gateway::to_http_error(failure);
+        HttpError http_error = to_http_error(failure);
         if (failure.code != Errc::not_found) return http_error;
         const bool trimmed = raw(tail.nearest_lsn()) > query_.tail.value;
         http_error.status = trimmed ? 410 : 416;

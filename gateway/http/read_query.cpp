@@ -42,8 +42,8 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     if (!format.empty() && format != "jsonl") record_format.kind = FormatKind::framed;
     if (is_event_stream) record_format.kind = FormatKind::event_stream;
     if (is_event_stream && !format.empty() && format != "jsonl")
-        reject(fmt::format("cannot use format={} with an event stream", format),
-               "remove `format` or the Accept header");
+        parse_error = bad_request(fmt::format("cannot use format={} with an event stream", format),
+                                  "remove `format` or the Accept header");
     record_format.framing = format == "nul"      ? Framing::nul
                             : format == "length" ? Framing::length
                             : format == "raw"    ? Framing::raw
@@ -55,7 +55,8 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     tail.linearizable = !parsed.flag("local") && !tail.follow;
     if (parsed.has("max_lag")) {
         if (!parsed.flag("local") || tail.follow)
-            reject("`max_lag` applies only to local reads without `follow`", "pass local=true");
+            parse_error =
+                bad_request("`max_lag` applies only to local reads without `follow`", "pass local=true");
         tail.max_lag_ms = static_cast<uint32_t>(conf::parse_duration(parsed.text("max_lag"))->ns / 1'000'000);
     }
     if (parsed.has("bytes")) record_format.bytes_max = parsed.number("bytes");
@@ -64,15 +65,12 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     if (tail.from == StartPosition::last_n && !tail.follow) count = std::min(count, tail.value);
 }
 
-void ReadQuery::reject(std::string message, std::string hint) {
-    parse_error = HttpError{400, error(Errc::bad_input, std::move(message), std::move(hint))};
-}
-
 void ReadQuery::set_single(const std::string& text) {
     uint64_t lsn = 0;
     const auto [end, parse_status] = std::from_chars(text.data(), text.data() + text.size(), lsn);
     if (parse_status != std::errc() || end != text.data() + text.size() || lsn == 0) {
-        reject(fmt::format("invalid LSN `{}`", text.substr(0, 200)), "an LSN is a positive integer");
+        parse_error =
+            bad_request(fmt::format("invalid LSN `{}`", text.substr(0, 200)), "an LSN is a positive integer");
         return;
     }
     tail.from = StartPosition::lsn;
@@ -83,7 +81,7 @@ void ReadQuery::set_single(const std::string& text) {
 
 void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
     if (parsed.has("from") && parsed.has("last"))
-        reject("cannot combine `from` and `last`", "remove one of them");
+        parse_error = bad_request("cannot combine `from` and `last`", "remove one of them");
     tail.from = StartPosition::last_n;
     tail.value = parsed.has("last") ? parsed.number("last") : kDefaultRecordCount;
     using Kind = view::LogPosition::Kind;
@@ -96,17 +94,20 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
                                                 : StartPosition::time_ms;
     }
     if (!parsed.has("to") || parsed.text("to") == "end") {
-        if (parsed.has("to") && tail.follow) reject("cannot use to=end when following the log");
+        if (parsed.has("to") && tail.follow)
+            parse_error = bad_request("cannot use to=end when following the log");
         return;
     }
-    if (!parsed.has("from")) reject("`to` requires `from`", "pass from=first to start at the oldest record");
+    if (!parsed.has("from"))
+        parse_error = bad_request("`to` requires `from`", "pass from=first to start at the oldest record");
     const auto to = view::parse_position(parsed.text("to"), now_ms);
-    if (to->kind == Kind::first) reject("invalid value for `to`: expected an LSN, `end` or a time");
+    if (to->kind == Kind::first)
+        parse_error = bad_request("invalid value for `to`: expected an LSN, `end` or a time");
     if (to->kind == Kind::time) to_ms = to->value;
     if (to->kind == Kind::lsn) tail.to = Lsn{to->value};
     const bool backwards = (tail.from == StartPosition::lsn && tail.to && raw(*tail.to) < tail.value) ||
                            (tail.from == StartPosition::time_ms && to_ms < tail.value);
-    if (backwards) reject("`to` is before `from`");
+    if (backwards) parse_error = bad_request("`to` is before `from`");
 }
 
 std::string ReadQuery::id_suffix(uint64_t count_left) const {
@@ -129,8 +130,8 @@ bool ReadQuery::resume(const std::string& id) {
     uint64_t position = 0;
     if (prefix_bytes == 0 || !consume_number(rest, position) ||
         !(rest.empty() || (consume_bound(rest, count) && consume_bound(rest, to_ms) && rest.empty()))) {
-        reject(fmt::format("invalid Last-Event-ID `{}`", id.substr(0, 100)),
-               "send the last event's ID exactly as it was received");
+        parse_error = bad_request(fmt::format("invalid Last-Event-ID `{}`", id.substr(0, 100)),
+                                  "send the last event's ID exactly as it was received");
         return false;
     }
     if (id.substr(0, prefix_bytes) != record_format.id_prefix && !id.starts_with(kAnyClusterPrefix)) {

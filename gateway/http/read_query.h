@@ -39,7 +39,6 @@ struct ReadQuery {
 private:
     void set_single(const std::string& text);
     void set_range(const ParsedRequest& parsed, int64_t now_ms);
-    void reject(std::string message, std::string hint = {});
 };
 
 }  // namespace raftd::gateway

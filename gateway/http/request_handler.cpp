@@ -71,6 +71,8 @@ bool RequestHandler::respond_error(const HttpError& http_error) {
     return true;
 }
 
+bool RequestHandler::respond_error(const Error& cause) { return respond_error(to_http_error(cause)); }
+
 io::HttpResponse RequestHandler::with_cluster_header(io::HttpResponse response_head) const {
     if (const auto& cluster = context_.session.pool().cluster())
         response_head.headers.emplace_back("Raftd-Cluster", short_cluster_id(*cluster));

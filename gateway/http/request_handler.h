@@ -67,6 +67,8 @@ public:
 protected:
     /// Sends `http_error` as the response. Always returns true, so that run() can return the result.
     bool respond_error(const HttpError& http_error);
+    /// Sends `cause` with the default status for its error code. Always returns true.
+    bool respond_error(const Error& cause);
     /// Sends `document` with status 200. Always returns true, so that run() can return the result.
     bool respond_json(const view::Json& document);
     /// Adds the Raftd-Cluster header, which tells the client to which cluster the LSNs in a response belong.

@@ -91,8 +91,7 @@ private:
         // permission.
         const std::string message = request_.permissions.read ? view::format_summary(cluster)
                                                               : "the cluster is not accepting appends";
-        return respond_error(
-            gateway::to_http_error(error(Errc::unavailable, cluster.refusal(), message, "GET /v1/why")));
+        return respond_error(error(Errc::unavailable, cluster.refusal(), message, "GET /v1/why"));
     }
 
     const ParsedRequest request_;

@@ -13,20 +13,15 @@ FileResult Files::rename_no_replace(std::string_view from, std::string_view to) 
 }
 
 FileResult read_file(Files& files, std::string_view path, uint64_t bytes_max, std::string& into) {
-    int error = 0;
-    FileId file = files.open(path, OpenMode::read, error);
-    if (file == kNoFile) return {error, 0};
-    FileResult size = files.size(file);
+    const ScopedFile file(files, path, OpenMode::read);
+    if (!file) return {file.error(), 0};
+    FileResult size = files.size(file.id());
     if (size.error == 0 && size.bytes > bytes_max) size.error = EFBIG;
-    if (size.error == 0) {
-        into.resize(size.bytes);
-        FileResult read_result =
-            files.read(file, 0, {reinterpret_cast<std::byte*>(into.data()), into.size()});
-        into.resize(read_result.bytes);
-        size = read_result;
-    }
-    files.close(file);
-    return size;
+    if (size.error != 0) return size;
+    into.resize(size.bytes);
+    const FileResult result = files.read(file.id(), 0, std::as_writable_bytes(std::span(into)));
+    into.resize(result.bytes);
+    return result;
 }
 
 int write_with_periodic_sync(Files& files, FileId file, uint64_t offset, ByteView bytes, CacheMode cache) {

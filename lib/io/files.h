@@ -70,6 +70,27 @@ public:
     virtual std::vector<std::string> list(std::string_view dir, int& error) = 0;
 };
 
+/// Opens a file and closes it on destruction. Converts to false if the file could not be opened.
+class ScopedFile {
+public:
+    ScopedFile(Files& files, std::string_view path, OpenMode mode)
+        : files_(files), file_(files.open(path, mode, error_)) {}
+    ~ScopedFile() {
+        if (file_ != kNoFile) files_.close(file_);
+    }
+    ScopedFile(const ScopedFile&) = delete;
+    ScopedFile& operator=(const ScopedFile&) = delete;
+    explicit operator bool() const { return file_ != kNoFile; }
+    FileId id() const { return file_; }
+    /// Returns the errno value of a failed open, or 0.
+    int error() const { return error_; }
+
+private:
+    Files& files_;
+    int error_ = 0;
+    FileId file_;
+};
+
 /// Reads the entire file into `into`. Fails with EFBIG if the file is larger than `bytes_max`.
 FileResult read_file(Files& files, std::string_view path, uint64_t bytes_max, std::string& into);
 /// Writes part of a large file with write_through() and syncs the file at each multiple of 4 MiB, so that a

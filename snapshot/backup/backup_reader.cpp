@@ -1,7 +1,5 @@
 #include "snapshot/backup/backup_reader.h"
 
-#include <algorithm>
-
 #include "base/format.h"
 
 namespace raftd::snapshot {
@@ -110,13 +108,12 @@ Result<void> BackupReader::verify(const std::function<bool(size_t archive_number
 }
 
 bool looks_like_backup(io::Files& files, const std::string& path) {
-    int err = 0;
-    const io::FileId file = files.open(path, io::OpenMode::read, err);
-    if (file == io::kNoFile) return false;
+    const io::ScopedFile file(files, path, io::OpenMode::read);
+    if (!file) return false;
     char magic[5] = {};
     // The magic is at offset 257 of the first tar header.
-    const io::FileResult result = files.read(file, 257, {reinterpret_cast<std::byte*>(magic), sizeof magic});
-    files.close(file);
+    const io::FileResult result =
+        files.read(file.id(), 257, {reinterpret_cast<std::byte*>(magic), sizeof magic});
     return result.error == 0 && std::string_view(magic, sizeof magic) == "ustar";
 }
 

@@ -1,14 +1,14 @@
 #include "snapshot/backup/restore.h"
 
 #include <algorithm>
+#include <bit>
 #include <cerrno>
-#include <cstring>
 
-#include "base/check.h"
 #include "base/format.h"
 #include "snapshot/backup/restored_state.h"
 #include "snapshot/datadir/cluster_config.h"
 #include "snapshot/datadir/data_dir.h"
+#include "snapshot/file_io.h"
 #include "snapshot/sha256.h"
 #include "snapshot/state/state_format.h"
 
@@ -16,10 +16,6 @@ namespace raftd::snapshot {
 namespace {
 
 constexpr uint64_t kCopyBufferBytes = 1u << 20;
-
-Error copy_error(std::string_view action, const std::string& path, int err) {
-    return os_error(Errc::io, std::string(action) + " " + path, err);
-}
 
 /// Returns the position after the archive's last batch within `target`, or std::nullopt if there is no such
 /// batch.
@@ -55,11 +51,11 @@ Result<void> copy_archive(io::Files& files, const BackupReader& backup, const st
     const std::string from = backup.path() + "/" + name, to = dir + "/" + name;
     int err = 0;
     const io::FileId source = backup.files().open(from, io::OpenMode::read, err);
-    if (source == io::kNoFile) return copy_error("cannot read", from, err);
+    if (source == io::kNoFile) return file_error("cannot read", from, err);
     const io::FileId file = files.open(to, io::OpenMode::create_new, err);
     if (file == io::kNoFile) {
         backup.files().close(source);
-        return copy_error("cannot create", to, err);
+        return file_error("cannot create", to, err);
     }
     std::vector<std::byte> buffer(kCopyBufferBytes);
     bool keep_going = true;
@@ -79,7 +75,7 @@ Result<void> copy_archive(io::Files& files, const BackupReader& backup, const st
     if (err == 0 && keep_going) err = files.sync(file).error;
     files.close(file);
     backup.files().close(source);
-    if (err != 0) return copy_error(fmt::format("cannot copy {} to", from), to, err);
+    if (err != 0) return file_error(fmt::format("cannot copy {} to", from), to, err);
     if (!keep_going) return error(Errc::failed, "interrupted; nothing was created");
     // The source may have been truncated since it was verified. The index is at the end of an archive, so
     // opening the copy detects truncation.
@@ -132,10 +128,7 @@ ContentHash compute_content_hash(const std::vector<ArchiveInfo>& archives, const
         hasher.add(as_bytes(key));
         hasher.add(as_bytes(value));
     }
-    const Sha256 sum = hasher.finish();
-    ContentHash hash;
-    std::memcpy(hash.data(), sum.data(), hash.size());
-    return hash;
+    return std::bit_cast<ContentHash>(hasher.finish());
 }
 
 Genesis make_genesis(const BackupReader& backup, const RestorePlan& plan, const LogPoint& at) {
@@ -230,8 +223,7 @@ Result<RestorePoint> find_restore_point(const BackupReader& backup, const Restor
 Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data_dir,
                                        const BackupReader& backup, const RestorePlan& plan, NodeId self) {
     TRY_VOID(check_member_ids(backup, plan));
-    auto member = std::find_if(plan.members.begin(), plan.members.end(),
-                               [self](const GenesisMember& candidate) { return candidate.id == self; });
+    auto member = std::ranges::find(plan.members, self, &GenesisMember::id);
     if (member == plan.members.end())
         return error(Errc::bad_input, fmt::format("member {} is not in the restore plan", self));
     TRY_VOID(begin_data_dir(files, data_dir));

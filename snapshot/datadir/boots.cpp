@@ -6,6 +6,7 @@
 
 #include "base/checksum.h"
 #include "base/codec.h"
+#include "snapshot/file_io.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -20,9 +21,6 @@ constexpr uint64_t kDurableEndVersionStep = 1u << 20;
 
 Error corrupt_boots_error(const std::string& reason) {
     return error_in_file(Errc::damaged, {"boots", 0, reason});
-}
-Error boots_io_error(std::string_view action, const std::string& path, int err) {
-    return os_error(Errc::io, std::string(action) + " " + path, err);
 }
 
 void encode_boot_state(ByteWriter& writer, const BootState& boots) {
@@ -117,29 +115,27 @@ Result<void> write_copy(io::Files& files, io::FileId file, const std::string& pa
     io::FileResult result = files.write(file, offset, copy);
     if (result.error == 0 && result.bytes != copy.size()) result.error = ENOSPC;
     if (result.error == 0) result = files.sync(file);
-    if (result.error != 0) return boots_io_error("cannot write", path, result.error);
+    if (result.error != 0) return file_error("cannot write", path, result.error);
     return {};
 }
 
 }  // namespace
 
 int read_boots(io::Files& files, const std::string& path, std::string& content) {
-    int err = 0;
-    const io::FileId file = files.open(path, io::OpenMode::read, err);
-    if (file == io::kNoFile) return err;
-    const io::FileResult size = files.size(file);
-    err = size.error == 0 && size.bytes > kBootsBytesMax ? EFBIG : size.error;
+    const io::ScopedFile file(files, path, io::OpenMode::read);
+    if (!file) return file.error();
+    const io::FileResult size = files.size(file.id());
+    int err = size.error == 0 && size.bytes > kBootsBytesMax ? EFBIG : size.error;
     content.assign(err == 0 ? size.bytes : 0, '\0');
     const MutableBytes all(reinterpret_cast<std::byte*>(content.data()), content.size());
-    if (err == 0 && files.read(file, 0, all).error != 0) {
+    if (err == 0 && files.read(file.id(), 0, all).error != 0) {
         const size_t half = all.size() / 2;
-        const int first_error = files.read(file, 0, all.first(half)).error;
-        const int second_error = files.read(file, half, all.subspan(half)).error;
+        const int first_error = files.read(file.id(), 0, all.first(half)).error;
+        const int second_error = files.read(file.id(), half, all.subspan(half)).error;
         if (first_error != 0) std::ranges::fill(all.first(half), std::byte{});
         if (second_error != 0) std::ranges::fill(all.subspan(half), std::byte{});
         if (first_error != 0) err = second_error;
     }
-    files.close(file);
     return err;
 }
 
@@ -178,27 +174,20 @@ Result<void> write_boots(io::Files& files, std::string_view dir, const BootState
     const std::string path = std::string(dir) + "/boots";
     std::string content;
     const int read_error = read_boots(files, path, content);
-    if (read_error != 0 && read_error != ENOENT) return boots_io_error("cannot read", path, read_error);
+    if (read_error != 0 && read_error != ENOENT) return file_error("cannot read", path, read_error);
     const ByteView bytes = as_bytes(content);
     auto parsed =
         read_error == 0 ? parse_boots(bytes) : Result<BootsFile>(corrupt_boots_error("the file is missing"));
     const uint64_t step = boots.durable_end ? kDurableEndVersionStep : 1;
     const uint64_t version = ((parsed ? parsed->version : 0) / step + 1) * step;
     const std::vector<std::byte> copy = encode_copy(boots, version);
-    if (!parsed || copy.size() > bytes.size() / 2) {
-        const io::FileResult result =
-            io::write_file_atomically(files, dir, "boots", encode_boots(boots, version));
-        if (result.error != 0) return boots_io_error("cannot write", path, result.error);
-        return {};
-    }
-    int err = 0;
-    const io::FileId file = files.open(path, io::OpenMode::read_write, err);
-    if (file == io::kNoFile) return boots_io_error("cannot open", path, err);
+    if (!parsed || copy.size() > bytes.size() / 2)
+        return write_atomically(files, dir, "boots", encode_boots(boots, version));
+    const io::ScopedFile file(files, path, io::OpenMode::read_write);
+    if (!file) return file_error("cannot open", path, file.error());
     const uint64_t half = bytes.size() / 2, older_offset = parsed->newest_copy == 0 ? half : 0;
-    Result<void> result = write_copy(files, file, path, older_offset, copy);
-    if (result) result = write_copy(files, file, path, half - older_offset, copy);
-    files.close(file);
-    return result;
+    TRY_VOID(write_copy(files, file.id(), path, older_offset, copy));
+    return write_copy(files, file.id(), path, half - older_offset, copy);
 }
 
 }  // namespace raftd::snapshot

@@ -67,13 +67,12 @@ bool has_matching_infos(const Configuration& membership, const MemberInfos& info
     size_t matched = 0;
     for (const auto& [id, info] : infos) {
         auto has_id = [id = id](const Member& member) { return member.id == id; };
-        matched += std::any_of(membership.current.begin(), membership.current.end(), has_id) ||
-                   std::any_of(membership.incoming.begin(), membership.incoming.end(), has_id);
+        matched += std::ranges::any_of(membership.current, has_id) ||
+                   std::ranges::any_of(membership.incoming, has_id);
     }
     auto has_info = [&](const Member& member) { return infos.contains(member.id); };
-    return matched == infos.size() &&
-           std::all_of(membership.current.begin(), membership.current.end(), has_info) &&
-           std::all_of(membership.incoming.begin(), membership.incoming.end(), has_info);
+    return matched == infos.size() && std::ranges::all_of(membership.current, has_info) &&
+           std::ranges::all_of(membership.incoming, has_info);
 }
 
 std::vector<std::byte> encode_cluster_config(const Configuration& membership, const MemberInfos& infos) {

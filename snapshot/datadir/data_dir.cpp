@@ -4,13 +4,13 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <cstring>
 
 #include "base/checksum.h"
 #include "base/format.h"
 #include "base/uuid.h"
 #include "snapshot/datadir/boots.h"
 #include "snapshot/datadir/identity.h"
+#include "snapshot/file_io.h"
 #include "snapshot/incoming.h"
 
 namespace raftd::snapshot {
@@ -26,9 +26,6 @@ std::string parent_dir(std::string_view path) {
     if (slash == std::string_view::npos) return ".";
     return slash == 0 ? "/" : std::string(path.substr(0, slash));
 }
-Error io_error(std::string_view action, const std::string& path, int err) {
-    return os_error(Errc::io, std::string(action) + " " + path, err);
-}
 /// Adds the data directory `dir` to an error from a parser, which knows only the name of its file.
 Error with_data_dir(const Error& cause, std::string_view dir) {
     if (!cause.file)
@@ -38,33 +35,15 @@ Error with_data_dir(const Error& cause, std::string_view dir) {
     return error_in_file(cause.code, std::move(problem), cause.hint);
 }
 
-Result<void> write_atomically(io::Files& files, const std::string& dir, std::string_view name,
-                              ByteView content) {
-    io::FileResult result = io::write_file_atomically(files, dir, name, content);
-    if (result.error != 0) return io_error("cannot write", join_path(dir, name), result.error);
-    return {};
-}
-
-/// Reads a file that every complete data directory has. A missing file is reported as corruption.
-Result<std::string> read_required_file(io::Files& files, const std::string& dir, std::string_view name) {
-    std::string path = join_path(dir, name), content;
-    io::FileResult result = io::read_file(files, path, kSmallFileBytesMax, content);
-    if (result.error == ENOENT) return error(Errc::damaged, path + " is missing");
-    if (result.error != 0) return io_error("cannot read", path, result.error);
-    return content;
-}
-
 /// Syncs a file, if it exists, and drops it from the page cache, so that later reads show what is on the
 /// disk.
 Result<void> sync_and_drop_cache(io::Files& files, const std::string& path) {
-    int err = 0;
-    const io::FileId file = files.open(path, io::OpenMode::read, err);
-    if (file == io::kNoFile && (err == ENOENT || err == ENOTDIR)) return {};
-    if (file == io::kNoFile) return io_error("cannot read", path, err);
-    err = files.sync(file).error;
-    if (err == 0) err = files.drop_cache(file).error;
-    files.close(file);
-    if (err != 0) return io_error("cannot sync", path, err);
+    const io::ScopedFile file(files, path, io::OpenMode::read);
+    if (!file && (file.error() == ENOENT || file.error() == ENOTDIR)) return {};
+    if (!file) return file_error("cannot read", path, file.error());
+    int err = files.sync(file.id()).error;
+    if (err == 0) err = files.drop_cache(file.id()).error;
+    if (err != 0) return file_error("cannot sync", path, err);
     return {};
 }
 
@@ -74,16 +53,16 @@ Result<void> sync_and_drop_cache(io::Files& files, const std::string& path) {
 Result<void> sync_data_dir(io::Files& files, std::string_view path) {
     for (const std::string& dir : {join_path(path, "snapshot"), std::string(path)})
         if (const int err = files.sync_dir(dir).error; err != 0 && err != ENOENT && err != ENOTDIR)
-            return io_error("cannot sync", dir, err);
+            return file_error("cannot sync", dir, err);
     return sync_and_drop_cache(files, join_path(path, "boots"));
 }
 
 Result<void> create_empty_dir(io::Files& files, const std::string& path) {
     io::FileResult result = files.create_dir(path);
-    if (result.error != 0 && result.error != EEXIST) return io_error("cannot create", path, result.error);
+    if (result.error != 0 && result.error != EEXIST) return file_error("cannot create", path, result.error);
     int err = 0;
     std::vector<std::string> names = files.list(path, err);
-    if (err != 0) return io_error("cannot list", path, err);
+    if (err != 0) return file_error("cannot list", path, err);
     if (!names.empty())
         return error(Errc::conflict,
                      fmt::format("data directory {} is not empty (it contains {})", path, names.front()),
@@ -137,7 +116,7 @@ Result<void> begin_data_dir(io::Files& files, std::string_view path) {
     TRY_VOID(create_empty_dir(files, std::string(path)));
     const std::string snapshot_dir = join_path(path, "snapshot");
     if (auto result = files.create_dir(snapshot_dir); result.error != 0)
-        return io_error("cannot create", snapshot_dir, result.error);
+        return file_error("cannot create", snapshot_dir, result.error);
     return {};
 }
 
@@ -148,10 +127,9 @@ Result<void> write_genesis(io::Files& files, const std::string& snapshot_dir, co
 
 Result<void> finish_data_dir(io::Files& files, std::string_view path, const Identity& identity) {
     TRY_VOID(write_boots(files, path, BootState{}));
-    TRY_VOID(
-        write_atomically(files, std::string(path), "identity.toml", as_bytes(encode_identity(identity))));
+    TRY_VOID(write_atomically(files, path, "identity.toml", as_bytes(encode_identity(identity))));
     if (auto result = files.sync_dir(parent_dir(path)); result.error != 0)
-        return io_error("cannot sync", parent_dir(path), result.error);
+        return file_error("cannot sync", parent_dir(path), result.error);
     return {};
 }
 
@@ -164,7 +142,7 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
         return error(
             Errc::not_found, "cannot find the data directory " + data_dir.path,
             "create one with raftctl init; never recreate a lost data directory with the same member ID");
-    if (err != 0) return io_error("cannot list", data_dir.path, err);
+    if (err != 0) return file_error("cannot list", data_dir.path, err);
     if (std::find(names.begin(), names.end(), "identity.toml") == names.end())
         return error(
             Errc::conflict,
@@ -173,7 +151,7 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
             "never started, remove the directory and run raftctl init again; if its data is lost, rebuild it "
             "from the other members with raftctl member replace NAME --local");
 
-    TRY(text, read_required_file(files, data_dir.path, "identity.toml"));
+    TRY(text, read_required_file(files, join_path(path, "identity.toml"), kSmallFileBytesMax));
     auto identity = parse_identity(text);
     if (!identity) return with_data_dir(identity.error(), path);
     data_dir.identity = std::move(*identity);
@@ -188,7 +166,7 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
     const std::string boots_path = join_path(path, "boots");
     err = read_boots(files, boots_path, bytes);
     if (err == ENOENT) return error(Errc::damaged, boots_path + " is missing");
-    if (err != 0) return io_error("cannot read", boots_path, err);
+    if (err != 0) return file_error("cannot read", boots_path, err);
     auto boots = parse_boots(as_bytes(bytes));
     if (!boots) return with_data_dir(boots.error(), path);
     data_dir.boots = std::move(boots->boots);

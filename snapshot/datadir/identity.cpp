@@ -14,8 +14,6 @@ constexpr std::string_view kComment =
     "# Who this data directory belongs to. Written once by raftctl; an edit makes it damaged.\n";
 constexpr std::string_view kChecksumKey = "checksum = \"";
 
-std::string add_quotes(std::string_view text) { return "\"" + std::string(text) + "\""; }
-
 Error corrupt_identity_error(std::string_view reason) {
     return error_in_file(Errc::damaged, {"identity.toml", 0, std::string(reason)});
 }
@@ -69,11 +67,11 @@ Result<std::string> get_string(const KeyValues& values, std::string_view key) {
 std::string encode_identity(const Identity& identity) {
     std::string text(kComment);
     text += "format = 1\n";
-    text += "cluster_id = " + add_quotes(to_hex(identity.cluster_id)) + "\n";
-    text += "cluster_name = " + add_quotes(identity.cluster_name) + "\n";
-    text += "id = " + std::to_string(raw(identity.id)) + "\n";
-    text += "name = " + add_quotes(identity.name) + "\n";
-    text += "incarnation = " + add_quotes(to_hex(identity.incarnation)) + "\n";
+    text += fmt::format("cluster_id = \"{}\"\n", to_hex(identity.cluster_id));
+    text += fmt::format("cluster_name = \"{}\"\n", identity.cluster_name);
+    text += fmt::format("id = {}\n", identity.id);
+    text += fmt::format("name = \"{}\"\n", identity.name);
+    text += fmt::format("incarnation = \"{}\"\n", to_hex(identity.incarnation));
     uint64_t sum = checksum(as_bytes(text));
     return text + std::string(kChecksumKey) + to_hex(sum) + "\"\n";
 }

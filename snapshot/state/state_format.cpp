@@ -1,7 +1,5 @@
 #include "snapshot/state/state_format.h"
 
-#include <cstring>
-
 #include "base/codec.h"
 
 namespace raftd::snapshot {

@@ -230,7 +230,7 @@ void check_group(ByteReader& reader) {
     store_at(file, kFirstGroupOffset, header);
     fakes::MemoryFiles files;
     files.put("/a", file);
-    OpenFile opened(files, "/a", io::OpenMode::read);
+    io::ScopedFile opened(files, "/a", io::OpenMode::read);
     FileWindow window(files, opened.id(), 1000);
     SegmentIndex index;
     const ScannedGroup seen = read_group(window, kKey, at, &index);

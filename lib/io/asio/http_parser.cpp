@@ -50,7 +50,6 @@ void HttpParser::start_next_request() {
     expects_continue_ = is_http10_ = is_head_request_ = has_failed_ = has_parsed_body_ = false;
 }
 
-bool HttpParser::is_body_done() const { return parser_->is_done(); }
 bool HttpParser::keep_alive() const { return !has_failed_ && parser_->is_done() && parser_->keep_alive(); }
 
 /// Runs the Beast parser on the buffered input, stores its error code and returns the number of bytes

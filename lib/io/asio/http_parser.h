@@ -36,15 +36,13 @@ public:
     /// Appends up to `bytes_max` bytes of the body to `into` and sets its `is_last` and `parse_error`.
     /// Returns false if more input is needed.
     bool parse_body(HttpBodyChunk& into, size_t bytes_max);
-    /// Returns true if the entire body has been parsed. Valid after parse_headers() has returned true.
-    bool is_body_done() const;
     bool keep_alive() const;
     /// Returns true if the client is waiting for `100 Continue` and on_continue_sent() has not been called.
     bool expects_continue() const { return expects_continue_; }
     void on_continue_sent() { expects_continue_ = false; }
     bool is_http10() const { return is_http10_; }  // HTTP/1.0 has no chunked encoding
     bool is_head_request() const { return is_head_request_; }
-    /// Resets the parser for the next request. Requires is_body_done().
+    /// Resets the parser for the next request. The body must have been read completely.
     void start_next_request();
 
 private:

@@ -440,8 +440,8 @@ bool HttpServer::has_events() const {
            impl_->accepts_this_turn >= Impl::kAcceptsPerTurn;
 }
 bool HttpServer::is_idle() const {
-    return std::all_of(impl_->connections.begin(), impl_->connections.end(),
-                       [](const Ptr& conn) { return conn->phase == Phase::lingering; });
+    return std::ranges::all_of(impl_->connections,
+                               [](const Ptr& conn) { return conn->phase == Phase::lingering; });
 }
 
 bool HttpServer::take_event(HttpEvent& into) {

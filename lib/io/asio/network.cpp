@@ -8,8 +8,6 @@
 #include <cerrno>
 #include <chrono>
 
-#include "base/check.h"
-
 namespace raftd::io::asio {
 namespace {
 
@@ -110,8 +108,7 @@ void RealNetwork::mark_ready(Connection& conn) {
 }
 
 bool RealNetwork::has_events() const {
-    return !notices_.empty() ||
-           std::any_of(ready_.begin(), ready_.end(), [](const auto& list) { return !list.empty(); });
+    return !notices_.empty() || std::ranges::any_of(ready_, [](const auto& list) { return !list.empty(); });
 }
 
 void RealNetwork::deliver(Handler& handler, TurnBudget& total) {

@@ -8,7 +8,6 @@
 #include <cstring>
 #include <system_error>
 
-#include "base/check.h"
 #include "io/asio/network.h"
 
 namespace raftd::io::asio {
@@ -348,10 +347,8 @@ void RealNetwork::close(ConnId id) {
 
 /// Shuts down the sending side once the queue is empty, and waits for the peer to close.
 void RealNetwork::on_drained(Connection& conn) {
-    size_t closing =
-        static_cast<size_t>(std::count_if(connections_.begin(), connections_.end(), [](const auto& each) {
-            return each.second->state == Connection::State::half_closed;
-        }));
+    size_t closing = static_cast<size_t>(std::ranges::count_if(
+        connections_, [](const auto& each) { return each.second->state == Connection::State::half_closed; }));
     ::shutdown(conn.socket.native_handle(), SHUT_WR);
     conn.state = Connection::State::half_closed;
     if (closing >= kClosingMax)

@@ -203,7 +203,7 @@ TEST(WalDump, IgnoresForeignAndMisplacedGroupsWhenHeaderIsCorrupt) {
     write_struct(rig.storage, 1, group.file_offset, group);
     sim::SimWorld world(rig.storage);
     io::Files& files = world.machine().files();
-    OpenFile file(files, segment_path("d/wal", 1), io::OpenMode::read_write);
+    io::ScopedFile file(files, segment_path("d/wal", 1), io::OpenMode::read_write);
     files.write(file.id(), rig.options.first_segment_bytes, as_bytes("less than a group's header"));
     const auto dumped = dump_segment(files, segment_path("d/wal", 1), DumpFormat::text);
     ASSERT_TRUE(dumped);
@@ -214,7 +214,7 @@ TEST(WalDump, ReportsFileThatIsNotASegment) {
     WalRig rig;
     sim::SimWorld world(rig.storage);
     io::Files& files = world.machine().files();
-    OpenFile file(files, "notes", io::OpenMode::create_new);
+    io::ScopedFile file(files, "notes", io::OpenMode::create_new);
     files.write(file.id(), 0, as_bytes("too short"));
     const auto dumped = dump_segment(files, "notes", DumpFormat::text);
     ASSERT_TRUE(dumped);

@@ -121,7 +121,7 @@ TEST_F(WalScan, HoleRequiresConsistentLaterGroup) {
 TEST_F(WalScan, HoleAtSegmentEndRequiresKnownEnd) {
     pristine_.storage.flip_bit(first_path_, group_at(5) + 9, 1);
     sim::SimFiles files(pristine_.storage);
-    OpenFile file(files, first_path_, io::OpenMode::read);
+    io::ScopedFile file(files, first_path_, io::OpenMode::read);
     FileWindow window(files, file.id(), kBlockBytes);
     const auto header = read_struct<SegmentHeader>(pristine_.storage, 1, 0);
     std::vector<std::string> notes;
@@ -133,7 +133,7 @@ TEST_F(WalScan, HoleAtSegmentEndRequiresKnownEnd) {
 // A group written by a repair repeats an old vote, so the sequence number decides, not the file position.
 TEST_F(WalScan, UsesHardStateWithHighestNumber) {
     sim::SimFiles files(pristine_.storage);
-    OpenFile file(files, first_path_, io::OpenMode::read);
+    io::ScopedFile file(files, first_path_, io::OpenMode::read);
     FileWindow window(files, file.id(), kBlockBytes);
     auto header = read_struct<SegmentHeader>(pristine_.storage, 1, 0);
     header.hard = {group_header(5).hard.number, {Term{9}, NodeId{2}}};
@@ -185,7 +185,7 @@ TEST_F(WalScan, ReportsIncompleteEntryAsTruncated) {
     const uint64_t bytes = encoded_bytes(read_struct<EntryHeader>(pristine_.storage, 1, at));
     ASSERT_GT(bytes, kEntryHeaderBytes);
     sim::SimFiles files(pristine_.storage);
-    OpenFile file(files, first_path_, io::OpenMode::read);
+    io::ScopedFile file(files, first_path_, io::OpenMode::read);
     const auto entry_error = [&](uint64_t group_end, BodyCheck bodies) {
         FileWindow window(files, file.id(), 0);
         EntryHeader header;
@@ -208,7 +208,7 @@ TEST_F(WalScan, RejectsEntryThatChangesBetweenReads) {
     auto other = read_struct<EntryHeader>(pristine_.storage, 1, at);
     ++other.index;
     sim::SimFiles files(pristine_.storage);
-    OpenFile file(files, first_path_, io::OpenMode::read);
+    io::ScopedFile file(files, first_path_, io::OpenMode::read);
     FileWindow window(files, file.id(), 0);
     pristine_.storage.fault_hook = [&](uint64_t, const sim::DiskCall& call) {
         if (call.bytes > kEntryHeaderBytes) write_struct(pristine_.storage, 1, at, other);
@@ -221,7 +221,7 @@ TEST_F(WalScan, RejectsEntryThatChangesBetweenReads) {
 // Clients control the body of a batch, so the body must never be interpreted as a configuration.
 TEST_F(WalScan, ReadConfigAcceptsOnlyMembershipEntries) {
     sim::SimFiles files(pristine_.storage);
-    OpenFile file(files, first_path_, io::OpenMode::read);
+    io::ScopedFile file(files, first_path_, io::OpenMode::read);
     const ConfigLocation place{Index{1}, group_at(1) + kGroupHeaderBytes, LogPoint{}.chain};
     const auto is_accepted = [&] {
         FileWindow window(files, file.id(), 0);
@@ -241,7 +241,7 @@ TEST_F(WalScan, ReadConfigAcceptsOnlyMembershipEntries) {
 
 TEST_F(WalScan, ValidatesGroupWithoutIndex) {
     sim::SimFiles files(pristine_.storage);
-    OpenFile file(files, first_path_, io::OpenMode::read);
+    io::ScopedFile file(files, first_path_, io::OpenMode::read);
     FileWindow window(files, file.id(), 0);
     const SegmentKey key{1, read_struct<SegmentHeader>(pristine_.storage, 1, 0).salt};
     const ScannedGroup seen = read_group(window, key, {}, nullptr);
