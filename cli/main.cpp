@@ -38,7 +38,7 @@ Output detect_output_format(const std::vector<std::string>& args) {
         if ((args[i] == "-o" || args[i] == "--output") && i + 1 < args.size()) value = args[i + 1];
         if (args[i].starts_with("--output=")) value = args[i].substr(9);
         if (args[i].starts_with("-o") && args[i].size() > 2) value = args[i].substr(2);
-        const auto match = std::find(std::begin(kOutputNames), std::end(kOutputNames), value);
+        const auto match = std::ranges::find(kOutputNames, value);
         if (match != std::end(kOutputNames)) return static_cast<Output>(match - std::begin(kOutputNames));
     }
     return Output::text;

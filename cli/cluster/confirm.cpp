@@ -39,8 +39,7 @@ Result<void> check_endpoints_match(const Context& context, const LocatedCluster&
     auto target = find_cluster(context);
     if (!target || target->spec) return {};
     for (const std::string& endpoint : target->endpoints)
-        if (std::find(local.endpoints.begin(), local.endpoints.end(), endpoint) != local.endpoints.end())
-            return {};
+        if (std::ranges::find(local.endpoints, endpoint) != local.endpoints.end()) return {};
     if (query_cluster_id(context, *target) == local.spec->id) return {};
     return ambiguous_target_error(context, target->origin + " names members of a different cluster", local);
 }
@@ -72,7 +71,7 @@ std::optional<ExitCode> confirm(const Context& context, const LocatedCluster& cl
         write_stdout(context.output != Output::text ? json.to_line()
                      : loss.empty()                 ? "nothing would be lost\n"
                                                     : "this would " + loss + "\n");
-        return finish_output(context, ExitCode::success);
+        return finish_output(ExitCode::success);
     }
     if (loss.empty() || confirm_options.yes) return std::nullopt;
     if (::isatty(STDIN_FILENO) != 1 || ::isatty(STDERR_FILENO) != 1)

@@ -100,7 +100,7 @@ Result<void> check_member_running(const ClusterConnection& connection, const std
     return is_up ? Result<void>() : failure;
 }
 
-WaitResult wait_for_activity(client::Client& client, int input_fd, bool& input_ready, bool& output_closed) {
+void wait_for_activity(client::Client& client, int input_fd, bool& input_ready, bool& output_closed) {
     pollfd fds[4] = {{client.wait_fd(), POLLIN, 0},
                      {interrupt_fd(), POLLIN, 0},
                      {output_closed ? -1 : STDOUT_FILENO, stdout_hangup_events(), 0},
@@ -108,7 +108,6 @@ WaitResult wait_for_activity(client::Client& client, int input_fd, bool& input_r
     int count = ::poll(fds, 4, 100);  // poll() ignores descriptor -1
     input_ready = count > 0 && fds[3].revents != 0;
     output_closed |= count > 0 && fds[2].revents != 0;
-    return is_interrupted() ? WaitResult::interrupted : WaitResult::ready;
 }
 
 }  // namespace raftd::cli

@@ -38,11 +38,9 @@ ExitCode fail_with_cluster(const Context& context, const ClusterConnection& conn
 /// an interrupt counts as success.
 Result<void> check_member_running(const ClusterConnection& connection, const std::string& node);
 
-/// Whether wait_for_activity() returned normally or after an interrupt such as Ctrl-C.
-enum class WaitResult : uint8_t { ready, interrupted };
 /// Waits up to 100 ms for activity on the client, for input on `input_fd` (-1 for none) or for an interrupt.
 /// Sets `input_ready` to whether `input_fd` is ready. Sets `output_closed` once the reader of standard output
 /// has gone; standard output is not polled while that flag is set.
-WaitResult wait_for_activity(client::Client& client, int input_fd, bool& input_ready, bool& output_closed);
+void wait_for_activity(client::Client& client, int input_fd, bool& input_ready, bool& output_closed);
 
 }  // namespace raftd::cli

@@ -125,19 +125,15 @@ private:
 /// Returns the member with the highest commit index in the largest group of members whose chains match.
 const MemberReport* choose_reference(const std::vector<const MemberReport*>& members,
                                      const std::map<const MemberReport*, uint64_t>& chains) {
-    const MemberReport* best = nullptr;
     auto rank = [&](const MemberReport* member) {
         const auto own_chain = chains.find(member);
-        const auto votes = own_chain == chains.end()
-                               ? 0
-                               : std::count_if(chains.begin(), chains.end(), [&](const auto& other) {
-                                     return other.second == own_chain->second;
-                                 });
+        const auto votes =
+            own_chain == chains.end() ? 0 : std::ranges::count_if(chains, [&](const auto& other) {
+                return other.second == own_chain->second;
+            });
         return std::pair(votes, member->chain->commit_index());
     };
-    for (const MemberReport* member : members)
-        if (best == nullptr || rank(member) > rank(best)) best = member;
-    return best;
+    return *std::ranges::max_element(members, {}, rank);
 }
 
 /// Groups members by a value that they report.
@@ -145,9 +141,8 @@ template <class Value>
 struct ValueGroups {
     std::map<Value, std::vector<const MemberReport*>> groups;
     const MemberReport* plurality_member() const {
-        auto largest = std::max_element(groups.begin(), groups.end(), [](const auto& a, const auto& b) {
-            return a.second.size() < b.second.size();
-        });
+        auto largest =
+            std::ranges::max_element(groups, {}, [](const auto& group) { return group.second.size(); });
         return largest->second.front();
     }
 };
@@ -180,11 +175,9 @@ void compare_states(const std::vector<MemberReport>& members, uint64_t (*index)(
 /// Sorts `members` by commit index, and removes each member whose log ends before another member's log
 /// begins, because the two have no entry to compare.
 void drop_lagging_members(std::vector<const MemberReport*>& members, Comparison& result) {
-    std::sort(members.begin(), members.end(), [](const auto* a, const auto* b) {
-        return a->chain->commit_index() < b->chain->commit_index();
-    });
+    std::ranges::sort(members, {}, [](const auto* member) { return member->chain->commit_index(); });
     auto find_disjoint = [&](const MemberReport* member) {
-        return std::find_if(members.begin(), members.end(), [&](const MemberReport* other) {
+        return std::ranges::find_if(members, [&](const MemberReport* other) {
             return other->chain->base_index() > member->chain->commit_index();
         });
     };
@@ -249,10 +242,9 @@ void compare_archives(const std::vector<MemberReport>& members, uint64_t from_ls
     for (const auto& [first, tally] : by_first) {
         if (tally.groups.size() < 2) continue;
         const MemberReport* reference = tally.plurality_member();
-        const auto reference_group =
-            std::find_if(tally.groups.begin(), tally.groups.end(), [&](const auto& group) {
-                return std::find(group.second.begin(), group.second.end(), reference) != group.second.end();
-            });
+        const auto reference_group = std::ranges::find_if(tally.groups, [&](const auto& group) {
+            return std::ranges::find(group.second, reference) != group.second.end();
+        });
         for (const auto& [archive, group] : tally.groups)
             for (const MemberReport* member : group)
                 if (archive != reference_group->first)

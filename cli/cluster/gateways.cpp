@@ -1,7 +1,6 @@
 #include "cli/cluster/gateways.h"
 
 #include <algorithm>
-#include <array>
 #include <cerrno>
 #include <filesystem>
 
@@ -152,13 +151,12 @@ Result<void> start_gateway(const Context& context, const LocatedCluster& cluster
         };
         if ((launched.unit ? is_gateway_listening(member) : has_logged("started")) && !launched.exit_code)
             return {};
-        if (launched.exit_code || deadline.has_expired() ||
-            (!launched.unit && has_logged("listen_waiting"))) {
-            std::string text = launched.exit_code ? "exited immediately" : "is not listening yet";
-            for (const std::string& line : lines) text += "\n    " + escape_unprintable(line);
-            return error(Errc::failed, text);
-        }
-        if (!sleep_interruptibly(kGatewayPollInterval)) return error(Errc::failed, "interrupted");
+        const bool has_failed = launched.exit_code || (!launched.unit && has_logged("listen_waiting"));
+        if (!has_failed && deadline.wait_to_poll(kGatewayPollInterval)) continue;
+        if (!has_failed && is_interrupted()) return error(Errc::failed, "interrupted");
+        std::string text = launched.exit_code ? "exited immediately" : "is not listening yet";
+        for (const std::string& line : lines) text += "\n    " + escape_unprintable(line);
+        return error(Errc::failed, text);
     }
 }
 

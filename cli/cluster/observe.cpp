@@ -19,7 +19,7 @@ constexpr Duration kRestartGracePeriod = seconds(2), kGracePollInterval = millis
 constexpr Duration kVoterTimeout = milliseconds(500);
 
 bool has_alarms(const ClusterView& view) {
-    return std::any_of(view.members.begin(), view.members.end(), [](const MemberView& member) {
+    return std::ranges::any_of(view.members, [](const MemberView& member) {
         return member.status && member.status->alarms_size() != 0;
     });
 }
@@ -35,8 +35,7 @@ ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query) {
     std::vector<std::string> more;
     for (const MemberView& member : build_cluster_view(replies, cluster.spec).members) {
         bool is_queried = member.status.has_value() || member.client.empty() ||
-                          std::find(cluster.endpoints.begin(), cluster.endpoints.end(), member.client) !=
-                              cluster.endpoints.end();
+                          std::ranges::find(cluster.endpoints, member.client) != cluster.endpoints.end();
         if (!is_queried) more.push_back(member.client);
     }
     query_also(more);
@@ -65,10 +64,8 @@ ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query) {
 ClusterView observe(const LocatedCluster& cluster, Duration timeout) {
     pb::Request request;
     request.mutable_status();
-    std::optional<ClusterId> id;
-    if (cluster.spec) id = cluster.spec->id;
     return observe(cluster, [&](const std::vector<std::string>& endpoints) {
-        return query_each(endpoints, request, timeout, id);
+        return query_each(endpoints, request, timeout, known_cluster_id(cluster));
     });
 }
 

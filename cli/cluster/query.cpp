@@ -204,4 +204,11 @@ Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, con
                       view.leader->name + ": " + response.error().message, "raftctl status");
 }
 
+MemberResponse query_status(const std::string& endpoint, Duration timeout,
+                            std::optional<ClusterId> cluster_id) {
+    pb::Request request;
+    request.mutable_status();
+    return query_each({endpoint}, request, timeout, cluster_id).front();
+}
+
 }  // namespace raftd::cli

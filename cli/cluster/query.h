@@ -31,6 +31,9 @@ Error denial_or(Error fallback);
 /// last 10 seconds are queried after the others and are given at most 250 ms.
 std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints, const pb::Request& request,
                                        Duration timeout, std::optional<ClusterId> cluster_id = {});
+/// Requests the status of the member at `endpoint` through query_each(), and returns the response or failure.
+MemberResponse query_status(const std::string& endpoint, Duration timeout,
+                            std::optional<ClusterId> cluster_id = {});
 /// Sends `request` to the leader and returns the response, which may contain an error. Waits up to `timeout`
 /// for a leader. After 500 ms without a response, calls `should_give_up` once, and stops waiting if that
 /// returns true. Errors: unavailable, unreachable, denied.

@@ -27,9 +27,9 @@ uint64_t next_page_start(const MemberResponse& reply) {
 
 }  // namespace
 
-std::string snapshot_query_failure(const MemberResponse& reply) {
+std::string describe_query_failure(const MemberResponse& reply, const char* fallback) {
     if (!reply.response) return reply.failure;
-    return reply.response->has_error() ? reply.response->error().message() : "does not support snapshots";
+    return reply.response->has_error() ? reply.response->error().message() : fallback;
 }
 
 std::vector<std::string> find_archive_differences(const std::vector<pb::Snapshots>& members) {

@@ -14,8 +14,8 @@ namespace raftd::cli {
 /// `from`. Members send the list in pages, which this function fetches and merges.
 std::vector<MemberResponse> query_snapshots(const std::vector<std::string>& endpoints, uint64_t from,
                                             Duration timeout, std::optional<ClusterId> cluster_id = {});
-/// Returns the reason why `reply`, a result of query_snapshots(), contains no snapshot list.
-std::string snapshot_query_failure(const MemberResponse& reply);
+/// Returns why `reply` lacks the requested data, or `fallback` if the member responded without an error.
+std::string describe_query_failure(const MemberResponse& reply, const char* fallback);
 /// Returns one line for each archive that begins at the same entry on two members but differs between them
 /// (invariant H13), such as "n1 has 1-20 35c4…, n2 has 1-20 77aa…".
 std::vector<std::string> find_archive_differences(const std::vector<pb::Snapshots>& members);

@@ -5,7 +5,6 @@
 #include <unistd.h>
 
 #include <cerrno>
-#include <cstring>
 
 #include "base/format.h"
 #include "cli/cluster/connect.h"
@@ -16,7 +15,7 @@
 #include "view/records.h"
 
 namespace raftd::cli {
-ExitCode append_resolve(const Context& context, const std::string& argument);  // append_resolve.cpp
+Result<ExitCode> append_resolve(const Context& context, const std::string& argument);  // append_resolve.cpp
 
 namespace {
 
@@ -335,7 +334,7 @@ private:
         if (context_.output == Output::json) print_summary_json();
         if (committed_ >= kSummaryRecordsMin && is_progress_enabled(context_))
             print_note(context_, describe_committed());
-        ExitCode exit = finish_output(context_, ExitCode::success);
+        ExitCode exit = finish_output(ExitCode::success);
         // A user who sees the failure must not append everything again.
         if (exit != ExitCode::success) print_note(context_, "despite this error, " + describe_committed());
         return exit;
@@ -440,32 +439,28 @@ Result<void> check_append_input(const AppendOptions& options) {
     return {};
 }
 
-ExitCode run_append(const Context& context, const AppendOptions& given) {
-    if (auto input = check_append_input(given); !input) return fail(context, input.error());
+Result<ExitCode> run_append(const Context& context, const AppendOptions& given) {
+    TRY_VOID(check_append_input(given));
     AppendOptions options = given;
     if (options.use_stdin) options.records.clear();
     if (!options.resolve.empty()) return append_resolve(context, options.resolve);
     if (options.resume && options.producer.empty())
-        return fail(context, error(Errc::bad_input,
-                                   "--resume requires --producer NAME to determine which records to skip",
-                                   "raftctl append --producer NAME --resume"));
+        return error(Errc::bad_input, "--resume requires --producer NAME to determine which records to skip",
+                     "raftctl append --producer NAME --resume");
     if (options.no_producer && !options.producer.empty())
-        return fail(context, error(Errc::bad_input, "--producer and --no-producer cannot be used together",
-                                   "specify one or the other"));
-    if (options.in_flight == 0)
-        return fail(context, error(Errc::bad_input, "--in-flight must be at least 1"));
-    auto bytes = total_input_bytes(options.files);
-    if (!bytes) return fail(context, bytes.error());
+        return error(Errc::bad_input, "--producer and --no-producer cannot be used together",
+                     "specify one or the other");
+    if (options.in_flight == 0) return error(Errc::bad_input, "--in-flight must be at least 1");
+    TRY(bytes, total_input_bytes(options.files));
     client::ClientOptions session;
     session.stop_on_failure = true;
     session.window_batches = options.in_flight;
     session.exactly_once = !options.no_producer;
     session.producer = options.producer;
-    auto connection = connect(context, session);
-    if (!connection) return connection.error();
+    TRY(connection, connect(context, session));
     if (options.records.empty() && options.files.empty() && ::isatty(STDIN_FILENO) == 1)
         print_note(context, "enter one record per line; press Ctrl-D to finish");
-    const ExitCode exit = AppendCommand(context, options, *connection, *bytes).run();
+    const ExitCode exit = AppendCommand(context, options, connection, bytes).run();
     if (exit == ExitCode::success) warn_if_record_is_filename(context, options.records);
     return exit;
 }

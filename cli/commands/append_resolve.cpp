@@ -74,21 +74,19 @@ Json resolution_to_json(const SequenceRange& range, uint64_t sequence, const Res
 
 }  // namespace
 
-ExitCode append_resolve(const Context& context, const std::string& argument) {
+Result<ExitCode> append_resolve(const Context& context, const std::string& argument) {
     auto range = parse_sequence_range(argument);
     if (!range)
-        return fail(context,
-                    error(Errc::bad_input,
-                          fmt::format("invalid batch `{}`: expected PRODUCER:SEQUENCE, such as job:42 or 17:42-45", argument),
-                          "raftctl append --resolve 17:42"));
-    auto connection = connect(context);
-    if (!connection) return connection.error();
+        return error(Errc::bad_input,
+                     fmt::format("invalid batch `{}`: expected PRODUCER:SEQUENCE, such as job:42 or 17:42-45", argument),
+                     "raftctl append --resolve 17:42");
+    TRY(connection, connect(context));
     const bool is_single = range->first == range->last;
     Json list = Json::array();
     ExitCode exit = ExitCode::success;
     for (uint64_t sequence = range->first; sequence <= range->last; ++sequence) {
-        auto resolution = connection->client.resolve(range->producer, sequence, is_interrupted);
-        if (!resolution) return fail_with_cluster(context, *connection, resolution.error());
+        auto resolution = connection.client.resolve(range->producer, sequence, is_interrupted);
+        if (!resolution) return fail_with_cluster(context, connection, resolution.error());
         if (exit != ExitCode::unknown && resolution->status != Resolution::Status::committed)
             exit = resolution_exit_code(resolution->status);
         const Json json = resolution_to_json(*range, sequence, *resolution);
@@ -106,7 +104,7 @@ ExitCode append_resolve(const Context& context, const std::string& argument) {
                                             shell_quote(resolution->producer.name)));
     }
     if (!is_single && context.output == Output::json) print_json(Json::object().add("batches", list));
-    return finish_output(context, exit);
+    return finish_output(exit);
 }
 
 }  // namespace raftd::cli

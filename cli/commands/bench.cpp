@@ -131,8 +131,7 @@ private:
     void collect_results(Instant end) {
         Instant until = options_.rate == 0 ? end : std::min(end, next_due_);
         Duration wait = std::clamp(until - client_.now(), Duration{}, milliseconds(100));
-        size_t count = client_.poll(results_, wait);
-        on_results(count);
+        on_results(client_.poll(results_, wait));
     }
 
     void on_results(size_t count) {
@@ -209,7 +208,7 @@ std::string format_bench_stats(const BenchStats& stats, const BenchAppendOptions
 
 ExitCode print_bench_result(const Context& context, const std::string& text, const Json& json) {
     write_stdout(context.output == Output::text ? text : json.to_line());
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 /// Benchmark records stay in the log, so an interactive user must confirm if the log is not empty, in case
@@ -229,19 +228,18 @@ std::optional<ExitCode> confirm_if_log_in_use(const Context& context, ClusterCon
     return std::nullopt;
 }
 
-ExitCode bench_append(const Context& context, const BenchAppendOptions& options) {
+Result<ExitCode> bench_append(const Context& context, const BenchAppendOptions& options) {
     if (options.batch == 0 || (options.in_flight == 0 && options.rate == 0))
-        return fail(context, error(Errc::bad_input, "--batch and --in-flight must be at least 1"));
+        return error(Errc::bad_input, "--batch and --in-flight must be at least 1");
     client::ClientOptions session;
     session.window_batches = std::max(options.in_flight, 1u << 16);
     session.window_bytes = 256u << 20;
     session.exactly_once = !options.no_producer;
-    auto connection = connect(context, session);
-    if (!connection) return connection.error();
-    if (auto early_exit = confirm_if_log_in_use(context, *connection, options.yes)) return *early_exit;
-    LatencyBreakdown breakdown(connection->cluster);
-    BenchStats stats = AppendBench(connection->client, options).run();
-    if (stats.failure) return fail_with_cluster(context, *connection, *stats.failure);
+    TRY(connection, connect(context, session));
+    if (auto early_exit = confirm_if_log_in_use(context, connection, options.yes)) return *early_exit;
+    LatencyBreakdown breakdown(connection.cluster);
+    BenchStats stats = AppendBench(connection.client, options).run();
+    if (stats.failure) return fail_with_cluster(context, connection, *stats.failure);
     breakdown.finish(stats.client_latency);
     Json json = bench_stats_to_json(stats, options);
     breakdown.add_to_json(json);
@@ -251,10 +249,9 @@ ExitCode bench_append(const Context& context, const BenchAppendOptions& options)
     return stats.committed == 0 ? ExitCode::unavailable : exit;
 }
 
-ExitCode bench_tail(const Context& context, const BenchTailOptions& options) {
-    auto connection = connect(context);
-    if (!connection) return connection.error();
-    client::Client& client = connection->client;
+Result<ExitCode> bench_tail(const Context& context, const BenchTailOptions& options) {
+    TRY(connection, connect(context));
+    client::Client& client = connection.client;
     client::TailOptions tail_options;
     tail_options.linearizable = !options.local;
     tail_options.member = options.node;
@@ -269,7 +266,7 @@ ExitCode bench_tail(const Context& context, const BenchTailOptions& options) {
         records += count;
         if (is_interrupted()) return ExitCode::interrupted;
     }
-    if (auto failure = tail.failure()) return fail_with_cluster(context, *connection, *failure);
+    if (auto failure = tail.failure()) return fail_with_cluster(context, connection, *failure);
     double time = std::max(to_seconds(client.now() - start), 1e-9), cpu = to_seconds(cpu_time() - cpu_before);
     Json json = Json::object();
     json.add("bench", "tail").add("seconds", time).add("records", records).add("bytes", bytes);

@@ -205,7 +205,7 @@ private:
 /// Returns the `fraction` quantile of `values`, or zero if `values` is empty.
 Duration duration_quantile(std::vector<Duration> values, double fraction) {
     if (values.empty()) return {};
-    std::sort(values.begin(), values.end());
+    std::ranges::sort(values);
     auto rank = static_cast<size_t>(fraction * static_cast<double>(values.size()));
     return values[std::min(rank, values.size() - 1)];
 }
@@ -235,18 +235,17 @@ Json gaps_to_json(const std::vector<Duration>& gaps, Duration timeout) {
     return json.add("each_ms", samples);
 }
 
-ExitCode bench_failover(const Context& context, const BenchFailoverOptions& options) {
+Result<ExitCode> bench_failover(const Context& context, const BenchFailoverOptions& options) {
     client::ClientOptions session;
     session.window_batches = 1u << 16;
     session.window_bytes = 256u << 20;
-    auto connection = connect(context, session);
-    if (!connection) return connection.error();
+    TRY(connection, connect(context, session));
     const std::string loss = fmt::format(
         "pause the leader {} times and kill it {} times, while permanently appending {} records per second",
         options.silent, options.kills, options.rate);
-    if (auto exit = confirm(context, connection->cluster, options.confirm, loss)) return *exit;
-    FailoverBench bench(context, *connection, options);
-    if (auto ready = bench.prepare(); !ready) return fail(context, ready.error());
+    if (auto exit = confirm(context, connection.cluster, options.confirm, loss)) return *exit;
+    FailoverBench bench(context, connection, options);
+    TRY_VOID(bench.prepare());
     using FailureMode = FailoverBench::FailureMode;
     std::vector<std::vector<std::string>> rows{{"append stall", "runs", "p50", "p90", "p99", "max"}};
     Json json = Json::object();
@@ -264,7 +263,7 @@ ExitCode bench_failover(const Context& context, const BenchFailoverOptions& opti
           Scenario{FailureMode::transfer, options.transfers, "transfer", "transfer"}}) {
         auto gaps = bench.measure(scenario.mode, scenario.times);
         if (is_interrupted()) return ExitCode::interrupted;
-        if (!gaps) return fail_with_cluster(context, *connection, gaps.error());
+        if (!gaps) return fail_with_cluster(context, connection, gaps.error());
         if (!gaps->empty()) rows.push_back(gap_table_row(scenario.name, *gaps, bench.election_timeout()));
         json.add(scenario.key, gaps_to_json(*gaps, bench.election_timeout()));
     }
@@ -274,7 +273,7 @@ ExitCode bench_failover(const Context& context, const BenchFailoverOptions& opti
         "T is the election timeout ({}); {} appends/s, open loop: {} committed, {} refused, {} unknown\n",
         format_duration(bench.election_timeout()), options.rate, load.committed, load.refused, load.unknown);
     write_stdout(context.output == Output::text ? header + format_table(rows, "lrrrrr") : json.to_line());
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

@@ -4,6 +4,7 @@
 #include <poll.h>
 #include <unistd.h>
 
+#include <bit>
 #include <cerrno>
 #include <cstdio>
 #include <cstdlib>
@@ -17,6 +18,7 @@
 #include "cli/files/staging_dir.h"
 #include "cli/framework/flags.h"
 #include "cli/records/trim_preview.h"
+#include "snapshot/archive.h"
 #include "snapshot/sha256.h"
 
 namespace raftd::cli {
@@ -46,8 +48,8 @@ Error interrupted_error() { return error(Errc::failed, "interrupted"); }
 
 /// Copies standard input to an unlinked temporary file, because an upload must read its input twice.
 Result<UniqueFile> spool_stdin() {
-    const char* tmpdir = std::getenv("TMPDIR");
-    const std::string dir = tmpdir == nullptr || *tmpdir == '\0' ? "/tmp" : tmpdir;
+    const char* tmpdir = nonempty_env("TMPDIR");
+    const std::string dir = tmpdir == nullptr ? "/tmp" : tmpdir;
     auto copy_error = [&dir] {
         return os_error(Errc::io, "cannot copy standard input to " + dir, errno,
                         "set TMPDIR to another directory, or pass a file name to avoid the copy");
@@ -76,16 +78,6 @@ Result<UniqueFile> spool_stdin() {
         std::rewind(copy.get());
         return copy;
     }
-}
-
-std::string sha256_to_hex(const Sha256& digest) {
-    std::string text;
-    for (std::byte byte : digest) {
-        char digits[3];
-        std::snprintf(digits, sizeof digits, "%02x", static_cast<unsigned>(byte));
-        text += digits;
-    }
-    return text;
 }
 
 /// A file that is hashed first and then read again. A read fails if the file has changed in between, because
@@ -150,7 +142,7 @@ Json checkpoint_to_json(const client::Checkpoint& checkpoint) {
     return Json::object()
         .add("upto", raw(checkpoint.upto))
         .add("size", checkpoint.size)
-        .add("sha256", sha256_to_hex(checkpoint.sha256))
+        .add("sha256", snapshot::to_hex(std::bit_cast<snapshot::ContentHash>(checkpoint.sha256)))
         .add("id", checkpoint.id)
         .add("received", checkpoint.received_bytes)
         .add("whole", checkpoint.is_complete)
@@ -211,17 +203,16 @@ Result<void> download_checkpoint(const Context& context, client::Client& client,
     return file ? file->commit() : Result<void>();
 }
 
-ExitCode checkpoint_put(const Context& context, const CheckpointOptions& options) {
+Result<ExitCode> checkpoint_put(const Context& context, const CheckpointOptions& options) {
     auto file = HashedFile::open(options.file);
     if (!file && is_interrupted()) return ExitCode::interrupted;
-    if (!file) return fail(context, file.error());
-    auto connection = connect(context);
-    if (!connection) return connection.error();
-    client::Client& client = connection->client;
+    if (!file) return file.error();
+    TRY(connection, connect(context));
+    client::Client& client = connection.client;
     // Get confirmation before uploading anything.
     auto loss =
         options.trim ? preview_trim(client, {Lsn{options.upto + 1}, {}, Lsn{options.upto}}) : std::string();
-    if (auto exit = confirm(context, *connection, options.confirm, loss)) return *exit;
+    if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     uint64_t sent = 0;
     auto result = client.put_checkpoint(
         Lsn{options.upto}, file->size(), file->sha256(), [&](MutableBytes buffer) -> Result<void> {
@@ -230,43 +221,41 @@ ExitCode checkpoint_put(const Context& context, const CheckpointOptions& options
             return file->read(buffer);
         });
     if (!result && is_interrupted()) return ExitCode::interrupted;
-    if (!result) return fail_with_cluster(context, *connection, result.error());
+    if (!result) return fail_with_cluster(context, connection, result.error());
     if (options.trim) {
         // The records cannot be brought back, so first read back the bytes that will replace them.
         auto verified = download_verified(context, client, *result, [](ByteView) { return Result<void>(); });
         if (!verified)
-            return fail_with_cluster(context, *connection, verified.error(), "nothing was trimmed: ");
+            return fail_with_cluster(context, connection, verified.error(), "nothing was trimmed: ");
         auto trimmed = client.trim(Lsn{options.upto + 1});
-        if (!trimmed) return fail_with_cluster(context, *connection, trimmed.error());
+        if (!trimmed) return fail_with_cluster(context, connection, trimmed.error());
         if (trimmed->first_lsn <= Lsn{options.upto})
             print_note(context, fmt::format("warning: cursor {} still holds the records starting at LSN {}",
                                             trimmed->held_by, trimmed->first_lsn));
     }
     if (context.output != Output::text) print_json(checkpoint_to_json(*result));
     print_note(context, fmt::format("checkpoint for LSN {}: {}", options.upto, format_bytes(file->size())));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
-ExitCode checkpoint_get(const Context& context, const CheckpointOptions& options) {
+Result<ExitCode> checkpoint_get(const Context& context, const CheckpointOptions& options) {
     if (context.output != Output::text && options.file == "-")
-        return fail(context,
-                    error(Errc::bad_input, "cannot write both the checkpoint and JSON to standard output",
-                          "raftctl checkpoint get state.bin -o json"));
+        return error(Errc::bad_input, "cannot write both the checkpoint and JSON to standard output",
+                     "raftctl checkpoint get state.bin -o json");
     std::error_code ec;
     if (options.file != "-")  // fail before downloading anything
-        if (auto file = resolve_output_file(options.file); !file) return fail(context, file.error());
+        TRY_VOID(resolve_output_file(options.file));
     if (options.file != "-" && !options.force && std::filesystem::is_regular_file(options.file, ec))
-        return fail(context, error(Errc::conflict, options.file + " already exists",
-                                   command_line_with_flag(context, "--force")));
-    auto connection = connect(context);
-    if (!connection) return connection.error();
-    client::Client& client = connection->client;
+        return error(Errc::conflict, options.file + " already exists",
+                     command_line_with_flag(context, "--force"));
+    TRY(connection, connect(context));
+    client::Client& client = connection.client;
     auto checkpoints = client.checkpoints();
-    if (!checkpoints) return fail_with_cluster(context, *connection, checkpoints.error());
+    if (!checkpoints) return fail_with_cluster(context, connection, checkpoints.error());
     const client::Checkpoint* newest = newest_checkpoint(*checkpoints);
     if (newest == nullptr) {
         auto retention = client.retention();
-        if (!retention) return fail_with_cluster(context, *connection, retention.error());
+        if (!retention) return fail_with_cluster(context, connection, retention.error());
         Error failure = error(Errc::not_found, "there is no checkpoint", "raftctl tail --from first");
         // Without a checkpoint, a new replica of the application cannot recover the trimmed records.
         if (retention->first_lsn > Lsn{1}) {
@@ -275,24 +264,22 @@ ExitCode checkpoint_get(const Context& context, const CheckpointOptions& options
             failure.hint =
                 "run raftctl checkpoint put FILE --upto LSN from an application instance that has read the trimmed records";
         }
-        return fail_with_cluster(context, *connection, failure);
+        return fail_with_cluster(context, connection, failure);
     }
     auto downloaded = download_checkpoint(context, client, *newest, options.file);
     if (!downloaded && is_interrupted()) return ExitCode::interrupted;
-    if (!downloaded && downloaded.error().code == Errc::closed)
-        return finish_output(context, ExitCode::success);
-    if (!downloaded) return fail_with_cluster(context, *connection, downloaded.error());
+    if (!downloaded && downloaded.error().code == Errc::closed) return finish_output(ExitCode::success);
+    if (!downloaded) return fail_with_cluster(context, connection, downloaded.error());
     if (context.output != Output::text) print_json(checkpoint_to_json(*newest));
     print_note(context, fmt::format("checkpoint for LSN {}; continue with: raftctl tail --from {} -f",
                                     newest->upto, raw(newest->upto) + 1));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
-ExitCode checkpoint_list(const Context& context) {
-    auto connection = connect(context);
-    if (!connection) return connection.error();
-    auto checkpoints = connection->client.checkpoints();
-    if (!checkpoints) return fail_with_cluster(context, *connection, checkpoints.error());
+Result<ExitCode> checkpoint_list(const Context& context) {
+    TRY(connection, connect(context));
+    auto checkpoints = connection.client.checkpoints();
+    if (!checkpoints) return fail_with_cluster(context, connection, checkpoints.error());
     std::string text;
     if (context.output == Output::text) {
         for (const client::Checkpoint& checkpoint : *checkpoints)
@@ -310,7 +297,7 @@ ExitCode checkpoint_list(const Context& context) {
         text = Json::object().add("checkpoints", list).to_line();
     }
     write_stdout(text);
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

@@ -126,9 +126,9 @@ struct CompletionOptions {
     const char* script = kBashScript;
 };
 
-ExitCode run_completion(const Context& context, const CompletionOptions& options) {
+Result<ExitCode> run_completion(const Context&, const CompletionOptions& options) {
     write_stdout(options.script);
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace
@@ -137,7 +137,7 @@ ExitCode run_completion(const Context& context, const CompletionOptions& options
 /// followed by a tab and a description. The shell filters them. The line `:files` stands for file names.
 ExitCode run_complete(const Context& context, std::vector<std::string> words) {
     write_stdout(find_candidates(context, std::move(words)));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 void add_completion(Command& raftctl) {

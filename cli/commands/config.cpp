@@ -158,7 +158,7 @@ Result<void> print_settings_file(const Context& context, const std::string& path
     std::vector<std::vector<std::string>> rows;
     for (const conf::Setting& setting : conf::settings_table()) {
         std::string name = conf::setting_path(setting), value = conf::format_setting_value(setting, settings);
-        bool is_explicit = std::find(explicit_keys.begin(), explicit_keys.end(), name) != explicit_keys.end();
+        bool is_explicit = std::ranges::find(explicit_keys, name) != explicit_keys.end();
         std::string default_value = setting.is_required ? "" : conf::format_setting_default(setting);
         list.add(Json::object()
                      .add("setting", name)
@@ -184,15 +184,13 @@ Result<void> print_settings_file(const Context& context, const std::string& path
     return {};
 }
 
-ExitCode config_check(const Context& context, const ConfigOptions& options) {
-    auto files = select_config_files(context, options, true);
-    if (!files) return fail(context, files.error());
+Result<ExitCode> config_check(const Context& context, const ConfigOptions& options) {
+    TRY(files, select_config_files(context, options, true));
     std::vector<conf::Problem> all_problems, warnings;
-    for (const std::string& file : *files) {
+    for (const std::string& file : files) {
         const size_t before = warnings.size();
         auto problems = find_config_problems(file, warnings);
-        if (!problems && (!options.files.empty() || all_problems.empty()))
-            return fail(context, problems.error());
+        if (!problems && (!options.files.empty() || all_problems.empty())) return problems.error();
         if (!problems) continue;  // an earlier problem explains why the file is missing
         if (problems->empty() && warnings.size() == before) print_note(context, file + ": ok");
         for (size_t i = before; i < warnings.size(); ++i)
@@ -201,21 +199,19 @@ ExitCode config_check(const Context& context, const ConfigOptions& options) {
     }
     if (!all_problems.empty() || context.output != Output::text)
         print_problems(context, all_problems, warnings);
-    return finish_output(context, all_problems.empty() ? ExitCode::success : ExitCode::usage);
+    return finish_output(all_problems.empty() ? ExitCode::success : ExitCode::usage);
 }
 
-ExitCode config_show(const Context& context, const ConfigOptions& options) {
-    auto files = select_config_files(context, options, false);
-    if (!files) return fail(context, files.error());
-    if (context.output == Output::json && files->size() > 1)
-        return fail(context, error(Errc::bad_input, "-o json can show only one file at a time",
-                                   "raftctl config show " + files->front() + " -o json"));
-    for (const std::string& file : *files) {
-        if (files->size() > 1 && context.output == Output::text) write_stdout("## " + file + "\n");
-        if (auto printed = print_settings_file(context, file); !printed)
-            return fail(context, printed.error());
+Result<ExitCode> config_show(const Context& context, const ConfigOptions& options) {
+    TRY(files, select_config_files(context, options, false));
+    if (context.output == Output::json && files.size() > 1)
+        return error(Errc::bad_input, "-o json can show only one file at a time",
+                     "raftctl config show " + files.front() + " -o json");
+    for (const std::string& file : files) {
+        if (files.size() > 1 && context.output == Output::text) write_stdout("## " + file + "\n");
+        TRY_VOID(print_settings_file(context, file));
     }
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

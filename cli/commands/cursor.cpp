@@ -53,11 +53,10 @@ std::string format_hold(const client::Cursor& cursor) {
     return cursor.hold_expired ? text + ", expired" : text;
 }
 
-ExitCode cursor_list(const Context& context) {
-    auto connection = connect(context);
-    if (!connection) return connection.error();
-    auto cursors = connection->client.cursors();
-    if (!cursors) return fail_with_cluster(context, *connection, cursors.error());
+Result<ExitCode> cursor_list(const Context& context) {
+    TRY(connection, connect(context));
+    auto cursors = connection.client.cursors();
+    if (!cursors) return fail_with_cluster(context, connection, cursors.error());
     std::string text;
     if (context.output == Output::text) {
         std::vector<std::vector<std::string>> rows{{"NAME", "LSN", "HOLD"}};
@@ -75,50 +74,46 @@ ExitCode cursor_list(const Context& context) {
         text = Json::object().add("cursors", list).to_line();
     }
     write_stdout(text);
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
-ExitCode cursor_get(const Context& context, const CursorOptions& options) {
-    auto connection = connect(context);
-    if (!connection) return connection.error();
-    auto cursor = connection->client.cursor(options.name);
-    if (!cursor) return fail_with_cluster(context, *connection, cursor.error());
+Result<ExitCode> cursor_get(const Context& context, const CursorOptions& options) {
+    TRY(connection, connect(context));
+    auto cursor = connection.client.cursor(options.name);
+    if (!cursor) return fail_with_cluster(context, connection, cursor.error());
     if (context.output == Output::text)
-        write_stdout(std::to_string(raw(cursor->lsn)) + "\n");
+        write_stdout(fmt::format("{}\n", cursor->lsn));
     else
         print_json(cursor_to_json(*cursor));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
-ExitCode cursor_set(const Context& context, const CursorOptions& options) {
+Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options) {
     client::Cursor cursor{options.name, Lsn{options.lsn}, options.hold, 0, 0, false};
     if (!options.hold_max.empty()) {
         auto bytes = conf::parse_bytes(options.hold_max);
         if (!bytes || *bytes == 0)
-            return fail(
-                context,
-                error(Errc::bad_input,
-                      fmt::format("invalid value `{}` for --hold-max: expected a size", options.hold_max),
-                      "raftctl cursor set " + shell_quote(options.name) + " 1 --hold --hold-max 10GiB"));
+            return error(Errc::bad_input,
+                         fmt::format("invalid value `{}` for --hold-max: expected a size", options.hold_max),
+                         "raftctl cursor set " + shell_quote(options.name) + " 1 --hold --hold-max 10GiB");
         cursor.hold = true;
         cursor.hold_bytes_max = *bytes;
     }
-    auto connection = connect(context);
-    if (!connection) return connection.error();
-    auto first_held = first_held_lsn(connection->client, cursor);
+    TRY(connection, connect(context));
+    auto first_held = first_held_lsn(connection.client, cursor);
     auto loss =
-        first_held ? preview_hold_release(connection->client, cursor.name, *first_held) : first_held.error();
-    if (auto exit = confirm(context, *connection, options.confirm, loss)) return *exit;
-    const auto previous = connection->client.cursor(cursor.name);
-    auto result = connection->client.set_cursor(cursor);
+        first_held ? preview_hold_release(connection.client, cursor.name, *first_held) : first_held.error();
+    if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
+    const auto previous = connection.client.cursor(cursor.name);
+    auto result = connection.client.set_cursor(cursor);
     if (result && previous && previous->hold && !cursor.hold)
         print_note(context,
                    fmt::format("{} no longer holds the records starting at LSN {}; use --hold to keep them",
                                cursor.name, previous->lsn));
     if (!result && result.error().code == Errc::not_found)  // the LSN is trimmed or past the end
-        if (const auto retention = connection->client.retention())
+        if (const auto retention = connection.client.retention())
             return fail_with_cluster(
-                context, *connection,
+                context, connection,
                 wrap_error(result.error(), Errc::not_found, result.error().message,
                            "raftctl cursor set " + shell_quote(cursor.name) + " " +
                                std::to_string(raw(
@@ -126,22 +121,21 @@ ExitCode cursor_set(const Context& context, const CursorOptions& options) {
                                (!options.hold_max.empty() ? " --hold-max " + shell_quote(options.hold_max)
                                 : options.hold            ? " --hold"
                                                           : "")));
-    if (!result) return fail_with_cluster(context, *connection, result.error());
+    if (!result) return fail_with_cluster(context, connection, result.error());
     if (context.output != Output::text)
         print_json(Json::object().add("name", cursor.name).add("lsn", options.lsn));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
-ExitCode cursor_delete(const Context& context, const CursorOptions& options) {
-    auto connection = connect(context);
-    if (!connection) return connection.error();
-    auto loss = preview_hold_release(connection->client, options.name, {});
-    if (auto exit = confirm(context, *connection, options.confirm, loss)) return *exit;
-    auto result = connection->client.delete_cursor(options.name);
-    if (!result) return fail_with_cluster(context, *connection, result.error());
+Result<ExitCode> cursor_delete(const Context& context, const CursorOptions& options) {
+    TRY(connection, connect(context));
+    auto loss = preview_hold_release(connection.client, options.name, {});
+    if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
+    auto result = connection.client.delete_cursor(options.name);
+    if (!result) return fail_with_cluster(context, connection, result.error());
     if (context.output != Output::text)
         print_json(Json::object().add("name", options.name).add("deleted", true));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

@@ -44,55 +44,49 @@ Result<std::vector<std::string>> list_segment_files(io::Files& files, std::strin
     return paths;
 }
 
-ExitCode debug_wal(const Context& context, const DebugWalOptions& options) {
+Result<ExitCode> debug_wal(const Context& context, const DebugWalOptions& options) {
     io::asio::FileTable table;
     OwnerFiles files(table);
     wal::DumpFormat form = context.output == Output::text ? wal::DumpFormat::text : wal::DumpFormat::jsonl;
     if (context.output == Output::json)
-        return fail(context,
-                    error(Errc::bad_input, "-o json is not supported because a segment is printed as a stream",
-                          "raftctl debug wal FILE -o jsonl"));
-    const auto resolved = resolve_data_path(context, options.file);
-    if (!resolved) return fail(context, resolved.error());
-    auto paths = list_segment_files(files, resolve_data_dir(*resolved));
-    if (!paths) return fail(context, paths.error());
+        return error(Errc::bad_input, "-o json is not supported because a segment is printed as a stream",
+                     "raftctl debug wal FILE -o jsonl");
+    TRY(resolved, resolve_data_path(context, options.file));
+    TRY(paths, list_segment_files(files, resolve_data_dir(resolved)));
     uint64_t corruptions = 0;
-    for (const std::string& path : *paths) {
-        auto dumped = wal::dump_segment(files, path, form);
-        if (!dumped) return fail(context, dumped.error());
-        write_stdout(dumped->text);
-        corruptions += dumped->corruption_count;
+    for (const std::string& path : paths) {
+        TRY(dumped, wal::dump_segment(files, path, form));
+        write_stdout(dumped.text);
+        corruptions += dumped.corruption_count;
     }
-    if (corruptions == 0) return finish_output(context, ExitCode::success);
-    return finish_output(
-        context, fail(context, error(Errc::damaged, fmt::format("{}: {} found", options.file,
-                                                                format_count(corruptions, "corruption")))));
+    if (corruptions == 0) return finish_output(ExitCode::success);
+    return finish_output(fail(
+        context, error(Errc::damaged,
+                       fmt::format("{}: {} found", options.file, format_count(corruptions, "corruption")))));
 }
 
-ExitCode debug_dump(const Context& context, const DebugDumpOptions& options) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    auto address = find_client_address(context, *cluster, options.node);
-    if (!address) return fail(context, address.error());
+Result<ExitCode> debug_dump(const Context& context, const DebugDumpOptions& options) {
+    TRY(cluster, find_cluster(context));
+    TRY(address, find_client_address(context, cluster, options.node));
     pb::Request request;
     request.mutable_dump();
-    MemberResponse reply = std::move(query_each({*address}, request, context.timeout).front());
+    MemberResponse reply = std::move(query_each({address}, request, context.timeout).front());
     if (is_interrupted()) return ExitCode::interrupted;
     if (!reply.response)
         return fail(context,
                     denial_or(error(Errc::unreachable,
-                                    fmt::format("{} ({}): {}", options.node, *address, reply.failure),
+                                    fmt::format("{} ({}): {}", options.node, address, reply.failure),
                                     "raftctl status")),
-                    {{*address, reply.failure}});
+                    {{address, reply.failure}});
     if (!reply.response->has_dump())
-        return fail(context, denial_or(wrap_error(raftd::decode_error(reply.response->error()), Errc::failed,
-                                                  options.node + ": " + reply.response->error().message())));
+        return denial_or(wrap_error(raftd::decode_error(reply.response->error()), Errc::failed,
+                                    options.node + ": " + reply.response->error().message()));
     std::string text = reply.response->dump().text();
     if (context.output == Output::text)
         write_text(text + (text.ends_with("\n") ? "" : "\n"));
     else
         print_json(Json::object().add("node", options.node).add("dump", text));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

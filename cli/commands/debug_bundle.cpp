@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <cstring>
 
 #include "base/format.h"
 #include "cli/cluster/gateways.h"
@@ -175,34 +174,31 @@ void print_bundle_summary(const Context& context, const std::string& path, uint6
                                     shell_quote(path)));
 }
 
-ExitCode debug_bundle(const Context& context, const DebugBundleOptions& options) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
+Result<ExitCode> debug_bundle(const Context& context, const DebugBundleOptions& options) {
+    TRY(cluster, find_cluster(context));
     std::optional<BundleFile> file;  // create it first, to fail before doing any work
     if (options.file != "-") file.emplace(options.file);
-    if (auto created = file ? file->check_created() : Result<void>(); !created)
-        return fail(context, created.error());
+    TRY_VOID(file ? file->check_created() : Result<void>());
     Context quiet = context;
     quiet.output = Output::text;
     quiet.quiet = quiet.verbose = false;
     quiet.timeout = std::min(context.timeout, kBundleQueryTimeout);
     quiet.progress = quiet.color = AutoMode::never;
     Bundle bundle;
-    collect_bundle(quiet, *cluster, bundle);
+    collect_bundle(quiet, cluster, bundle);
     if (is_interrupted()) return ExitCode::interrupted;
     auto sink = [&file](ByteView bytes) -> Result<void> {
         if (file) return file->append(bytes);
         if (write_stdout(as_text(bytes))) return {};
         return error(Errc::closed, output_error_message());
     };
-    auto written = bundle.write(sink, file_mtime_s(file ? options.file.c_str() : "/dev/stdout"),
-                                bundle_dir_name(options.file));
-    if (!written) return fail(context, written.error());
+    TRY_VOID(bundle.write(sink, file_mtime_s(file ? options.file.c_str() : "/dev/stdout"),
+                          bundle_dir_name(options.file)));
     if (file) {
         file->commit();
         print_bundle_summary(context, options.file, file->bytes(), bundle);
     }
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

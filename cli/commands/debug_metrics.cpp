@@ -17,14 +17,12 @@ constexpr Duration kMetricsQueryTimeout = seconds(2);
 
 /// A member that is down is reported as `raftd_up` 0 and does not fail the command. Otherwise, a collector
 /// that keeps the last successful output would show the member as up forever.
-ExitCode debug_metrics(const Context& context, const DebugMetricsOptions& options) {
+Result<ExitCode> debug_metrics(const Context& context, const DebugMetricsOptions& options) {
     if (context.output != Output::text)
-        return fail(context,
-                    error(Errc::bad_input, "metrics are available only in the Prometheus text format",
-                          "raftctl status -o json reports most of the same values"));
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    const ClusterView view = observe_with_gateways(*cluster, std::min(context.timeout, kMetricsQueryTimeout));
+        return error(Errc::bad_input, "metrics are available only in the Prometheus text format",
+                     "raftctl status -o json reports most of the same values");
+    TRY(cluster, find_cluster(context));
+    const ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kMetricsQueryTimeout));
     if (is_interrupted()) return ExitCode::interrupted;
     if (view.members.empty())
         return fail(context,
@@ -32,11 +30,10 @@ ExitCode debug_metrics(const Context& context, const DebugMetricsOptions& option
                           "no endpoint responded, and there is no cluster.toml to list the members",
                           "raftctl --cluster PATH debug metrics"),
                     view.failed_endpoints);
-    const auto has_name = [&](const MemberView& member) { return member.name == options.node; };
-    if (!options.node.empty() && std::none_of(view.members.begin(), view.members.end(), has_name))
-        return fail(context, unknown_member_error(view, options.node));
+    if (!options.node.empty() && std::ranges::count(view.members, options.node, &MemberView::name) == 0)
+        return unknown_member_error(view, options.node);
     write_stdout(format_prometheus(collect_metrics(view, options.node)));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

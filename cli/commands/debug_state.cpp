@@ -1,5 +1,4 @@
 // `raftctl debug state` prints the contents of a stopped member's state store.
-#include <algorithm>
 
 #include "base/format.h"
 #include "base/uuid.h"
@@ -19,13 +18,7 @@ struct DebugStateOptions {
 Result<StoredState> load_stored_state(const std::string& data_dir) {
     // Opening the store writes files, which must belong to the directory's owner.
     const ScopedImpersonation as_owner{std::filesystem::path(data_dir)};
-    auto lock = lock_data_dir(data_dir);
-    if (!lock) {
-        Error failure = lock.error();
-        if (failure.code == Errc::conflict)
-            failure.hint = "run raftctl debug dump NODE to show the state of a running member";
-        return failure;
-    }
+    TRY(lock, lock_data_dir(data_dir, "run raftctl debug dump NODE to show the state of a running member"));
     const std::string rebuild_hint = "start the member to rebuild its state from the log";
     auto store = snapshot::LevelDbFactory(data_dir + "/state").open_existing();
     if (!store) {
@@ -116,17 +109,15 @@ std::string format_stored_state(const StoredState& state) {
     return text + format_table(rows, "rrrrrl");
 }
 
-ExitCode debug_state(const Context& context, const DebugStateOptions& options) {
+Result<ExitCode> debug_state(const Context& context, const DebugStateOptions& options) {
     if (context.output == Output::jsonl)
-        return fail(context, error(Errc::bad_input, "-o jsonl is not supported because the state is a single JSON document",
-                                   "raftctl debug state DATA_DIR -o json"));
-    const auto path = resolve_data_path(context, options.data_dir);
-    if (!path) return fail(context, path.error());
-    auto state = load_stored_state(resolve_data_dir(*path));
-    if (!state) return fail(context, state.error());
-    write_stdout(context.output == Output::text ? format_stored_state(*state)
-                                                : stored_state_to_json(*state).to_line());
-    return finish_output(context, ExitCode::success);
+        return error(Errc::bad_input, "-o jsonl is not supported because the state is a single JSON document",
+                     "raftctl debug state DATA_DIR -o json");
+    TRY(path, resolve_data_path(context, options.data_dir));
+    TRY(state, load_stored_state(resolve_data_dir(path)));
+    write_stdout(context.output == Output::text ? format_stored_state(state)
+                                                : stored_state_to_json(state).to_line());
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

@@ -130,7 +130,7 @@ std::string format_dir_entries(const std::string& dir) {
     std::error_code ec;
     std::vector<std::string> names;
     for (const auto& entry : fs::directory_iterator(dir, ec)) names.push_back(entry.path().filename());
-    std::sort(names.begin(), names.end());
+    std::ranges::sort(names);
     std::string text;
     for (const std::string& name : names) text += " " + escape_unprintable(name);
     return text;
@@ -149,60 +149,55 @@ Result<void> check_explicit_target(const Context& context, const LocatedCluster&
         context.command_line + " --cluster " + shell_quote(cluster.dir));
 }
 
-ExitCode run_destroy(const Context& context, const ConfirmOptions& confirm_options) {
-    auto cluster = find_local_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    auto lock = ClusterDirLock::acquire(cluster->dir, context.timeout);
-    if (!lock) return fail(context, lock.error());
-    auto members = local_members(*cluster, {});
-    if (!members) return fail(context, members.error());
-    Result<void> allowed = check_explicit_target(context, *cluster);
-    if (allowed) allowed = check_unambiguous_target(context, *cluster, Scope::directory);
-    if (allowed) allowed = check_stopped(*members);
-    if (allowed) allowed = check_removable(*cluster, *members);
-    if (!allowed) return fail(context, allowed.error());
-    const std::vector<LocalMember> former = find_former_members(*cluster);
-    if (auto exit = confirm(context, *cluster, confirm_options,
-                            describe_destroy_loss(*cluster, *members, former), cluster->spec->name))
+Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confirm_options) {
+    TRY(cluster, find_local_cluster(context));
+    TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
+    TRY(members, local_members(cluster, {}));
+    TRY_VOID(check_explicit_target(context, cluster));
+    TRY_VOID(check_unambiguous_target(context, cluster, Scope::directory));
+    TRY_VOID(check_stopped(members));
+    TRY_VOID(check_removable(cluster, members));
+    const std::vector<LocalMember> former = find_former_members(cluster);
+    if (auto exit = confirm(context, cluster, confirm_options,
+                            describe_destroy_loss(cluster, members, former), cluster.spec->name))
         return *exit;
-    for (const LocalMember& member : *members) print_disable_unit_hint(context, member);
-    auto locks = lock_members(*members);
-    if (!locks) return fail(context, locks.error());
-    if (auto stopped = stop_gateways(context, *members); !stopped) return fail(context, stopped.error());
+    for (const LocalMember& member : members) print_disable_unit_hint(context, member);
+    TRY(locks, lock_members(members));
+    TRY_VOID(stop_gateways(context, members));
     std::error_code ec;
     // If members remain on other machines, keep the certificate authority, which signs their certificates.
-    const bool is_whole_cluster = members->size() == cluster->spec->members.size();
-    for (const fs::path& dir : is_whole_cluster ? all_tls_dirs(cluster->dir, *cluster->spec)
-                                                : member_tls_dirs(cluster->dir, *cluster->spec))
+    const bool is_whole_cluster = members.size() == cluster.spec->members.size();
+    for (const fs::path& dir : is_whole_cluster ? all_tls_dirs(cluster.dir, *cluster.spec)
+                                                : member_tls_dirs(cluster.dir, *cluster.spec))
         remove_certificates(dir);
-    for (const LocalMember& member : *members) {
-        const bool is_inside = is_inside_dir(cluster->dir, member.data_dir);
+    for (const LocalMember& member : members) {
+        const bool is_inside = is_inside_dir(cluster.dir, member.data_dir);
         if (!is_inside)
             print_note(context,
                        fmt::format(
                            "kept {} because it is outside {}; remove it manually if no other cluster uses it",
-                           member.data_dir, cluster->dir));
-        remove_member(member, is_inside, locks->at(static_cast<size_t>(&member - members->data())));
+                           member.data_dir, cluster.dir));
+        remove_member(member, is_inside, locks.at(static_cast<size_t>(&member - members.data())));
     }
-    remove_file(cluster->file);
-    if (fs::exists(fs::symlink_status(cluster->file, ec)))
-        return fail(context, error(Errc::io, "cannot remove " + cluster->file));
-    remove_file(cluster->dir);  // succeeds only if the directory is empty
-    std::string leftovers = format_dir_entries(cluster->dir);
+    remove_file(cluster.file);
+    if (fs::exists(fs::symlink_status(cluster.file, ec)))
+        return error(Errc::io, "cannot remove " + cluster.file);
+    remove_file(cluster.dir);  // succeeds only if the directory is empty
+    std::string leftovers = format_dir_entries(cluster.dir);
     if (context.output != Output::text)
-        print_json(Json::object().add("destroyed", cluster->spec->name));
+        print_json(Json::object().add("destroyed", cluster.spec->name));
     else
-        print_note(context, fmt::format("destroyed {}{}", cluster->spec->name,
+        print_note(context, fmt::format("destroyed {}{}", cluster.spec->name,
                                         leftovers.empty() ? ""
                                                           : fmt::format("; other files remain in {}:{}",
-                                                                        cluster->dir, leftovers)));
+                                                                        cluster.dir, leftovers)));
     if (!former.empty()) {
         std::string remove_command = "rm -r";
         for (const LocalMember& local : former) remove_command += " " + shell_quote(local.dir);
         print_note(context, "the directories of former members were kept");
         print_hint(context, remove_command);
     }
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

@@ -90,18 +90,14 @@ void examine_sync(const LocalMember& member, const conf::NodeSettings& settings,
     const SyncTimes times = measure_syncs(dir, kSyncsMax, kSyncTimeMax, kSyncHangTimeout);
     if (times.is_hung)
         findings.push_back(
-            {Verdict::bad,
-             member.spec.name,
+            {Verdict::bad, member.spec.name,
              fmt::format(
                  "the disk is not responding: a sync in {} timed out after {} ({} earlier syncs completed)",
-                 dir, format_duration(kSyncHangTimeout), times.sorted.size()),
-             {}});
+                 dir, format_duration(kSyncHangTimeout), times.sorted.size())});
     else if (times.sorted.empty() || !times.failure.empty())
-        findings.push_back({Verdict::bad,
-                            member.spec.name,
+        findings.push_back({Verdict::bad, member.spec.name,
                             fmt::format("cannot write and sync a file in {}: {}", dir,
-                                        times.failure.empty() ? "no response" : times.failure),
-                            {}});
+                                        times.failure.empty() ? "no response" : times.failure)});
     else
         report_sync_times(member, settings, times, findings);
 }
@@ -126,10 +122,8 @@ void examine_disk(const LocalMember& member, const conf::NodeSettings& settings,
                                    : ""),
              Json::object().add("free_bytes", free_bytes).add("disk_free_min", settings.log.disk_free_min)});
         if (fs_stat.f_files != 0 && fs_stat.f_favail < 100)
-            findings.push_back({Verdict::bad,
-                                member.spec.name,
-                                fmt::format("{} has only {} free inodes", dir, fs_stat.f_favail),
-                                {}});
+            findings.push_back({Verdict::bad, member.spec.name,
+                                fmt::format("{} has only {} free inodes", dir, fs_stat.f_favail)});
     }
     const std::optional<Mount> mount = find_mount(read_proc_file("/proc/self/mountinfo"), dir);
     if (!mount) return;
@@ -155,21 +149,17 @@ void examine_fd_limit(const LocalMember& member, const conf::NodeSettings& setti
     const std::string text =
         fmt::format("the open file limit is {}, but limits.connections_max requires {}",
                     allowed == RLIM_INFINITY ? "unlimited" : std::to_string(allowed), needed);
-    findings.push_back({allowed < needed ? Verdict::warning : Verdict::good, member.spec.name, text, {}});
+    findings.push_back({allowed < needed ? Verdict::warning : Verdict::good, member.spec.name, text});
 }
 
 void examine_ports(const LocalMember& member, const conf::NodeSettings& settings, DoctorFindings& findings) {
     pid_t pid = running_pid(member);
-    if (pid > 0 && is_paused(pid)) {
-        findings.push_back({Verdict::bad, member.spec.name,
-                            fmt::format("the process was paused by a signal; resume it with kill -CONT {}", pid)});
-        return;
-    }
-    if (pid != 0) {
-        findings.push_back(
+    if (pid > 0 && is_paused(pid))
+        return findings.push_back({Verdict::bad, member.spec.name,
+                                   fmt::format("the process was paused by a signal; resume it with kill -CONT {}", pid)});
+    if (pid != 0)
+        return findings.push_back(
             {Verdict::good, member.spec.name, pid > 0 ? fmt::format("running (pid {})", pid) : "running"});
-        return;
-    }
     for (const std::string& address :
          {settings.listen_peer.empty() ? member.spec.peer : settings.listen_peer,
           settings.listen_client.empty() ? member.spec.client : settings.listen_client}) {
@@ -218,10 +208,9 @@ void examine_addresses(const LocatedCluster& cluster, const std::vector<LocalMem
 /// Reports whether the kernel considers the wall clock synchronized, and its maximum error.
 void examine_clock(DoctorFindings& findings) {
     struct timex clock_state {};
-    if (::adjtimex(&clock_state) < 0) {
-        findings.push_back({Verdict::warning, "clock", "cannot determine whether the clock is synchronized"});
-        return;
-    }
+    if (::adjtimex(&clock_state) < 0)
+        return findings.push_back(
+            {Verdict::warning, "clock", "cannot determine whether the clock is synchronized"});
     bool is_synced = (clock_state.status & STA_UNSYNC) == 0;
     findings.push_back(
         {is_synced ? Verdict::good : Verdict::warning, "clock",
@@ -231,10 +220,7 @@ void examine_clock(DoctorFindings& findings) {
 
 void examine_member(const LocalMember& member, DoctorFindings& findings) {
     auto settings = conf::load_node_settings(member.config_file());
-    if (!settings) {
-        findings.push_back({Verdict::bad, member.spec.name, settings.error().message});
-        return;
-    }
+    if (!settings) return findings.push_back({Verdict::bad, member.spec.name, settings.error().message});
     bool has_identity = ::access((member.data_dir + "/identity.toml").c_str(), R_OK) == 0;
     if (!has_identity)
         findings.push_back({Verdict::bad, member.spec.name,
@@ -294,27 +280,24 @@ void print_doctor_findings(const Context& context, const DoctorFindings& finding
                      : Json::object().add("findings", list).to_line());
 }
 
-ExitCode run_doctor(const Context& context) {
-    auto cluster = find_local_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    auto members = local_members(*cluster, {});
-    if (!members) return fail(context, members.error());
+Result<ExitCode> run_doctor(const Context& context) {
+    TRY(cluster, find_local_cluster(context));
+    TRY(members, local_members(cluster, {}));
     DoctorFindings findings;
     auto daemon = find_daemon();
     findings.push_back(
         {daemon ? Verdict::good : Verdict::bad, "raftd", daemon ? *daemon : daemon.error().message});
     examine_clock(findings);
-    examine_certificates(*cluster, findings);
-    examine_addresses(*cluster, *members, findings);
-    for (const LocalMember& member : *members) {
+    examine_certificates(cluster, findings);
+    examine_addresses(cluster, members, findings);
+    for (const LocalMember& member : members) {
         examine_member(member, findings);
-        examine_gateway(*cluster, member, findings);
+        examine_gateway(cluster, member, findings);
     }
     if (is_interrupted()) return ExitCode::interrupted;
     print_doctor_findings(context, findings);
-    bool has_bad = std::any_of(findings.begin(), findings.end(),
-                               [](const DoctorFinding& finding) { return finding.verdict == Verdict::bad; });
-    return finish_output(context, has_bad ? ExitCode::failed : ExitCode::success);
+    const bool has_bad = std::ranges::count(findings, Verdict::bad, &DoctorFinding::verdict) != 0;
+    return finish_output(has_bad ? ExitCode::failed : ExitCode::success);
 }
 
 }  // namespace

@@ -40,8 +40,7 @@ std::string format_event_time(int64_t time_ms) {
     ::gmtime_r(&time, &parts);
     char text[40];
     size_t length = std::strftime(text, sizeof text, "%Y-%m-%dT%H:%M:%S", &parts);
-    std::string millis = std::to_string(1000 + time_ms % 1000);
-    return std::string(text, length) + "." + millis.substr(1) + "Z";
+    return fmt::format("{}.{:03}Z", std::string_view(text, length), time_ms % 1000);
 }
 
 class EventReader {
@@ -69,8 +68,7 @@ public:
     }
 
     bool is_selected(const std::string& member) const {
-        return options_.nodes.empty() ||
-               std::count(options_.nodes.begin(), options_.nodes.end(), member) != 0;
+        return options_.nodes.empty() || std::ranges::count(options_.nodes, member) != 0;
     }
     /// Returns the cluster view from the most recent read().
     const ClusterView& view() const { return view_; }
@@ -92,9 +90,8 @@ private:
             pb::Request request;
             request.mutable_events()->set_after(position.number);
             request.mutable_events()->set_boot(position.boot);
-            std::optional<ClusterId> cluster_id;
-            if (cluster_.spec) cluster_id = cluster_.spec->id;
-            MemberResponse reply = query_each({endpoint}, request, kEventsQueryTimeout, cluster_id).front();
+            MemberResponse reply =
+                query_each({endpoint}, request, kEventsQueryTimeout, known_cluster_id(cluster_)).front();
             if (!reply.response || !reply.response->has_events()) return false;
             const pb::Events& events = reply.response->events();
             position.boot = events.boot();
@@ -115,8 +112,7 @@ private:
 };
 
 void sort_by_time(std::vector<EventEntry>& entries) {
-    std::stable_sort(entries.begin(), entries.end(),
-                     [](const EventEntry& a, const EventEntry& b) { return a.time_ms < b.time_ms; });
+    std::ranges::stable_sort(entries, {}, &EventEntry::time_ms);
 }
 
 bool print_events(const Context& context, const std::vector<EventEntry>& entries, size_t first) {
@@ -193,12 +189,12 @@ Result<void> check_page_replaceable(const std::string& path) {
                  "run raftctl events --html FILE with a different file name");
 }
 
-ExitCode write_events_page(const Context& context, const EventsOptions& options,
-                           const LocatedCluster& cluster) {
-    if (auto checked = check_page_replaceable(options.html); !checked) return fail(context, checked.error());
+Result<ExitCode> write_events_page(const Context& context, const EventsOptions& options,
+                                   const LocatedCluster& cluster) {
+    TRY_VOID(check_page_replaceable(options.html));
     EventReader reader(cluster, options);
     auto read = reader.read();
-    if (auto names = reader.check_names(); !names) return fail(context, names.error());
+    TRY_VOID(reader.check_names());
     const std::vector<EventEntry> reported = read ? std::move(*read) : std::vector<EventEntry>();
     const std::map<std::string, MemberHistory> histories = read_member_histories(cluster, reported);
     std::vector<EventEntry> events;
@@ -208,7 +204,7 @@ ExitCode write_events_page(const Context& context, const EventsOptions& options,
         events.insert(events.end(), history.events.begin(), history.events.end());
         messages.insert(messages.end(), history.messages.begin(), history.messages.end());
     }
-    if (!read && events.empty()) return fail(context, read.error());
+    if (!read && events.empty()) return read.error();
     events.insert(events.end(), reported.begin(), reported.end());
     keep_last_events(events, options.lines == kEventCountUnset ? kDefaultHtmlEvents : options.lines);
     const int64_t now_ms = client::make_asio_runner({})->clock().wall_ms();
@@ -223,29 +219,26 @@ ExitCode write_events_page(const Context& context, const EventsOptions& options,
         {.title = format_summary(reader.view()), .command = "raftctl events --html FILE", .notes = notes});
     if (options.html == "-") {
         write_stdout(page);
-        return finish_output(context, ExitCode::success);
+        return finish_output(ExitCode::success);
     }
-    if (auto written = replace_file(options.html, page); !written) return fail(context, written.error());
+    TRY_VOID(replace_file(options.html, page));
     print_note(context, fmt::format("{}: {}; open the file in a browser", options.html,
                                     format_count(incident.timeline.events.size(), "event")));
     return ExitCode::success;
 }
 
-ExitCode run_events(const Context& context, const EventsOptions& options) {
+Result<ExitCode> run_events(const Context& context, const EventsOptions& options) {
     if (!options.html.empty() && context.output != Output::text)
-        return fail(context, error(Errc::bad_input, "--html cannot be used with JSON output",
-                                   "raftctl events --html FILE"));
+        return error(Errc::bad_input, "--html cannot be used with JSON output", "raftctl events --html FILE");
     if (context.output == Output::json && options.follow)
-        return fail(context, error(Errc::bad_input,
-                                   "--follow cannot be used with -o json, which prints a single document",
-                                   "raftctl events -f -o jsonl"));
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    if (!options.html.empty()) return write_events_page(context, options, *cluster);
-    EventReader reader(*cluster, options);
+        return error(Errc::bad_input, "--follow cannot be used with -o json, which prints a single document",
+                     "raftctl events -f -o jsonl");
+    TRY(cluster, find_cluster(context));
+    if (!options.html.empty()) return write_events_page(context, options, cluster);
+    EventReader reader(cluster, options);
     auto initial = reader.read();
-    if (auto names = reader.check_names(); !names) return fail(context, names.error());
-    if (!initial) return fail(context, initial.error());
+    TRY_VOID(reader.check_names());
+    if (!initial) return initial.error();
     for (const MemberView& member : reader.view().members)
         if (!member.status && reader.is_selected(member.name))
             print_note(context, fmt::format("warning: {0} is not responding, so its events are missing; run "
@@ -259,7 +252,7 @@ ExitCode run_events(const Context& context, const EventsOptions& options) {
         for (size_t i = skip; i < initial->size(); ++i)
             list += (list.empty() ? "" : ",") + to_json((*initial)[i]).text();
         write_stdout("{\"schema\":1,\"events\":[" + list + "]}\n");
-        return finish_output(context, ExitCode::success);
+        return finish_output(ExitCode::success);
     }
     bool has_reader = print_events(context, *initial, skip);
     while (options.follow && has_reader) {
@@ -269,7 +262,7 @@ ExitCode run_events(const Context& context, const EventsOptions& options) {
             has_reader = print_events(context, *more, 0);
         }
     }
-    return finish_output(context, is_interrupted() ? ExitCode::interrupted : ExitCode::success);
+    return finish_output(is_interrupted() ? ExitCode::interrupted : ExitCode::success);
 }
 
 }  // namespace

@@ -1,7 +1,6 @@
 // `raftctl fault` injects network faults into a member of a test cluster, or makes the member start an
 // election.
 #include <cmath>
-#include <cstdio>
 
 #include "base/format.h"
 #include "cli/cluster/observe.h"
@@ -13,31 +12,17 @@
 namespace raftd::cli {
 namespace {
 
-enum class FaultAction : uint8_t { show, disconnect, drop, delay, duplicate, timeout, reconnect, clear };
+using FaultKind = pb::FaultRequest::Kind;
 
 struct FaultOptions {
-    FaultAction action = FaultAction::show;
+    FaultKind action = pb::FaultRequest::SHOW;
     std::string node{};
     std::vector<std::string> to{}, from{};  // peer names; if both are empty, all peers in both directions
     double percent = 0;                     // for drop and duplicate
     Duration delay{}, duration = seconds(60);
 };
 
-pb::FaultRequest::Kind to_fault_kind(FaultAction action) {
-    switch (action) {
-        case FaultAction::show: return pb::FaultRequest::SHOW;
-        case FaultAction::disconnect: return pb::FaultRequest::DISCONNECT;
-        case FaultAction::drop: return pb::FaultRequest::DROP;
-        case FaultAction::delay: return pb::FaultRequest::DELAY;
-        case FaultAction::duplicate: return pb::FaultRequest::DUPLICATE;
-        case FaultAction::timeout: return pb::FaultRequest::TIMEOUT;
-        case FaultAction::reconnect: return pb::FaultRequest::RECONNECT;
-        case FaultAction::clear: return pb::FaultRequest::CLEAR;
-    }
-    return pb::FaultRequest::SHOW;
-}
-
-const char* fault_kind_name(pb::FaultRequest::Kind kind) {
+const char* fault_kind_name(FaultKind kind) {
     switch (kind) {
         case pb::FaultRequest::DISCONNECT: return "disconnect";
         case pb::FaultRequest::DROP: return "drop";
@@ -47,24 +32,18 @@ const char* fault_kind_name(pb::FaultRequest::Kind kind) {
     }
 }
 
-std::string format_percent(uint32_t per_million) {
-    char text[32];
-    std::snprintf(text, sizeof text, "%g %%", per_million / 1e4);
-    return text;
-}
-
 /// Returns a line such as `n2: delay to n3 by 200 ms, 59 s left`.
 std::string format_fault(const std::string& node, const pb::ActiveFault& fault) {
     std::string text = node + ": " + fault_kind_name(fault.kind()) + (fault.outgoing() ? " to " : " from ") +
                        (fault.peer().empty() ? "all" : fault.peer());
-    if (fault.per_million() != 0) text += " " + format_percent(fault.per_million());
+    if (fault.per_million() != 0) text += fmt::format(" {:g} %", fault.per_million() / 1e4);
     if (fault.delay_us() != 0)
         text += " by " + format_duration(microseconds(static_cast<int64_t>(fault.delay_us())));
     return text + ", " + format_duration(milliseconds(static_cast<int64_t>(fault.ends_in_ms()))) + " left\n";
 }
 
-std::string format_faults(const std::string& node, FaultAction action, const pb::Faults& faults) {
-    if (action == FaultAction::timeout)
+std::string format_faults(const std::string& node, FaultKind action, const pb::Faults& faults) {
+    if (action == pb::FaultRequest::TIMEOUT)
         return fmt::format("{} started an election in term {}\n", node, faults.term());
     std::string text;
     for (const pb::ActiveFault& fault : faults.faults()) text += format_fault(node, fault);
@@ -90,10 +69,11 @@ Json faults_to_json(const std::string& node, const pb::Faults& faults) {
 Result<pb::Request> make_fault_request(const FaultOptions& options) {
     pb::Request request;
     pb::FaultRequest& fault = *request.mutable_fault();
-    fault.set_kind(to_fault_kind(options.action));
+    fault.set_kind(options.action);
     for (const std::string& name : options.to) fault.add_to(name);
     for (const std::string& name : options.from) fault.add_from(name);
-    bool is_probabilistic = options.action == FaultAction::drop || options.action == FaultAction::duplicate;
+    bool is_probabilistic =
+        options.action == pb::FaultRequest::DROP || options.action == pb::FaultRequest::DUPLICATE;
     if (is_probabilistic && !(options.percent >= 1e-4 && options.percent <= 100))
         return error(Errc::bad_input, "PERCENT must be between 0.0001 and 100",
                      fmt::format("raftctl fault {} {} 20", fault_kind_name(fault.kind()), options.node));
@@ -103,34 +83,31 @@ Result<pb::Request> make_fault_request(const FaultOptions& options) {
     return request;
 }
 
-ExitCode run_fault(const Context& context, const FaultOptions& options) {
-    auto request = make_fault_request(options);
-    if (!request) return fail(context, request.error());
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    auto address = find_client_address(context, *cluster, options.node);
-    if (!address) return fail(context, address.error());
-    MemberResponse reply = std::move(query_each({*address}, *request, context.timeout).front());
+Result<ExitCode> run_fault(const Context& context, const FaultOptions& options) {
+    TRY(request, make_fault_request(options));
+    TRY(cluster, find_cluster(context));
+    TRY(address, find_client_address(context, cluster, options.node));
+    MemberResponse reply = std::move(query_each({address}, request, context.timeout).front());
     if (is_interrupted()) return ExitCode::interrupted;
     if (!reply.response)
         return fail(context,
                     denial_or(error(Errc::unreachable,
-                                    fmt::format("{} ({}): {}", options.node, *address, reply.failure),
+                                    fmt::format("{} ({}): {}", options.node, address, reply.failure),
                                     "raftctl status")),
-                    {{*address, reply.failure}});
-    if (!reply.response->has_faults()) return fail(context, decode_error(reply.response->error()));
+                    {{address, reply.failure}});
+    if (!reply.response->has_faults()) return decode_error(reply.response->error());
     const pb::Faults& faults = reply.response->faults();
     if (context.output != Output::text)
         print_json(faults_to_json(options.node, faults));
-    else if (options.action == FaultAction::show || !context.quiet)
+    else if (options.action == pb::FaultRequest::SHOW || !context.quiet)
         write_text(format_faults(options.node, options.action, faults));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 /// Declares a `fault` subcommand with its NODE argument, and provides the parameters that several subcommands
 /// share.
 struct FaultSubcommand {
-    FaultSubcommand(Command& fault, FaultAction action, const CommandHelp& help)
+    FaultSubcommand(Command& fault, FaultKind action, const CommandHelp& help)
         : command(fault.add_subcommand(help)), options(command.set_handler(run_fault, {.action = action})) {
         command.add_string("NODE", options.node, "the member whose links are affected").required();
     }
@@ -160,45 +137,45 @@ void add_fault(Command& raftctl) {
          .summary = "inject network faults; test clusters only",
          .examples = "raftctl fault disconnect n2 --to n1 --for 10s\nraftctl fault clear n2"});
     FaultSubcommand(
-        fault, FaultAction::disconnect,
+        fault, pb::FaultRequest::DISCONNECT,
         {.name = "disconnect",
          .summary = "drop all of a member's messages and refuse new connections",
          .examples = "raftctl fault disconnect n2\nraftctl fault disconnect n2 --to n1,n3 --for 10s"})
         .add_direction_and_duration();
-    FaultSubcommand(fault, FaultAction::reconnect,
+    FaultSubcommand(fault, pb::FaultRequest::RECONNECT,
                     {.name = "reconnect",
                      .summary = "undo a disconnect",
                      .examples = "raftctl fault reconnect n2\nraftctl fault reconnect n2 --from n1"})
         .add_direction_flags();
     FaultSubcommand drop(
-        fault, FaultAction::drop,
+        fault, pb::FaultRequest::DROP,
         {.name = "drop",
          .summary = "drop a percentage of a member's messages",
          .examples = "raftctl fault drop n2 20\nraftctl fault drop n2 100 --to n1 --for 5s"});
     drop.add_percent();
     drop.add_direction_and_duration();
-    FaultSubcommand delay(fault, FaultAction::delay,
+    FaultSubcommand delay(fault, pb::FaultRequest::DELAY,
                           {.name = "delay",
                            .summary = "delay a member's messages without reordering them",
                            .examples = "raftctl fault delay n2 200ms\nraftctl fault delay n2 1s --from n1"});
     delay.command.add_duration("DELAY", delay.options.delay, "delay in each direction; 1us to 1m").required();
     delay.add_direction_and_duration();
     FaultSubcommand duplicate(
-        fault, FaultAction::duplicate,
+        fault, pb::FaultRequest::DUPLICATE,
         {.name = "duplicate",
          .summary = "duplicate a percentage of a member's messages",
          .examples = "raftctl fault duplicate n2 30\nraftctl fault duplicate n2 100 --for 5s"});
     duplicate.add_percent();
     duplicate.add_direction_and_duration();
-    FaultSubcommand(fault, FaultAction::timeout,
+    FaultSubcommand(fault, pb::FaultRequest::TIMEOUT,
                     {.name = "timeout",
                      .summary = "make a member start an election immediately, as in a leadership transfer",
                      .examples = "raftctl fault timeout n2\nraftctl fault timeout n2 -o json"});
-    FaultSubcommand(fault, FaultAction::clear,
+    FaultSubcommand(fault, pb::FaultRequest::CLEAR,
                     {.name = "clear",
                      .summary = "clear all faults on a member",
                      .examples = "raftctl fault clear n2\nraftctl fault clear n2 -o json"});
-    FaultSubcommand(fault, FaultAction::show,
+    FaultSubcommand(fault, pb::FaultRequest::SHOW,
                     {.name = "show",
                      .summary = "show the active faults on a member",
                      .examples = "raftctl fault show n2\nraftctl fault show n2 -o json"});

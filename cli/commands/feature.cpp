@@ -46,43 +46,38 @@ Json features_to_json(const pb::Features& features) {
         .add("members", members);
 }
 
-ExitCode feature_show(const Context& context) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
+Result<ExitCode> feature_show(const Context& context) {
+    TRY(cluster, find_cluster(context));
     pb::Request request;
     request.mutable_features();
-    auto features = query_features(context, *cluster, request);
-    if (!features) return fail(context, features.error());
+    TRY(features, query_features(context, cluster, request));
     if (context.output != Output::text) {
-        print_json(features_to_json(*features));
-        return finish_output(context, ExitCode::success);
+        print_json(features_to_json(features));
+        return finish_output(ExitCode::success);
     }
-    std::string text = format_feature_level(*features) + "\n";
-    for (const pb::MemberFeatures& member : features->members())
+    std::string text = format_feature_level(features) + "\n";
+    for (const pb::MemberFeatures& member : features.members())
         text += member.name() + "  " +
                 (member.level_max() == 0 ? "not connected" : "up to " + std::to_string(member.level_max())) +
                 "\n";
     write_stdout(text);
-    if (highest_common_level(*features) > features->level()) print_hint(context, "raftctl feature raise");
-    return finish_output(context, ExitCode::success);
+    if (highest_common_level(features) > features.level()) print_hint(context, "raftctl feature raise");
+    return finish_output(ExitCode::success);
 }
 
-ExitCode feature_raise(const Context& context, const FeatureOptions& options) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    if (auto checked = check_unambiguous_target(context, *cluster); !checked)
-        return fail(context, checked.error());
+Result<ExitCode> feature_raise(const Context& context, const FeatureOptions& options) {
+    TRY(cluster, find_cluster(context));
+    TRY_VOID(check_unambiguous_target(context, cluster));
     pb::Request request;
     request.mutable_raise_feature()->set_to(options.to);
-    auto features = query_features(context, *cluster, request);
-    if (!features) return fail(context, features.error());
+    TRY(features, query_features(context, cluster, request));
     if (context.output != Output::text)
-        print_json(features_to_json(*features));
+        print_json(features_to_json(features));
     else
-        write_summary(context, format_feature_level(*features) + "\n");
-    if (!features->raised() && context.output == Output::text)
+        write_summary(context, format_feature_level(features) + "\n");
+    if (!features.raised() && context.output == Output::text)
         print_note(context, "the feature level is unchanged");
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

@@ -37,16 +37,10 @@ Result<std::vector<std::string>> select_data_dirs(const Context& context, const 
 Result<std::vector<io::asio::DirectoryLock>> lock_data_dirs(const std::vector<std::string>& dirs) {
     std::vector<io::asio::DirectoryLock> locks;
     for (const std::string& dir : dirs) {
-        auto lock = lock_data_dir(dir);
-        if (lock) {
-            locks.push_back(std::move(*lock));
-            continue;
-        }
-        Error failure = lock.error();
-        if (failure.code == Errc::conflict)
-            failure.hint =
-                "stop the member first, or use raftctl verify --deep to check it while it is running";
-        return failure;
+        TRY(lock,
+            lock_data_dir(
+                dir, "stop the member first, or use raftctl verify --deep to check it while it is running"));
+        locks.push_back(std::move(lock));
     }
     return locks;
 }
@@ -142,16 +136,14 @@ void print_fsck_hints(const Context& context, const std::vector<FsckReport>& rep
         print_hint(context, "run raftctl fsck --repair to fix the problems that can be repaired from local data");
 }
 
-ExitCode run_fsck(const Context& context, const FsckOptions& options) {
-    auto dirs = select_data_dirs(context, options);
-    if (!dirs) return fail(context, dirs.error());
-    auto locks = lock_data_dirs(*dirs);
-    if (!locks) return fail(context, locks.error());
+Result<ExitCode> run_fsck(const Context& context, const FsckOptions& options) {
+    TRY(dirs, select_data_dirs(context, options));
+    TRY(locks, lock_data_dirs(dirs));
     io::asio::FileTable table;
     OwnerFiles files(table);
     std::vector<FsckReport> reports;
     uint64_t corruptions = 0;
-    for (const std::string& dir : *dirs) {
+    for (const std::string& dir : dirs) {
         // The state store opens its own files, bypassing OwnerFiles.
         const ScopedImpersonation as_owner{fs::path(dir)};
         std::error_code ec;
@@ -167,7 +159,7 @@ ExitCode run_fsck(const Context& context, const FsckOptions& options) {
     }
     print_fsck_reports(context, reports);
     print_fsck_hints(context, reports, options.repair);
-    return finish_output(context, corruptions == 0 ? ExitCode::success : ExitCode::damaged);
+    return finish_output(corruptions == 0 ? ExitCode::success : ExitCode::damaged);
 }
 
 }  // namespace

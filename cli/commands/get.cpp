@@ -24,12 +24,11 @@ ExitCode print_record(const Context& context, const GetOptions& options, const c
         bool is_terminal = ::isatty(STDOUT_FILENO) != 0;
         write_record(output, is_terminal ? Framing::lines : Framing::raw, record.data, is_terminal);
     } else {
-        output = "{\"schema\":1,\"lsn\":" + std::to_string(raw(record.lsn)) +
-                 ",\"timestamp_ms\":" + std::to_string(record.timestamp_ms) + "," +
-                 format_data_field(record.data, options.data) + "}\n";
+        output = fmt::format("{{\"schema\":1,\"lsn\":{},\"timestamp_ms\":{},{}}}\n", record.lsn,
+                             record.timestamp_ms, format_data_field(record.data, options.data));
     }
     write_stdout(output);
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 /// Returns `failure` with a hint that names the nearest existing record, or that explains an empty log.
@@ -48,39 +47,32 @@ Error record_not_found_error(client::Client& client, const client::Tail& tail, b
     return failure;
 }
 
-ExitCode run_get(const Context& context, const GetOptions& options) {
-    if (auto checked = check_data_flag(context, options.data, "raftctl get " + shell_quote(options.lsn));
-        !checked)
-        return fail(context, checked.error());
+Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
+    TRY_VOID(check_data_flag(context, options.data, "raftctl get " + shell_quote(options.lsn)));
     auto position = parse_position(options.lsn, 0);
     if (!position || position->kind != LogPosition::Kind::lsn)
-        return fail(context,
-                    error(Errc::bad_input,
-                          fmt::format("\"{}\" is not a valid LSN: expected a positive integer", options.lsn),
-                          "raftctl tail --with-lsn"));
-    auto max_lag = parse_max_lag_ms(options.max_lag, options.local, false);
-    if (!max_lag) return fail(context, max_lag.error());
-    auto connection = connect(context, {}, options.local ? Requirement::member : Requirement::leader);
-    if (!connection) return connection.error();
-    if (!options.node.empty())
-        if (auto running = check_member_running(*connection, options.node); !running)
-            return fail(context, running.error());
+        return error(Errc::bad_input,
+                     fmt::format("\"{}\" is not a valid LSN: expected a positive integer", options.lsn),
+                     "raftctl tail --with-lsn");
+    TRY(max_lag, parse_max_lag_ms(options.max_lag, options.local, false));
+    TRY(connection, connect(context, {}, options.local ? Requirement::member : Requirement::leader));
+    if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
     client::TailOptions tail_options;
     tail_options.from = client::StartPosition::lsn;
     tail_options.value = position->value;
     tail_options.to = Lsn{position->value};
     tail_options.linearizable = !options.local;
-    tail_options.max_lag_ms = *max_lag;
+    tail_options.max_lag_ms = max_lag;
     tail_options.member = options.node;
-    client::Tail tail = connection->client.tail(tail_options);
+    client::Tail tail = connection.client.tail(tail_options);
     client::Record record;
     while (tail.next({&record, 1}, milliseconds(100)) == 0) {
         if (is_interrupted()) return ExitCode::interrupted;
         if (!tail.has_ended()) continue;
         Error failure = tail.failure().value_or(error(Errc::not_found, "there is no such record"));
         if (failure.code == Errc::not_found)
-            failure = record_not_found_error(connection->client, tail, options.local, std::move(failure));
-        return fail_with_cluster(context, *connection, failure, "LSN " + options.lsn + ": ");
+            failure = record_not_found_error(connection.client, tail, options.local, std::move(failure));
+        return fail_with_cluster(context, connection, failure, "LSN " + options.lsn + ": ");
     }
     return print_record(context, options, record);
 }

@@ -20,7 +20,7 @@ using CommandList = std::vector<std::unique_ptr<Command>>;
 std::vector<std::string> command_groups(const CommandList& commands) {
     std::vector<std::string> groups;
     for (const auto& command : commands)
-        if (std::find(groups.begin(), groups.end(), command->help().group) == groups.end())
+        if (std::ranges::find(groups, command->help().group) == groups.end())
             groups.push_back(command->help().group);
     return groups;
 }
@@ -101,7 +101,7 @@ struct HelpOptions {
     std::vector<std::string> topics;
 };
 
-ExitCode run_help(const Context& context, const HelpOptions& options) {
+Result<ExitCode> run_help(const Context& context, const HelpOptions& options) {
     const Command* command = context.raftctl;
     if (options.topics.empty()) {
         write_stdout(help_overview(command->subcommands()));
@@ -116,18 +116,16 @@ ExitCode run_help(const Context& context, const HelpOptions& options) {
             if (subcommand == nullptr) {
                 const std::string suggestion = command->suggest(topic, *context.raftctl);
                 const std::string message = fmt::format("unknown help topic `{}`", topic);
-                if (suggestion.empty())
-                    return fail(context, error(Errc::bad_input, message, "raftctl help all"));
-                return fail(context,
-                            error(Errc::bad_input, fmt::format("{}: did you mean {}?", message, suggestion),
-                                  prefix + suggestion.substr(0, suggestion.find(" -"))));
+                if (suggestion.empty()) return error(Errc::bad_input, message, "raftctl help all");
+                return error(Errc::bad_input, fmt::format("{}: did you mean {}?", message, suggestion),
+                             prefix + suggestion.substr(0, suggestion.find(" -")));
             }
             command = subcommand;
             prefix += topic + " ";
         }
         write_stdout(command->help_text());
     }
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

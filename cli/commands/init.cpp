@@ -15,7 +15,6 @@
 #include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
-#include "snapshot/datadir/data_dir.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
@@ -251,15 +250,12 @@ void warn_of_two_voters(const Context& context, const conf::ClusterSpec& spec) {
                "tolerate one failure");
 }
 
-ExitCode run_init(const Context& context, const InitOptions& options) {
+Result<ExitCode> run_init(const Context& context, const InitOptions& options) {
     auto spec = create_cluster(options);
-    if (!spec) {
-        const ExitCode exit = fail(context, spec.error());
-        return is_interrupted() ? ExitCode::interrupted : exit;
-    }
+    if (!spec) return fail_interruptible(context, spec.error());
     if (context.output != Output::text) {
         print_created_json(*spec, options.dir);
-        return finish_output(context, ExitCode::success);
+        return finish_output(ExitCode::success);
     }
     print_note(context, fmt::format("created {}: {} in {} (peers {}, clients {})", spec->name,
                                     format_count(spec->members.size(), "member"), display_path(options.dir),

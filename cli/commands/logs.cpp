@@ -4,7 +4,6 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <cstring>
 #include <fstream>
 
 #include "base/log.h"
@@ -89,8 +88,7 @@ private:
 };
 
 void print_log_lines(const Context& context, std::vector<MemberLogLine>& entries, size_t count) {
-    std::stable_sort(entries.begin(), entries.end(),
-                     [](const MemberLogLine& a, const MemberLogLine& b) { return a.time < b.time; });
+    std::ranges::stable_sort(entries, {}, &MemberLogLine::time);
     size_t first = entries.size() - std::min(entries.size(), count);
     std::string text;
     for (size_t i = first; i < entries.size(); ++i) {
@@ -104,21 +102,17 @@ void print_log_lines(const Context& context, std::vector<MemberLogLine>& entries
     entries.clear();
 }
 
-ExitCode run_logs(const Context& context, const LogsOptions& options) {
+Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
     if (context.output == Output::json)
-        return fail(context,
-                    error(Errc::bad_input, "-o json is not supported because logs are printed as a stream",
-                          "raftctl logs -o jsonl"));
-    auto cluster = find_local_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    auto members = local_members(*cluster, options.nodes);
-    if (!members) return fail(context, members.error());
+        return error(Errc::bad_input, "-o json is not supported because logs are printed as a stream",
+                     "raftctl logs -o jsonl");
+    TRY(cluster, find_local_cluster(context));
+    TRY(members, local_members(cluster, options.nodes));
     std::vector<MemberLogReader> readers;
     std::vector<MemberLogLine> entries;
-    for (const LocalMember& member : *members) {
-        const auto unit = find_unit(member);
-        if (!unit) return fail(context, unit.error());
-        if (const auto read = readers.emplace_back(member, *unit).read(entries, options.lines); !read)
+    for (const LocalMember& member : members) {
+        TRY(unit, find_unit(member));
+        if (const auto read = readers.emplace_back(member, unit).read(entries, options.lines); !read)
             print_note(context, "warning: " + read.error().message);
     }
     print_log_lines(context, entries, options.lines);
@@ -127,7 +121,7 @@ ExitCode run_logs(const Context& context, const LogsOptions& options) {
         for (MemberLogReader& reader : readers) (void)reader.read(entries, options.lines);
         if (!entries.empty()) print_log_lines(context, entries, entries.size());
     }
-    return finish_output(context, is_interrupted() ? ExitCode::interrupted : ExitCode::success);
+    return finish_output(is_interrupted() ? ExitCode::interrupted : ExitCode::success);
 }
 
 }  // namespace

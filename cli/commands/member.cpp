@@ -38,24 +38,22 @@ struct MemberSetOptions {
     int priority = -1;  // -1 leaves the priority unchanged
 };
 
-ExitCode member_list(const Context& context, const MemberListOptions& options) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
+Result<ExitCode> member_list(const Context& context, const MemberListOptions& options) {
+    TRY(cluster, find_cluster(context));
     pb::Request request;
     request.mutable_list_members();
-    auto response = query_leader(context, *cluster, request);
-    if (!response) return fail_change(context, response.error());
+    auto response = query_leader(context, cluster, request);
+    if (!response) return fail_interruptible(context, response.error());
     if (!response->has_member_list())
-        return fail(context, denial_or(error(Errc::failed,
-                                             "cannot list the members: " + response->error().message())));
+        return denial_or(error(Errc::failed, "cannot list the members: " + response->error().message()));
     if (!options.toml) {
         print_members(context, response->member_list());
-        return finish_output(context, ExitCode::success);
+        return finish_output(ExitCode::success);
     }
-    auto text = render_cluster_file(context, *cluster, response->member_list());
-    if (!text) return fail_change(context, text.error());
+    auto text = render_cluster_file(context, cluster, response->member_list());
+    if (!text) return fail_interruptible(context, text.error());
     write_stdout(*text);
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 /// Runs a membership change. Builds the change by calling `edit_member` with the current spec of each member
@@ -73,10 +71,10 @@ ExitCode change_named_members(const Context& context, const std::vector<std::str
         }
         return edit;
     };
-    return run_change(context, make_edit, {.confirm = confirm_options, .make_folder = {}});
+    return run_change(context, make_edit, {.confirm = confirm_options});
 }
 
-ExitCode member_remove(const Context& context, const MemberNamesOptions& options) {
+Result<ExitCode> member_remove(const Context& context, const MemberNamesOptions& options) {
     return change_named_members(
         context, options.names, options.confirm,
         [](MemberEdit& edit, const conf::MemberSpec& member) { edit.removals.insert(member.id); });
@@ -88,10 +86,10 @@ ExitCode change_role(const Context& context, const MemberNamesOptions& options, 
         edit.upserts.push_back(std::move(member));
     });
 }
-ExitCode member_promote(const Context& context, const MemberNamesOptions& options) {
+Result<ExitCode> member_promote(const Context& context, const MemberNamesOptions& options) {
     return change_role(context, options, false);
 }
-ExitCode member_demote(const Context& context, const MemberNamesOptions& options) {
+Result<ExitCode> member_demote(const Context& context, const MemberNamesOptions& options) {
     return change_role(context, options, true);
 }
 
@@ -109,22 +107,20 @@ Result<void> check_http_flag(const LocatedCluster& cluster, const conf::MemberSp
     return check_gateway_address(cluster, member, http);
 }
 
-ExitCode member_set(const Context& context, const MemberSetOptions& options) {
+Result<ExitCode> member_set(const Context& context, const MemberSetOptions& options) {
     for (const auto& [flag, address] :
          {std::pair{"--peer", options.peer}, std::pair{"--client", options.client}})
-        if (auto checked = check_address_flag(flag, address); !checked) return fail(context, checked.error());
+        TRY_VOID(check_address_flag(flag, address));
     if (options.peer.empty() && options.client.empty() && options.http.empty() && options.priority < 0)
-        return fail(context,
-                    error(Errc::bad_input, "nothing to set: specify --peer, --client, --http or --priority",
-                          fmt::format("raftctl member set {} --priority 5", options.name)));
+        return error(Errc::bad_input, "nothing to set: specify --peer, --client, --http or --priority",
+                     fmt::format("raftctl member set {} --priority 5", options.name));
     const EditFactory make_edit = [&](const LocatedCluster& cluster,
                                       const pb::MemberList& list) -> Result<MemberEdit> {
         const pb::MemberInfo* current = find_by_name(list, options.name);
         if (current == nullptr) return no_such_member_error(list, options.name);
         conf::MemberSpec member = to_member_spec(*current);
         if (!options.http.empty()) {
-            const conf::MemberSpec* listed =
-                cluster.spec ? conf::find_member(*cluster.spec, options.name) : nullptr;
+            const conf::MemberSpec* listed = find_listed_member(cluster, options.name);
             if (listed == nullptr)
                 return error(
                     Errc::bad_input,
@@ -138,7 +134,7 @@ ExitCode member_set(const Context& context, const MemberSetOptions& options) {
         if (options.priority >= 0) member.priority = static_cast<uint8_t>(options.priority);
         return MemberEdit{{member}, {}};
     };
-    return run_change(context, make_edit, {.confirm = {}, .make_folder = {}});
+    return run_change(context, make_edit, {});
 }
 
 /// Builds the new member's spec from the flags. Fields that the flags omit are filled in later.
@@ -167,12 +163,11 @@ Result<conf::MemberSpec> member_from_flags(const MemberAddOptions& options) {
 
 bool needs_new_dir(const MemberAddOptions& options) { return options.local || !options.make_folder.empty(); }
 
-ExitCode member_add(const Context& context, const MemberAddOptions& options) {
+Result<ExitCode> member_add(const Context& context, const MemberAddOptions& options) {
     if (!options.local && options.peer.empty())
-        return fail(
-            context,
-            error(Errc::bad_input, "no address was specified for " + options.name,
-                  "use --local to run the member on this machine, or --peer HOST:PORT for another machine"));
+        return error(
+            Errc::bad_input, "no address was specified for " + options.name,
+            "use --local to run the member on this machine, or --peer HOST:PORT for another machine");
     const EditFactory make_edit = [&](const LocatedCluster& cluster,
                                       const pb::MemberList& list) -> Result<MemberEdit> {
         TRY(member, member_from_flags(options));
@@ -181,8 +176,7 @@ ExitCode member_add(const Context& context, const MemberAddOptions& options) {
         if (existing == nullptr) return MemberEdit{{member}, {}};
         if (existing->promote()) {  // resume an interrupted `member add`
             member = to_member_spec(*existing);
-            if (const conf::MemberSpec* listed =
-                    cluster.spec ? conf::find_member(*cluster.spec, member.name) : nullptr)
+            if (const conf::MemberSpec* listed = find_listed_member(cluster, member.name))
                 member.http = listed->http;
             return MemberEdit{{member}, {}};
         }
@@ -192,21 +186,19 @@ ExitCode member_add(const Context& context, const MemberAddOptions& options) {
                          ? "to make it a voter, run raftctl member promote " + options.name
                          : "to replace it with a new member, run raftctl member replace " + options.name);
     };
-    return run_change(
-        context, make_edit,
-        {.confirm = {}, .creates_dir = needs_new_dir(options), .make_folder = options.make_folder});
+    return run_change(context, make_edit,
+                      {.creates_dir = needs_new_dir(options), .make_folder = options.make_folder});
 }
 
 /// Replaces all members named `options.name` with one new member. By default, the new member runs in the same
 /// place as the old member.
-ExitCode member_replace(const Context& context, const MemberAddOptions& options) {
+Result<ExitCode> member_replace(const Context& context, const MemberAddOptions& options) {
     const EditFactory make_edit = [&](const LocatedCluster& cluster,
                                       const pb::MemberList& list) -> Result<MemberEdit> {
         TRY(member, member_from_flags(options));
         const pb::MemberInfo* old = find_by_name(list, options.name);
         if (old == nullptr) return no_such_member_error(list, options.name);
-        const conf::MemberSpec* listed =
-            cluster.spec ? conf::find_member(*cluster.spec, options.name) : nullptr;
+        const conf::MemberSpec* listed = find_listed_member(cluster, options.name);
         if (!options.local && options.peer.empty()) {
             if (listed != nullptr && !listed->data.empty()) {
                 member.data = member.name;
@@ -217,7 +209,7 @@ ExitCode member_replace(const Context& context, const MemberAddOptions& options)
         }
         TRY_VOID(check_http_flag(cluster, member, options.http));
         if (options.priority < 0) member.priority = static_cast<uint8_t>(old->priority());
-        member.learner |= std::none_of(list.members().begin(), list.members().end(), [&](const auto& other) {
+        member.learner |= std::ranges::none_of(list.members(), [&](const auto& other) {
             return other.name() == options.name && (other.voter() || other.promote());
         });
         return MemberEdit{{member}, {}};

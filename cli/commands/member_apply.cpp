@@ -12,7 +12,6 @@
 #include "cli/membership/cluster_file.h"
 #include "cli/membership/member_plan.h"
 #include "cli/membership/new_member.h"
-#include "cli/membership/readdress.h"
 #include "conf/http_address.h"
 
 namespace raftd::cli {
@@ -121,34 +120,30 @@ Result<void> check_file_not_stale(const Context& context, const DesiredState& de
 }
 
 /// Prints the contents that --rebase would give the file.
-ExitCode preview_rebase(const Context& context, const DesiredState& desired) {
-    const auto text = render_rebased_file(desired.cluster, desired.list);
-    if (!text) return fail(context, text.error());
+Result<ExitCode> preview_rebase(const Context& context, const DesiredState& desired) {
+    TRY(text, render_rebased_file(desired.cluster, desired.list));
     if (context.output == Output::text)
-        write_stdout(*text);
+        write_stdout(text);
     else
-        print_json(Json::object().add("dry_run", true).add("file", desired.path).add("contents", *text));
+        print_json(Json::object().add("dry_run", true).add("file", desired.path).add("contents", text));
     print_note(context, fmt::format("dry run: {} was not changed", desired.path));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
-ExitCode run_rebase(const Context& context, DesiredState& desired, bool is_dry_run) {
+Result<ExitCode> run_rebase(const Context& context, DesiredState& desired, bool is_dry_run) {
     desired.cluster.file = desired.path;
     if (is_dry_run) return preview_rebase(context, desired);
-    if (auto written = rebase_cluster_file(desired.cluster, desired.list); !written)
-        return fail(context, written.error());
+    TRY_VOID(rebase_cluster_file(desired.cluster, desired.list));
     print_note(context, fmt::format("updated {} with the current members", desired.path));
     if (context.output != Output::text) print_members(context, desired.list);
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
-ExitCode member_diff(const Context& context, const MemberFileOptions& options) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    auto desired = load_desired_state(context, std::move(*cluster), options.file);
-    if (!desired) return fail_change(context, desired.error());
-    if (auto filled = fill_member_defaults(desired->cluster, desired->list, desired->edit); !filled)
-        return fail(context, filled.error());
+Result<ExitCode> member_diff(const Context& context, const MemberFileOptions& options) {
+    TRY(cluster, find_cluster(context));
+    auto desired = load_desired_state(context, std::move(cluster), options.file);
+    if (!desired) return fail_interruptible(context, desired.error());
+    TRY_VOID(fill_member_defaults(desired->cluster, desired->list, desired->edit));
     auto plan = request_plan(context, desired->cluster, desired->list, desired->edit);
     if (!plan) {  // the file cannot be applied, but the differences are still useful
         const std::string reason = plan.error().message;
@@ -160,25 +155,24 @@ ExitCode member_diff(const Context& context, const MemberFileOptions& options) {
         print_note(context, "warning: the file cannot be applied: " + plan->steps.refused());
     if (auto checked = check_file_not_stale(context, *desired); !checked)
         print_hint(context, checked.error().hint);
-    const ExitCode exit = finish_output(context, ExitCode::success);
+    const ExitCode exit = finish_output(ExitCode::success);
     return exit == ExitCode::success && !(desired->edit.empty() && desired->edit.gateway_changes.empty())
                ? ExitCode::damaged
                : exit;
 }
 
-ExitCode member_apply(const Context& context, const MemberFileOptions& options) {
+Result<ExitCode> member_apply(const Context& context, const MemberFileOptions& options) {
     auto locked = begin_change(context);
-    if (!locked) return fail_change(context, locked.error());
+    if (!locked) return fail_interruptible(context, locked.error());
     auto desired = load_desired_state(context, std::move(locked->cluster), options.file, options.rebase);
-    if (!desired) return fail_change(context, desired.error());
+    if (!desired) return fail_interruptible(context, desired.error());
     if (options.rebase) return run_rebase(context, *desired, options.confirm.dry_run);
     if (auto checked = check_file_not_stale(context, *desired); !checked)
-        return fail_change(context, checked.error());
+        return fail_interruptible(context, checked.error());
     const bool is_own_file = desired->path == desired->cluster.file;
     locked->cluster = std::move(desired->cluster);
-    return run_change(
-        context, *locked, desired->list, std::move(desired->edit),
-        {.confirm = options.confirm, .show_plan = true, .is_own_file = is_own_file, .make_folder = {}});
+    return run_change(context, *locked, desired->list, std::move(desired->edit),
+                      {.confirm = options.confirm, .show_plan = true, .is_own_file = is_own_file});
 }
 
 }  // namespace

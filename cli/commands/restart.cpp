@@ -39,8 +39,7 @@ ExitCode stop_and_start(const Context& context, const std::vector<LocalMember>& 
         if (failure.hint.empty()) failure.hint = "raftctl start";
         if (failure.reason == Reason::stop_timeout)
             failure.hint = fmt::format("raftctl stop --kill {0} && raftctl start {0}", names);
-        const ExitCode exit = fail(context, failure);
-        return is_interrupted() ? ExitCode::interrupted : exit;
+        return fail_interruptible(context, failure);
     }
     return invoke_start(context, members);
 }
@@ -107,25 +106,22 @@ ExitCode restart_member(const Context& context, const LocatedCluster& cluster, c
         // A gateway that does not come back must stop the restart before all gateways are down.
         const bool has_lost_gateway = had_gateway && !is_gateway_serving(cluster, member);
         if (after.state == ClusterState::healthy && !has_lost_gateway) return ExitCode::success;
-        if (deadline.has_expired()) {
-            const std::string problem = has_lost_gateway ? "its gateway is down" : format_summary(after);
-            return fail(context, error(Errc::degraded,
-                                       fmt::format("{} was restarted, but {}", member.spec.name, problem),
-                                       "raftctl why"));
-        }
-        if (!sleep_interruptibly(kRestartPollInterval)) return ExitCode::interrupted;
+        if (deadline.wait_to_poll(kRestartPollInterval)) continue;
+        if (is_interrupted()) return ExitCode::interrupted;
+        const std::string problem = has_lost_gateway ? "its gateway is down" : format_summary(after);
+        return fail(context,
+                    error(Errc::degraded, fmt::format("{} was restarted, but {}", member.spec.name, problem),
+                          "raftctl why"));
     }
 }
 
-ExitCode run_restart(const Context& context, const RestartOptions& options) {
-    auto cluster = find_local_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    auto members = check_restartable(context, *cluster, options);
-    if (!members) return fail(context, members.error());
-    if (!options.rolling) return stop_and_start(context, *members);
-    for (const LocalMember& member : *members)
-        if (ExitCode exit = restart_member(context, *cluster, member); exit != ExitCode::success) return exit;
-    return context.output == Output::text ? ExitCode::success : invoke_start(context, *members);
+Result<ExitCode> run_restart(const Context& context, const RestartOptions& options) {
+    TRY(cluster, find_local_cluster(context));
+    TRY(members, check_restartable(context, cluster, options));
+    if (!options.rolling) return stop_and_start(context, members);
+    for (const LocalMember& member : members)
+        if (ExitCode exit = restart_member(context, cluster, member); exit != ExitCode::success) return exit;
+    return context.output == Output::text ? ExitCode::success : invoke_start(context, members);
 }
 
 }  // namespace

@@ -101,27 +101,24 @@ Result<std::string> preview_retention_change(client::Client& client, const clien
     return preview_trim(client, ProposedTrim{from});
 }
 
-ExitCode retention_show(const Context& context) {
-    auto connection = connect(context);
-    if (!connection) return connection.error();
-    auto retention = connection->client.retention();
-    if (!retention) return fail_with_cluster(context, *connection, retention.error());
+Result<ExitCode> retention_show(const Context& context) {
+    TRY(connection, connect(context));
+    auto retention = connection.client.retention();
+    if (!retention) return fail_with_cluster(context, connection, retention.error());
     print_retention(context, *retention);
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
-ExitCode retention_set(const Context& context, const RetentionOptions& options) {
-    auto change = parse_retention_change(options);
-    if (!change) return fail(context, change.error());
-    auto connection = connect(context);
-    if (!connection) return connection.error();
-    auto loss = preview_retention_change(connection->client, *change);
-    if (auto exit = confirm(context, *connection, options.confirm, loss)) return *exit;
-    auto retention = connection->client.set_retention(*change);
-    if (!retention) return fail_with_cluster(context, *connection, retention.error());
+Result<ExitCode> retention_set(const Context& context, const RetentionOptions& options) {
+    TRY(change, parse_retention_change(options));
+    TRY(connection, connect(context));
+    auto loss = preview_retention_change(connection.client, change);
+    if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
+    auto retention = connection.client.set_retention(change);
+    if (!retention) return fail_with_cluster(context, connection, retention.error());
     if (context.output != Output::text || !context.quiet)
         print_retention(context, *retention, loss ? *loss : std::string());
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

@@ -43,11 +43,10 @@ Result<std::vector<MemberSnapshots>> select_snapshot_members(const Context& cont
     TRY(list, wait_for_stable_members(context, cluster));
     std::vector<MemberSnapshots> members;
     for (const pb::MemberInfo& member : list.members())
-        if (names.empty() || std::find(names.begin(), names.end(), member.name()) != names.end())
+        if (names.empty() || std::ranges::find(names, member.name()) != names.end())
             members.push_back({member.name(), member.client(), {}, {}, nullptr});
     for (const std::string& name : names)
-        if (std::none_of(members.begin(), members.end(),
-                         [&](const MemberSnapshots& m) { return m.name == name; }))
+        if (std::ranges::count(members, name, &MemberSnapshots::name) == 0)
             return error(Errc::not_found, Reason::unknown_member,
                          fmt::format("no member is named `{}`", name), "raftctl member list");
     return members;
@@ -66,7 +65,7 @@ bool poll_snapshots(std::vector<MemberSnapshots>& members, uint64_t index, uint6
         member.archive = nullptr;
         member.failure.clear();
         if (!replies[i].response || !replies[i].response->has_snapshots()) {
-            member.failure = snapshot_query_failure(replies[i]);
+            member.failure = describe_query_failure(replies[i], "does not support snapshots");
             continue;
         }
         member.snapshots = replies[i].response->snapshots();
@@ -122,14 +121,13 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
     for (const MemberSnapshots& member : members)
         if (member.snapshots) reports.push_back(*member.snapshots);
     const std::vector<std::string> differences = find_archive_differences(reports);
-    const auto missing = static_cast<size_t>(std::count_if(
-        members.begin(), members.end(), [](const MemberSnapshots& member) { return !member.snapshots; }));
+    const auto missing = static_cast<size_t>(
+        std::ranges::count_if(members, [](const MemberSnapshots& member) { return !member.snapshots; }));
     print_snapshot_results(context, members, differences.empty() && missing == 0);
     if (!differences.empty()) {
         const Error failure = error(Errc::damaged, "the members have different archives: " + differences.front(),
                                     "run raftctl snapshot verify on each machine to find the corrupt files");
-        return finish_output(context,
-                             context.output == Output::text ? fail(context, failure) : ExitCode::damaged);
+        return finish_output(context.output == Output::text ? fail(context, failure) : ExitCode::damaged);
     }
     if (missing == 0) {
         if (context.output == Output::text)
@@ -138,7 +136,7 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
                                                      members.front().name)
                                    : is_subset ? "identical on these members\n"
                                                : "identical on all members\n");
-        return finish_output(context, ExitCode::success);
+        return finish_output(ExitCode::success);
     }
     for (const MemberSnapshots& member : members)
         if (!member.snapshots)
@@ -147,7 +145,7 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
         print_note(context, fmt::format("the snapshots are identical on the {} members that responded", responded));
     else
         print_note(context, "nothing was compared");
-    return finish_output(context, ExitCode::degraded);
+    return finish_output(ExitCode::degraded);
 }
 
 std::string format_archive_table(const pb::Snapshots& snapshots) {
@@ -185,72 +183,66 @@ Json snapshots_to_json(const pb::Snapshots& snapshots) {
         .add("archives", list);
 }
 
-ExitCode snapshot_take(const Context& context, const SnapshotTakeOptions& options) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    auto members = select_snapshot_members(context, *cluster, options.nodes);
-    if (!members) return fail(context, members.error());
-    auto index = begin_snapshot(context, *cluster);
-    if (!index) return fail(context, index.error());
-    if (*index == 0) {
+Result<ExitCode> snapshot_take(const Context& context, const SnapshotTakeOptions& options) {
+    TRY(cluster, find_cluster(context));
+    TRY(members, select_snapshot_members(context, cluster, options.nodes));
+    TRY(index, begin_snapshot(context, cluster));
+    if (index == 0) {
         print_note(context, "no snapshot was taken because the log is empty");
-        for (MemberSnapshots& member : *members) member.snapshots.emplace();
-        print_snapshot_results(context, *members, true);
-        return finish_output(context, ExitCode::success);
+        for (MemberSnapshots& member : members) member.snapshots.emplace();
+        print_snapshot_results(context, members, true);
+        return finish_output(ExitCode::success);
     }
     const Duration query_timeout = std::min(context.timeout, kSnapshotQueryTimeout);
-    const std::map<std::string, std::string> unwritable = find_unwritable_members(*cluster);
+    const std::map<std::string, std::string> unwritable = find_unwritable_members(cluster);
     const auto is_pending = [&](const MemberSnapshots& member) {
-        return member.snapshots && member.snapshots->index() < *index;
+        return member.snapshots && member.snapshots->index() < index;
     };
     Deadline deadline(context.timeout);
-    while (!poll_snapshots(*members, *index, *index, query_timeout)) {
-        deadline.restart_on_progress(snapshot_progress(*members));
-        if (!sleep_interruptibly(kSnapshotPollInterval)) return ExitCode::interrupted;
-        const bool is_blocked = std::ranges::all_of(*members, [&](const MemberSnapshots& member) {
+    while (!poll_snapshots(members, index, index, query_timeout)) {
+        deadline.restart_on_progress(snapshot_progress(members));
+        const bool is_blocked = std::ranges::all_of(members, [&](const MemberSnapshots& member) {
             return !is_pending(member) || unwritable.contains(member.name);
         });
-        if (!is_blocked && !deadline.has_expired()) continue;
+        if (!is_blocked && deadline.wait_to_poll(kSnapshotPollInterval)) continue;
+        if (is_interrupted()) return ExitCode::interrupted;
         std::string names, reasons;
-        for (const MemberSnapshots& member : *members) {
+        for (const MemberSnapshots& member : members) {
             if (!is_pending(member)) continue;
             names += (names.empty() ? "" : ", ") + member.name +
                      (member.snapshots->trouble().empty() ? "" : " (" + member.snapshots->trouble() + ")");
             if (const auto match = unwritable.find(member.name); match != unwritable.end())
                 reasons += ": " + match->second;
         }
-        return fail(context,
-                    error(Errc::unavailable,
-                          fmt::format("no snapshot at entry {} on {}{}", *index, names,
-                                      is_blocked ? reasons : " after " + format_duration(context.timeout)),
-                          "raftctl why"));
+        return error(Errc::unavailable,
+                     fmt::format("no snapshot at entry {} on {}{}", index, names,
+                                 is_blocked ? reasons : " after " + format_duration(context.timeout)),
+                     "raftctl why");
     }
-    poll_snapshots(*members, *index, 0, query_timeout);  // fetch the full archive lists for the comparison
-    return finish_snapshot_take(context, *members, !options.nodes.empty());
+    poll_snapshots(members, index, 0, query_timeout);  // fetch the full archive lists for the comparison
+    return finish_snapshot_take(context, members, !options.nodes.empty());
 }
 
-ExitCode snapshot_list(const Context& context, const SnapshotListOptions& options) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    std::vector<std::string> endpoints = cluster->endpoints;
+Result<ExitCode> snapshot_list(const Context& context, const SnapshotListOptions& options) {
+    TRY(cluster, find_cluster(context));
+    std::vector<std::string> endpoints = cluster.endpoints;
     if (!options.node.empty()) {
-        auto address = find_client_address(context, *cluster, options.node);
-        if (!address) return fail(context, address.error());
-        endpoints = {*address};
+        TRY(address, find_client_address(context, cluster, options.node));
+        endpoints = {address};
     }
-    const std::optional<ClusterId> cluster_id = known_cluster_id(*cluster);
+    const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
     if (auto first = find_responsive_endpoint(endpoints, cluster_id, context.timeout)) endpoints = {*first};
     std::vector<EndpointAttempt> tried;
     for (MemberResponse& reply : query_snapshots(endpoints, 0, context.timeout)) {
         if (!reply.response || !reply.response->has_snapshots()) {
-            tried.push_back({reply.endpoint, snapshot_query_failure(reply)});
+            tried.push_back({reply.endpoint, describe_query_failure(reply, "does not support snapshots")});
             continue;
         }
         const pb::Snapshots& snapshots = reply.response->snapshots();
         write_stdout(context.output == Output::text ? format_archive_table(snapshots)
                                                     : snapshots_to_json(snapshots).to_line());
         if (snapshots.archives().empty()) print_note(context, snapshots.name() + " has no snapshot yet");
-        return finish_output(context, ExitCode::success);
+        return finish_output(ExitCode::success);
     }
     return fail(context, denial_or(error(Errc::unreachable, "no member responded", "raftctl status")), tried);
 }

@@ -1,6 +1,5 @@
 // `raftctl snapshot inspect` and `verify`: print the metadata of archives, backups and data directories, and
 // verify their contents. Both commands read the files directly.
-#include <sys/stat.h>
 
 #include <algorithm>
 #include <filesystem>
@@ -8,6 +7,7 @@
 #include "base/format.h"
 #include "base/uuid.h"
 #include "cli/files/files.h"
+#include "cli/files/staging_dir.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
 #include "cli/local/local_member.h"
@@ -30,16 +30,11 @@ struct Inspection {
     std::optional<snapshot::SnapshotManifest> backup{};  // set instead of `info` for a backup file
 };
 
-std::string archive_dir(const std::string& path) {
-    const std::string dir = std::filesystem::path(path).parent_path().string();
-    return dir.empty() ? "." : dir;
-}
-
 /// Reads the index of the archive at `path`. If `verify_contents` is true, reads and verifies the entire
 /// archive.
 Inspection inspect_archive(io::Files& files, const std::string& path, bool verify_contents) {
     if (verify_contents)
-        return {path, snapshot::verify_archive(files, archive_dir(path),
+        return {path, snapshot::verify_archive(files, parent_dir(path),
                                                std::filesystem::path(path).filename().string())};
     auto reader = snapshot::ArchiveReader::open(files, path);
     if (!reader) return {path, reader.error()};
@@ -53,12 +48,8 @@ std::vector<Inspection> inspect_backup(io::Files& files, const std::string& path
     std::vector<Inspection> inspections{{path, ArchiveInfo{}, backup->snapshot()}};
     for (size_t i = 0; i < backup->snapshot().archives.size(); ++i) {
         auto archive = backup->open_archive(i);
-        Inspection inspection{path + "/" + backup->snapshot().archives[i].name(), ArchiveInfo{}};
-        if (!archive)
-            inspection.info = archive.error();
-        else
-            inspection.info = archive->info();
-        inspections.push_back(std::move(inspection));
+        inspections.push_back({path + "/" + backup->snapshot().archives[i].name(),
+                               archive ? Result<ArchiveInfo>(archive->info()) : archive.error()});
     }
     if (!verify_contents) return inspections;
     size_t current_archive = 0;
@@ -168,35 +159,34 @@ ExitCode report_inspections(const Context& context, const std::vector<Inspection
     }
     if (context.output != Output::text) {
         print_json(Json::object().add("good", first_bad == nullptr).add("files", list));
-        return finish_output(context, first_bad == nullptr
-                                          ? ExitCode::success
-                                          : to_exit_code(effective_error_code(first_bad->info.error())));
+        return finish_output(first_bad == nullptr
+                                 ? ExitCode::success
+                                 : to_exit_code(effective_error_code(first_bad->info.error())));
     }
     for (const Inspection& inspection : inspections)
         if (inspection.info)
             write_text(verify_contents ? inspection.path + "  good\n" : format_inspection(inspection));
-    if (first_bad != nullptr) return finish_output(context, fail(context, first_bad->info.error()));
-    const auto archives =
-        static_cast<uint64_t>(std::count_if(inspections.begin(), inspections.end(),
-                                            [](const Inspection& inspection) { return !inspection.backup; }));
+    if (first_bad != nullptr) return finish_output(fail(context, first_bad->info.error()));
+    const auto archives = static_cast<uint64_t>(
+        std::ranges::count_if(inspections, [](const Inspection& inspection) { return !inspection.backup; }));
     if (inspections.empty()) print_note(context, "no snapshot has been taken yet");
-    if (inspections.empty() && verify_contents) return finish_output(context, ExitCode::degraded);
+    if (inspections.empty() && verify_contents) return finish_output(ExitCode::degraded);
     if (verify_contents && !inspections.empty())
         print_note(context, format_count(archives, "archive") + " verified");
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
-ExitCode run_inspection(const Context& context, const SnapshotFilesOptions& options, bool verify_contents) {
-    auto inspections = inspect_all(context, options, verify_contents);
-    return inspections ? report_inspections(context, *inspections, verify_contents)
-                       : fail(context, inspections.error());
+Result<ExitCode> run_inspection(const Context& context, const SnapshotFilesOptions& options,
+                                bool verify_contents) {
+    TRY(inspections, inspect_all(context, options, verify_contents));
+    return report_inspections(context, inspections, verify_contents);
 }
 
-ExitCode snapshot_inspect(const Context& context, const SnapshotFilesOptions& options) {
+Result<ExitCode> snapshot_inspect(const Context& context, const SnapshotFilesOptions& options) {
     return run_inspection(context, options, false);
 }
 
-ExitCode snapshot_verify(const Context& context, const SnapshotFilesOptions& options) {
+Result<ExitCode> snapshot_verify(const Context& context, const SnapshotFilesOptions& options) {
     return run_inspection(context, options, true);
 }
 

@@ -221,15 +221,11 @@ Result<RestoreSource> open_restore_source(const RestoreOptions& options, io::Fil
                         dir_argument));
     if (!options.recover && !fs::is_directory(path, ec))
         return open_backup_source(files, real.empty() ? options.from : real.string());
-    auto acquired = lock_data_dir(path.string());
-    if (!acquired) {
-        Error failure = acquired.error();
-        if (failure.code == Errc::conflict)
-            failure.hint =
-                "the member is running, so the cluster may not need recovery; check with raftctl status";
-        return failure;
-    }
-    lock.emplace(std::move(*acquired));
+    TRY(acquired,
+        lock_data_dir(
+            path.string(),
+            "the member is running, so the cluster may not need recovery; check with raftctl status"));
+    lock.emplace(std::move(acquired));
     return open_member_source(files, path.string());
 }
 
@@ -297,7 +293,7 @@ std::optional<ExitCode> confirm_recovery(const Context& context, const RestoreSo
     if (context.output == Output::text && !(is_summary && context.quiet)) write_text(format_survivor(member));
     if (options.dry_run) {
         if (context.output != Output::text) print_json(survivor_to_json(member).add_null("folder"));
-        return finish_output(context, ExitCode::success);
+        return finish_output(ExitCode::success);
     }
     print_hint(context,
                "compare the surviving members with raftctl recover --force-new-cluster DATA_DIR --dry-run, "
@@ -413,20 +409,17 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
                    fmt::format("renumbered the members in {}/cluster.toml to avoid previously used IDs: {}",
                                cluster.dir, format_names_with_ids(cluster.spec)));
     print_restore_result(context, source, cluster, *genesis, options);
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
-ExitCode snapshot_restore(const Context& context, const RestoreOptions& given) {
-    const auto from = resolve_data_path(context, given.from);
-    if (!from) return fail(context, from.error());
+Result<ExitCode> snapshot_restore(const Context& context, const RestoreOptions& given) {
+    TRY(from, resolve_data_path(context, given.from));
     RestoreOptions options = given;
-    options.from = *from;
+    options.from = from;
     io::asio::FileTable table;
     OwnerFiles files(table);
     auto result = execute_restore(context, options, files);
-    if (result) return *result;
-    const ExitCode exit = fail(context, result.error());
-    return is_interrupted() ? ExitCode::interrupted : exit;
+    return result ? *result : fail_interruptible(context, result.error());
 }
 
 void add_restore_flags(Command& command, RestoreOptions& options, const std::string& voters) {

@@ -1,6 +1,7 @@
 // `raftctl snapshot save`: downloads a snapshot of all committed entries from one member into a backup file.
 #include <unistd.h>
 
+#include <bit>
 #include <filesystem>
 
 #include "base/format.h"
@@ -118,12 +119,7 @@ Result<void> download_backup(const Context& context, MemberConnection& connectio
 
 void print_backup_result(const Context& context, const std::string& path, const pb::BackupStarted& info,
                          BackupFile& file) {
-    const std::string digest = [&] {
-        snapshot::ContentHash hash;
-        const snapshot::Sha256 bytes = file.sha256();
-        std::memcpy(hash.data(), bytes.data(), hash.size());
-        return snapshot::to_hex(hash);
-    }();
+    const std::string digest = snapshot::to_hex(std::bit_cast<snapshot::ContentHash>(file.sha256()));
     const uint64_t archives = std::max(info.files(), 3u) - 3;  // excludes the manifest, genesis and state
     if (context.output != Output::text && path != "-") {
         Json json = Json::object();
@@ -143,50 +139,40 @@ void print_backup_result(const Context& context, const std::string& path, const 
             write_summary(context, line + "\n");
 }
 
-ExitCode fail_backup(const Context& context, const Error& failure) {
-    const ExitCode exit = fail(context, failure);
-    return is_interrupted() ? ExitCode::interrupted : exit;
-}
-
-ExitCode snapshot_save(const Context& context, const SaveOptions& options) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
+Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& options) {
+    TRY(cluster, find_cluster(context));
     const bool to_stdout = options.file == "-";
     if (to_stdout && ::isatty(STDOUT_FILENO) != 0)
-        return fail(context, error(Errc::bad_input, "cannot write a backup to a terminal",
-                                   "raftctl snapshot save FILE"));
+        return error(Errc::bad_input, "cannot write a backup to a terminal", "raftctl snapshot save FILE");
     io::asio::FileTable table;
     OwnerFiles files(table);
     auto path = to_stdout ? Result<std::filesystem::path>(options.file) : resolve_output_file(options.file);
     if (!path)
-        return fail(context, wrap_error(path.error(), path.error().code, path.error().message,
-                                        path.error().code == Errc::bad_input
-                                            ? "use raftctl snapshot save - to write to standard output"
-                                            : path.error().hint));
+        return wrap_error(path.error(), path.error().code, path.error().message,
+                          path.error().code == Errc::bad_input
+                              ? "use raftctl snapshot save - to write to standard output"
+                              : path.error().hint);
     std::error_code ec;
     if (!to_stdout && std::filesystem::exists(*path, ec)) {
         if (!options.force)
-            return fail(context, error(Errc::conflict, options.file + " already exists",
-                                       "use --force to replace an existing backup"));
+            return error(Errc::conflict, options.file + " already exists",
+                         "use --force to replace an existing backup");
         if (!std::filesystem::is_empty(*path, ec) && !snapshot::looks_like_backup(files, path->string()))
-            return fail(context, error(Errc::conflict,
-                                       options.file + " is not a backup, so --force will not replace it",
-                                       "choose a different file name"));
+            return error(Errc::conflict, options.file + " is not a backup, so --force will not replace it",
+                         "choose a different file name");
     }
     // Check reachability first, because that gives the clearest error. Do not keep the connection: the member
     // may close it as idle during the wait for the snapshot.
-    auto endpoints = backup_endpoints(context, *cluster, options.node);
-    if (!endpoints) return fail_backup(context, endpoints.error());
-    const std::optional<ClusterId> cluster_id = known_cluster_id(*cluster);
+    auto endpoints = backup_endpoints(context, cluster, options.node);
+    if (!endpoints) return fail_interruptible(context, endpoints.error());
+    const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
     if (auto reachable = find_responsive_endpoint(*endpoints, cluster_id, context.timeout); !reachable)
-        return fail_backup(context, reachable.error());
-    auto index = begin_snapshot(context, *cluster);
-    if (!index) return fail(context, index.error());
-    if (*index == 0)
-        return fail(context, error(Errc::not_found, "cannot save a backup because the log is empty",
-                                   "raftctl append"));
-    auto session = begin_backup_on_any(context, *cluster, *index, options.node);
-    if (!session) return fail_backup(context, session.error());
+        return fail_interruptible(context, reachable.error());
+    TRY(index, begin_snapshot(context, cluster));
+    if (index == 0)
+        return error(Errc::not_found, "cannot save a backup because the log is empty", "raftctl append");
+    auto session = begin_backup_on_any(context, cluster, index, options.node);
+    if (!session) return fail_interruptible(context, session.error());
     const pb::BackupStarted& info = session->info;
     const uint64_t mtime_s = info.time_ms() / 1000;
     auto write_to_stdout = [](ByteView bytes) -> Result<void> {
@@ -204,10 +190,10 @@ ExitCode snapshot_save(const Context& context, const SaveOptions& options) {
     if (result) result = file->finish();
     if (!result) {
         file->discard();
-        return fail_backup(context, result.error());
+        return fail_interruptible(context, result.error());
     }
     print_backup_result(context, options.file, info, *file);
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

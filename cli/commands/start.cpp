@@ -180,10 +180,7 @@ bool can_form_quorum(const StartPlan& plan, const std::vector<LaunchedProcess>& 
 
 /// Returns true if the member responds on its admin socket, which does not require a certificate.
 bool is_responding(const LocalMember& member) {
-    pb::Request request;
-    request.mutable_status();
-    const std::string socket = "unix:" + member.data_dir + "/admin.sock";
-    return query_each({socket}, request, kStartQueryTimeout).front().response.has_value();
+    return query_status(member.admin_endpoint(), kStartQueryTimeout).response.has_value();
 }
 
 /// Waits until every launched daemon responds or exits, and fails if any has exited. A daemon that rejects
@@ -197,11 +194,12 @@ Result<void> wait_until_responding(const Context& context, std::vector<LaunchedP
         const bool is_settled = std::ranges::all_of(launched, [](const LaunchedProcess& daemon) {
             return daemon.exit_code || is_responding(daemon.member);
         });
-        // A timeout is not a failure, because opening a large log can take a long time.
-        if (is_settled || deadline.has_expired() || (settling && settling->has_expired()))
-            return exit_error ? Result<void>(*exit_error) : Result<void>();
-        if (!sleep_interruptibly(kStartPollInterval))
+        const bool is_done = is_settled || (settling && settling->has_expired());
+        if (!is_done && deadline.wait_to_poll(kStartPollInterval)) continue;
+        if (!is_done && is_interrupted())
             return error(Errc::failed, "interrupted; the members that were started are still running");
+        // A timeout is not a failure, because opening a large log can take a long time.
+        return exit_error ? Result<void>(*exit_error) : Result<void>();
     }
 }
 
@@ -306,15 +304,15 @@ Result<ClusterView> wait_until_started(const Context& context, const StartPlan& 
                     missing);
             has_announced = true;
         }
-        if (deadline.has_expired())
-            return error(Errc::unavailable, error_reason(view),
-                         fmt::format("{} within {}: {}", needs_leader ? "no leader" : "not ready",
-                                     format_duration(context.timeout), format_summary(view)),
-                         has_announced && are_missing_members_remote(plan, view)
-                             ? "run raftctl start on the other machines"
-                             : "raftctl why");
-        if (!sleep_interruptibly(kStartPollInterval))
+        if (deadline.wait_to_poll(kStartPollInterval)) continue;
+        if (is_interrupted())
             return error(Errc::failed, "interrupted; the members that were started are still running");
+        return error(Errc::unavailable, error_reason(view),
+                     fmt::format("{} within {}: {}", needs_leader ? "no leader" : "not ready",
+                                 format_duration(context.timeout), format_summary(view)),
+                     has_announced && are_missing_members_remote(plan, view)
+                         ? "run raftctl start on the other machines"
+                         : "raftctl why");
     }
 }
 
@@ -352,19 +350,17 @@ void print_started_json(const StartPlan& plan, const std::vector<LaunchedProcess
                    .add("state", view != nullptr ? std::optional(to_string(view->state)) : std::nullopt));
 }
 
-ExitCode run_in_foreground(const Context& context, const StartPlan& plan) {
+Result<ExitCode> run_in_foreground(const Context& context, const StartPlan& plan) {
     if (plan.stopped.empty())
-        return fail(context,
-                    error(Errc::conflict, plan.running.front().first.spec.name + " is already running",
-                          "raftctl stop " + plan.running.front().first.spec.name));
+        return error(Errc::conflict, plan.running.front().first.spec.name + " is already running",
+                     "raftctl stop " + plan.running.front().first.spec.name);
     if (plan.stopped.size() != 1)
-        return fail(context,
-                    error(Errc::bad_input,
-                          fmt::format("--foreground requires exactly one member, but {} were selected",
-                                      plan.stopped.size()),
-                          "raftctl start " + plan.stopped.front().spec.name + " --foreground"));
+        return error(Errc::bad_input,
+                     fmt::format("--foreground requires exactly one member, but {} were selected",
+                                 plan.stopped.size()),
+                     "raftctl start " + plan.stopped.front().spec.name + " --foreground");
     supervise_gateway(context, plan.cluster, plan.stopped.front());
-    return fail(context, exec_daemon(plan.daemon, plan.stopped.front()));
+    return exec_daemon(plan.daemon, plan.stopped.front());
 }
 
 GatewayUrls start_planned_gateways(const Context& context, const StartPlan& plan,
@@ -384,39 +380,36 @@ ExitCode fail_start(const Context& context, const StartPlan& plan,
         std::ranges::any_of(launched, [](const LaunchedProcess& daemon) { return !daemon.exit_code; });
     if (is_any_running && !is_interrupted())
         print_gateway_urls(context, start_planned_gateways(context, plan, names));
-    const ExitCode exit = fail(context, failure);
-    return is_interrupted() ? ExitCode::interrupted : exit;
+    return fail_interruptible(context, failure);
 }
 
-ExitCode run_start(const Context& context, const StartOptions& options) {
-    auto plan = make_start_plan(context, options);
-    if (!plan) return fail(context, plan.error());
-    if (options.foreground) return run_in_foreground(context, *plan);
+Result<ExitCode> run_start(const Context& context, const StartOptions& options) {
+    TRY(plan, make_start_plan(context, options));
+    if (options.foreground) return run_in_foreground(context, plan);
     std::vector<LaunchedProcess> launched;
-    for (const LocalMember& member : plan->stopped) {
-        auto daemon = launch(context, plan->daemon, member);
-        if (!daemon) return fail(context, daemon.error());
-        launched.push_back(std::move(*daemon));
+    for (const LocalMember& member : plan.stopped) {
+        TRY(daemon, launch(context, plan.daemon, member));
+        launched.push_back(std::move(daemon));
     }
-    plan->lock.reset();
+    plan.lock.reset();
     const auto responded = wait_until_responding(context, launched);
     std::ranges::for_each(launched, poll_exit);  // also picks up the PIDs of daemons started by systemd
-    if (context.output == Output::text) print_started_note(context, *plan, launched);
-    if (!responded) return fail_start(context, *plan, launched, options.nodes, responded.error());
+    if (context.output == Output::text) print_started_note(context, plan, launched);
+    if (!responded) return fail_start(context, plan, launched, options.nodes, responded.error());
     if (options.wait == StartWait::none) {
-        const GatewayUrls urls = start_planned_gateways(context, *plan, options.nodes);
+        const GatewayUrls urls = start_planned_gateways(context, plan, options.nodes);
         print_gateway_urls(context, urls);
-        if (context.output != Output::text) print_started_json(*plan, launched, nullptr, urls);
-        return finish_output(context, ExitCode::success);
+        if (context.output != Output::text) print_started_json(plan, launched, nullptr, urls);
+        return finish_output(ExitCode::success);
     }
-    auto view = wait_until_started(context, *plan, launched, options.wait);
-    if (!view) return fail_start(context, *plan, launched, options.nodes, view.error());
-    const GatewayUrls urls = start_planned_gateways(context, *plan, options.nodes);
-    check_gateways(plan->cluster, *view, kGatewayCheckTimeout);
+    auto view = wait_until_started(context, plan, launched, options.wait);
+    if (!view) return fail_start(context, plan, launched, options.nodes, view.error());
+    const GatewayUrls urls = start_planned_gateways(context, plan, options.nodes);
+    check_gateways(plan.cluster, *view, kGatewayCheckTimeout);
     if (context.output == Output::text) print_note(context, format_summary(*view));
     print_gateway_urls(context, urls);
-    if (context.output != Output::text) print_started_json(*plan, launched, &*view, urls);
-    return finish_output(context, ExitCode::success);
+    if (context.output != Output::text) print_started_json(plan, launched, &*view, urls);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

@@ -110,18 +110,17 @@ ExitCode print_status(const Context& context, const LocatedCluster& cluster, con
     return status_exit_code(view, options.check);
 }
 
-ExitCode run_status(const Context& context, const StatusOptions& options) {
+Result<ExitCode> run_status(const Context& context, const StatusOptions& options) {
     if (options.watch && context.output == Output::text && terminal_columns() != 0)
         return context.raftctl->run(context, {"top"});
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    ExitCode exit = print_status(context, *cluster, options);
+    TRY(cluster, find_cluster(context));
+    ExitCode exit = print_status(context, cluster, options);
     while (options.watch && exit != ExitCode::interrupted && write_stdout("")) {
         if (!sleep_while_following(kWatchInterval))
-            return finish_output(context, is_interrupted() ? ExitCode::interrupted : ExitCode::success);
-        exit = print_status(context, *cluster, options);
+            return finish_output(is_interrupted() ? ExitCode::interrupted : ExitCode::success);
+        exit = print_status(context, cluster, options);
     }
-    return finish_output(context, exit);
+    return finish_output(exit);
 }
 
 }  // namespace

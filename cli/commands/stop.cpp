@@ -65,30 +65,24 @@ Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster,
     return others;
 }
 
-ExitCode run_stop(const Context& context, const StopOptions& options) {
-    auto cluster = find_local_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    if (auto checked = check_unambiguous_target(context, *cluster, Scope::directory); !checked)
-        return fail(context, checked.error());
-    auto members = members_to_stop(*cluster, options.nodes);
-    if (!members) return fail(context, members.error());
-    const auto stopped = stop_members(context, *members, options.kill);
-    const auto stopped_gateways = stopped ? stop_gateways(context, *members, options.kill) : stopped;
-    if (!stopped_gateways) {
-        ExitCode exit = fail(context, stopped_gateways.error());
-        return is_interrupted() ? ExitCode::interrupted : exit;
-    }
+Result<ExitCode> run_stop(const Context& context, const StopOptions& options) {
+    TRY(cluster, find_local_cluster(context));
+    TRY_VOID(check_unambiguous_target(context, cluster, Scope::directory));
+    TRY(members, members_to_stop(cluster, options.nodes));
+    const auto stopped = stop_members(context, members, options.kill);
+    const auto stopped_gateways = stopped ? stop_gateways(context, members, options.kill) : stopped;
+    if (!stopped_gateways) return fail_interruptible(context, stopped_gateways.error());
     if (context.output == Output::text) {
         for (const auto* names : {&*stopped, &*stopped_gateways})
             for (const std::string& name : *names) print_verbose(context, name + " stopped");
         if (stopped->empty() && stopped_gateways->empty())
             print_note(context, "no members are running on this machine");
         else if (!stopped->empty())
-            warn_if_quorum_lost(context, *cluster);
+            warn_if_quorum_lost(context, cluster);
         return ExitCode::success;
     }
     print_json(Json::object().add("stopped", Json::string_array(*stopped)));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

@@ -1,8 +1,6 @@
 // `raftctl tail`: prints the last records or a range of records, and optionally follows the log.
 #include <unistd.h>
 
-#include <algorithm>
-
 #include "base/format.h"
 #include "cli/cluster/connect.h"
 #include "cli/framework/deadline.h"
@@ -178,7 +176,7 @@ public:
             on_records({records, count});
             if (is_done_) break;
             if (count > 0) continue;
-            if (!flush()) return finish_cursor(finish_output(context_, ExitCode::success));
+            if (!flush()) return finish_cursor(finish_output(ExitCode::success));
             if (auto committed = commit_cursor(false); !committed) return fail_run(committed.error());
             note_if_waiting(*tail);
             if (tail->has_ended()) {
@@ -189,14 +187,14 @@ public:
                 tail.emplace(client_.tail(range_.tail));
             }
             bool unused = false, output_closed = false;
-            if (wait_for_activity(client_, -1, unused, output_closed) == WaitResult::interrupted)
-                return finish_on_interrupt();
-            if (output_closed) return finish_cursor(finish_output(context_, ExitCode::success));
+            wait_for_activity(client_, -1, unused, output_closed);
+            if (is_interrupted()) return finish_on_interrupt();
+            if (output_closed) return finish_cursor(finish_output(ExitCode::success));
         }
         is_done_ = true;
         if (context_.output == Output::json) output_ += "]}\n";
         flush();
-        return finish_cursor(finish_output(context_, ExitCode::success));
+        return finish_cursor(finish_output(ExitCode::success));
     }
 
 private:
@@ -351,36 +349,32 @@ private:
     bool has_noted_wait_ = false;  // note_if_waiting() has made its check
 };
 
-ExitCode run_tail(const Context& context, const TailOptions& options) {
+Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
     // Use a separate clock, so that usage errors are reported before connecting.
-    auto range = parse_tail_range(context, options, client::make_asio_runner({})->clock().wall_ms());
-    if (!range) return fail(context, range.error());
+    TRY(range, parse_tail_range(context, options, client::make_asio_runner({})->clock().wall_ms()));
     client::ClientOptions session;
     session.should_cancel = [] { return false; };  // the cursor must still be committed after Ctrl-C
-    auto connection =
-        connect(context, session, range->tail.linearizable ? Requirement::leader : Requirement::member);
-    if (!connection) return connection.error();
-    if (!options.node.empty())
-        if (auto running = check_member_running(*connection, options.node); !running)
-            return fail(context, running.error());
-    if (range->counts_back_from_to || (options.follow && !options.to.empty())) {
-        auto resolved = resolve_range_end(connection->client, *range, options.local);
-        if (!resolved) return fail_with_cluster(context, *connection, resolved.error());
+    TRY(connection,
+        connect(context, session, range.tail.linearizable ? Requirement::leader : Requirement::member));
+    if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
+    if (range.counts_back_from_to || (options.follow && !options.to.empty())) {
+        auto resolved = resolve_range_end(connection.client, range, options.local);
+        if (!resolved) return fail_with_cluster(context, connection, resolved.error());
     }
     std::optional<CursorCommitter> committer;
     if (!options.cursor.empty()) {
-        committer.emplace(connection->client, options.cursor, options.commit);
+        committer.emplace(connection.client, options.cursor, options.commit);
         auto start = committer->load_position();
-        if (!start) return fail_with_cluster(context, *connection, start.error());
+        if (!start) return fail_with_cluster(context, connection, start.error());
         // Tell the user, because if the cursor was deleted or lost in a restore, all records are delivered
         // again.
         if (*start == Lsn{})
             print_note(context, fmt::format("cursor {} does not exist; creating it at the first record",
                                             escape_unprintable(options.cursor)));
-        range->tail.from = *start == Lsn{} ? client::StartPosition::first : client::StartPosition::lsn;
-        range->tail.value = raw(*start);
+        range.tail.from = *start == Lsn{} ? client::StartPosition::first : client::StartPosition::lsn;
+        range.tail.value = raw(*start);
     }
-    return TailCommand(context, options, *connection, *range, committer ? &*committer : nullptr).run();
+    return TailCommand(context, options, connection, range, committer ? &*committer : nullptr).run();
 }
 
 }  // namespace

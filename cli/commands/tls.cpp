@@ -25,20 +25,14 @@ std::string relative_to_cluster(const LocatedCluster& cluster, const std::string
     return fs::path(file).lexically_proximate(cluster.dir).string();
 }
 
-std::string join_names(const std::vector<std::string>& words, const char* separator = ", ") {
-    std::string text;
-    for (const std::string& word : words) text += (text.empty() ? "" : separator) + word;
-    return text;
-}
-
 /// Lists the directories that contain the written files, such as "tls/authority, tls, n1/tls".
 std::string format_written_dirs(const LocatedCluster& cluster, const WrittenPaths& written) {
     std::vector<std::string> dirs;
     for (const std::string& file : written) {
         std::string dir = relative_to_cluster(cluster, fs::path(file).parent_path().string());
-        if (std::find(dirs.begin(), dirs.end(), dir) == dirs.end()) dirs.push_back(dir);
+        if (std::ranges::find(dirs, dir) == dirs.end()) dirs.push_back(dir);
     }
-    return join_names(dirs);
+    return fmt::format("{}", fmt::join(dirs, ", "));
 }
 
 /// Returns the PIDs of the running members whose files were rewritten. These members need SIGHUP to load
@@ -50,8 +44,7 @@ std::vector<std::string> pids_to_reload(const LocatedCluster& cluster, const Wri
     for (const LocalMember& member : *members) {
         auto is_member_file = [&](const std::string& file) { return file.starts_with(member.dir + "/"); };
         const pid_t pid = running_pid(member);
-        if (pid > 0 && std::any_of(written.begin(), written.end(), is_member_file))
-            pids.push_back(std::to_string(pid));
+        if (pid > 0 && std::ranges::any_of(written, is_member_file)) pids.push_back(std::to_string(pid));
     }
     return pids;
 }
@@ -59,7 +52,7 @@ std::vector<std::string> pids_to_reload(const LocatedCluster& cluster, const Wri
 void print_reload_hint(const Context& context, const std::vector<std::string>& pids) {
     if (pids.empty()) return;
     print_note(context, "running members use their old certificates until they receive SIGHUP");
-    print_hint(context, "kill -HUP " + join_names(pids, " "));
+    print_hint(context, fmt::format("kill -HUP {}", fmt::join(pids, " ")));
 }
 
 std::vector<std::string> remote_member_names(const LocatedCluster& cluster) {
@@ -73,8 +66,9 @@ std::vector<std::string> remote_member_names(const LocatedCluster& cluster) {
 
 void print_remote_members_note(const Context& context, const std::vector<std::string>& names) {
     if (names.empty()) return;
-    print_note(context, fmt::format("{0} {1} not on this machine; for each remote member, run a command like the following on this machine: raftctl tls renew {2} --into for-{2}",
-                                    join_names(names), names.size() == 1 ? "is" : "are", names.front()));
+    print_note(context, fmt::format("{0} {1} not on this machine; for each remote member, run a command like "
+                                    "the following on this machine: raftctl tls renew {2} --into for-{2}",
+                                    fmt::join(names, ", "), names.size() == 1 ? "is" : "are", names.front()));
 }
 
 void report_tls_init(const Context& context, const LocatedCluster& cluster, const TlsSetup& setup) {
@@ -82,8 +76,7 @@ void report_tls_init(const Context& context, const LocatedCluster& cluster, cons
     for (const std::string& file : setup.written) files.push_back(relative_to_cluster(cluster, file));
     for (const auto& [member_dir, text] : setup.settings)
         changed_settings.push_back(relative_to_cluster(cluster, member_dir.string()));
-    const bool has_created_ca =
-        std::find(files.begin(), files.end(), "tls/authority/members-ca.pem") != files.end();
+    const bool has_created_ca = std::ranges::find(files, "tls/authority/members-ca.pem") != files.end();
     const bool needs_restart = !changed_settings.empty() || has_created_ca || setup.has_new_ca;
     const std::vector<std::string> remote = remote_member_names(cluster);
     if (context.output != Output::text) {
@@ -98,8 +91,8 @@ void report_tls_init(const Context& context, const LocatedCluster& cluster, cons
     if (!files.empty())
         print_note(context, "created the missing files in " + format_written_dirs(cluster, setup.written));
     if (!changed_settings.empty())
-        print_note(context,
-                   "set folder = \"tls\" under [tls] in the raftd.toml of " + join_names(changed_settings));
+        print_note(context, fmt::format("set folder = \"tls\" under [tls] in the raftd.toml of {}",
+                                        fmt::join(changed_settings, ", ")));
     if (files.empty() && changed_settings.empty())
         print_note(context, "TLS is already set up; run raftctl tls show to list the certificates");
     if (!files.empty()) print_remote_members_note(context, remote);
@@ -203,56 +196,47 @@ void print_certificates(const Context& context, const LocatedCluster& cluster,
                                  : certificate.info->remaining_s > 0
                                      ? " expires in " + format_validity_left(*certificate.info)
                                      : " has expired"));
-        if (std::string hint = renewal_hint(certificate);
-            std::find(hints.begin(), hints.end(), hint) == hints.end())
+        if (std::string hint = renewal_hint(certificate); std::ranges::find(hints, hint) == hints.end())
             hints.push_back(std::move(hint));
     }
     for (const std::string& hint : hints) print_hint(context, hint);
 }
 
-ExitCode tls_init(const Context& context, const TlsOptions& options) {
-    auto cluster = load_cluster_file(context);
-    if (!cluster) return fail(context, cluster.error());
-    if (auto checked = check_unambiguous_target(context, *cluster); !checked)
-        return fail(context, checked.error());
-    auto lock = lock_cluster(context, *cluster);
-    if (!lock) return fail(context, lock.error());
-    if (locate_ca(cluster->dir, *cluster->spec) == CaLocation::remote)
-        return fail(context,
-                    remote_ca_error(cluster->dir,
-                                    "run raftctl tls init on that machine; if that machine is lost, remove "
-                                    "tls/ here and in each member's directory, and start over"));
+Result<ExitCode> tls_init(const Context& context, const TlsOptions& options) {
+    TRY(cluster, load_cluster_file(context));
+    TRY_VOID(check_unambiguous_target(context, cluster));
+    TRY(lock, lock_cluster(context, cluster));
+    if (locate_ca(cluster.dir, *cluster.spec) == CaLocation::remote)
+        return remote_ca_error(cluster.dir,
+                               "run raftctl tls init on that machine; if that machine is lost, remove "
+                               "tls/ here and in each member's directory, and start over");
     DirectoryBuilder builder;
-    auto setup = set_up_cluster_tls(builder, cluster->dir, *cluster->spec, {options.days});
+    auto setup = set_up_cluster_tls(builder, cluster.dir, *cluster.spec, {options.days});
     if (!setup) return fail(context, setup.error());
     builder.commit();
     if (auto saved = write_tls_settings(builder, *setup); !saved) return fail(context, saved.error());
-    report_tls_init(context, *cluster, *setup);
-    return finish_output(context, ExitCode::success);
+    report_tls_init(context, cluster, *setup);
+    return finish_output(ExitCode::success);
 }
 
-ExitCode tls_renew(const Context& context, const TlsOptions& options) {
-    auto cluster = load_cluster_file(context);
-    if (!cluster) return fail(context, cluster.error());
-    auto lock = lock_cluster(context, *cluster);
-    if (!lock) return fail(context, lock.error());
-    auto cas = require_local_cas(cluster->dir, *cluster->spec,
-                                 "run raftctl tls renew NODE --into DIR on that machine, then move the files "
-                                 "from DIR to NODE/tls here");
-    if (!cas) return fail(context, cas.error());
+Result<ExitCode> tls_renew(const Context& context, const TlsOptions& options) {
+    TRY(cluster, load_cluster_file(context));
+    TRY(lock, lock_cluster(context, cluster));
+    TRY(cas, require_local_cas(cluster.dir, *cluster.spec,
+                               "run raftctl tls renew NODE --into DIR on that machine, then move the files "
+                               "from DIR to NODE/tls here"));
     const bool is_remote = !options.into.empty();
-    auto written = is_remote ? renew_remote_member(*cluster, *cas, options)
-                             : renew_local_members(*cluster, *cas, options);
-    if (!written) return fail(context, written.error());
-    const std::vector<std::string> pids = pids_to_reload(*cluster, *written);
+    TRY(written,
+        is_remote ? renew_remote_member(cluster, cas, options) : renew_local_members(cluster, cas, options));
+    const std::vector<std::string> pids = pids_to_reload(cluster, written);
     if (context.output != Output::text) {
         std::vector<std::string> files;
-        for (const std::string& file : *written)
-            files.push_back(is_remote ? file : relative_to_cluster(*cluster, file));
+        for (const std::string& file : written)
+            files.push_back(is_remote ? file : relative_to_cluster(cluster, file));
         print_json(Json::object()
                        .add("written", Json::string_array(files))
                        .add("to_be_told", Json::string_array(pids)));
-        return finish_output(context, ExitCode::success);
+        return finish_output(ExitCode::success);
     }
     if (is_remote) {
         print_note(
@@ -263,7 +247,7 @@ ExitCode tls_renew(const Context& context, const TlsOptions& options) {
                 options.into, options.nodes.front()));
         return ExitCode::success;
     }
-    print_note(context, "renewed the certificates in " + format_written_dirs(*cluster, *written));
+    print_note(context, "renewed the certificates in " + format_written_dirs(cluster, written));
     print_reload_hint(context, pids);
     return ExitCode::success;
 }
@@ -275,29 +259,27 @@ void print_tokens(const conf::Tokens& tokens) {
     write_stdout("\n" + format_table(rows, "ll"));
 }
 
-ExitCode tls_show(const Context& context) {
-    auto cluster = load_cluster_file(context);
-    if (!cluster) return fail(context, cluster.error());
-    const auto certificates = list_certificates(all_tls_dirs(cluster->dir, *cluster->spec));
+Result<ExitCode> tls_show(const Context& context) {
+    TRY(cluster, load_cluster_file(context));
+    const auto certificates = list_certificates(all_tls_dirs(cluster.dir, *cluster.spec));
     if (certificates.empty())
-        return fail(context,
-                    error(Errc::not_found, cluster->spec->name + " has no certificates on this machine",
-                          "raftctl tls init"));
-    const auto tokens = load_tokens(cluster->dir);
+        return error(Errc::not_found, cluster.spec->name + " has no certificates on this machine",
+                     "raftctl tls init");
+    const auto tokens = load_tokens(cluster.dir);
     if (context.output == Output::text) {
-        print_certificates(context, *cluster, certificates);
-        if (!tokens) return fail(context, tokens.error());
+        print_certificates(context, cluster, certificates);
+        if (!tokens) return tokens.error();
         print_tokens(*tokens);
-        return finish_output(context, ExitCode::success);
+        return finish_output(ExitCode::success);
     }
-    if (!tokens) return fail(context, tokens.error());
+    if (!tokens) return tokens.error();
     Json list = Json::array(), token_list = Json::array();
     for (const CertificateFile& certificate : certificates)
-        list.add(certificate_to_json(*cluster, certificate));
+        list.add(certificate_to_json(cluster, certificate));
     for (const conf::Token& token : *tokens)
         token_list.add(Json::object().add("name", token.name).add("rights", text_of(token.permissions)));
     print_json(Json::object().add("certificates", list).add("tokens", token_list));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 void add_days_flag(Command& command, TlsOptions& options) {

@@ -21,26 +21,22 @@ struct TlsUserOptions {
     bool revoke = false;                  // revoke the token instead of creating one
 };
 
-ExitCode tls_client(const Context& context, const TlsUserOptions& options) {
-    auto cluster = load_cluster_file(context);
-    if (!cluster) return fail(context, cluster.error());
-    const Principal principal{cluster->spec->id, {}, options.rights, options.user};
-    auto uri = make_principal_uri(principal);
-    if (!uri) return fail(context, uri.error());
-    auto lock = lock_cluster(context, *cluster);
-    if (!lock) return fail(context, lock.error());
-    auto cas = require_local_cas(cluster->dir, *cluster->spec, "run this command on that machine");
-    if (!cas) return fail(context, cas.error());
+Result<ExitCode> tls_client(const Context& context, const TlsUserOptions& options) {
+    TRY(cluster, load_cluster_file(context));
+    const Principal principal{cluster.spec->id, {}, options.rights, options.user};
+    TRY(uri, make_principal_uri(principal));
+    TRY(lock, lock_cluster(context, cluster));
+    TRY(cas, require_local_cas(cluster.dir, *cluster.spec, "run this command on that machine"));
     const std::string dir = options.into.empty() ? options.user + "-tls" : options.into;
-    if (auto checked = check_new_tls_dir(dir); !checked) return fail(context, checked.error());
+    TRY_VOID(check_new_tls_dir(dir));
     DirectoryBuilder builder;
     WrittenPaths written;
-    auto issued = ensure_certificate(builder, *cas, {dir, principal, options.user}, {options.days}, written);
+    auto issued = ensure_certificate(builder, cas, {dir, principal, options.user}, {options.days}, written);
     if (!issued) return fail(context, issued.error());
     builder.commit();
     if (context.output != Output::text) {
-        print_json(Json::object().add("folder", dir).add("uri", *uri));
-        return finish_output(context, ExitCode::success);
+        print_json(Json::object().add("folder", dir).add("uri", uri));
+        return finish_output(ExitCode::success);
     }
     print_note(context, fmt::format("created {}: anyone with these files can act as {} (permissions: {})",
                                     dir, options.user, text_of(options.rights)));
@@ -49,53 +45,42 @@ ExitCode tls_client(const Context& context, const TlsUserOptions& options) {
     return ExitCode::success;
 }
 
-/// Returns the member called `name`, or std::nullopt if there is no such member on this machine.
-std::optional<LocalMember> local_member_named(const LocatedCluster& cluster, const std::string& name) {
-    auto members = local_members(cluster, {name});
-    if (!members || members->empty()) return std::nullopt;
-    return std::move(members->front());
-}
-
-ExitCode tls_gateway(const Context& context, const TlsUserOptions& options) {
-    auto cluster = load_cluster_file(context);
-    if (!cluster) return fail(context, cluster.error());
+Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& options) {
+    TRY(cluster, load_cluster_file(context));
     const bool has_permissions = options.rights != Permissions{};
     const Principal principal{
-        cluster->spec->id, {}, has_permissions ? options.rights : kDefaultGatewayPermissions, options.user};
-    if (auto uri = make_principal_uri(principal); !uri) return fail(context, uri.error());
-    auto lock = lock_cluster(context, *cluster);
-    if (!lock) return fail(context, lock.error());
-    auto cas = require_local_cas(
-        cluster->dir, *cluster->spec,
-        "run this command with --into DIR on that machine, then move the files from DIR to NODE/tls here");
-    if (!cas) return fail(context, cas.error());
-    const auto member = options.into.empty() ? local_member_named(*cluster, options.user) : std::nullopt;
+        cluster.spec->id, {}, has_permissions ? options.rights : kDefaultGatewayPermissions, options.user};
+    TRY_VOID(make_principal_uri(principal));
+    TRY(lock, lock_cluster(context, cluster));
+    TRY(cas, require_local_cas(cluster.dir, *cluster.spec,
+                               "run this command with --into DIR on that machine, then move the files from "
+                               "DIR to NODE/tls here"));
+    const auto member = options.into.empty() ? find_local_member(cluster, options.user) : std::nullopt;
     const std::string dir = member                 ? member->dir + "/tls"
                             : options.into.empty() ? options.user + "-tls"
                                                    : options.into;
-    if (!member)
-        if (auto checked = check_new_tls_dir(dir); !checked) return fail(context, checked.error());
-    const conf::MemberSpec* listed = conf::find_member(*cluster->spec, options.user);
+    if (!member) TRY_VOID(check_new_tls_dir(dir));
+    const conf::MemberSpec* listed = conf::find_member(*cluster.spec, options.user);
     CertificateHolder holder{dir, principal, options.user, options.hosts};
     if (listed != nullptr) {
-        const CertificateHolder current = gateway_holder(cluster->dir, dir, *cluster->spec, *listed);
+        const CertificateHolder current = gateway_holder(cluster.dir, dir, *cluster.spec, *listed);
         if (holder.hosts.empty()) holder.hosts = current.hosts;
         if (!has_permissions) holder.principal.permissions = current.principal.permissions;
     }
     if (holder.hosts.empty())
-        return fail(context, error(Errc::bad_input,
-                                   fmt::format("--host is required because {} is not a member", options.user),
-                                   "raftctl tls gate " + options.user + " --host HOST"));
+        return error(Errc::bad_input,
+                     fmt::format("--host is required because {} is not a member", options.user),
+                     "raftctl tls gate " + options.user + " --host HOST");
     DirectoryBuilder builder;
     WrittenPaths written;
-    auto issued = ensure_certificate(builder, *cas, holder, {options.days, true}, written);
+    auto issued = ensure_certificate(builder, cas, holder, {options.days, true}, written);
     if (issued && listed != nullptr && !member)
-        issued = save_gateway_certificate(builder, cluster->dir, holder);
+        issued = save_gateway_certificate(builder, cluster.dir, holder);
     if (!issued) return fail(context, issued.error());
     builder.commit();
     if (context.output != Output::text) {
         print_json(Json::object().add("folder", dir).add("hosts", Json::string_array(holder.hosts)));
-        return finish_output(context, ExitCode::success);
+        return finish_output(ExitCode::success);
     }
     print_note(context, fmt::format("created a gateway certificate for {} in {} (permissions: {})",
                                     fmt::join(holder.hosts, ", "), member ? options.user + "/tls" : dir,
@@ -131,25 +116,19 @@ Result<std::string> add_token(const LocatedCluster& cluster, conf::Tokens& token
     return token;
 }
 
-ExitCode tls_token(const Context& context, const TlsUserOptions& options) {
-    auto cluster = load_cluster_file(context);
-    if (!cluster) return fail(context, cluster.error());
-    auto lock = ClusterDirLock::acquire(cluster->dir, context.timeout);
-    if (!lock) return fail(context, lock.error());
-    auto tokens = load_tokens(cluster->dir);
-    if (!tokens) return fail(context, tokens.error());
+Result<ExitCode> tls_token(const Context& context, const TlsUserOptions& options) {
+    TRY(cluster, load_cluster_file(context));
+    TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
+    TRY(tokens, load_tokens(cluster.dir));
     const bool had_token =
-        std::erase_if(*tokens, [&](const conf::Token& existing) { return existing.name == options.user; });
+        std::erase_if(tokens, [&](const conf::Token& existing) { return existing.name == options.user; });
     if (had_token && !options.revoke)
-        return fail(context,
-                    error(Errc::conflict, options.user + " already has a token",
-                          fmt::format("revoke it first with raftctl tls token {} --revoke", options.user)));
+        return error(Errc::conflict, options.user + " already has a token",
+                     fmt::format("revoke it first with raftctl tls token {} --revoke", options.user));
     if (!had_token && options.revoke)
-        return fail(context, error(Errc::not_found, options.user + " has no token",
-                                   "run raftctl tls show to list the tokens"));
-    auto token = options.revoke ? std::string() : add_token(*cluster, *tokens, options);
-    if (!token) return fail(context, token.error());
-    if (auto saved = save_tokens(cluster->dir, *tokens); !saved) return fail(context, saved.error());
+        return error(Errc::not_found, options.user + " has no token", "run raftctl tls show to list the tokens");
+    TRY(token, options.revoke ? std::string() : add_token(cluster, tokens, options));
+    TRY_VOID(save_tokens(cluster.dir, tokens));
     if (options.revoke) {
         print_note(
             context,
@@ -161,14 +140,14 @@ ExitCode tls_token(const Context& context, const TlsUserOptions& options) {
         print_json(Json::object()
                        .add("name", options.user)
                        .add("rights", text_of(options.rights))
-                       .add("token", *token));
+                       .add("token", token));
     else
-        write_stdout(*token + "\n");
+        write_stdout(token + "\n");
     print_note(
         context,
         fmt::format("this token will not be shown again; anyone who has it can act as {} (permissions: {})",
                     options.user, text_of(options.rights)));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 Flag add_rights_flag(Command& command, TlsUserOptions& options) {

@@ -15,27 +15,25 @@ namespace {
 constexpr Duration kTopInterval = seconds(1), kTopQueryTimeout = milliseconds(500),
                    kTopTimerMax = seconds(3600);
 
-ExitCode run_top(const Context& context) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
+Result<ExitCode> run_top(const Context& context) {
+    TRY(cluster, find_cluster(context));
     if (context.output != Output::text || terminal_columns() == 0)
-        return fail(context,
-                    error(Errc::bad_input, "top requires a terminal",
-                          "use raftctl status --watch -o jsonl to print the status once per second"));
+        return error(Errc::bad_input, "top requires a terminal",
+                     "use raftctl status --watch -o jsonl to print the status once per second");
     const bool color = is_color_enabled(context, STDOUT_FILENO);
     RateHistory rates;
     {
         const AlternateScreen screen;
         auto timer = std::make_unique<Deadline>(kTopTimerMax);
         do {
-            ClusterView view = observe_with_gateways(*cluster, kTopQueryTimeout);
+            ClusterView view = observe_with_gateways(cluster, kTopQueryTimeout);
             rates.sample(view, timer->elapsed());
             timer = std::make_unique<Deadline>(kTopTimerMax);
             if (!is_interrupted())
                 write_stdout("\x1b[H\x1b[J" + format_top(view, rates, terminal_columns(), color));
         } while (screen.sleep_until_quit(kTopInterval) && write_stdout(""));
     }
-    return finish_output(context, is_interrupted() ? ExitCode::interrupted : ExitCode::success);
+    return finish_output(is_interrupted() ? ExitCode::interrupted : ExitCode::success);
 }
 
 }  // namespace

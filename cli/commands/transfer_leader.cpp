@@ -27,12 +27,11 @@ Error transfer_failed_error(const ClusterView& view, uint64_t to) {
     return error(Errc::unavailable, "cannot transfer leadership: " + reason, "raftctl why");
 }
 
-ExitCode run_transfer_leader(const Context& context, const TransferOptions& options) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    auto list = wait_for_stable_members(context, *cluster);
-    if (!list) return fail_change(context, list.error());
-    ClusterView view = observe(*cluster, kTransferQueryTimeout);
+Result<ExitCode> run_transfer_leader(const Context& context, const TransferOptions& options) {
+    TRY(cluster, find_cluster(context));
+    auto list = wait_for_stable_members(context, cluster);
+    if (!list) return fail_interruptible(context, list.error());
+    ClusterView view = observe(cluster, kTransferQueryTimeout);
     uint64_t from = view.leader == nullptr ? 0 : view.leader->id, to = 0;
     const auto is_eligible = [&](uint64_t id) {
         const auto member = std::ranges::find(view.members, id, &MemberView::id);
@@ -41,7 +40,7 @@ ExitCode run_transfer_leader(const Context& context, const TransferOptions& opti
     };
     if (!options.to.empty()) {
         const pb::MemberInfo* target = find_by_name(*list, options.to);
-        if (target == nullptr) return fail(context, no_such_member_error(*list, options.to));
+        if (target == nullptr) return no_such_member_error(*list, options.to);
         to = target->id();
     } else if (view.leader != nullptr) {
         std::pair<bool, uint64_t> best;
@@ -54,19 +53,17 @@ ExitCode run_transfer_leader(const Context& context, const TransferOptions& opti
                         best = rank;
                     }
     }
-    if (to == 0)
-        return fail(context, error(Errc::unavailable, "no other voter can take over", "raftctl status"));
+    if (to == 0) return error(Errc::unavailable, "no other voter can take over", "raftctl status");
     for (const MemberView& member : view.members)
         if (member.id == to && is_stopped(member))
-            return fail(context, error(Errc::unavailable,
-                                       fmt::format("{} is not running: {}", member.name, member.failure),
-                                       "raftctl start " + member.name));
+            return error(Errc::unavailable, fmt::format("{} is not running: {}", member.name, member.failure),
+                         "raftctl start " + member.name);
     const auto can_lead = [to](const ClusterView& current, const DownPredicate&) {
         const auto target = std::ranges::find(current.members, to, &MemberView::id);
         return target == current.members.end() ||
                (target->status && target->is_connected && find_write_alarm(*target) == nullptr);
     };
-    if (!can_lead(view, {}) && !poll_briefly_until(*cluster, can_lead))
+    if (!can_lead(view, {}) && !poll_briefly_until(cluster, can_lead))
         return is_interrupted() ? ExitCode::interrupted : fail(context, transfer_failed_error(view, to));
     Deadline deadline(context.timeout);
     for (bool has_requested = false;; has_requested = true) {
@@ -74,18 +71,18 @@ ExitCode run_transfer_leader(const Context& context, const TransferOptions& opti
         if (!has_requested || (view.leader != nullptr && view.leader->id == from)) {
             pb::Request request;
             request.mutable_transfer_leader()->set_to(to);
-            auto response = query_leader(context, *cluster, request);
-            if (!response) return fail_change(context, response.error());
-            if (response->has_error()) return fail(context, decode_error(response->error()));
+            auto response = query_leader(context, cluster, request);
+            if (!response) return fail_interruptible(context, response.error());
+            if (response->has_error()) return decode_error(response->error());
         }
-        if (deadline.has_expired()) return fail(context, transfer_failed_error(view, to));
-        if (!sleep_interruptibly(kTransferPollInterval)) return ExitCode::interrupted;
-        view = observe(*cluster, kTransferQueryTimeout);
+        if (!deadline.wait_to_poll(kTransferPollInterval))
+            return is_interrupted() ? ExitCode::interrupted : fail(context, transfer_failed_error(view, to));
+        view = observe(cluster, kTransferQueryTimeout);
     }
     print_note(context, format_summary(view));
     if (context.output != Output::text)
         print_json(Json::object().add("leader", view.leader->name).add("term", view.leader->status->term()));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

@@ -18,17 +18,16 @@ Result<std::string> preview_trim_before(client::Client& client, Lsn before) {
     return preview_trim(client, ProposedTrim{before});
 }
 
-ExitCode run_trim(const Context& context, const TrimOptions& options) {
-    auto connection = connect(context);
-    if (!connection) return connection.error();
-    client::Client& client = connection->client;
+Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
+    TRY(connection, connect(context));
+    client::Client& client = connection.client;
     auto loss = preview_trim_before(client, Lsn{options.before});
-    if (auto exit = confirm(context, *connection, options.confirm, loss)) return *exit;
+    if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     auto result = client.trim(Lsn{options.before});
-    if (!result) return fail_with_cluster(context, *connection, result.error());
+    if (!result) return fail_with_cluster(context, connection, result.error());
     if (result->held_at && raw(*result->held_at) < options.before)
         return fail_with_cluster(
-            context, *connection,
+            context, connection,
             error(
                 Errc::conflict,
                 fmt::format("trimmed only the records before LSN {}: cursor {} holds the rest",
@@ -39,7 +38,7 @@ ExitCode run_trim(const Context& context, const TrimOptions& options) {
         write_summary(context, fmt::format("the first record is LSN {}\n", result->first_lsn));
     else
         print_json(Json::object().add("first_lsn", raw(result->first_lsn)));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

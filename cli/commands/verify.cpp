@@ -24,17 +24,12 @@ struct VerifyOptions {
 constexpr Duration kVerifyQueryTimeout = seconds(2), kVerifyPollInterval = milliseconds(100);
 constexpr Duration kLagStallTimeout = seconds(2);  // how long to wait for a lagging member to advance
 constexpr size_t kDifferencesShown = 20;
-
-std::string describe_query_failure(const MemberResponse& reply, const char* fallback) {
-    if (!reply.response) return reply.failure;
-    return reply.response->has_error() ? reply.response->error().message() : fallback;
-}
+constexpr const char* kUnsupportedRequest = "does not support this request";
 
 class Verification {
 public:
     Verification(const Context& context, const VerifyOptions& options, const LocatedCluster& cluster)
-        : context_(context), options_(options) {
-        if (cluster.spec) cluster_id_ = cluster.spec->id;
+        : context_(context), options_(options), cluster_id_(known_cluster_id(cluster)) {
         const ClusterView view = observe(cluster, std::min(context.timeout, kVerifyQueryTimeout));
         for (const MemberView& member : view.members) {
             members_.push_back({member.name, member.client, member.status ? "" : member.failure, {}, {}, {}});
@@ -64,8 +59,7 @@ public:
     /// Returns true if no required comparison was skipped.
     bool is_complete() const {
         return (is_single_member() || !comparison_.compared_nothing()) &&
-               std::none_of(comparison_.not_compared.begin(), comparison_.not_compared.end(),
-                            [](const NotCompared& skipped) { return skipped.is_required; });
+               std::ranges::none_of(comparison_.not_compared, &NotCompared::is_required);
     }
 
     /// Compares the members' log hash chains and archive lists.
@@ -99,9 +93,9 @@ public:
             const uint64_t progress = poll_read_back(request);
             if (progress == kAllDone) break;
             deadline.restart_on_progress(progress);
-            if (!sleep_interruptibly(kVerifyPollInterval)) return false;
-            if (deadline.has_expired()) break;
+            if (!deadline.wait_to_poll(kVerifyPollInterval)) break;
         }
+        if (is_interrupted()) return false;
         for (const MemberReport& member : members_)
             if (member.chain && (!member.read_back || !member.read_back->done()))
                 comparison_.not_compared.push_back({member.name, "files", read_failures_[member.name]});
@@ -118,10 +112,11 @@ private:
         pb::Request request;
         request.mutable_chain();
         for (Deadline deadline(kLagStallTimeout);;) {
-            query_all(request, [](MemberReport& member, const pb::Response& response) {
-                if (response.has_chain()) member.chain = response.chain();
-                return response.has_chain();
-            });
+            apply_replies(query_each(endpoints(), request, context_.timeout, cluster_id_),
+                          [](MemberReport& member, const pb::Response& response) {
+                              if (response.has_chain()) member.chain = response.chain();
+                              return response.has_chain();
+                          });
             uint64_t progress = 0, lagging = 0;
             for (const MemberReport& member : members_) {
                 if (!member.chain || !member.failure.empty()) continue;
@@ -133,10 +128,6 @@ private:
         }
     }
 
-    template <class Apply>
-    void query_all(const pb::Request& request, Apply apply) {
-        apply_replies(query_each(endpoints(), request, context_.timeout, cluster_id_), apply);
-    }
     std::vector<std::string> endpoints() const {
         std::vector<std::string> endpoints;
         for (const MemberReport& member : members_) endpoints.push_back(member.client);
@@ -149,7 +140,7 @@ private:
             if (replies[i].response && apply(member, *replies[i].response))
                 member.failure.clear();
             else if (member.failure.empty())
-                member.failure = describe_query_failure(replies[i], "does not support this request");
+                member.failure = describe_query_failure(replies[i], kUnsupportedRequest);
         }
     }
     Result<pb::Chain> query_chain(const MemberReport& source, const pb::ChainRequest& chain_request) const {
@@ -157,7 +148,7 @@ private:
         *request.mutable_chain() = chain_request;
         MemberResponse reply = query_each({source.client}, request, context_.timeout, cluster_id_).front();
         if (reply.response && reply.response->has_chain()) return reply.response->chain();
-        return error(Errc::unavailable, describe_query_failure(reply, "does not support this request"));
+        return error(Errc::unavailable, describe_query_failure(reply, kUnsupportedRequest));
     }
     /// Polls the members' read-back progress. Returns the total number of entries read, or kAllDone if all
     /// members have finished.
@@ -179,8 +170,7 @@ private:
                 pending[i]->read_back = replies[i].response->verify_progress();
             read_failures_[pending[i]->name] = pending[i]->read_back ? "verification did not finish" : "";
             if (!replies[i].response || !replies[i].response->has_verify_progress())
-                read_failures_[pending[i]->name] =
-                    describe_query_failure(replies[i], "does not support this request");
+                read_failures_[pending[i]->name] = describe_query_failure(replies[i], kUnsupportedRequest);
             if (replies[i].response && replies[i].response->has_error() &&
                 static_cast<Errc>(replies[i].response->error().code()) == Errc::denied)
                 refused_.insert(pending[i]->name);
@@ -303,14 +293,14 @@ ExitCode report_verification(const Context& context, const Verification& verific
     const Comparison& comparison = verification.comparison();
     if (context.output != Output::text) {
         print_json(verification_to_json(verification, deep));
-        return finish_output(context, !comparison.differences.empty() ? ExitCode::damaged
-                                      : verification.is_complete()    ? ExitCode::success
-                                                                      : ExitCode::degraded);
+        return finish_output(!comparison.differences.empty() ? ExitCode::damaged
+                             : verification.is_complete()    ? ExitCode::success
+                                                             : ExitCode::degraded);
     }
     print_verification(context, verification, deep);
     if (!comparison.differences.empty())
-        return finish_output(context, fail(context, difference_error(comparison.differences.front(),
-                                                                     verification.is_single_member())));
+        return finish_output(
+            fail(context, difference_error(comparison.differences.front(), verification.is_single_member())));
     const std::string upto = fmt::format("up to entry {}, LSN {}", comparison.index, comparison.lsn);
     if (verification.is_single_member())
         write_text(
@@ -322,21 +312,18 @@ ExitCode report_verification(const Context& context, const Verification& verific
     else
         write_text(fmt::format("identical on {} of {} {}\n", comparison.member_count,
                                format_count(verification.members().size(), "member"), upto));
-    return finish_output(context, verification.is_complete() ? ExitCode::success : ExitCode::degraded);
+    return finish_output(verification.is_complete() ? ExitCode::success : ExitCode::degraded);
 }
 
-ExitCode run_verify(const Context& context, const VerifyOptions& options) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    Verification verification(context, options, *cluster);
+Result<ExitCode> run_verify(const Context& context, const VerifyOptions& options) {
+    TRY(cluster, find_cluster(context));
+    Verification verification(context, options, cluster);
     if (verification.members().empty())
-        return fail(context, denial_or(error(Errc::unreachable, "no member of the cluster responded",
-                                             "raftctl start")));
+        return denial_or(error(Errc::unreachable, "no member of the cluster responded", "raftctl start"));
     verification.compare();
     if (is_interrupted()) return ExitCode::interrupted;
-    const bool has_response =
-        std::any_of(verification.members().begin(), verification.members().end(),
-                    [](const MemberReport& member) { return member.chain.has_value(); });
+    const bool has_response = std::ranges::any_of(
+        verification.members(), [](const MemberReport& member) { return member.chain.has_value(); });
     if (!has_response) {
         std::vector<EndpointAttempt> tried;
         for (const MemberReport& member : verification.members())
@@ -347,12 +334,10 @@ ExitCode run_verify(const Context& context, const VerifyOptions& options) {
             tried);
     }
     if (const uint64_t last = verification.last_lsn(); last != 0 && options.from > last)
-        return fail(context, error(Errc::not_found,
-                                   fmt::format("nothing was compared: the last record is LSN {}", last),
-                                   "raftctl verify"));
+        return error(Errc::not_found, fmt::format("nothing was compared: the last record is LSN {}", last),
+                     "raftctl verify");
     if (options.deep && !verification.read_back()) return ExitCode::interrupted;
-    if (verification.all_refused())
-        return fail(context, denial_or(error(Errc::denied, "all members denied access")));
+    if (verification.all_refused()) return denial_or(error(Errc::denied, "all members denied access"));
     return report_verification(context, verification, options.deep);
 }
 

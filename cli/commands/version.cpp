@@ -4,12 +4,12 @@
 namespace raftd::cli {
 namespace {
 
-ExitCode run_version(const Context& context) {
+Result<ExitCode> run_version(const Context& context) {
     if (context.output == Output::text)
         write_stdout("raftctl " RAFTD_VERSION "\n");
     else
         print_json(Json::object().add("version", RAFTD_VERSION));
-    return finish_output(context, ExitCode::success);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

@@ -51,28 +51,27 @@ Result<void> wait_for_members(const Context& context, const LocatedCluster& clus
     return wait_caught_up(context, cluster, member->id(), options.member);
 }
 
-ExitCode run_wait(const Context& context, const WaitOptions& options) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
+Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
+    TRY(cluster, find_cluster(context));
     if (options.condition == WaitCondition::caught_up || options.condition == WaitCondition::members_stable) {
-        auto result = wait_for_members(context, *cluster, options);
-        if (!result) return fail_change(context, result.error());
+        auto result = wait_for_members(context, cluster, options);
+        if (!result) return fail_interruptible(context, result.error());
         if (context.output != Output::text)
-            print_json(to_json(observe(*cluster, std::min(context.timeout, kWaitQueryTimeout))));
-        return finish_output(context, ExitCode::success);
+            print_json(to_json(observe(cluster, std::min(context.timeout, kWaitQueryTimeout))));
+        return finish_output(ExitCode::success);
     }
     Deadline deadline(context.timeout);
     while (true) {
-        ClusterView view = observe(*cluster, std::min(context.timeout, kWaitQueryTimeout));
+        ClusterView view = observe(cluster, std::min(context.timeout, kWaitQueryTimeout));
         if (view.state == ClusterState::healthy && options.condition == WaitCondition::healthy)
-            check_gateways(*cluster, view, std::min(context.timeout, kWaitQueryTimeout));
+            check_gateways(cluster, view, std::min(context.timeout, kWaitQueryTimeout));
         if (is_interrupted()) return ExitCode::interrupted;
         if (is_condition_met(view, options)) {
             if (context.output == Output::text)
                 print_note(context, format_summary(view));
             else
                 print_json(to_json(view));
-            return finish_output(context, ExitCode::success);
+            return finish_output(ExitCode::success);
         }
         if (deadline.has_expired()) {
             const Errc cluster_code = cluster_error_code(view);
@@ -83,7 +82,7 @@ ExitCode run_wait(const Context& context, const WaitOptions& options) {
                         error(code, error_reason(view),
                               fmt::format("timed out after {}: {}", format_duration(context.timeout),
                                           format_summary(view)),
-                              next_step_hint(view, *cluster)),
+                              next_step_hint(view, cluster)),
                         view.failed_endpoints);
         }
         if (!sleep_while_following(kWaitPollInterval))

@@ -28,10 +28,7 @@ constexpr size_t kWhyLogLines = 50;
 /// Queries a local member for its client address over the admin socket, which works even if the configured
 /// address is wrong. Returns an empty string if the member does not respond.
 std::string query_own_address(const LocalMember& member, const LocatedCluster& cluster) {
-    pb::Request request;
-    request.mutable_status();
-    const std::string socket = "unix:" + member.data_dir + "/admin.sock";
-    const MemberResponse reply = query_each({socket}, request, kWhyQueryTimeout, cluster.spec->id).front();
+    const MemberResponse reply = query_status(member.admin_endpoint(), kWhyQueryTimeout, cluster.spec->id);
     if (reply.has_status())
         for (const pb::MemberInfo& info : reply.response->status().members())
             if (info.id() == reply.response->status().node_id()) return info.client();
@@ -101,23 +98,20 @@ void add_address_findings(const LocatedCluster& cluster, const ClusterView& view
 
 ExitCode diagnosis_exit_code(const ClusterView& view, const std::vector<Finding>& findings) {
     if (view.state == ClusterState::unknown) return cli::to_exit_code(cluster_error_code(view));
-    bool is_blocked = std::any_of(findings.begin(), findings.end(),
-                                  [](const Finding& finding) { return finding.blocks_commits; });
-    if (is_blocked) return ExitCode::unavailable;
-    bool is_absent = std::any_of(findings.begin(), findings.end(), [](const Finding& finding) {
+    if (std::ranges::any_of(findings, &Finding::blocks_commits)) return ExitCode::unavailable;
+    bool is_absent = std::ranges::any_of(findings, [](const Finding& finding) {
         return finding.cause == "lsn_trimmed" || finding.cause == "lsn_beyond_end";
     });
     if (is_absent) return ExitCode::not_found;
     return view.state == ClusterState::healthy ? ExitCode::success : ExitCode::degraded;
 }
 
-ExitCode run_why(const Context& context, const WhyOptions& options) {
-    auto cluster = find_cluster(context);
-    if (!cluster) return fail(context, cluster.error());
-    ClusterView view = observe_with_gateways(*cluster, std::min(context.timeout, kWhyQueryTimeout));
+Result<ExitCode> run_why(const Context& context, const WhyOptions& options) {
+    TRY(cluster, find_cluster(context));
+    ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kWhyQueryTimeout));
     if (is_interrupted()) return ExitCode::interrupted;
-    std::vector<Finding> findings = diagnose(view, collect_local_state(*cluster, view), options.lsn);
-    add_address_findings(*cluster, view, findings);
+    std::vector<Finding> findings = diagnose(view, collect_local_state(cluster, view), options.lsn);
+    add_address_findings(cluster, view, findings);
     if (context.output != Output::text) {
         print_json(to_json(view, findings));
     } else {
@@ -134,7 +128,7 @@ ExitCode run_why(const Context& context, const WhyOptions& options) {
         for (const Finding& finding : findings)
             if (!finding.hint.empty() && hints.insert(finding.hint).second) print_hint(context, finding.hint);
     }
-    return finish_output(context, diagnosis_exit_code(view, findings));
+    return finish_output(diagnosis_exit_code(view, findings));
 }
 
 }  // namespace

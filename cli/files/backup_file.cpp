@@ -1,7 +1,6 @@
 #include "cli/files/backup_file.h"
 
 #include <cerrno>
-#include <cstring>
 
 #include "base/format.h"
 #include "cli/files/staging_dir.h"
@@ -31,10 +30,6 @@ void BackupFile::discard() {
     has_temp_file_ = false;
 }
 
-Error BackupFile::io_error(const char* verb, const std::string& path, int err) const {
-    return os_error(Errc::io, fmt::format("cannot {} {}", verb, path), err);
-}
-
 Error BackupFile::already_exists_error() const {
     return error(Errc::conflict, path_ + " already exists",
                  "use --force to replace the existing backup once the new one is complete");
@@ -48,7 +43,7 @@ Result<void> BackupFile::open(bool force) {
     if ((existing != io::kNoFile || err != ENOENT) && !force) return already_exists_error();
     force_ = force;
     file_ = files_->open(temp_path_, io::OpenMode::create_new, err);
-    if (file_ == io::kNoFile) return io_error("create", temp_path_, err);
+    if (file_ == io::kNoFile) return file_error("create", temp_path_, err);
     has_temp_file_ = true;
     return {};
 }
@@ -66,8 +61,8 @@ Result<void> BackupFile::write_bytes(ByteView bytes) {
     hasher_.add(bytes);
     if (files_ == nullptr) return write_(bytes);
     const io::FileResult result = files_->write(file_, offset_, bytes);
-    if (result.error != 0) return io_error("write", temp_path_, result.error);
-    if (result.bytes != bytes.size()) return io_error("write", temp_path_, ENOSPC);
+    if (result.error != 0) return file_error("write", temp_path_, result.error);
+    if (result.bytes != bytes.size()) return file_error("write", temp_path_, ENOSPC);
     offset_ += bytes.size();
     return {};
 }
@@ -77,17 +72,17 @@ Result<void> BackupFile::finish() {
     if (files_ == nullptr) return {};
     int err = files_->sync(file_).error;
     files_->close(std::exchange(file_, io::kNoFile));
-    if (err != 0) return io_error("sync", temp_path_, err);
+    if (err != 0) return file_error("sync", temp_path_, err);
     {
         TRY(backup, snapshot::BackupReader::open(*files_, temp_path_));
         TRY_VOID(backup.verify());
     }
     err = (force_ ? files_->rename(temp_path_, path_) : files_->rename_no_replace(temp_path_, path_)).error;
     if (err == EEXIST && !force_) return already_exists_error();  // created since open() checked
-    if (err != 0) return io_error("rename", temp_path_, err);
+    if (err != 0) return file_error("rename", temp_path_, err);
     has_temp_file_ = false;
     err = files_->sync_dir(parent_dir(path_)).error;
-    if (err != 0) return io_error("sync", parent_dir(path_), err);
+    if (err != 0) return file_error("sync", parent_dir(path_), err);
     return {};
 }
 

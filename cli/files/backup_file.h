@@ -52,7 +52,6 @@ public:
 private:
     Result<void> write_bytes(ByteView bytes);
     Error already_exists_error() const;
-    Error io_error(const char* verb, const std::string& path, int err) const;
 
     io::Files* files_ = nullptr;
     std::string path_, temp_path_;

@@ -7,8 +7,6 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <cstring>
-#include <memory>
 #include <vector>
 
 #include "base/format.h"
@@ -90,7 +88,7 @@ Result<ClusterDirLock> ClusterDirLock::acquire(const fs::path& dir, Duration tim
     }
     if (fd < 0) return directory_error("open", dir);
     const ino_t inode = stat_fd(fd).st_ino;
-    if (std::find(locked_dir_inodes.begin(), locked_dir_inodes.end(), inode) != locked_dir_inodes.end()) {
+    if (std::ranges::find(locked_dir_inodes, inode) != locked_dir_inodes.end()) {
         ::close(fd);
         return ClusterDirLock(-1);
     }

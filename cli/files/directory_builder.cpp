@@ -1,12 +1,12 @@
 #include "cli/files/directory_builder.h"
 
 #include <cerrno>
-#include <cstring>
 #include <fstream>
 
 #include "base/check.h"
 #include "base/format.h"
 #include "base/uuid.h"
+#include "cli/files/staging_dir.h"
 #include "conf/load.h"
 #include "wal/wal.h"
 
@@ -17,10 +17,6 @@ namespace {
 std::string normalized_parent(const fs::path& path) {
     std::string parent = fs::absolute(path).lexically_normal().parent_path().string();
     return parent.empty() ? "/" : parent;
-}
-
-Error builder_error(const char* action, const fs::path& path, int err) {
-    return os_error(Errc::io, fmt::format("cannot {} {}", action, path.string()), err);
 }
 
 }  // namespace
@@ -55,10 +51,10 @@ DirectoryBuilder::~DirectoryBuilder() {
 Result<void> DirectoryBuilder::create_dir(const fs::path& path) {
     io::FileResult result = files_.create_dir(path.string());
     if (result.error == EEXIST) return {};
-    if (result.error != 0) return builder_error("create directory", path, result.error);
+    if (result.error != 0) return file_error("create directory", path, result.error);
     created_.push_back({path});
     if (auto synced = files_.sync_dir(normalized_parent(path)); synced.error != 0)
-        return builder_error("sync", path, synced.error);
+        return file_error("sync", path, synced.error);
     return {};
 }
 
@@ -107,7 +103,7 @@ Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, c
     TRY_VOID(wal::create_first_segment(builder.files(), options));
     if (exists) return {};
     const io::FileResult renamed = builder.files().rename_no_replace(data.string(), final_dir.string());
-    if (renamed.error != 0) return builder_error("create directory", final_dir, renamed.error);
+    if (renamed.error != 0) return file_error("create directory", final_dir, renamed.error);
     // Track the final name only after the rename. Before that, another process could have created it.
     builder.track_tree(final_dir);
     return {};

@@ -110,7 +110,7 @@ SyncTimes measure_syncs(const std::string& dir, size_t count_max, Duration time_
         // A process stuck in disk I/O cannot exit yet, so do not wait for it.
         ::waitpid(child, nullptr, times.is_hung ? WNOHANG : 0);
     }
-    std::sort(times.sorted.begin(), times.sorted.end());
+    std::ranges::sort(times.sorted);
     return times;
 }
 

@@ -211,7 +211,7 @@ Result<io::asio::DirectoryLock> acquire_dir_lock(const std::string& data_dir) {
     return lock;
 }
 
-Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir) {
+Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir, const char* running_hint) {
     const ScopedImpersonation as_owner{fs::path(data_dir)};
     // An inaccessible path may still be a data directory. acquire_dir_lock() reports the actual error.
     std::error_code ec;
@@ -220,7 +220,10 @@ Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir) {
         return error(Errc::not_found,
                      data_dir + " is not a data directory: it has no identity.toml, wal or snapshot",
                      "specify a member's data directory, such as n1/data");
-    TRY(lock, acquire_dir_lock(data_dir));
+    auto lock = acquire_dir_lock(data_dir);
+    if (!lock && lock.error().code == Errc::conflict)
+        return wrap_error(lock.error(), Errc::conflict, lock.error().message, running_hint);
+    if (!lock) return lock.error();
     // Check permissions first, so that an unreadable file is not mistaken for lost data.
     for (const auto& entry : fs::recursive_directory_iterator(data_dir, ec))
         if (::eaccess(entry.path().c_str(), entry.is_directory(ec) ? R_OK | X_OK : R_OK) != 0)

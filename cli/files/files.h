@@ -87,8 +87,9 @@ std::string resolve_data_dir(const std::string& path);
 /// released.
 Result<io::asio::DirectoryLock> acquire_dir_lock(const std::string& data_dir);
 /// Checks that `data_dir` is a readable data directory and returns an exclusive lock on it, which fails while
-/// the daemon is running. Errors: conflict if another process holds the lock; not_found if it is not a data
-/// directory (no LOCK file is created then); denied if a file is unreadable; any error of acquire_dir_lock().
-Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir);
+/// the daemon is running. Errors: conflict (with `running_hint`) if another process holds the lock; not_found
+/// if it is not a data directory (no LOCK file is created then); denied if a file is unreadable; any error of
+/// acquire_dir_lock().
+Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir, const char* running_hint);
 
 }  // namespace raftd::cli

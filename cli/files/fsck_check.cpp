@@ -47,9 +47,7 @@ void fsck_unknown_files(FsckRun& run) {
     int err = 0;
     const size_t first = run.report.findings.size();
     for (const std::string& name : run.context.files.list(run.report.dir, err)) {
-        if (std::find(std::begin(kDataDirEntries), std::end(kDataDirEntries), name) !=
-            std::end(kDataDirEntries))
-            continue;
+        if (std::ranges::find(kDataDirEntries, name) != std::end(kDataDirEntries)) continue;
         if (name.ends_with(".tmp"))
             run.add_removable("files", name, "temporary file left by an interrupted write");
         else
@@ -72,16 +70,14 @@ const char* severity_name(Severity severity) {
 }
 
 uint64_t FsckReport::count_corruptions() const {
-    return static_cast<uint64_t>(
-        std::count_if(findings.begin(), findings.end(), [](const FsckFinding& finding) {
-            return finding.severity != Severity::leftover && finding.repair_action.empty();
-        }));
+    return static_cast<uint64_t>(std::ranges::count_if(findings, [](const FsckFinding& finding) {
+        return finding.severity != Severity::leftover && finding.repair_action.empty();
+    }));
 }
 
 uint64_t FsckReport::repaired() const {
-    return static_cast<uint64_t>(
-        std::count_if(findings.begin(), findings.end(),
-                      [](const FsckFinding& finding) { return !finding.repair_action.empty(); }));
+    return static_cast<uint64_t>(std::ranges::count_if(
+        findings, [](const FsckFinding& finding) { return !finding.repair_action.empty(); }));
 }
 
 FsckFinding& FsckRun::add_finding(Severity severity, const char* part, std::string file, std::string message,
@@ -154,8 +150,7 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
         run.add_finding(Severity::repairable, "snapshot", "snapshot/CURRENT",
                         "one byte is corrupt but can be recovered from the manifest");
     const bool is_corrupt =
-        std::any_of(report.findings.begin(), report.findings.end(),
-                    [](const FsckFinding& finding) { return finding.severity == Severity::damaged; });
+        std::ranges::count(report.findings, Severity::damaged, &FsckFinding::severity) != 0;
     if (!is_corrupt) {
         auto inspected = snapshot::inspect_data_dir(context.files, dir);
         run.is_metadata_valid = inspected.has_value();

@@ -2,7 +2,6 @@
 // the log that recovery would assemble from the segments. Also checks that the last entry applied to the
 // state store is in that log.
 #include <algorithm>
-#include <cerrno>
 #include <cstring>
 #include <set>
 
@@ -70,8 +69,7 @@ struct AssembledLog {
     wal::RecoveryResult recovered;
     wal::RecoveredFiles files;
     bool is_torn(const std::string& path) const {
-        return std::find(files.leftover_paths.begin(), files.leftover_paths.end(), path) !=
-               files.leftover_paths.end();
+        return std::ranges::find(files.leftover_paths, path) != files.leftover_paths.end();
     }
     const wal::Segment* find_segment(uint64_t id) const {
         for (const wal::Segment& segment : files.segments)
@@ -148,9 +146,8 @@ void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
             run.add_finding(classify_corruption(scanned, corruption, log), "log", scanned.file,
                             corruption.message, corruption.offset);
         // If the seal is unreadable, the trailing bytes are a footer and not a torn write.
-        const bool has_corrupt_seal =
-            std::any_of(scanned.dumped.corruptions.begin(), scanned.dumped.corruptions.end(),
-                        [](const wal::Corruption& d) { return d.part == wal::SegmentPart::seal; });
+        const bool has_corrupt_seal = std::ranges::count(scanned.dumped.corruptions, wal::SegmentPart::seal,
+                                                         &wal::Corruption::part) != 0;
         if (scanned.dumped.torn_offset && !has_corrupt_seal)
             run.add_finding(Severity::leftover, "log", scanned.file,
                             "the last write is incomplete; the next start will truncate it",
@@ -169,9 +166,7 @@ void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
 /// Rereads the segment `file` and returns true if it is unreadable or `part` is still corrupt.
 bool is_still_corrupt(FsckRun& run, const std::string& file, wal::SegmentPart part) {
     auto dumped = wal::dump_segment(run.context.files, run.path(file), wal::DumpFormat::none);
-    if (!dumped) return true;
-    return std::any_of(dumped->corruptions.begin(), dumped->corruptions.end(),
-                       [&](const wal::Corruption& corruption) { return corruption.part == part; });
+    return !dumped || std::ranges::count(dumped->corruptions, part, &wal::Corruption::part) != 0;
 }
 
 /// Runs the daemon's startup recovery, which restores seals from the following segment, removes incomplete
@@ -208,8 +203,7 @@ void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments,
             !is_still_corrupt(run, finding.file, is_seal ? wal::SegmentPart::seal : wal::SegmentPart::footer))
             finding.repair_action =
                 is_seal ? "rewritten from the next segment's header" : "rebuilt from the segment's entry groups";
-        const bool is_removed =
-            std::find(remaining.begin(), remaining.end(), finding.file.substr(4)) == remaining.end();
+        const bool is_removed = std::ranges::find(remaining, finding.file.substr(4)) == remaining.end();
         if (finding.severity != Severity::damaged && is_removed) finding.repair_action = "removed";
         if (finding.severity == Severity::leftover && is_recovered && finding.offset)
             finding.repair_action = "truncated and zeroed";

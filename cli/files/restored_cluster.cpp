@@ -48,8 +48,7 @@ snapshot::RestorePlan make_restore_plan(const RestoreSource& source, const Resto
         plan.members.push_back({member.id, member.name, member.peer, member.client,
                                 snapshot::genesis_incarnation(id, member.id), member.learner,
                                 member.priority});
-    std::sort(plan.members.begin(), plan.members.end(),
-              [](const auto& a, const auto& b) { return a.id < b.id; });
+    std::ranges::sort(plan.members, {}, [](const auto& member) { return member.id; });
     return plan;
 }
 
@@ -90,8 +89,8 @@ std::vector<std::byte> make_configuration_entry(const snapshot::Genesis& genesis
 Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, const RestoreSource& source,
                                  const snapshot::Genesis& genesis, const RestoredCluster& cluster,
                                  NodeId self) {
-    auto member = std::find_if(genesis.members.begin(), genesis.members.end(),
-                               [self](const auto& candidate) { return candidate.id == self; });
+    auto member =
+        std::ranges::find_if(genesis.members, [self](const auto& candidate) { return candidate.id == self; });
     wal::Options options;
     options.dir = data_dir + "/wal";
     options.cluster_id = genesis.cluster_id;
@@ -122,7 +121,7 @@ std::string render_member_settings(const conf::MemberSpec& member, conf::NodeSet
 
 bool renumber_members(conf::ClusterSpec& spec, NodeId next_id) {
     auto is_used = [next_id](const conf::MemberSpec& member) { return member.id < next_id; };
-    if (std::none_of(spec.members.begin(), spec.members.end(), is_used)) return false;
+    if (std::ranges::none_of(spec.members, is_used)) return false;
     for (conf::MemberSpec& member : spec.members) member.id = member.id + (raw(next_id) - 1);
     return true;
 }

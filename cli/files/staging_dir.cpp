@@ -1,20 +1,16 @@
 #include "cli/files/staging_dir.h"
 
 #include <cerrno>
-#include <cstring>
 #include <filesystem>
 
 #include "base/format.h"
 #include "cli/framework/command.h"
 
 namespace raftd::cli {
-namespace {
 
-Error staging_error(const char* verb, const std::string& path, int err) {
+Error file_error(const char* verb, const std::string& path, int err) {
     return os_error(Errc::io, fmt::format("cannot {} {}", verb, path), err);
 }
-
-}  // namespace
 
 std::string staging_dir_path(const std::string& dir) { return dir + ".unfinished"; }
 
@@ -24,14 +20,14 @@ std::string parent_dir(const std::string& path) {
 }
 
 Result<void> create_dir(io::Files& files, const std::string& path) {
-    if (int err = files.create_dir(path).error; err != 0) return staging_error("create", path, err);
+    if (int err = files.create_dir(path).error; err != 0) return file_error("create", path, err);
     return {};
 }
 
 Result<void> write_text_file(io::Files& files, const std::string& dir, const char* name,
                              const std::string& text) {
     io::FileResult result = io::write_file_atomically(files, dir, name, as_bytes(text));
-    if (result.error != 0) return staging_error("write", dir + "/" + name, result.error);
+    if (result.error != 0) return file_error("write", dir + "/" + name, result.error);
     return {};
 }
 
@@ -49,7 +45,7 @@ Result<void> create_staging_dir(io::Files& files, const std::string& dir, const 
                      fmt::format("{} exists: another {} is writing it, or an interrupted run left it behind",
                                  staging, command),
                      fmt::format("if no other {} is running: rm -r {}", command, shell_quote(staging)));
-    if (err != 0) return staging_error("create", staging, err);
+    if (err != 0) return file_error("create", staging, err);
     return {};
 }
 
@@ -57,15 +53,15 @@ Result<void> commit_staging_dir(io::Files& files, const std::string& dir,
                                 const std::vector<std::string>& dirs_to_sync, const std::string& hint) {
     const std::string staging = staging_dir_path(dir);
     for (const std::string& path : dirs_to_sync)
-        if (int err = files.sync_dir(path).error; err != 0) return staging_error("sync", path, err);
+        if (int err = files.sync_dir(path).error; err != 0) return file_error("sync", path, err);
     for (const std::string& path : {staging, parent_dir(staging)})
-        if (int err = files.sync_dir(path).error; err != 0) return staging_error("sync", path, err);
+        if (int err = files.sync_dir(path).error; err != 0) return file_error("sync", path, err);
     const int rename_err = files.rename(staging, dir).error;  // can replace only an empty directory
     if (rename_err == ENOTEMPTY || rename_err == EEXIST || rename_err == ENOTDIR)
         return error(Errc::conflict, dir + " already exists", hint);
-    if (rename_err != 0) return staging_error("rename", staging, rename_err);
+    if (rename_err != 0) return file_error("rename", staging, rename_err);
     if (int err = files.sync_dir(parent_dir(dir)).error; err != 0)
-        return staging_error("sync", parent_dir(dir), err);
+        return file_error("sync", parent_dir(dir), err);
     return {};
 }
 

@@ -33,4 +33,7 @@ Result<void> write_text_file(io::Files& files, const std::string& dir, const cha
 /// Returns the parent of `path`, or "." for a bare name. `path` must not end with a slash.
 std::string parent_dir(const std::string& path);
 
+/// Returns an `io` error that reads "cannot VERB PATH", followed by the description of the errno value `err`.
+Error file_error(const char* verb, const std::string& path, int err);
+
 }  // namespace raftd::cli

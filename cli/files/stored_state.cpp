@@ -9,44 +9,37 @@ namespace {
 /// Decodes one key-value pair into `state`. Returns false if the key is unknown or the value is malformed.
 bool decode_state_entry(StoredState& state, std::string_view key, std::string_view value) {
     if (key == snapshot::kStateHeaderKey) {
-        if (auto header = snapshot::decode_state_header(value)) {
-            state.header = *header;
-            return true;
-        }
+        const auto header = snapshot::decode_state_header(value);
+        if (!header) return false;
+        state.header = *header;
     } else if (auto id = snapshot::parse_state_key(key, snapshot::kProducerKeys)) {
-        if (auto producer = snapshot::decode_producer_record(value)) {
-            state.producers.push_back({*id, producer->record, std::string(producer->name)});
-            return true;
-        }
+        const auto producer = snapshot::decode_producer_record(value);
+        if (!producer) return false;
+        state.producers.push_back({*id, producer->record, std::string(producer->name)});
     } else if (snapshot::parse_state_key(key, snapshot::kEvictedProducerKeys)) {
-        if (snapshot::decode_evicted_producer(value)) return true;
+        if (!snapshot::decode_evicted_producer(value)) return false;
     } else if (snapshot::parse_results_key(key)) {
-        if (snapshot::decode_results(value)) return true;
+        if (!snapshot::decode_results(value)) return false;
     } else if (auto used = snapshot::parse_state_key(key, snapshot::kUsedIdKeys)) {
         state.used_ids.push_back(*used);
-        return true;
     } else if (auto index = snapshot::parse_state_key(key, snapshot::kConfigKeys)) {
         state.configs.push_back(*index);
-        return true;
     } else if (auto first = snapshot::parse_state_key(key, snapshot::kArchiveMarkKeys)) {
-        if (auto mark = snapshot::decode_archive_mark(value)) {
-            state.marks.emplace_back(*first, *mark);
-            return true;
-        }
+        const auto mark = snapshot::decode_archive_mark(value);
+        if (!mark) return false;
+        state.marks.emplace_back(*first, *mark);
     } else if (key == snapshot::kRetentionKey) {
-        if (snapshot::decode_retention_record(value)) return true;
+        if (!snapshot::decode_retention_record(value)) return false;
     } else if (auto cursor = snapshot::parse_cursor_key(key)) {
-        if (snapshot::decode_cursor_record(value)) {
-            state.cursors.emplace_back(*cursor);
-            return true;
-        }
+        if (!snapshot::decode_cursor_record(value)) return false;
+        state.cursors.emplace_back(*cursor);
     } else if (auto checkpoint_id = snapshot::parse_state_key(key, snapshot::kCheckpointKeys)) {
-        if (snapshot::decode_checkpoint_record(value)) {
-            state.checkpoints.push_back(*checkpoint_id);
-            return true;
-        }
+        if (!snapshot::decode_checkpoint_record(value)) return false;
+        state.checkpoints.push_back(*checkpoint_id);
+    } else {
+        return false;
     }
-    return false;
+    return true;
 }
 
 }  // namespace

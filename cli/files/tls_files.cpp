@@ -353,7 +353,7 @@ std::vector<fs::path> all_tls_dirs(const fs::path& cluster_dir, const conf::Clus
         if (const auto gateway = load_gateway_holder(entry.path())) principal = gateway->principal;
         if (principal && principal->cluster == spec.id) users.push_back(entry.path());
     }
-    std::sort(users.begin(), users.end());
+    std::ranges::sort(users);
     dirs.insert(dirs.end(), users.begin(), users.end());
     for (fs::path& dir : member_tls_dirs(cluster_dir, spec)) dirs.push_back(std::move(dir));
     return dirs;

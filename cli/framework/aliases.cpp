@@ -73,8 +73,8 @@ bool contains_word(std::string_view word, std::string_view words) {
 
 std::string resolve_alias(std::string_view word, const std::vector<std::string>& valid_names) {
     auto is_valid = [&valid_names](std::string_view replacement) {
-        return std::find(valid_names.begin(), valid_names.end(),
-                         replacement.substr(0, replacement.find(' '))) != valid_names.end();
+        return std::ranges::find(valid_names, replacement.substr(0, replacement.find(' '))) !=
+               valid_names.end();
     };
     if (word.size() > 1 && word[0] == '-' && word.find_first_not_of("0123456789", 1) == word.npos &&
         is_valid("-n"))

@@ -75,12 +75,9 @@ bool is_progress_enabled(const Context& context) {
 
 bool is_color_enabled(const Context& context, int fd) {
     if (context.color != AutoMode::automatic) return context.color == AutoMode::always;
-    auto is_set = [](const char* name) {
-        const char* value = std::getenv(name);
-        return value != nullptr && *value != '\0';
-    };
-    if (is_set("NO_COLOR")) return false;
-    if (is_set("CLICOLOR_FORCE") && std::strcmp(std::getenv("CLICOLOR_FORCE"), "0") != 0) return true;
+    if (nonempty_env("NO_COLOR") != nullptr) return false;
+    if (const char* force = nonempty_env("CLICOLOR_FORCE"); force != nullptr && std::strcmp(force, "0") != 0)
+        return true;
     const char* term = std::getenv("TERM");
     return isatty(fd) == 1 && term != nullptr && std::strcmp(term, "dumb") != 0;
 }
@@ -159,6 +156,11 @@ ExitCode fail(const Context& context, const Error& original, const std::vector<E
     return exit;
 }
 
+ExitCode fail_interruptible(const Context& context, const Error& error) {
+    const ExitCode exit = fail(context, error);
+    return is_interrupted() ? ExitCode::interrupted : exit;
+}
+
 void print_note(const Context& context, std::string_view line) {
     if (!context.quiet) write_stderr_line(escape_message(line));
 }
@@ -214,7 +216,7 @@ void write_summary(const Context& context, std::string_view text) {
     if (!context.quiet) write_text(text);
 }
 
-ExitCode finish_output(const Context&, ExitCode exit) {
+ExitCode finish_output(ExitCode exit) {
     clear_progress();
     if (stdout_errno == 0 || stdout_errno == EINTR || stdout_errno == EPIPE) return exit;
     write_stderr_line("raftctl: " + output_error_message());
@@ -280,7 +282,7 @@ std::string shell_quote(std::string_view text) {
     auto is_safe_char = [](char c) {
         return std::isalnum(static_cast<unsigned char>(c)) != 0 || std::strchr("_-./:=@%+,", c) != nullptr;
     };
-    if (!text.empty() && std::all_of(text.begin(), text.end(), is_safe_char)) return std::string(text);
+    if (!text.empty() && std::ranges::all_of(text, is_safe_char)) return std::string(text);
     // Unprintable text needs the $'\xNN' quoting of bash and zsh.
     const bool is_printable = escape_unprintable(text) == text;
     std::string escaped;
@@ -290,6 +292,11 @@ std::string shell_quote(std::string_view text) {
         escaped += c;
     }
     return is_printable ? "'" + escaped + "'" : "$'" + escape_unprintable(escaped) + "'";
+}
+
+const char* nonempty_env(const char* name) {
+    const char* value = std::getenv(name);
+    return value == nullptr || *value == '\0' ? nullptr : value;
 }
 
 }  // namespace raftd::cli

@@ -54,6 +54,9 @@ Errc effective_error_code(const Error& error);
 /// ...` to standard error. In JSON modes, prints an error document that includes the endpoints in `tried` to
 /// standard output.
 ExitCode fail(const Context& context, const Error& error, const std::vector<EndpointAttempt>& tried = {});
+/// Reports `error` with fail(). Returns ExitCode::interrupted if the command was interrupted, and otherwise
+/// the exit code for `error`.
+ExitCode fail_interruptible(const Context& context, const Error& error);
 /// Records the latest result of contacting `endpoint`: "ok", or the reason for the failure. fail() adds the
 /// recorded results to those that its caller passes.
 void record_endpoint_result(const std::string& endpoint, std::string result);
@@ -83,7 +86,7 @@ void finish_interrupted(const Context& context);
 /// Returns `exit`, unless a write to standard output failed for a reason other than a broken pipe or an
 /// interrupt. In that case, prints the error and returns ExitCode::failed. Call this at the end of every
 /// command that writes data.
-ExitCode finish_output(const Context& context, ExitCode exit);
+ExitCode finish_output(ExitCode exit);
 /// Returns a message that explains why write_stdout() failed. Intended for commands whose output is useless
 /// if incomplete.
 std::string output_error_message();
@@ -136,5 +139,8 @@ std::string wrap_help_text(const std::string& text, size_t column);
 std::string command_line_with_flag(const Context& context, const std::string& flag);
 /// Returns `text` as a single shell word, quoted only if necessary, so that hints can be pasted into a shell.
 std::string shell_quote(std::string_view text);
+
+/// Returns the value of the environment variable `name`, or nullptr if the variable is unset or empty.
+const char* nonempty_env(const char* name);
 
 }  // namespace raftd::cli

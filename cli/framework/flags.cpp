@@ -71,7 +71,7 @@ constexpr const char* kFlagCharacters = "-abcdefghijklmnopqrstuvwxyz";
 /// Returns `args` with data marks added and in reverse order, as CLI11 expects.
 std::vector<std::string> to_parser_arguments(const std::vector<std::string>& args) {
     std::vector<std::string> marked = mark_data_arguments(args);
-    std::reverse(marked.begin(), marked.end());
+    std::ranges::reverse(marked);
     return marked;
 }
 
@@ -90,12 +90,6 @@ Command::ValueParser make_appender(std::vector<std::string>& target) {
         target.push_back(strip_data_mark(word));
         return std::string();
     };
-}
-
-std::string join_with_commas(const std::vector<std::string>& items) {
-    std::string text;
-    for (const std::string& word : items) text += (text.empty() ? "" : ", ") + word;
-    return text;
 }
 
 std::vector<std::string> command_names(const std::vector<std::unique_ptr<Command>>& commands) {
@@ -248,9 +242,9 @@ Flag Command::add_enum(const std::string& name, const std::string& description,
     for (const std::string& word : choices) value += (value.empty() ? " " : "|") + word;
     return this->add_custom(
         name + value, description, [choices, store = std::move(store)](const std::string& text) {
-            const auto match = std::find(choices.begin(), choices.end(), text);
+            const auto match = std::ranges::find(choices, text);
             if (match == choices.end())
-                return fmt::format("`{}` is not one of: {}", text, join_with_commas(choices));
+                return fmt::format("`{}` is not one of: {}", text, fmt::join(choices, ", "));
             store(static_cast<size_t>(match - choices.begin()));
             return std::string();
         });
@@ -347,7 +341,7 @@ Error Command::unknown_argument_error(const std::vector<std::string>& args, cons
         message += fmt::format(": did you mean {}{}?", suggestion, suggestion.ends_with(':') ? "PORT" : "");
 
     std::vector<std::string> line = args, replacement;
-    const auto match = std::find(line.begin(), line.end(), word);
+    const auto match = std::ranges::find(line, word);
     // There is no match if the flag was combined with other short flags in one word.
     const auto position = match == line.end() ? match : line.erase(match);
     std::istringstream split(suggestion);
@@ -373,16 +367,21 @@ Error Command::unknown_argument_error(const std::vector<std::string>& args, cons
     return error(Errc::bad_input, message, hint);
 }
 
+ExitCode Command::run_handler(const Context& context) const {
+    const Result<ExitCode> exit = handler_(context);
+    return exit ? *exit : fail(context, exit.error());
+}
+
 ExitCode Command::run(const Context& context, const std::vector<std::string>& args) {
     try {
         app_->parse(to_parser_arguments(args));
     } catch (const CLI::CallForHelp&) {
         if (const Command& command = selected(); &command != this) {
             write_stdout(command.help_text());
-            return finish_output(context, ExitCode::success);
+            return finish_output(ExitCode::success);
         }
     } catch (const CLI::CallForVersion&) {
-        return find_subcommand("version")->handler_(context);
+        return find_subcommand("version")->run_handler(context);
     } catch (const CLI::ParseError& e) {
         const Command& command = selected();
         const std::vector<std::string> extras = app_->remaining(true);
@@ -396,11 +395,11 @@ ExitCode Command::run(const Context& context, const std::vector<std::string>& ar
         std::string message = describe_parse_error(e);
         if (required && &command != this && !command.subcommands_.empty())
             message = fmt::format("`{}` requires a subcommand: {}", command.help_.name,
-                                  join_with_commas(command_names(command.subcommands_)));
+                                  fmt::join(command_names(command.subcommands_), ", "));
         const std::string hint = &command == this ? "raftctl help all" : command.path() + " --help";
         return fail(context, error(Errc::bad_input, Reason::usage, message, hint));
     }
-    return selected().handler_(context);
+    return selected().run_handler(context);
 }
 
 }  // namespace raftd::cli

@@ -78,10 +78,12 @@ public:
     /// Adds a subcommand and returns it. Except for the root, a command that has subcommands cannot be run
     /// without one.
     Command& add_subcommand(const CommandHelp& help);
-    /// Sets the function that runs this command. Returns the options object to which the command's parameters
-    /// must be bound. The object is reset to `initial` for each run.
+    /// Sets the function that runs this command. If the function returns an error, run() reports it with
+    /// fail(). Returns the options object to which the command's parameters must be bound. The object is
+    /// reset to `initial` for each run.
     template <class Options>
-    Options& set_handler(ExitCode (*handler)(const Context&, const Options&), const Options& initial = {}) {
+    Options& set_handler(Result<ExitCode> (*handler)(const Context&, const Options&),
+                         const Options& initial = {}) {
         auto options = std::make_shared<Options>(initial);
         handler_ = [handler, options, initial](const Context& context) {
             const Options parsed = std::exchange(*options, initial);
@@ -90,7 +92,7 @@ public:
         return *options;
     }
     /// Sets the function that runs a command without options.
-    void set_handler(ExitCode (*handler)(const Context&)) { handler_ = handler; }
+    void set_handler(Result<ExitCode> (*handler)(const Context&)) { handler_ = handler; }
 
     /// Declares a boolean flag, which takes no value.
     Flag add_flag(const std::string& name, bool& target, const std::string& description);
@@ -168,6 +170,8 @@ private:
                      uint64_t type_max, std::function<void(uint64_t)> store);
     Flag add_enum(const std::string& name, const std::string& description,
                   const std::vector<std::string>& choices, std::function<void(size_t)> store);
+    /// Calls the handler and returns its exit code. Reports an error with fail().
+    ExitCode run_handler(const Context& context) const;
     /// Returns the innermost command named by the most recently parsed command line.
     const Command& selected() const;
     /// Returns the full name of the command, such as "raftctl member add".
@@ -181,7 +185,7 @@ private:
 
     CommandHelp help_;
     std::shared_ptr<CLI::App> app_;
-    std::function<ExitCode(const Context&)> handler_;
+    std::function<Result<ExitCode>(const Context&)> handler_;
     std::vector<std::unique_ptr<Command>> subcommands_;
 };
 

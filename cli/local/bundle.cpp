@@ -51,7 +51,7 @@ std::string list_file_sizes(const std::string& dir) {
                 lines.push_back(it->path().lexically_relative(dir).string() + "  " + std::to_string(bytes));
         }
     }
-    std::sort(lines.begin(), lines.end());
+    std::ranges::sort(lines);
     if (lines.size() == kListedFilesMax) lines.emplace_back("... and more");
     if (ec) lines.push_back(fmt::format("cannot list {}: {}", dir, ec.message()));
     std::string text;

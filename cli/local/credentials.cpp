@@ -1,6 +1,5 @@
 #include "cli/local/credentials.h"
 
-#include <cstdlib>
 #include <filesystem>
 
 #include "base/format.h"
@@ -16,8 +15,7 @@ struct CredentialsSource {
 
 CredentialsSource find_credentials(const Context& context, const std::string& cluster_dir) {
     if (!context.credentials.empty()) return {context.credentials, "--credentials"};
-    const char* from_env = std::getenv("RAFTCTL_CREDENTIALS");
-    if (from_env != nullptr && *from_env != '\0') return {from_env, "$RAFTCTL_CREDENTIALS"};
+    if (const char* dir = nonempty_env("RAFTCTL_CREDENTIALS")) return {dir, "$RAFTCTL_CREDENTIALS"};
     const std::string default_dir = cluster_dir + "/tls";
     std::error_code ec;
     if (cluster_dir.empty() || !std::filesystem::exists(default_dir + "/client.pem", ec)) return {};

@@ -3,7 +3,6 @@
 #include <sys/stat.h>
 
 #include <array>
-#include <cstdlib>
 #include <filesystem>
 
 #include "base/format.h"
@@ -71,11 +70,6 @@ std::vector<std::string> split_at_commas(std::string_view text) {
     return parts;
 }
 
-const char* nonempty_env(const char* name) {
-    const char* value = std::getenv(name);
-    return value == nullptr || *value == '\0' ? nullptr : value;
-}
-
 struct ClusterPath {
     fs::path path;
     std::string origin;
@@ -133,7 +127,7 @@ void add_unlisted_endpoints(LocatedCluster& cluster) {
         if (is_listed && !has_changed_since(cluster.file, member.pid_file()))
             continue;  // the member read its addresses from the current file
         if (!is_listed || find_listener(std::array{pid}, listed->client) == 0)
-            cluster.endpoints.push_back("unix:" + member.data_dir + "/admin.sock");
+            cluster.endpoints.push_back(member.admin_endpoint());
     }
 }
 
@@ -169,8 +163,7 @@ Result<LocatedCluster> load_cluster_file(const Context& context) {
     cluster.file = file;
     cluster.dir = fs::absolute(file).parent_path().lexically_normal().string();
     cluster.spec = std::move(*spec);
-    const char* env_value = std::getenv("RAFTCTL_CLUSTER");
-    const bool is_from_env = context.cluster.empty() && env_value != nullptr && *env_value != '\0';
+    const bool is_from_env = context.cluster.empty() && nonempty_env("RAFTCTL_CLUSTER") != nullptr;
     cluster.origin = is_from_env ? "$RAFTCTL_CLUSTER" : file;
     return cluster;
 }
@@ -184,6 +177,10 @@ Result<std::string> find_cluster_file(const Context& context) {
     TRY(location, find_cluster_path(context));
     std::error_code ec;
     return (fs::is_directory(location.path, ec) ? location.path / kClusterFileName : location.path).string();
+}
+
+const conf::MemberSpec* find_listed_member(const LocatedCluster& cluster, const std::string& name) {
+    return cluster.spec ? conf::find_member(*cluster.spec, name) : nullptr;
 }
 
 }  // namespace raftd::cli

@@ -41,4 +41,7 @@ Result<LocatedCluster> find_enclosing_cluster();
 /// Does not read the file, which may be missing or invalid.
 Result<std::string> find_cluster_file(const Context& context);
 
+/// Returns the member called `name` in cluster.toml, or nullptr if there is no such member or no such file.
+const conf::MemberSpec* find_listed_member(const LocatedCluster& cluster, const std::string& name);
+
 }  // namespace raftd::cli

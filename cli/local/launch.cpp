@@ -10,8 +10,6 @@
 #include <cerrno>
 #include <csignal>
 #include <cstdio>
-#include <cstdlib>
-#include <cstring>
 #include <deque>
 #include <filesystem>
 #include <fstream>
@@ -54,8 +52,7 @@ public:
             const auto has_prefix = [&](std::string_view name) { return text.starts_with(name); };
             static constexpr std::string_view kInheritedPrefixes[] = {
                 "PATH=", "LANG=", "LC_", "TZ=", "RAFTD_", "NOTIFY_SOCKET=", "WATCHDOG_", "INVOCATION_ID="};
-            if (!is_other_user ||
-                std::any_of(std::begin(kInheritedPrefixes), std::end(kInheritedPrefixes), has_prefix))
+            if (!is_other_user || std::ranges::any_of(kInheritedPrefixes, has_prefix))
                 envp_.push_back(*variable);
         }
         envp_.push_back(nullptr);

@@ -8,7 +8,6 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <cstring>
 #include <deque>
 #include <filesystem>
 #include <fstream>
@@ -147,7 +146,7 @@ Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
     std::vector<std::string_view> known;
     for (const conf::MemberSpec& member : cluster.spec->members) known.push_back(member.name);
     for (const std::string& name : names)
-        if (std::find(known.begin(), known.end(), name) == known.end()) {
+        if (std::ranges::find(known, name) == known.end()) {
             auto closest = conf::closest_match(name, known);
             return error(
                 Errc::not_found, fmt::format("{} has no member named `{}`", cluster.spec->name, name),
@@ -156,7 +155,7 @@ Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
     std::vector<LocalMember> members;
     std::error_code ec;
     for (const conf::MemberSpec& spec : cluster.spec->members) {
-        bool is_named = std::find(names.begin(), names.end(), spec.name) != names.end();
+        bool is_named = std::ranges::find(names, spec.name) != names.end();
         if (!names.empty() && !is_named) continue;
         LocalMember member{spec, conf::resolve_relative_to_file(cluster.file, spec.data), {}};
         if (spec.data.empty() || !fs::is_directory(member.dir, ec)) {
@@ -352,7 +351,7 @@ std::vector<std::string> read_last_lines(const std::string& path, size_t count) 
 }
 
 std::optional<LocalMember> find_local_member(const LocatedCluster& cluster, const std::string& name) {
-    if (!cluster.spec || conf::find_member(*cluster.spec, name) == nullptr) return std::nullopt;
+    if (find_listed_member(cluster, name) == nullptr) return std::nullopt;
     auto local = local_members(cluster, {name});
     return local ? std::optional(std::move(local->front())) : std::nullopt;
 }

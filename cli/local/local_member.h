@@ -20,6 +20,7 @@ struct LocalMember {
     std::string config_file() const { return dir + "/raftd.toml"; }
     std::string log_file() const { return dir + "/" + program + ".log"; }
     std::string pid_file() const { return dir + "/" + program + ".pid"; }
+    std::string admin_endpoint() const { return "unix:" + data_dir + "/admin.sock"; }
     std::string data_dir;           // from raftd.toml, or data/ if that file is unreadable
     std::string program = "raftd";  // "raftd" or "raftgate"; determines the log and PID file names
 };

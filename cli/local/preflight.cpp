@@ -42,9 +42,7 @@ std::string process_name(pid_t pid) {
 std::string describe_process(pid_t pid) {
     const std::string config = process_config_file(pid);
     const auto settings = conf::load_node_settings(config);
-    if (!settings) {
-        return fmt::format("{} (pid {})", process_name(pid), pid);
-    }
+    if (!settings) return fmt::format("{} (pid {})", process_name(pid), pid);
     const std::string file = conf::resolve_relative_to_file(config, settings->cluster);
     const auto spec = conf::load_cluster_spec(file);
     return fmt::format("{}{} ({})", settings->name, spec ? " of " + spec->name : std::string(),

@@ -3,7 +3,6 @@
 #include <signal.h>
 
 #include <cerrno>
-#include <cstring>
 
 #include "base/format.h"
 #include "cli/files/files.h"
@@ -81,16 +80,14 @@ bool poll_all_stopped(std::vector<StopTarget>& targets) {
 Result<void> wait_until_stopped(const Context& context, std::vector<StopTarget>& targets) {
     Deadline deadline(context.timeout);
     while (!poll_all_stopped(targets)) {
-        if (deadline.has_expired()) {
-            std::string names;
-            for (const StopTarget& target : targets)
-                if (!target.is_stopped) names += (names.empty() ? "" : ", ") + target.member.spec.name;
-            return error(Errc::unavailable, Reason::stop_timeout,
-                         fmt::format("{} did not stop within {}", names, format_duration(context.timeout)),
-                         "raftctl stop --kill stops members immediately; no acknowledged records will be lost");
-        }
-        if (!sleep_interruptibly(milliseconds(10)))
-            return error(Errc::failed, "interrupted; the members are still stopping");
+        if (deadline.wait_to_poll(milliseconds(10))) continue;
+        if (is_interrupted()) return error(Errc::failed, "interrupted; the members are still stopping");
+        std::string names;
+        for (const StopTarget& target : targets)
+            if (!target.is_stopped) names += (names.empty() ? "" : ", ") + target.member.spec.name;
+        return error(Errc::unavailable, Reason::stop_timeout,
+                     fmt::format("{} did not stop within {}", names, format_duration(context.timeout)),
+                     "raftctl stop --kill stops members immediately; no acknowledged records will be lost");
     }
     return {};
 }

@@ -39,28 +39,29 @@ public:
     }
 
     ExitCode run() {
-        if (auto completed = complete_edit(); !completed) return fail_change(context_, completed.error());
+        if (auto completed = complete_edit(); !completed)
+            return fail_interruptible(context_, completed.error());
         std::optional<MemberPlan> plan;
         if (options_.show_plan) {
             auto requested = request_plan(context_, cluster_, list_, edit_);
-            if (!requested) return fail_change(context_, requested.error());
+            if (!requested) return fail_interruptible(context_, requested.error());
             plan = std::move(*requested);
             if ((context_.output == Output::text && !context_.quiet) || options_.confirm.dry_run)
                 print_plan(context_, *plan);
             if (auto refusal = plan_refusal(*plan, true)) return fail(context_, *refusal);
-            if (options_.confirm.dry_run) return finish_output(context_, ExitCode::success);
+            if (options_.confirm.dry_run) return finish_output(ExitCode::success);
             if (auto confirmed =
                     options_.is_own_file ? mark_cluster_file_current(cluster_, list_) : Result<void>();
                 !confirmed)
                 return fail(context_, confirmed.error());
         }
         if (auto failure = options_.show_plan ? std::nullopt : early_refusal())
-            return fail_change(context_, *failure);
+            return fail_interruptible(context_, *failure);
         find_impairments();
         if (auto exit = confirm(context_, cluster_, options_.confirm, describe_loss())) return *exit;
         auto result = execute();
         if (!result) return fail_midway(result.error());
-        if (!*result) return finish_output(context_, ExitCode::success);
+        if (!*result) return finish_output(ExitCode::success);
         return finish(plan);
     }
 
@@ -129,8 +130,7 @@ private:
     std::string describe_loss() const {
         for (const conf::MemberSpec& member : edit_.upserts) {
             if (!is_replacement(member) || is_resumed_) continue;
-            const conf::MemberSpec* listed =
-                cluster_.spec ? conf::find_member(*cluster_.spec, member.name) : nullptr;
+            const conf::MemberSpec* listed = find_listed_member(cluster_, member.name);
             const std::optional<LocalMember> local = find_local_member(cluster_, member.name);
             std::error_code ec;
             const bool has_data = local && fs::exists(fs::path(local->data_dir) / "identity.toml", ec);
@@ -357,7 +357,7 @@ private:
     /// Reports a failure during the change. Stops the daemon of an unfinished replacement, because
     /// cluster.toml does not list that daemon and `raftctl stop` would not find it.
     ExitCode fail_midway(const Error& failure) const {
-        const ExitCode exit = fail_change(context_, failure);
+        const ExitCode exit = fail_interruptible(context_, failure);
         if (is_accepted_) {  // the old member is needed until the change completes
             print_note(context_,
                        "the change has been accepted and will complete in the background; to check its progress, run raftctl member list");
@@ -424,14 +424,14 @@ ExitCode run_change(const Context& context, LockedCluster& locked, const pb::Mem
 
 ExitCode run_change(const Context& context, const EditFactory& make_edit, const ChangeOptions& options) {
     auto locked = begin_change(context);
-    if (!locked) return fail_change(context, locked.error());
+    if (!locked) return fail_interruptible(context, locked.error());
     if (options.creates_dir)
         if (auto can_sign = check_can_sign(locked->cluster); !can_sign)
             return fail(context, can_sign.error());
     auto list = wait_for_stable_members(context, locked->cluster);
-    if (!list) return fail_change(context, list.error());
+    if (!list) return fail_interruptible(context, list.error());
     auto edit = make_edit(locked->cluster, *list);
-    if (!edit) return fail_change(context, edit.error());
+    if (!edit) return fail_interruptible(context, edit.error());
     return run_change(context, *locked, *list, std::move(*edit), options);
 }
 

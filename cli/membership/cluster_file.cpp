@@ -27,8 +27,7 @@ std::vector<conf::MemberSpec> to_member_specs(const pb::MemberList& list) {
         auto is_predecessor = [&](const pb::MemberInfo& other) {
             return other.name() == info.name() && other.id() < info.id();
         };
-        if (std::none_of(list.members().begin(), list.members().end(), is_predecessor))
-            specs.push_back(to_member_spec(info));
+        if (std::ranges::none_of(list.members(), is_predecessor)) specs.push_back(to_member_spec(info));
     }
     return specs;
 }
@@ -127,8 +126,7 @@ conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile&
     for (const conf::MemberSpec& member : file.spec.members) {
         auto has_same_name = [&](const conf::MemberSpec& other) { return other.name == member.name; };
         const bool is_joining = member.id == NodeId{} || raw(member.id) >= after.next_id();
-        if (is_joining && std::none_of(spec.members.begin(), spec.members.end(), has_same_name))
-            spec.members.push_back(member);
+        if (is_joining && std::ranges::none_of(spec.members, has_same_name)) spec.members.push_back(member);
     }
     return spec;
 }
@@ -176,9 +174,8 @@ Result<void> check_editable(const LocatedCluster& cluster, const pb::MemberList&
         std::erase_if(spec.members, [&](const conf::MemberSpec& other) { return other.name == member.name; });
         spec.members.push_back(member);
     }
-    preserve_http(file.spec, spec);
-    auto edited = conf::edit_cluster_toml(file.text, spec);
-    return edited ? Result<void>() : edited.error();
+    TRY_VOID(render_edit(file, std::move(spec)));
+    return {};
 }
 
 Result<void> mark_cluster_file_current(const LocatedCluster& cluster, const pb::MemberList& list) {

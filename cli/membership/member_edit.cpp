@@ -13,11 +13,10 @@ const char* role_name(bool learner) { return learner ? "learner" : "voter"; }
 /// Returns true if the edit adds exactly one voter and removes no member. The leader then promotes the
 /// learner automatically, even if raftctl exits.
 bool is_auto_promoted(const pb::MemberList& list, const MemberEdit& edit) {
-    const auto joining_voters =
-        std::count_if(edit.upserts.begin(), edit.upserts.end(), [&](const conf::MemberSpec& member) {
-            const pb::MemberInfo* current = find_by_id(list, member.id);
-            return !member.learner && (current == nullptr || !current->voter());
-        });
+    const auto joining_voters = std::ranges::count_if(edit.upserts, [&](const conf::MemberSpec& member) {
+        const pb::MemberInfo* current = find_by_id(list, member.id);
+        return !member.learner && (current == nullptr || !current->voter());
+    });
     return edit.removals.empty() && joining_voters == 1;
 }
 
@@ -210,9 +209,7 @@ TargetMembers members_after_joins(const pb::MemberList& list, const MemberEdit& 
     TargetMembers target = copy_members(list);
     const bool by_leader = is_auto_promoted(list, edit);
     for (const conf::MemberSpec& member : edit.upserts) {
-        auto existing = std::find_if(target.begin(), target.end(), [&](const pb::MemberInfo& other) {
-            return other.id() == raw(member.id);
-        });
+        auto existing = std::ranges::find(target, raw(member.id), &pb::MemberInfo::id);
         if (existing == target.end()) {
             // Remove learners with the same name. Such a learner is either being replaced or was left over by
             // an earlier run.

@@ -27,10 +27,8 @@ Result<pb::MemberPlan> query_plan(const Context& context, const LocatedCluster& 
 }
 
 std::string format_plan_step(const pb::MemberPlanStep& step) {
-    std::string needs;
-    for (int i = 0; i < step.needs_size(); ++i) needs += (i == 0 ? "" : " and ") + step.needs(i);
-    return fmt::format("{}: {}  (needs {}, survives the loss of any {})", step.kind(), step.members(), needs,
-                       step.failures());
+    return fmt::format("{}: {}  (needs {}, survives the loss of any {})", step.kind(), step.members(),
+                       fmt::join(step.needs(), " and "), step.failures());
 }
 
 }  // namespace
@@ -77,15 +75,14 @@ void print_plan(const Context& context, const MemberPlan& plan) {
 
 std::optional<Error> plan_refusal(const MemberPlan& plan, bool is_printed) {
     if (plan.steps.refused().empty()) return std::nullopt;
-    std::string message = plan.steps.refused() + "; nothing was changed", missing;
+    std::string message = plan.steps.refused() + "; nothing was changed";
     if (is_printed) message = fmt::format("cannot perform step {}: {}", plan.steps.steps_size(), message);
-    for (const std::string& name : plan.steps.missing()) missing += (missing.empty() ? "" : ", ") + name;
-    if (missing.empty())
+    if (plan.steps.missing().empty())
         return error(Errc::conflict, message, "correct the file, or change the membership in smaller steps");
     return error(Errc::conflict, message,
                  fmt::format("start or repair {} (run raftctl why for details) and try again; if a member is "
                              "lost, run raftctl member replace {}",
-                             missing, plan.steps.missing(0)));
+                             fmt::join(plan.steps.missing(), ", "), plan.steps.missing(0)));
 }
 
 }  // namespace raftd::cli

@@ -6,7 +6,6 @@
 #include "base/format.h"
 #include "cli/framework/deadline.h"
 #include "proto/errors.h"
-#include "view/diagnosis.h"
 
 namespace raftd::cli {
 namespace {
@@ -77,11 +76,11 @@ Result<pb::MemberList> poll_until_stable(const Context& context, const ClusterAc
         TRY(list, query_member_list(access));
         if (list.settled()) return list;
         stall.restart_on_progress(change_progress(access.observe()));
-        if (stall.has_expired())
-            return error(Errc::unavailable, "a membership change is in progress but has stalled",
-                         "raftctl status shows which members are missing; a joint configuration needs a "
-                         "majority of both the old and the new voters");
-        if (!sleep_interruptibly(kChangePollInterval)) return change_interrupted_error();
+        if (stall.wait_to_poll(kChangePollInterval)) continue;
+        if (is_interrupted()) return change_interrupted_error();
+        return error(Errc::unavailable, "a membership change is in progress but has stalled",
+                     "raftctl status shows which members are missing; a joint configuration needs a "
+                     "majority of both the old and the new voters");
     }
 }
 
@@ -153,10 +152,9 @@ Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluste
                     return {};
         }
         stall.restart_on_progress(change_progress(view));
-        if (stall.has_expired())
-            return error(Errc::unavailable, name + " is not catching up",
-                         "raftctl status; raftctl logs " + name);
-        if (!sleep_interruptibly(kChangePollInterval)) return change_interrupted_error();
+        if (stall.wait_to_poll(kChangePollInterval)) continue;
+        if (is_interrupted()) return change_interrupted_error();
+        return error(Errc::unavailable, name + " is not catching up", "raftctl status; raftctl logs " + name);
     }
 }
 

@@ -51,8 +51,6 @@ void print_members(const Context& context, const pb::MemberList& list);
 /// removed members.
 ExitCode finish_change(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
                        bool print_list);
-/// Prints `failure` and returns its exit code, or exit code 130 if the command was interrupted.
-ExitCode fail_change(const Context& context, const Error& failure);
 /// Returns a `not_found` error for the unknown member `name`. The hint suggests the closest name in `list`.
 Error no_such_member_error(const pb::MemberList& list, const std::string& name);
 

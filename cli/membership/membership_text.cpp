@@ -1,7 +1,6 @@
 // Prints member lists and the outcome of a membership change, and stops the processes of removed members.
 #include "cli/membership/membership.h"
 
-#include <algorithm>
 #include <filesystem>
 
 #include "base/format.h"
@@ -59,11 +58,6 @@ void print_members(const Context& context, const pb::MemberList& list) {
                    .add("members", members));
 }
 
-ExitCode fail_change(const Context& context, const Error& failure) {
-    ExitCode exit = fail(context, failure);
-    return is_interrupted() ? ExitCode::interrupted : exit;
-}
-
 Error no_such_member_error(const pb::MemberList& list, const std::string& name) {
     std::vector<std::string_view> known;
     for (const pb::MemberInfo& member : list.members()) known.push_back(member.name());
@@ -108,10 +102,7 @@ Result<void> stop_former_members(const Context& context, const LocatedCluster& c
                                  const pb::MemberList& list) {
     if (!cluster.spec) return {};
     for (const LocalMember& member : scan_member_dirs(cluster)) {
-        const uint64_t id = raw(member.spec.id);
-        auto has_id = [&](const pb::MemberInfo& other) { return other.id() == id; };
-        if (id >= list.next_id() || std::any_of(list.members().begin(), list.members().end(), has_id))
-            continue;
+        if (raw(member.spec.id) >= list.next_id() || find_by_id(list, member.spec.id) != nullptr) continue;
         TRY(stopped, stop_members(context, {member}));
         TRY_VOID(stop_gateways(context, {member}));
         if (!stopped.empty())
@@ -129,8 +120,8 @@ ExitCode finish_change(const Context& context, const LocatedCluster& cluster, co
     print_note(context, format_member_summary(list));
     if (print_list && context.output != Output::text) print_members(context, list);
     if (auto stopped = stop_former_members(context, cluster, list); !stopped)
-        return fail_change(context, stopped.error());
-    return finish_output(context, ExitCode::success);
+        return fail_interruptible(context, stopped.error());
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace raftd::cli

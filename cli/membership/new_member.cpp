@@ -95,8 +95,7 @@ std::string choose_http(const LocatedCluster& cluster, const conf::MemberSpec& m
                         const MemberEdit& edit) {
     std::vector<conf::MemberSpec> others =
         cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>();
-    if (const conf::MemberSpec* old =
-            cluster.spec ? conf::find_member(*cluster.spec, member.name) : nullptr) {
+    if (const conf::MemberSpec* old = find_listed_member(cluster, member.name)) {
         const bool is_same_location =
             old->peer == member.peer || (!old->data.empty() && !member.data.empty());
         if (old->http == conf::kHttpOff || (is_same_location && !old->http.empty())) return old->http;
@@ -135,11 +134,10 @@ Result<void> set_up_tls_if_enabled(const LocatedCluster& cluster, const fs::path
 /// can reuse its directory.
 Result<void> stop_if_data_lost(const Context& context, const LocatedCluster& cluster,
                                const std::string& name) {
-    if (conf::find_member(*cluster.spec, name) == nullptr) return {};
-    auto old = local_members(cluster, {name});
+    const std::optional<LocalMember> old = find_local_member(cluster, name);
     std::error_code ec;
-    if (!old || fs::exists(fs::path(old->front().data_dir) / "identity.toml", ec)) return {};
-    TRY_VOID(stop_members(context, *old));
+    if (!old || fs::exists(fs::path(old->data_dir) / "identity.toml", ec)) return {};
+    TRY_VOID(stop_members(context, {*old}));
     return {};
 }
 
@@ -305,8 +303,7 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
     for (const pb::MemberInfo& info : list.members())  // omit the member that is being replaced
         if (info.name() != member.name) spec.members.push_back(to_member_spec(info));
     for (conf::MemberSpec& other : spec.members)
-        if (const conf::MemberSpec* listed =
-                cluster.spec ? conf::find_member(*cluster.spec, other.name) : nullptr)
+        if (const conf::MemberSpec* listed = find_listed_member(cluster, other.name))
             other.http = listed->http;
     spec.members.push_back(remote);
     TRY_VOID(builder.write_file(dir, "cluster.toml", conf::render_cluster_toml(spec)));
@@ -316,13 +313,10 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
 
 Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedCluster& cluster,
                               Duration timeout) {
-    const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
-    pb::Request request;
-    request.mutable_status();
     Deadline deadline(timeout);
     for (;;) {
         const MemberResponse reply =
-            query_each({member.client}, request, kJoinQueryTimeout, cluster_id).front();
+            query_status(member.client, kJoinQueryTimeout, known_cluster_id(cluster));
         if (reply.has_status()) {
             if (reply.response->status().name() == member.name) return NodeId{reply.node_id};
             return error(Errc::conflict,

@@ -7,7 +7,6 @@
 #include "cli/cluster/gateways.h"
 #include "cli/files/ports.h"
 #include "cli/framework/deadline.h"
-#include "cli/framework/flags.h"
 #include "cli/local/preflight.h"
 #include "cli/local/stop_members.h"
 #include "cli/membership/cluster_file.h"
@@ -61,12 +60,9 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
 }  // namespace
 
 bool is_at_new_address(const LocatedCluster& cluster, const conf::MemberSpec& member) {
-    pb::Request request;
-    request.mutable_status();
     const std::optional<LocalMember> local = find_local_member(cluster, member.name);
-    const std::string endpoint = local ? "unix:" + local->data_dir + "/admin.sock" : member.client;
-    const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
-    const MemberResponse reply = query_each({endpoint}, request, kReaddressQueryTimeout, cluster_id).front();
+    const std::string endpoint = local ? local->admin_endpoint() : member.client;
+    const MemberResponse reply = query_status(endpoint, kReaddressQueryTimeout, known_cluster_id(cluster));
     if (!reply.has_status() || reply.response->status().node_id() != raw(member.id)) return false;
     return reply.response->status().peer() == member.peer &&
            reply.response->status().client() == member.client;
@@ -97,13 +93,14 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
             restart_obstacle(observe(cluster, kReaddressQueryTimeout), raw(member.id), is_last_attempt);
         if (obstacle.empty()) break;
         if (!is_last_attempt) return false;
-        if (deadline.has_expired())
-            return error(Errc::unavailable,
-                         fmt::format("cannot change the address of {}: the change requires a restart, and too few of the other voters are connected and able to write: {}",
-                                     member.name, obstacle),
-                         "start or repair those members (run raftctl why for details), then run the same "
-                         "command again");
-        if (!sleep_interruptibly(kReconnectPollInterval)) return error(Errc::failed, "interrupted");
+        if (deadline.wait_to_poll(kReconnectPollInterval)) continue;
+        if (is_interrupted()) return error(Errc::failed, "interrupted");
+        return error(Errc::unavailable,
+                     fmt::format("cannot change the address of {}: the change requires a restart, and too "
+                                 "few of the other voters are connected and able to write: {}",
+                                 member.name, obstacle),
+                     "start or repair those members (run raftctl why for details), then run the same "
+                     "command again");
     }
     pb::MemberList moved = list;
     for (pb::MemberInfo& info : *moved.mutable_members())

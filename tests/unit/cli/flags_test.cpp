@@ -12,7 +12,7 @@ struct StopTestOptions {
     bool kill = false;
 };
 std::vector<StopTestOptions> recorded_options;
-ExitCode record_options(const Context&, const StopTestOptions& options) {
+Result<ExitCode> record_options(const Context&, const StopTestOptions& options) {
     recorded_options.push_back(options);
     return ExitCode::success;
 }
