@@ -57,8 +57,8 @@ Result<bool> parse_arguments(int argc, char** argv, Arguments& arguments) {
         "raftd", RAFTD_VERSION,
         "usage: raftd --config FILE [--log-file FILE] [--log-format text|json]\n\n"
         "Runs one cluster member in the foreground. To start all local members, use `raftctl start`.\n",
-        "SIGTERM shuts down gracefully, and a second SIGTERM exits immediately.\n"
-        "SIGHUP reloads the settings and reopens the log file.\n");
+        "On SIGTERM, the member shuts down gracefully. A second SIGTERM makes it exit immediately.\n"
+        "On SIGHUP, the member reloads its settings and reopens its log file.\n");
     parser.add_string("--config FILE", arguments.config, "the member's settings file (raftd.toml)");
     parser.add_string("--log-file FILE", arguments.log_file,
                       "write the log to FILE (default: standard error)");

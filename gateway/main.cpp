@@ -81,7 +81,8 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
         "       raftgate --cluster PATH --listen HOST:PORT\n"
         "       raftgate --endpoint HOST:PORT[,HOST:PORT...] --listen HOST:PORT\n\n"
         "Serves the log over HTTP. `raftctl start` runs it for members with `http` in cluster.toml.\n",
-        "SIGTERM shuts down after the appends in flight complete. A second SIGTERM exits immediately.\n");
+        "On SIGTERM, the gateway waits for in-flight appends to complete and then shuts down.\n"
+"A second SIGTERM makes it exit immediately.\n");
     parser.add_string("--config FILE", arguments.config,
                       "serve the member configured by this raftd.toml: listen on its `http` address,\nlog to "
                       "its directory, and exit if that directory is removed");
