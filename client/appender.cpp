@@ -14,7 +14,8 @@ using proto::AppendCode;
 const char* describe_deferral(AppendCode code, NodeId leader) {
     switch (code) {
         case AppendCode::not_leader:
-            return leader != NodeId{} ? "is not the leader" : "is not the leader and does not know which member is";
+            return leader != NodeId{} ? "is not the leader"
+                                      : "is not the leader and does not know which member is";
         case AppendCode::busy: return "is busy: too much data is waiting to be committed or archived";
         case AppendCode::disk_full:
             return "is rejecting appends: disk space is low on the leader or on a majority of the members";
@@ -309,8 +310,9 @@ void Appender::rewind(Instant now) {
         if (window_[i].state != State::deferred) continue;
         if (i < rewind_limit && window_[i].sequence() == 0) {
             refuse(window_[i],
-                   make_shared_error(Errc::unavailable,
-                                     "the batch was rejected and cannot be resent because a later append was accepted"),
+                   make_shared_error(
+                       Errc::unavailable,
+                       "the batch was rejected and cannot be resent because a later append was accepted"),
                    now);
         } else {
             window_[i].state = State::queued;
@@ -527,7 +529,9 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
         if (halted_ && !pending.is_in_doubt) break;
         if (pending.state != State::done && pending.sequence() == 0 && pending.batch.series &&
             pending.batch.series->has_failed)
-            refuse(pending, make_shared_error(Errc::unavailable, "the batch was not sent because an earlier batch failed"),
+            refuse(pending,
+                   make_shared_error(Errc::unavailable,
+                                     "the batch was not sent because an earlier batch failed"),
                    now);
         if (pending.state == State::done || !check_size_limits(pending, now)) {
             ++next_unsent_;

@@ -134,8 +134,9 @@ void TailStream::on_trimmed(Lsn first, Instant now) {
 
 void TailStream::fail_trimmed(Lsn first) {
     nearest_lsn_ = first;
-    finish(
-        error(Errc::not_found, Reason::trimmed, "the requested records were trimmed; the oldest available LSN is " + std::to_string(raw(first))));
+    finish(error(
+        Errc::not_found, Reason::trimmed,
+        "the requested records were trimmed; the oldest available LSN is " + std::to_string(raw(first))));
 }
 
 /// Reopens the tail after a backoff, preferably on another member.

@@ -181,7 +181,8 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
     if (raft.election_timeout < raft.heartbeat_interval * 3)
         report_conflict(
             "raft", "election_timeout", "heartbeat_interval",
-            fmt::format("is {}, which is less than 3 times raft.heartbeat_interval ({}): one late heartbeat could depose a healthy leader; use at least \"{}\", preferably \"{}\"",
+            fmt::format("is {}, which is less than 3 times raft.heartbeat_interval ({}): one late heartbeat "
+                        "could depose a healthy leader; use at least \"{}\", preferably \"{}\"",
                         format_duration(raft.election_timeout), format_duration(raft.heartbeat_interval),
                         format_duration(raft.heartbeat_interval * 3),
                         format_duration(raft.heartbeat_interval * 10)));

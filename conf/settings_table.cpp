@@ -28,7 +28,8 @@ constexpr Setting kTable[] = {
      "bind address for client connections, if different from the address in cluster.toml"},
     {"listen", "exposure", StringField{[](S& s) -> std::string& { return s.listen_exposure; }}, 0, 0,
      "loopback|unencrypted", false,
-     "\"unencrypted\" accepts remote connections without TLS, so anyone who can reach the ports can read and append records"},
+     "\"unencrypted\" accepts remote connections without TLS, so anyone who can reach the ports can read and "
+     "append records"},
 
     {"raft", "heartbeat_interval", DurationField{[](S& s) -> Duration& { return s.raft.heartbeat_interval; }},
      kMs, 10 * kSecond, "", false, "maximum interval between messages from the leader to each member"},
@@ -60,7 +61,8 @@ constexpr Setting kTable[] = {
 
     {"snapshot", "wal_keep_bytes", BytesField{[](S& s) -> uint64_t& { return s.snapshot.wal_keep_bytes; }}, 0,
      kTiB, "", false,
-     "total size of the segments retained after archiving so that lagging members can catch up; after heavy load, up to this much additional space may be kept for recycling",
+     "total size of the segments retained after archiving so that lagging members can catch up; after heavy "
+     "load, up to this much additional space may be kept for recycling",
      kReloadable},
     {"snapshot", "compression", CountField{[](S& s) -> uint32_t& { return s.snapshot.compression; }}, 1, 19,
      "", false, "zstd compression level for archives; higher levels are slower but compress better",
@@ -70,11 +72,14 @@ constexpr Setting kTable[] = {
      kReloadable},
     {"snapshot", "transfer_keep_bytes",
      BytesField{[](S& s) -> uint64_t& { return s.snapshot.transfer_keep_bytes; }}, 0, kTiB, "", false,
-     "total size of the segments retained while another member downloads a snapshot from this member", kReloadable},
+     "total size of the segments retained while another member downloads a snapshot from this member",
+     kReloadable},
 
     {"limits", "connections_max", CountField{[](S& s) -> uint32_t& { return s.limits.connections_max; }}, 8,
      65536, "", false,
-     "maximum number of client connections; at the limit, the connection that has been idle longest is closed. A client can open another connection only if it holds fewer connections than there are free slots"},
+     "maximum number of client connections; at the limit, the connection that has been idle longest is "
+     "closed. A client can open another connection only if it holds fewer connections than there are free "
+     "slots"},
     {"limits", "tails_max", CountField{[](S& s) -> uint32_t& { return s.limits.tails_max; }}, 1, 65536, "",
      false, "maximum number of concurrent readers", kReloadable},
     {"limits", "append_queue_bytes_max",
@@ -168,7 +173,8 @@ std::vector<std::string> find_warnings(const NodeSettings& settings) {
                   "recovering from a full disk can require space for two segments (log.segment_bytes)");
     warn_if_below(log.disk_free_min, "log.disk_free_min",
                   std::max(log.disk_free_reserve, 2 * log.segment_bytes) + log.segment_bytes,
-                  "accepted appends can use up the space reserved by log.disk_free_reserve unless there is space for one more segment (log.segment_bytes)");
+                  "accepted appends can use up the space reserved by log.disk_free_reserve unless there is "
+                  "space for one more segment (log.segment_bytes)");
     warn_if_below(settings.limits.append_queue_bytes_max, "limits.append_queue_bytes_max",
                   std::max(settings.raft.batch_bytes_max, settings.log.record_bytes_max) + kKiB,
                   "the largest allowed records and batches would be rejected as too large");

@@ -64,8 +64,9 @@ Result<bool> parse_arguments(int argc, char** argv, Arguments& arguments) {
                       "write the log to FILE (default: standard error)");
     parser.add_string("--log-format FORMAT", arguments.log_format,
                       "text or json (default: from the settings)");
-    parser.add_string("--peer HOST:PORT", arguments.peer,
-                      "peer address to listen on until the member joins the cluster (`raftctl member replace`)");
+    parser.add_string(
+        "--peer HOST:PORT", arguments.peer,
+        "peer address to listen on until the member joins the cluster (`raftctl member replace`)");
     parser.add_string("--client HOST:PORT", arguments.client,
                       "client address to listen on until the member joins the cluster");
     TRY(should_run, parser.parse(argc, argv));

@@ -74,7 +74,8 @@ Result<std::vector<std::string>> Node::listen_addresses() const {
     for (const std::string& address : addresses)
         if (!exposed && !conf::is_loopback(address))
             return error(Errc::bad_input,
-                         fmt::format("{} is not a loopback address: without TLS, anyone who can reach it could read and append records",
+                         fmt::format("{} is not a loopback address: without TLS, anyone who can reach it "
+                                     "could read and append records",
                                      address),
                          "create certificates with raftctl tls init; or, on a trusted network, set exposure "
                          "= \"unencrypted\" in the [listen] section of raftd.toml");

@@ -97,7 +97,8 @@ Result<MemberInfo> resolve_self(const Context& context) {
                                     ? fmt::format("cluster.toml lists {} with id {}", self.name, listed->id)
                                     : "cluster.toml does not list the member";
     return error(Errc::conflict,
-                 fmt::format("{} (id {}) is not in the cluster configuration stored in its log, and {}: the member was removed, replaced or never added",
+                 fmt::format("{} (id {}) is not in the cluster configuration stored in its log, and {}: the "
+                             "member was removed, replaced or never added",
                              self.name, self.id, listing),
                  "list the members with raftctl member list, or add a new member with raftctl member add");
 }

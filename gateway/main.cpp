@@ -62,8 +62,9 @@ Result<Arguments> apply_member_config(Arguments arguments) {
     const conf::MemberSpec* member = conf::find_member(spec, settings.name);
     // Every member's systemd unit starts the gateway's unit, so a missing `http` is not a failure under
     // systemd.
-    arguments.is_disabled = member != nullptr && !conf::has_gateway(*member) &&
-                            io::asio::notify_service_manager("READY=1\nSTATUS=no `http` address in cluster.toml");
+    arguments.is_disabled =
+        member != nullptr && !conf::has_gateway(*member) &&
+        io::asio::notify_service_manager("READY=1\nSTATUS=no `http` address in cluster.toml");
     if (arguments.is_disabled) return arguments;
     if (member == nullptr || !conf::has_gateway(*member))
         return error(Errc::bad_input,
@@ -82,7 +83,7 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
         "       raftgate --endpoint HOST:PORT[,HOST:PORT...] --listen HOST:PORT\n\n"
         "Serves the log over HTTP. `raftctl start` runs it for members with `http` in cluster.toml.\n",
         "On SIGTERM, the gateway waits for in-flight appends to complete and then shuts down.\n"
-"A second SIGTERM makes it exit immediately.\n");
+        "A second SIGTERM makes it exit immediately.\n");
     parser.add_string("--config FILE", arguments.config,
                       "serve the member configured by this raftd.toml: listen on its `http` address,\nlog to "
                       "its directory, and exit if that directory is removed");
@@ -231,7 +232,8 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
         const std::string_view endpoint = rest.substr(0, comma);
         // A member's admin socket would give every caller all permissions, even in a cluster with TLS.
         if (endpoint.starts_with("unix:") || !conf::parse_host_port(endpoint))
-            return error(Errc::bad_input, fmt::format("--endpoint: `{}` is not a valid HOST:PORT address", endpoint),
+            return error(Errc::bad_input,
+                         fmt::format("--endpoint: `{}` is not a valid HOST:PORT address", endpoint),
                          "--endpoint 127.0.0.1:7201");
         options.session.endpoints.emplace_back(endpoint);
         rest.remove_prefix(std::min(comma + 1, rest.size()));

@@ -262,7 +262,8 @@ Result<ArchiveInfo> verify_archive(io::Files& files, const std::string& dir, con
     if (reader.info().name() != name)
         return error_in_file(
             Errc::damaged,
-            {path, 0, "the file name does not match its contents, which belong to archive " + reader.info().name()});
+            {path, 0,
+             "the file name does not match its contents, which belong to archive " + reader.info().name()});
     TRY_VOID(reader.verify());
     return reader.info();
 }

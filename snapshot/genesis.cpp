@@ -95,7 +95,8 @@ Result<Genesis> parse_genesis(std::string_view text) {
                 fmt::format("the manifest requires feature level {}, but this version supports only up to {}",
                             genesis.feature_level, feature_level_max()),
                 "install the version that the other members run, then restart this member");
-        if (encode_genesis(genesis) != text) return corrupt_genesis_error("the manifest is not in canonical form");
+        if (encode_genesis(genesis) != text)
+            return corrupt_genesis_error("the manifest is not in canonical form");
         return genesis;
     } catch (const std::exception& e) {
         return corrupt_genesis_error(e.what());

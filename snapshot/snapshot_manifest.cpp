@@ -165,7 +165,8 @@ Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text) {
                             manifest.feature_level, feature_level_max()),
                 "install the version that the other members run, then restart this member");
         if (auto reason = find_inconsistency(manifest)) return corrupt_manifest_error(*reason);
-        if (encode_after_archives(manifest) != rest) return corrupt_manifest_error("the manifest is not in canonical form");
+        if (encode_after_archives(manifest) != rest)
+            return corrupt_manifest_error("the manifest is not in canonical form");
         return manifest;
     } catch (const std::exception& e) {
         return corrupt_manifest_error(e.what());

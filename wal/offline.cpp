@@ -212,7 +212,8 @@ Result<void> rebuild_footer(io::Files& files, const std::string& path) {
     std::vector<std::string> warnings;
     TRY(groups, scan_groups(window, path, header, {.end_offset = seal.end_offset}, warnings));
     if (groups.end.offset != seal.end_offset || raw(groups.end.log.index) != seal.last_index)
-        return corruption_error(path, groups.end.offset, "the last group does not end at the offset recorded in the seal");
+        return corruption_error(path, groups.end.offset,
+                                "the last group does not end at the offset recorded in the seal");
     const std::vector<std::byte> footer = encode_footer(key.id, groups.end.log, groups.index);
     TRY_VOID(write_and_sync(files, file.id(), path, seal.end_offset, footer));
     seal.footer_offset = seal.end_offset;

@@ -1,7 +1,7 @@
 // The write-ahead log (WAL) of one member. It stores entries in segment files (wal/format.h).
 //
-// Writes use group commit: one group is written and synced at a time, and writes that arrive meanwhile are merged into the
-// next group. The WAL contains no Raft logic.
+// Writes use group commit: one group is written and synced at a time, and writes that arrive meanwhile are
+// merged into the next group. The WAL contains no Raft logic.
 //
 // The implementation is split by topic:
 //   wal.cpp        writes and truncation

@@ -73,7 +73,8 @@ private:
         else if (chain.availability() == pb::Chain::TRIMMED)
             report_not_compared(fmt::format("{} no longer has entry {}", source.name, chain.index()));
         else
-            report_not_compared(fmt::format("{} cannot report the checksum of entry {}{}", source.name, chain.index(),
+            report_not_compared(fmt::format("{} cannot report the checksum of entry {}{}", source.name,
+                                            chain.index(),
                                             chain.message().empty() ? "" : ": " + chain.message()));
         return false;
     }
@@ -166,8 +167,9 @@ void compare_states(const std::vector<MemberReport>& members, uint64_t (*index)(
                 result.differences.push_back(
                     {"state", member->name, reference->name, entry, 0,
                      std::string(source) == "snapshot" ? fmt::format("snapshot/state-{}", entry) : "",
-                     fmt::format("its replicated state at entry {} has digest {}, but the digest on {} is {}", entry,
-                                 to_hex(value), reference->name, to_hex(digest(*reference->read_back)))});
+                     fmt::format("its replicated state at entry {} has digest {}, but the digest on {} is {}",
+                                 entry, to_hex(value), reference->name,
+                                 to_hex(digest(*reference->read_back)))});
             }
     }
 }
@@ -274,12 +276,11 @@ void compare_read_back(const std::vector<MemberReport>& members, Comparison& res
         [](const pb::VerifyProgress& v) { return v.applied_digest(); }, "memory", compared, result);
     for (const MemberReport& member : members)
         if (member.read_back && !compared[member.name] && read_count > 1)
-            result.not_compared.push_back(
-                {member.name, "state",
-                 fmt::format(
-                     "no other member has replicated state at the same entry to compare with (its snapshot is at entry {})",
-                     member.read_back->state_index()),
-                 false});
+            result.not_compared.push_back({member.name, "state",
+                                           fmt::format("no other member has replicated state at the same "
+                                                       "entry to compare with (its snapshot is at entry {})",
+                                                       member.read_back->state_index()),
+                                           false});
 }
 
 bool Comparison::compared_nothing() const { return target_index != 0 && (member_count < 2 || index == 0); }

@@ -77,9 +77,10 @@ public:
         else
             for (const std::string& file : options_.files) append_file(file);
         if (skipper_.remaining() > 0 && !should_stop() && !input_error_ && !input_abandoned_)
-            on_input_mismatch(error(
-                Errc::bad_input,
-                fmt::format("the input ends after {}; it does not match the input of the previous run", describe_shortfall())));
+            on_input_mismatch(
+                error(Errc::bad_input,
+                      fmt::format("the input ends after {}; it does not match the input of the previous run",
+                                  describe_shortfall())));
         flush_batch();
         while (!is_interrupted() && client_.pending_appends() > 0) poll_once(-1);
         return finish();
@@ -102,8 +103,10 @@ private:
             }
             if (options_.resume) return resume(*info);
             if (info->records > 0)
-                print_note(context_, fmt::format("producer {} has already appended {}; appending the entire input after the existing records (use --resume to skip those records)",
-                                                 options_.producer, format_count(info->records, "record")));
+                print_note(context_,
+                           fmt::format("producer {} has already appended {}; appending the entire input "
+                                       "after the existing records (use --resume to skip those records)",
+                                       options_.producer, format_count(info->records, "record")));
             return std::nullopt;
         }
     }
@@ -273,8 +276,8 @@ private:
                       "--timeout expired while waiting for more input after " + describe_shortfall()));
         if (client_.now() < next_warning_at_) return;
         next_warning_at_ = client_.now() + seconds(60);
-        print_note(context_,
-                   "warning: --resume is still skipping records: so far the input has only " + describe_shortfall());
+        print_note(context_, "warning: --resume is still skipping records: so far the input has only " +
+                                 describe_shortfall());
     }
 
     void add_records(const std::vector<ByteView>& records) {
@@ -341,11 +344,10 @@ private:
     }
 
     ExitCode fail_unknown() {
-        Error failure = error(
-            Errc::unknown,
-            fmt::format(
-                "the outcome of {} records is unknown: they may or may not have been committed; before those records, {}",
-                in_doubt_.records, describe_committed()));
+        Error failure =
+            error(Errc::unknown, fmt::format("the outcome of {} records is unknown: they may or may not have "
+                                             "been committed; before those records, {}",
+                                             in_doubt_.records, describe_committed()));
         if (in_doubt_.first != 0)
             failure.message +=
                 in_doubt_.first == in_doubt_.last
@@ -435,7 +437,8 @@ Result<void> check_append_input(const AppendOptions& options) {
                      "raftctl append --" + records);
     }
     if (!options.records.empty() && !options.files.empty())
-        return error(Errc::bad_input, "cannot combine record arguments with --file", "specify one or the other");
+        return error(Errc::bad_input, "cannot combine record arguments with --file",
+                     "specify one or the other");
     return {};
 }
 
@@ -486,8 +489,8 @@ void add_append(Command& raftctl) {
                        "maximum number of records per batch; default: all records from a single read");
     command.add_duration("--linger DUR", options.linger,
                          "how long a batch waits for more records; default 0");
-    command.add_number("--in-flight N", options.in_flight, "maximum number of unacknowledged batches; default 1024",
-                       {1, 65536});
+    command.add_number("--in-flight N", options.in_flight,
+                       "maximum number of unacknowledged batches; default 1024", {1, 65536});
     command.add_string("--producer NAME", options.producer,
                        "producer name; a newer process with the same name fences this one");
     command.add_flag("--resume", options.resume, "skip the records that this producer has already appended");

@@ -78,7 +78,8 @@ Result<ExitCode> append_resolve(const Context& context, const std::string& argum
     auto range = parse_sequence_range(argument);
     if (!range)
         return error(Errc::bad_input,
-                     fmt::format("invalid batch `{}`: expected PRODUCER:SEQUENCE, such as job:42 or 17:42-45", argument),
+                     fmt::format("invalid batch `{}`: expected PRODUCER:SEQUENCE, such as job:42 or 17:42-45",
+                                 argument),
                      "raftctl append --resolve 17:42");
     TRY(connection, connect(context));
     const bool is_single = range->first == range->last;

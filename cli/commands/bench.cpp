@@ -295,16 +295,17 @@ void add_bench(Command& raftctl) {
                               .examples = "raftctl bench append --in-flight 64\n"
                                           "raftctl bench append --rate 1000 --duration 60s"});
     BenchAppendOptions& options = append.set_handler(bench_append);
-    append.add_custom("--size SIZE", "record size, such as 64KiB; default 256",
-                      [&options](const std::string& text) {
-                          const auto bytes = conf::parse_bytes(text);
-                          if (!bytes || *bytes > UINT32_MAX)
-                              return fmt::format("`{}` is not a valid size; expected a value such as 4096 or 64KiB", text);
-                          options.record_bytes = static_cast<uint32_t>(*bytes);
-                          return std::string();
-                      });
+    append.add_custom(
+        "--size SIZE", "record size, such as 64KiB; default 256", [&options](const std::string& text) {
+            const auto bytes = conf::parse_bytes(text);
+            if (!bytes || *bytes > UINT32_MAX)
+                return fmt::format("`{}` is not a valid size; expected a value such as 4096 or 64KiB", text);
+            options.record_bytes = static_cast<uint32_t>(*bytes);
+            return std::string();
+        });
     append.add_number("--batch N", options.batch, "records per append; default 1", {1, 65536});
-    append.add_number("--in-flight N", options.in_flight, "number of concurrent appends; default 1", {1, 65536});
+    append.add_number("--in-flight N", options.in_flight, "number of concurrent appends; default 1",
+                      {1, 65536});
     append.add_number("--rate N", options.rate,
                       "appends per second (open loop); latency is measured from the scheduled send time",
                       {1, 10000000});

@@ -177,7 +177,8 @@ private:
         std::vector<uint64_t> others;
         for (uint64_t id : leader.status->voters())
             if (id != leader.id) others.push_back(id);
-        if (others.empty()) return error(Errc::bad_input, "the cluster has no other voter", "raftctl member add");
+        if (others.empty())
+            return error(Errc::bad_input, "the cluster has no other voter", "raftctl member add");
         pb::Request request;
         request.mutable_transfer_leader()->set_to(others[random_.below(others.size())]);
         Term old_term = load_.term;
@@ -286,7 +287,8 @@ void add_bench_failover(Command& bench) {
                      "raftctl bench failover --silent 100 --kills 0 --transfers 0"});
     BenchFailoverOptions& options = command.set_handler(bench_failover);
     command.add_number("--silent N", options.silent, "number of times to pause the leader; default 20");
-    command.add_number("--kills N", options.kills, "number of times to kill and restart the leader; default 20");
+    command.add_number("--kills N", options.kills,
+                       "number of times to kill and restart the leader; default 20");
     command.add_number("--transfers N", options.transfers, "number of leadership transfers; default 20");
     command.add_number("--rate N", options.rate,
                        "appends per second; the records stay in the log; default 500", {1, 100000});

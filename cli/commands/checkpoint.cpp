@@ -178,12 +178,11 @@ Result<void> download_verified(const Context& context, client::Client& client,
         return write(bytes);
     }));
     if (hasher.finish() == checkpoint.sha256) return {};
-    return error(
-        Errc::damaged,
-        fmt::format(
-            "the checkpoint for LSN {} does not match its SHA-256 checksum: it was corrupted before it was uploaded",
-            checkpoint.upto),
-        "store a checkpoint for a later LSN");
+    return error(Errc::damaged,
+                 fmt::format("the checkpoint for LSN {} does not match its SHA-256 checksum: it was "
+                             "corrupted before it was uploaded",
+                             checkpoint.upto),
+                 "store a checkpoint for a later LSN");
 }
 
 /// Downloads the checkpoint to `path`, or to standard output if `path` is `-`. A file is renamed into place
@@ -262,7 +261,8 @@ Result<ExitCode> checkpoint_get(const Context& context, const CheckpointOptions&
             failure.message +=
                 fmt::format(", and the records before LSN {} were trimmed", retention->first_lsn);
             failure.hint =
-                "run raftctl checkpoint put FILE --upto LSN from an application instance that has read the trimmed records";
+                "run raftctl checkpoint put FILE --upto LSN from an application instance that has read the "
+                "trimmed records";
         }
         return fail_with_cluster(context, connection, failure);
     }

@@ -170,7 +170,8 @@ void print_bundle_summary(const Context& context, const std::string& path, uint6
     }
     write_summary(context, fmt::format("{}{}: {}, {}\n", format_table(rows, "lr"), path,
                                        format_count(bundle.entries().size(), "file"), format_bytes(bytes)));
-    print_hint(context, fmt::format("the bundle contains names and addresses, but no records or keys; to review it, run tar xOf {} | less",
+    print_hint(context, fmt::format("the bundle contains names and addresses, but no records or keys; to "
+                                    "review it, run tar xOf {} | less",
                                     shell_quote(path)));
 }
 

@@ -143,10 +143,10 @@ Result<void> check_explicit_target(const Context& context, const LocatedCluster&
     if (!context.cluster.empty() || cluster.origin.starts_with('$') ||
         fs::equivalent(cluster.dir, fs::current_path(ec), ec))
         return {};
-    return error(
-        Errc::bad_input,
-        "there is no cluster in this directory; the nearest cluster is in the parent directory " + cluster.dir,
-        context.command_line + " --cluster " + shell_quote(cluster.dir));
+    return error(Errc::bad_input,
+                 "there is no cluster in this directory; the nearest cluster is in the parent directory " +
+                     cluster.dir,
+                 context.command_line + " --cluster " + shell_quote(cluster.dir));
 }
 
 Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confirm_options) {

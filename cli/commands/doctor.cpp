@@ -71,7 +71,8 @@ void report_sync_times(const LocalMember& member, const conf::NodeSettings& sett
     if (is_timeout_tight) finding.what += ": raise raft.election_timeout on all members";
     if (is_too_fast)
         finding.what +=
-            "; this is implausibly fast, so syncs are being ignored or only reach a cache (check for libeatmydata or a "
+            "; this is implausibly fast, so syncs are being ignored or only reach a cache (check for "
+            "libeatmydata or a "
             "virtual disk in unsafe mode)";
     auto us = [](Duration time) { return static_cast<uint64_t>(time.ns / 1000); };
     finding.measured = Json::object()
@@ -155,8 +156,9 @@ void examine_fd_limit(const LocalMember& member, const conf::NodeSettings& setti
 void examine_ports(const LocalMember& member, const conf::NodeSettings& settings, DoctorFindings& findings) {
     pid_t pid = running_pid(member);
     if (pid > 0 && is_paused(pid))
-        return findings.push_back({Verdict::bad, member.spec.name,
-                                   fmt::format("the process was paused by a signal; resume it with kill -CONT {}", pid)});
+        return findings.push_back(
+            {Verdict::bad, member.spec.name,
+             fmt::format("the process was paused by a signal; resume it with kill -CONT {}", pid)});
     if (pid != 0)
         return findings.push_back(
             {Verdict::good, member.spec.name, pid > 0 ? fmt::format("running (pid {})", pid) : "running"});
@@ -186,8 +188,8 @@ void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, D
         return findings.push_back(
             {Verdict::bad, name, "the gateway has no certificate; run raftctl tls gate " + name});
     if (running_pid(member) != 0)
-        findings.push_back(
-            {Verdict::bad, name, fmt::format("the gateway at {} is down; run raftctl start {}", address, name)});
+        findings.push_back({Verdict::bad, name,
+                            fmt::format("the gateway at {} is down; run raftctl start {}", address, name)});
 }
 
 void examine_addresses(const LocatedCluster& cluster, const std::vector<LocalMember>& members,
@@ -212,10 +214,11 @@ void examine_clock(DoctorFindings& findings) {
         return findings.push_back(
             {Verdict::warning, "clock", "cannot determine whether the clock is synchronized"});
     bool is_synced = (clock_state.status & STA_UNSYNC) == 0;
-    findings.push_back(
-        {is_synced ? Verdict::good : Verdict::warning, "clock",
-         is_synced ? "synchronized, with a maximum error of " + format_duration(microseconds(clock_state.maxerror))
-                   : "not synchronized; record timestamps and age limits depend on the clock (run timedatectl set-ntp true)"});
+    findings.push_back({is_synced ? Verdict::good : Verdict::warning, "clock",
+                        is_synced ? "synchronized, with a maximum error of " +
+                                        format_duration(microseconds(clock_state.maxerror))
+                                  : "not synchronized; record timestamps and age limits depend on the clock "
+                                    "(run timedatectl set-ntp true)"});
 }
 
 void examine_member(const LocalMember& member, DoctorFindings& findings) {

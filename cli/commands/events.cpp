@@ -139,11 +139,10 @@ std::vector<std::string> describe_sources(const Context& context, const EventRea
         std::string source = has_log ? "responded; the log file on this machine was also read"
                                      : "responded with the events since its last start";
         if (!member.status) {
-            source = fmt::format(
-                "no response ({}); {}", member.failure,
-                has_log
-                    ? "the log file on this machine was read"
-                    : "only other members' events are shown. To see this member's events, run this command on its machine");
+            source = fmt::format("no response ({}); {}", member.failure,
+                                 has_log ? "the log file on this machine was read"
+                                         : "only other members' events are shown. To see this member's "
+                                           "events, run this command on its machine");
             print_note(context, fmt::format("warning: {}: {}", member.name, source));
         }
         names[source] += (names[source].empty() ? "" : ", ") + member.name;
@@ -160,8 +159,10 @@ std::vector<std::string> describe_sources(const Context& context, const EventRea
                             "the member received before it.",
                             name));
         if (history.unreadable_black_boxes > 0)
-            sentences.push_back(fmt::format(
-                "A black box file from {} was written by a different raftd version; use that version to read it.", name));
+            sentences.push_back(
+                fmt::format("A black box file from {} was written by a different raftd version; use that "
+                            "version to read it.",
+                            name));
     }
     return sentences;
 }

@@ -112,7 +112,8 @@ struct FaultSubcommand {
         command.add_string("NODE", options.node, "the member whose links are affected").required();
     }
     void add_percent() {
-        command.add_double("PERCENT", options.percent, "percentage of messages to affect, chosen at random").required();
+        command.add_double("PERCENT", options.percent, "percentage of messages to affect, chosen at random")
+            .required();
     }
     void add_direction_flags() {
         command.add_list("--to NAME", options.to,

@@ -126,14 +126,17 @@ void print_fsck_hints(const Context& context, const std::vector<FsckReport>& rep
     if (is_corrupt && is_only_member)
         print_hint(
             context,
-            fmt::format("{}; if only the end of the log is lost, run raftctl recover --force-new-cluster {} to keep the remaining records",
+            fmt::format("{}; if only the end of the log is lost, run raftctl recover --force-new-cluster {} "
+                        "to keep the remaining records",
                         view::format_alarm_hint(view::describe_alarm(AlarmKind::damaged), name, true), name));
     else if (is_corrupt)
         print_hint(context,
-                   fmt::format("only the other members have intact copies: run raftctl start {0} to fetch them; if that fails with exit code 21, run raftctl member replace {0}",
+                   fmt::format("only the other members have intact copies: run raftctl start {0} to fetch "
+                               "them; if that fails with exit code 21, run raftctl member replace {0}",
                                name));
     if (is_repairable && !repair)
-        print_hint(context, "run raftctl fsck --repair to fix the problems that can be repaired from local data");
+        print_hint(context,
+                   "run raftctl fsck --repair to fix the problems that can be repaired from local data");
 }
 
 Result<ExitCode> run_fsck(const Context& context, const FsckOptions& options) {

@@ -90,8 +90,9 @@ void add_get(Command& raftctl) {
     command.add_choice("--data", options.data, encoding_names(),
                        "data encoding in JSON output: auto, text or base64");
     command.add_flag("--local", options.local, "read the member's local copy without contacting the leader");
-    command.add_duration("--max-lag DUR", options.max_lag,
-                         "with --local, exit with code 4 if the member may be lagging by more than this duration");
+    command.add_duration(
+        "--max-lag DUR", options.max_lag,
+        "with --local, exit with code 4 if the member may be lagging by more than this duration");
     command.add_string("--node NAME", options.node, "read from this member");
 }
 

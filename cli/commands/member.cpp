@@ -124,7 +124,9 @@ Result<ExitCode> member_set(const Context& context, const MemberSetOptions& opti
             if (listed == nullptr)
                 return error(
                     Errc::bad_input,
-                    "the --http address is stored in cluster.toml, but no cluster.toml was found that lists " + options.name,
+                    "the --http address is stored in cluster.toml, but no cluster.toml was found that "
+                    "lists " +
+                        options.name,
                     "run the command in the cluster's directory after running raftctl member apply --rebase");
             TRY_VOID(check_http_flag(cluster, *listed, options.http));
             member.http = options.http;

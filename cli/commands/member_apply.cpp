@@ -104,7 +104,8 @@ Result<void> check_file_not_stale(const Context& context, const DesiredState& de
     request.mutable_list_members()->set_since(desired.spec.config_index);
     TRY(response, query_leader(context, desired.cluster, request));
     const auto& before = response.member_list().before();
-    std::vector<std::string> reverted{"the cluster no longer has a record of the changes made since the file was last updated"};
+    std::vector<std::string> reverted{
+        "the cluster no longer has a record of the changes made since the file was last updated"};
     if (!before.empty())
         reverted = find_reverted_changes({before.begin(), before.end()}, desired.list, desired.spec);
     if (reverted.empty()) return {};

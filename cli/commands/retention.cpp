@@ -137,7 +137,8 @@ void add_retention(Command& raftctl) {
         .set_handler(retention_show);
     Command& set = command.add_subcommand(
         {.name = "set",
-         .summary = "set retention limits; records are deleted as soon as any limit is exceeded. Confirmation is required only if records would be deleted immediately",
+         .summary = "set retention limits; records are deleted as soon as any limit is exceeded. "
+                    "Confirmation is required only if records would be deleted immediately",
          .examples =
              "raftctl retention set --bytes 10GiB --age 7d\nraftctl retention set --records 1000 --yes"});
     RetentionOptions& options = set.set_handler(retention_set);

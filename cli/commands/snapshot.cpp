@@ -125,8 +125,9 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
         std::ranges::count_if(members, [](const MemberSnapshots& member) { return !member.snapshots; }));
     print_snapshot_results(context, members, differences.empty() && missing == 0);
     if (!differences.empty()) {
-        const Error failure = error(Errc::damaged, "the members have different archives: " + differences.front(),
-                                    "run raftctl snapshot verify on each machine to find the corrupt files");
+        const Error failure =
+            error(Errc::damaged, "the members have different archives: " + differences.front(),
+                  "run raftctl snapshot verify on each machine to find the corrupt files");
         return finish_output(context.output == Output::text ? fail(context, failure) : ExitCode::damaged);
     }
     if (missing == 0) {
@@ -142,7 +143,8 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
         if (!member.snapshots)
             print_note(context, fmt::format("warning: {}: {}", member.name, member.failure));
     if (const size_t responded = members.size() - missing; responded > 1)
-        print_note(context, fmt::format("the snapshots are identical on the {} members that responded", responded));
+        print_note(context,
+                   fmt::format("the snapshots are identical on the {} members that responded", responded));
     else
         print_note(context, "nothing was compared");
     return finish_output(ExitCode::degraded);

@@ -149,7 +149,8 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
             return same_cluster_id_error(source, options.config);
         for (const conf::MemberSpec& member : cluster.spec.members)
             if (member.id == NodeId{})
-                return error(Errc::bad_input, fmt::format("{}: member {} has no id setting", options.config, member.name),
+                return error(Errc::bad_input,
+                             fmt::format("{}: member {} has no id setting", options.config, member.name),
                              "number the members starting at 1, and use the same IDs on all machines");
         TRY_VOID(check_cluster_id_unused(options.config, cluster.spec));
         if (!renumber_members(cluster.spec, source.next_id)) cluster.cluster_toml = text;
@@ -295,14 +296,14 @@ std::optional<ExitCode> confirm_recovery(const Context& context, const RestoreSo
         if (context.output != Output::text) print_json(survivor_to_json(member).add_null("folder"));
         return finish_output(ExitCode::success);
     }
-    print_hint(context,
-               "compare the surviving members with raftctl recover --force-new-cluster DATA_DIR --dry-run, "
-               "and choose the member with the highest term; if the terms are equal, choose the highest last entry");
-    return confirm(
-        context, LocatedCluster{}, {options.yes},
-        fmt::format(
-            "create a new cluster in {} from this member, losing any records that exist only on other members",
-            dir));
+    print_hint(
+        context,
+        "compare the surviving members with raftctl recover --force-new-cluster DATA_DIR --dry-run, "
+        "and choose the member with the highest term; if the terms are equal, choose the highest last entry");
+    return confirm(context, LocatedCluster{}, {options.yes},
+                   fmt::format("create a new cluster in {} from this member, losing any records that exist "
+                               "only on other members",
+                               dir));
 }
 
 Json restore_result_to_json(const RestoreSource& source, const RestoredCluster& cluster, bool is_recovery) {
@@ -323,7 +324,8 @@ void warn_about_tls(const Context& context, const RestoreSource& source) {
     const std::optional<bool> had_tls = source_uses_tls(source);
     if (!had_tls)
         print_note(context,
-                   "warning: cannot determine whether the original cluster used TLS. TLS is disabled in the new cluster; to enable it, run raftctl tls init in its directory before you start it");
+                   "warning: cannot determine whether the original cluster used TLS. TLS is disabled in the "
+                   "new cluster; to enable it, run raftctl tls init in its directory before you start it");
     else if (*had_tls)
         print_note(
             context,
@@ -471,8 +473,9 @@ void add_recover(Command& raftctl) {
         .add_flag("--force-new-cluster", options.force_new_cluster,
                   "acknowledge that records may be lost and that clients must reconnect")
         .required();
-    recover.add_string("--into DIR", options.dir,
-                       "directory for the new cluster; default: the old directory name with -recovered appended");
+    recover.add_string(
+        "--into DIR", options.dir,
+        "directory for the new cluster; default: the old directory name with -recovered appended");
     recover.add_flag("--dry-run", options.dry_run,
                      "only show the term, last entry and commit index, to compare survivors");
     add_restore_flags(recover, options, "only this member, at its old addresses");

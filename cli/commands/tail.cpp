@@ -398,8 +398,9 @@ void add_tail(Command& raftctl) {
     command.add_flag("--with-lsn", options.with_lsn, "show the LSN before each record");
     command.add_flag("--local", options.local,
                      "read from a member without contacting the leader; results may be stale");
-    command.add_duration("--max-lag DUR", options.max_lag,
-                         "with --local, exit with code 4 if the member may be lagging by more than this duration");
+    command.add_duration(
+        "--max-lag DUR", options.max_lag,
+        "with --local, exit with code 4 if the member may be lagging by more than this duration");
     command.add_flag("--strict", options.strict, "fail if the start of the range was trimmed");
     Flag cursor = command.add_string("--cursor CURSOR", options.cursor, "start at this cursor");
     command

@@ -283,8 +283,8 @@ Result<ExitCode> tls_show(const Context& context) {
 }
 
 void add_days_flag(Command& command, TlsOptions& options) {
-    command.add_number("--days N", options.days, "validity period of the new certificates, in days; default 365",
-                       {1, kCaValidityDays});
+    command.add_number("--days N", options.days,
+                       "validity period of the new certificates, in days; default 365", {1, kCaValidityDays});
 }
 
 }  // namespace

@@ -126,7 +126,8 @@ Result<ExitCode> tls_token(const Context& context, const TlsUserOptions& options
         return error(Errc::conflict, options.user + " already has a token",
                      fmt::format("revoke it first with raftctl tls token {} --revoke", options.user));
     if (!had_token && options.revoke)
-        return error(Errc::not_found, options.user + " has no token", "run raftctl tls show to list the tokens");
+        return error(Errc::not_found, options.user + " has no token",
+                     "run raftctl tls show to list the tokens");
     TRY(token, options.revoke ? std::string() : add_token(cluster, tokens, options));
     TRY_VOID(save_tokens(cluster.dir, tokens));
     if (options.revoke) {
@@ -151,15 +152,15 @@ Result<ExitCode> tls_token(const Context& context, const TlsUserOptions& options
 }
 
 Flag add_rights_flag(Command& command, TlsUserOptions& options) {
-    return command.add_custom("--rights read|append|append+read|admin",
-                              "permissions to grant; admin includes read and append, and allows cluster changes",
-                              [&options](const std::string& text) {
-                                  const auto permissions = parse_permissions(text);
-                                  if (!permissions)
-                                      return "`" + text + "` is not one of: read, append, append+read, admin";
-                                  options.rights = *permissions;
-                                  return std::string();
-                              });
+    return command.add_custom(
+        "--rights read|append|append+read|admin",
+        "permissions to grant; admin includes read and append, and allows cluster changes",
+        [&options](const std::string& text) {
+            const auto permissions = parse_permissions(text);
+            if (!permissions) return "`" + text + "` is not one of: read, append, append+read, admin";
+            options.rights = *permissions;
+            return std::string();
+        });
 }
 
 }  // namespace
@@ -186,9 +187,9 @@ void add_tls_users(Command& tls) {
         .add_string("NAME", gateway_options.user,
                     "name of the gateway's member, or any name for a standalone gateway")
         .required();
-    gateway.add_string(
-        "--host HOST", gateway_options.hosts,
-        "host name or address; may be repeated; replaces the current hosts; if omitted, a member keeps its current hosts");
+    gateway.add_string("--host HOST", gateway_options.hosts,
+                       "host name or address; may be repeated; replaces the current hosts; if omitted, a "
+                       "member keeps its current hosts");
     add_rights_flag(gateway, gateway_options);
     gateway.add_string("--into DIR", gateway_options.into,
                        "directory to create; default: the member's tls/, or NAME-tls");

@@ -280,13 +280,14 @@ void print_verification(const Context& context, const Verification& verification
 
 Error difference_error(const Difference& first, bool is_single_member) {
     const bool is_corruption = std::string(first.kind) == "damage";
-    return error(Errc::damaged,
-                 fmt::format("{} {}: {}", is_corruption ? "corruption in" : "data first diverges across members at",
-                             difference_location(first), first.what),
-                 is_corruption
-                     ? format_alarm_hint(describe_alarm(AlarmKind::damaged), first.member, is_single_member)
-                     : "trimming is suspended while data is inconsistent across members; compare the data directories before "
-                       "making any changes");
+    return error(
+        Errc::damaged,
+        fmt::format("{} {}: {}", is_corruption ? "corruption in" : "data first diverges across members at",
+                    difference_location(first), first.what),
+        is_corruption ? format_alarm_hint(describe_alarm(AlarmKind::damaged), first.member, is_single_member)
+                      : "trimming is suspended while data is inconsistent across members; compare the data "
+                        "directories before "
+                        "making any changes");
 }
 
 ExitCode report_verification(const Context& context, const Verification& verification, bool deep) {
@@ -303,8 +304,9 @@ ExitCode report_verification(const Context& context, const Verification& verific
             fail(context, difference_error(comparison.differences.front(), verification.is_single_member())));
     const std::string upto = fmt::format("up to entry {}, LSN {}", comparison.index, comparison.lsn);
     if (verification.is_single_member())
-        write_text(
-            fmt::format("the cluster has only one member, so there is nothing to compare; its log has entries {}\n", upto));
+        write_text(fmt::format(
+            "the cluster has only one member, so there is nothing to compare; its log has entries {}\n",
+            upto));
     else if (comparison.compared_nothing())
         write_text("nothing was compared\n");
     else if (comparison.target_index == 0)

@@ -201,8 +201,8 @@ void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments,
         if (finding.severity == Severity::repairable &&
             (is_seal ? is_recovered : !not_rebuilt.contains(finding.file)) &&
             !is_still_corrupt(run, finding.file, is_seal ? wal::SegmentPart::seal : wal::SegmentPart::footer))
-            finding.repair_action =
-                is_seal ? "rewritten from the next segment's header" : "rebuilt from the segment's entry groups";
+            finding.repair_action = is_seal ? "rewritten from the next segment's header"
+                                            : "rebuilt from the segment's entry groups";
         const bool is_removed = std::ranges::find(remaining, finding.file.substr(4)) == remaining.end();
         if (finding.severity != Severity::damaged && is_removed) finding.repair_action = "removed";
         if (finding.severity == Severity::leftover && is_recovered && finding.offset)
@@ -276,9 +276,9 @@ void fsck_state(FsckRun& run) {
         }
     }
     if (!reason) return;
-    FsckFinding& finding =
-        run.add_finding(Severity::repairable, "state", "state",
-                        *reason + "; the next start will rebuild the state store from the snapshot and the log");
+    FsckFinding& finding = run.add_finding(
+        Severity::repairable, "state", "state",
+        *reason + "; the next start will rebuild the state store from the snapshot and the log");
     if (!run.can_repair()) return;
     auto removed = run.context.store->remove();
     if (removed)

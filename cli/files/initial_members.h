@@ -25,8 +25,10 @@ using conf::kClientPortOffset;
 /// bad_input if a count or a host is invalid; conflict if no port is free.
 Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec& spec);
 
-/// Returns the default `http` for a new member: the first port from 100 above its client port that neither `member` nor any of `others` on the same host uses and, if `is_local`, that is free now. Without TLS, a gateway cannot authenticate its callers
-/// and listens on loopback. Returns "off" if the client address is invalid or no port is free.
+/// Returns the default `http` for a new member: the first port from 100 above its client port that neither
+/// `member` nor any of `others` on the same host uses and, if `is_local`, that is free now. Without TLS, a
+/// gateway cannot authenticate its callers and listens on loopback. Returns "off" if the client address is
+/// invalid or no port is free.
 std::string default_http_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
                                  bool uses_tls, bool is_local);
 

@@ -124,11 +124,10 @@ Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
     for (Lsn next = source.dir.base.lsn_next;;) {
         Result<Slice> entries = walk.next(kLogChunkBytes);
         if (!entries && entries.error().code == Errc::damaged && next > source.first_lsn)
-            return wrap_error(
-                entries.error(), Errc::damaged, entries.error().message,
-                fmt::format(
-                    "use another surviving member, or add --to {} to keep only the records before the corruption",
-                    raw(next) - 1));
+            return wrap_error(entries.error(), Errc::damaged, entries.error().message,
+                              fmt::format("use another surviving member, or add --to {} to keep only the "
+                                          "records before the corruption",
+                                          raw(next) - 1));
         if (!entries) return entries.error();
         if (entries->empty()) return {};
         TRY_VOID(visit(entries->view()));
@@ -164,7 +163,8 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
             return error(
                 Errc::conflict,
                 source.dir.path +
-                    ": cannot restore to an earlier point because archives have been trimmed since the last snapshot",
+                    ": cannot restore to an earlier point because archives have been trimmed since the last "
+                    "snapshot",
                 "restore the full log, start the new cluster, back it up, and restore that backup with --to");
     }
     std::optional<LogPoint> last_kept;

@@ -58,9 +58,10 @@ Result<KeyPair> load_ca(const CaDirectory& ca_dir, const std::string& name) {
     const std::string file = (ca_dir.path / name).string();
     for (const auto& [text, suffix] : {std::pair{&pair.certificate, ".pem"}, std::pair{&pair.key, ".key"}})
         if (::access((ca_dir.pinned_path / (name + suffix)).c_str(), R_OK) != 0 && errno == EACCES)
-            return error(Errc::denied,
-                         fmt::format("cannot sign certificates: {}{} is not readable by this user", file, suffix),
-                         "run the command as the owner of " + ca_dir.path.string());
+            return error(
+                Errc::denied,
+                fmt::format("cannot sign certificates: {}{} is not readable by this user", file, suffix),
+                "run the command as the owner of " + ca_dir.path.string());
         else if (text->empty())
             return error(Errc::not_found,
                          fmt::format("cannot sign certificates: {}{} is missing or unreadable", file, suffix),

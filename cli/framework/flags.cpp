@@ -203,7 +203,9 @@ Flag Command::add_duration(const std::string& name, Duration& target, const std:
                            Duration minimum) {
     return add_custom(name, description, [&target, minimum](const std::string& text) {
         auto duration = conf::parse_duration(text);
-        if (!duration) return fmt::format("`{}` is not a valid duration; expected a value such as 150ms, 2s or 5m", text);
+        if (!duration)
+            return fmt::format("`{}` is not a valid duration; expected a value such as 150ms, 2s or 5m",
+                               text);
         if (*duration < minimum)
             return fmt::format("`{}` is too short: the minimum is {}", text, format_duration(minimum));
         target = *duration;

@@ -120,7 +120,9 @@ Error foreign_owner_error(const std::string& file, const std::string& dir) {
     return error(
         Errc::denied,
         fmt::format("{} points to {}, which belongs to another user; nothing was changed", file, dir),
-        fmt::format("check who edited {}; if the path is correct, give the file and the directory the same owner", file));
+        fmt::format(
+            "check who edited {}; if the path is correct, give the file and the directory the same owner",
+            file));
 }
 
 std::string missing_dir_message(const conf::MemberSpec& member) {

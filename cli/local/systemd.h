@@ -23,7 +23,9 @@ struct SystemdUnit {
 };
 
 /// Returns the unit whose main process runs `member`. For a stopped member, returns a unit that is enabled,
-/// has failed or was stopped by this process. Returns std::nullopt if the member is run manually, if its process is not visible or belongs to an unexpected user, or if systemd is not available. Fails with unavailable if systemctl times out.
+/// has failed or was stopped by this process. Returns std::nullopt if the member is run manually, if its
+/// process is not visible or belongs to an unexpected user, or if systemd is not available. Fails with
+/// unavailable if systemctl times out.
 Result<std::optional<SystemdUnit>> find_unit(const LocalMember& member);
 
 /// Prints and runs `systemctl start` without waiting for the unit to start. First resets the unit's failed

@@ -229,8 +229,9 @@ private:
             if (cluster_.spec && !is_requested && conf::is_loopback(member.peer))
                 print_note(
                     context_,
-                    fmt::format("or, to run {0} on this machine, add data = \"{0}\" to its [[member]] section in {1}",
-                                member.name, cluster_.file));
+                    fmt::format(
+                        "or, to run {0} on this machine, add data = \"{0}\" to its [[member]] section in {1}",
+                        member.name, cluster_.file));
         }
         const std::string next =
             "on that machine: raftctl start --wait ready; then rerun the same command on this machine";
@@ -291,7 +292,8 @@ private:
                 if (info.id() == raw(member.id)) info.set_voter(!member.learner);
         if (auto updated = update_cluster_file(cluster_, list_, for_file, edit_.upserts); !updated) {
             print_note(context_, "warning: the membership changed, but " + updated.error().message);
-            print_hint(context_, "to update cluster.toml to match the cluster, run raftctl member apply --rebase");
+            print_hint(context_,
+                       "to update cluster.toml to match the cluster, run raftctl member apply --rebase");
         }
         list_ = current;
     }
@@ -347,11 +349,13 @@ private:
     }
 
     static Error not_readdressed_error(const conf::MemberSpec& member) {
-        return error(Errc::unavailable,
-                     fmt::format("{} is not listening at {} yet, so it keeps its old address", member.name,
-                                 member.client),
-                     fmt::format("on its machine: raftctl member apply --rebase; set its address in cluster.toml; raftctl restart {}; then rerun the same command on this machine",
-                                 member.name));
+        return error(
+            Errc::unavailable,
+            fmt::format("{} is not listening at {} yet, so it keeps its old address", member.name,
+                        member.client),
+            fmt::format("on its machine: raftctl member apply --rebase; set its address in cluster.toml; "
+                        "raftctl restart {}; then rerun the same command on this machine",
+                        member.name));
     }
 
     /// Reports a failure during the change. Stops the daemon of an unfinished replacement, because
@@ -360,7 +364,8 @@ private:
         const ExitCode exit = fail_interruptible(context_, failure);
         if (is_accepted_) {  // the old member is needed until the change completes
             print_note(context_,
-                       "the change has been accepted and will complete in the background; to check its progress, run raftctl member list");
+                       "the change has been accepted and will complete in the background; to check its "
+                       "progress, run raftctl member list");
             return exit;
         }
         for (const conf::MemberSpec& member : edit_.upserts) {

@@ -204,8 +204,9 @@ std::string cluster_file_hint(const LocatedCluster& cluster, const ClusterView& 
     const auto edit = diff_members(current, *cluster.spec);
     if (edit && edit->empty()) return {};
     const bool is_stale = cluster.spec->config_index < view.leader->status->config_index();
-    return is_stale ? cluster.file + " is out of date; to update it, run raftctl member apply --rebase"
-                    : cluster.file + " has unapplied changes; to see them, run raftctl member apply --dry-run";
+    return is_stale
+               ? cluster.file + " is out of date; to update it, run raftctl member apply --rebase"
+               : cluster.file + " has unapplied changes; to see them, run raftctl member apply --dry-run";
 }
 
 Result<std::string> render_cluster_file(const Context& context, const LocatedCluster& cluster,

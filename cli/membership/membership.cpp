@@ -32,9 +32,9 @@ Error change_timeout_error(const ClusterView& view, const TargetMembers& target)
                                      "promotes it automatically",
                                      member.name));
     }
-    return error(
-        Errc::unavailable, message,
-        "run raftctl wait members-stable to wait for the change, or raftctl status to see which members are behind");
+    return error(Errc::unavailable, message,
+                 "run raftctl wait members-stable to wait for the change, or raftctl status to see which "
+                 "members are behind");
 }
 
 void print_catch_up_progress(const Context& context, const ClusterView& view, const TargetMembers& target,

@@ -113,7 +113,8 @@ Result<snapshot::Genesis> query_genesis(const Context& context, const LocatedClu
     request.mutable_genesis();
     TRY(response, query_leader(context, cluster, request));
     if (!response.has_genesis())
-        return error(Errc::failed, "the leader did not send the genesis manifest: " + response.error().message());
+        return error(Errc::failed,
+                     "the leader did not send the genesis manifest: " + response.error().message());
     return snapshot::parse_genesis(response.genesis().manifest());
 }
 

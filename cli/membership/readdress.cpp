@@ -36,7 +36,8 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
                      fmt::format("{} cannot listen on {}: it has no certificate, and the address is not a "
                                  "loopback address; nothing was changed",
                                  member.name, address),
-                     "create certificates with raftctl tls init; or, on a trusted network, set exposure = \"unencrypted\" in the [listen] section of the member's raftd.toml");
+                     "create certificates with raftctl tls init; or, on a trusted network, set exposure = "
+                     "\"unencrypted\" in the [listen] section of the member's raftd.toml");
     if (const std::string reason = lookup_error(address, io::asio::kBlockingLookupWait); !reason.empty())
         return error(Errc::conflict,
                      fmt::format("cannot resolve {}: {}; nothing was changed", address, reason),
@@ -47,8 +48,9 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
             Errc::conflict,
             fmt::format("{} is not an address of this machine, where {} runs; nothing was changed", address,
                         member.name),
-            fmt::format("to move the member to another machine, run raftctl member replace {} --peer HOST:PORT",
-                        member.name));
+            fmt::format(
+                "to move the member to another machine, run raftctl member replace {} --peer HOST:PORT",
+                member.name));
     if (err == 0 || is_at_new_address(cluster, member)) return {};
     // The member itself may be listening there under another name, such as `localhost` for 127.0.0.1.
     const pid_t own_pid = local == nullptr ? 0 : running_pid(*local);

@@ -13,7 +13,8 @@ namespace raftd::daemon {
 namespace {
 
 Error backup_ended_error() {
-    return error(Errc::not_found, "the backup is no longer active: it was idle for too long or exceeded its time limit",
+    return error(Errc::not_found,
+                 "the backup is no longer active: it was idle for too long or exceeded its time limit",
                  "run raftctl snapshot save again");
 }
 

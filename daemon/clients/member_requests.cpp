@@ -32,7 +32,8 @@ Error error_of(raft::ChangeRefusal refusal) {
                 "fewer than a majority of the voters would be able to write, so the cluster would stop",
                 "raftctl status shows which members are down or behind; try again when they have caught up");
         case ChangeRefusal::would_stop_appends:
-            return error(Errc::conflict, "after this change, commits would depend on a member that cannot accept appends",
+            return error(Errc::conflict,
+                         "after this change, commits would depend on a member that cannot accept appends",
                          "raftctl why shows the cause; correct it and try again");
         case ChangeRefusal::not_caught_up:
             return error(Errc::unavailable, "a new voter has not caught up yet",
@@ -82,7 +83,8 @@ std::optional<Error> validate_member(const MemberInfo& info) {
                      "use up to 63 letters, digits, `.`, `_` and `-`, starting with a letter or digit");
     for (const std::string* address : {&info.peer, &info.client})
         if (!conf::parse_host_port(*address))
-            return error(Errc::bad_input, fmt::format("{}: `{}` is not a valid HOST:PORT address", label, *address));
+            return error(Errc::bad_input,
+                         fmt::format("{}: `{}` is not a valid HOST:PORT address", label, *address));
     return std::nullopt;
 }
 
@@ -184,8 +186,9 @@ std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& param
         } else if (info.id < next_id()) {
             return error_of(raft::ChangeRefusal::id_reused);
         } else if (raw(info.id) > raw(next_id()) + kIdGapMax) {  // large gaps could exhaust the ids
-            return error(Errc::bad_input, fmt::format("{}: member ID {} is too far above the next free ID ({})",
-                                                      info.name, info.id, next_id()));
+            return error(Errc::bad_input,
+                         fmt::format("{}: member ID {} is too far above the next free ID ({})", info.name,
+                                     info.id, next_id()));
         }
         pending.target.current.push_back(
             {info.id, info.learner, from.promote() && info.learner, info.priority});

@@ -84,7 +84,8 @@ void RetentionRequests::handle_trim(const Requester& from, const pb::Request& re
     if (const std::string divergent = context_.divergent_member(); !divergent.empty())
         return send_error(clients_, from,
                           error(Errc::conflict,
-                                fmt::format("cannot trim the log: the data on {} is inconsistent with the data on {}, so the records are being kept for diagnosis",
+                                fmt::format("cannot trim the log: the data on {} is inconsistent with the "
+                                            "data on {}, so the records are being kept for diagnosis",
                                             divergent, context_.dir.identity.name),
                                 "run raftctl verify --deep to find the faulty member, then raftctl member "
                                 "replace to replace it"));

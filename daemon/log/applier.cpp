@@ -26,15 +26,17 @@ constexpr uint32_t kWriteRetryDoublings = 5;  // the retry delay grows from 1 s 
 void check_supported(const EntryHeader& header, ByteView body) {
     std::string problem;
     if (header.kind > EntryKind::command) {
-        problem = fmt::format("this version does not support entries of kind {}", static_cast<int>(header.kind));
+        problem =
+            fmt::format("this version does not support entries of kind {}", static_cast<int>(header.kind));
     } else if (header.kind == EntryKind::command) {
         const pb::Command command = decode_command(body);
         const uint32_t level = command.request().raise_feature().to();
         if (!is_supported(command))
             problem = "this version does not support the command";
         else if (level > feature_level_max())
-            problem = fmt::format("the entry raises the feature level to {}, but this version only supports levels up to {}",
-                                  level, feature_level_max());
+            problem = fmt::format(
+                "the entry raises the feature level to {}, but this version only supports levels up to {}",
+                level, feature_level_max());
     }
     if (problem.empty()) return;
     fatal(ExitCode::too_new, fmt::format("cannot apply entry {}: {}", header.index, problem),

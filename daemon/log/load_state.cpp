@@ -34,8 +34,9 @@ Result<LogPoint> store_applied_point(const StartupContext& startup, const snapsh
     if (mark->incarnation != identity.incarnation)
         return error(Errc::conflict, "the state store belongs to another member or an earlier incarnation");
     if (mark->applied.index < startup.dir.base.index)
-        return error(Errc::conflict, fmt::format("the state store is at entry {}, which is older than the latest snapshot",
-                                                 mark->applied.index));
+        return error(Errc::conflict,
+                     fmt::format("the state store is at entry {}, which is older than the latest snapshot",
+                                 mark->applied.index));
     return mark->applied;
 }
 
@@ -101,12 +102,11 @@ Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, con
     const Index committed = logged ? logged->index : Index{};
     Result<State> loaded = logged ? State::load(startup.options.state_limits, **store) : logged.error();
     if (loaded && loaded->feature_level() > feature_level_max())
-        fatal(
-            ExitCode::too_new,
-            fmt::format(
-                "the cluster's feature level is {}, but this version only supports levels up to {}; nothing was changed",
-                loaded->feature_level(), feature_level_max()),
-            "install the version that the other members run, then restart this member");
+        fatal(ExitCode::too_new,
+              fmt::format("the cluster's feature level is {}, but this version only supports levels up to "
+                          "{}; nothing was changed",
+                          loaded->feature_level(), feature_level_max()),
+              "install the version that the other members run, then restart this member");
     if (loaded && has_missed_snapshot(startup, *loaded, log_end))
         if (Result<State> snapshot_state = load_snapshot_state(startup)) {
             startup.log(LogLevel::info, "state_rebuilt")("why", "a completed archive has no snapshot")(

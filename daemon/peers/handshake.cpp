@@ -184,15 +184,15 @@ std::optional<HandshakeError> validate_boot(const Context& context, const HelloI
     if (!seen.is_same_directory(remote.boot.nonce))
         return HandshakeError{
             Code::other_incarnation,
-            fmt::format("the data directory for {} has been recreated since it last connected",
-                        name),
+            fmt::format("the data directory for {} has been recreated since it last connected", name),
             fmt::format("restore the member's original data directory, or run: raftctl member replace {} "
                         "--local; if you recreated the whole cluster, recreate it on every machine",
                         name)};
     if (remote.boot.number < seen.number)
         return HandshakeError{
             Code::stale_boot,
-            fmt::format("{} reports boot number {}, but boot number {} has already been seen: its data directory was rolled back or is an old copy",
+            fmt::format("{} reports boot number {}, but boot number {} has already been seen: its data "
+                        "directory was rolled back or is an old copy",
                         name, remote.boot.number, seen.number),
             fmt::format("restore the member's latest data directory, because an older copy may lack "
                         "acknowledged writes; if it is lost, run: raftctl member replace {} --local",
@@ -200,7 +200,8 @@ std::optional<HandshakeError> validate_boot(const Context& context, const HelloI
     if (nonce_of(remote, seen.number).value_or(seen.nonce) != seen.nonce)
         return HandshakeError{
             Code::copied_boot,
-            fmt::format("{} reports boot number {}, but its history does not match that of the previously seen boot number {}: its data directory was copied or rolled back",
+            fmt::format("{} reports boot number {}, but its history does not match that of the previously "
+                        "seen boot number {}: its data directory was copied or rolled back",
                         name, remote.boot.number, seen.number),
             fmt::format("keep the data directory that was used last and remove the other copy; if it is "
                         "lost, run: raftctl member replace {} --local",
@@ -267,9 +268,11 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
     if (remote.expected_id != NodeId{} && remote.expected_id != self.id) {
         const std::string expected_name = name_of(context, remote.expected_id);
         if (expected_name == self.name)  // the peer will soon learn of the replacement
-            return HandshakeError{Code::other_node,
-                                  fmt::format("expected to reach the previous incarnation of {}, which has been replaced", expected_name),
-                                  ""};
+            return HandshakeError{
+                Code::other_node,
+                fmt::format("expected to reach the previous incarnation of {}, which has been replaced",
+                            expected_name),
+                ""};
         return HandshakeError{Code::other_node,
                               fmt::format("expected {} but reached {}", expected_name, self.name),
                               "check the addresses in cluster.toml"};
@@ -280,7 +283,9 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
     if (remote.id == self.id)
         return HandshakeError{
             Code::copied_boot,
-            fmt::format("claims to be {}, but that member is running here; the peer's data directory is a copy", self.name),
+            fmt::format(
+                "claims to be {}, but that member is running here; the peer's data directory is a copy",
+                self.name),
             "stop one of the two processes and remove the copy"};
     auto it = context.members.find(remote.id);
     if (it != context.members.end() && it->second.incarnation != remote.incarnation)

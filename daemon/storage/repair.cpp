@@ -209,8 +209,9 @@ void Repair::exit_with_data_loss() {
             ? "no records"
             : fmt::format("records {} to {}", furthest_.lsn_next, raw(hole_->to.lsn_next) - 1);
     fatal(ExitCode::damaged,
-          fmt::format("entries {} to {} ({}) are missing from this member, and no other member has a copy: {}{}",
-                      raw(furthest_.index) + 1, hole_->to.index, records, hole_->message, details),
+          fmt::format(
+              "entries {} to {} ({}) are missing from this member, and no other member has a copy: {}{}",
+              raw(furthest_.index) + 1, hole_->to.index, records, hole_->message, details),
           hint + ", run raftctl recover --force-new-cluster on a member whose log is intact");
 }
 

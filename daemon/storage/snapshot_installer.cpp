@@ -207,10 +207,10 @@ void SnapshotInstaller::on_fetch_done(FileFetcher::Outcome&& outcome) {
         case Kind::manifest: return on_manifest_fetched(std::move(outcome.text));
         case Kind::file: return on_file_fetched(std::move(outcome.path));
         case Kind::gone:
-            return retry_later(
-                failures_ < kTooSlowFailures
-                    ? "the source has a newer snapshot"
-                    : "the source keeps trimming files before they are fetched; the transfer rate ([snapshot] transfer_rate) must exceed the append rate");
+            return retry_later(failures_ < kTooSlowFailures
+                                   ? "the source has a newer snapshot"
+                                   : "the source keeps trimming files before they are fetched; the transfer "
+                                     "rate ([snapshot] transfer_rate) must exceed the append rate");
         case Kind::disconnected: return retry_later("the connection was closed");
         case Kind::failed: return retry_later(outcome.text);
     }

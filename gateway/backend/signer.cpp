@@ -43,9 +43,10 @@ std::string Signer::sign(const std::string& subject) const {
 std::optional<HttpError> Signer::check_cluster(std::string_view parameter, std::string_view value) const {
     if (value.starts_with(prefix_)) return std::nullopt;
     return HttpError{
-        409, error(Errc::conflict, Reason::wrong_cluster,
-                   fmt::format("`{}` is malformed or was issued by a different cluster", parameter),
-                   "if this cluster was restored from a backup, check which records it contains and start over")};
+        409,
+        error(Errc::conflict, Reason::wrong_cluster,
+              fmt::format("`{}` is malformed or was issued by a different cluster", parameter),
+              "if this cluster was restored from a backup, check which records it contains and start over")};
 }
 
 std::optional<HttpError> Signer::verify(std::string_view parameter, const std::string& subject,

@@ -26,7 +26,8 @@ view::Json diagnosis_json(const view::ClusterView& cluster, uint64_t lsn) {
 
 /// Returns the gateway's own metrics, which /metrics reports after those of the members.
 std::vector<view::MetricFamily> gateway_metrics(const Context& context) {
-    view::MetricFamily requests{"raftgate_requests_total", "Requests received since the gateway started.", true, {}};
+    view::MetricFamily requests{
+        "raftgate_requests_total", "Requests received since the gateway started.", true, {}};
     for (const auto& [route, count] : context.request_counts)
         requests.samples.push_back(
             {{{"method", std::string(route->method)}, {"path", std::string(route->path)}},

@@ -45,8 +45,8 @@ Finding diagnose_running_member(const MemberView& member, const LocalProcessInfo
         return with_restart_hint(
             {"member_silent",
              name,
-             fmt::format("{} is running but not listening on {}: its address was changed after it started", name,
-                         member.client),
+             fmt::format("{} is running but not listening on {}: its address was changed after it started",
+                         name, member.client),
              {}},
             {name});
     return with_restart_hint({"member_silent",

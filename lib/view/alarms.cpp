@@ -32,7 +32,8 @@ constexpr AlarmInfo kAlarms[] = {
     {AlarmKind::repair_waits, "has a corrupt file and not enough disk space to repair it",
      "free up disk space; the repair resumes automatically", nullptr, true},
     {AlarmKind::snapshot, "cannot write its snapshot, so its log keeps growing",
-     "raftctl snapshot list shows the error; free up disk space, or fix the permissions on the data directory",
+     "raftctl snapshot list shows the error; free up disk space, or fix the permissions on the data "
+     "directory",
      nullptr, true},
     {AlarmKind::archiving_behind,
      "is archiving more slowly than clients are writing: appends are throttled if it is the leader or is "
@@ -57,11 +58,14 @@ constexpr AlarmInfo kAlarms[] = {
     {AlarmKind::state_mismatch, "has replicated state that differs from another member's",
      "raftctl verify --deep shows which members differ; trimming is paused until this is resolved", nullptr,
      true},
-    {AlarmKind::retention_held, "is keeping records beyond the retention policy because a cursor has a hold on them",
+    {AlarmKind::retention_held,
+     "is keeping records beyond the retention policy because a cursor has a hold on them",
      "raftctl cursor list shows the cursor's position; raftctl cursor delete CURSOR releases the records"},
     {AlarmKind::producers_full,
-     "refused new producers: the producer limit has been reached and all existing producers were recently active",
-     "look for a client that keeps registering new producers; raftctl append --no-producer works without registering a producer"},
+     "refused new producers: the producer limit has been reached and all existing producers were recently "
+     "active",
+     "look for a client that keeps registering new producers; raftctl append --no-producer works without "
+     "registering a producer"},
     {AlarmKind::certificate_ends_soon, "has a certificate that expires within 30 days",
      "raftctl tls renew issues new certificates and explains how to reload them"},
     {AlarmKind::certificate_ended, "has an expired certificate, so new connections fail",
@@ -70,7 +74,8 @@ constexpr AlarmInfo kAlarms[] = {
      "has a client whose certificate has expired or expires within 30 days",
      "issue a new certificate with raftctl tls client on the machine that has the cluster's CA, then restart "
      "the client with it"},
-    {AlarmKind::reload_failed, "cannot reload its settings or certificates and is still using the previous versions",
+    {AlarmKind::reload_failed,
+     "cannot reload its settings or certificates and is still using the previous versions",
      "fix the files (raftctl tls renew issues new certificates), then run kill -HUP $(cat NAME/raftd.pid)"},
     {AlarmKind::fault, "has injected network faults", "raftctl fault clear NAME"},
 };

@@ -366,8 +366,9 @@ std::string format_summary_details(const ClusterView& view) {
         for (const MemberView& member : view.members)
             if (member.status && member.status->last_index() == 0 &&
                 member.status->min_members() > view.count_up())
-                return fmt::format("waiting for members ({} of the {} required for the first election are up)",
-                                   view.count_up(), member.status->min_members());
+                return fmt::format(
+                    "waiting for members ({} of the {} required for the first election are up)",
+                    view.count_up(), member.status->min_members());
         const auto any = [&](bool MemberView::*flag) { return std::ranges::any_of(view.members, flag); };
         if (view.count_up() == 0)
             return (any(&MemberView::is_denied)          ? "access denied"

@@ -221,9 +221,9 @@ private:
             if (!is_reachable(member) && !processes_.contains(member.name)) remote_names += " " + member.name;
         return (remote_names.empty()
                     ? "the missing members have lost their data: "
-                    : fmt::format(
-                          "run raftctl start{} on the machines that host those members; as a last resort, if their disks are permanently lost, run ",
-                          remote_names)) +
+                    : fmt::format("run raftctl start{} on the machines that host those members; as a last "
+                                  "resort, if their disks are permanently lost, run ",
+                                  remote_names)) +
                "raftctl recover --force-new-cluster " +
                (is_local ? survivor->second.data_dir : "DATA_DIR on a surviving member");
     }
@@ -461,7 +461,8 @@ private:
                  fmt::format("raftctl get {}", lsn)});
         else if (lsn > status.last_lsn() && view_.leader == nullptr)
             add({"lsn_waits", "",
-                 fmt::format("record {} was not found on any reachable member; there is no leader, so it may still exist on an unreachable member",
+                 fmt::format("record {} was not found on any reachable member; there is no leader, so it may "
+                             "still exist on an unreachable member",
                              lsn),
                  "raftctl wait leader", true});
         else if (lsn > status.last_lsn())
@@ -471,7 +472,8 @@ private:
         else
             add({"lsn_waits", "",
                  fmt::format(
-                     "record {} is in {}'s log but is not known to be replicated to a majority: {}", lsn, best->name,
+                     "record {} is in {}'s log but is not known to be replicated to a majority: {}", lsn,
+                     best->name,
                      view_.leader == nullptr ? "there is no leader" : describe_missing_replicas(lsn, status)),
                  fmt::format("raftctl wait lsn {}", lsn), true});
     }

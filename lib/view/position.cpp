@@ -90,7 +90,8 @@ Result<int64_t> local_time_to_ms(std::chrono::year_month_day day, int second_of_
     std::tm normalized = requested;
     std::time_t at = ::mktime(&normalized);
     if (normalized.tm_hour != requested.tm_hour || normalized.tm_min != requested.tm_min)
-        return invalid_time_error("this time does not exist in the local time zone; specify a time zone, such as Z for UTC");
+        return invalid_time_error(
+            "this time does not exist in the local time zone; specify a time zone, such as Z for UTC");
     return int64_t{at} * 1000;
 }
 

@@ -40,7 +40,8 @@ Result<BackupReader> BackupReader::open(io::Files& files, const std::string& pat
         return failure;
     }
     backup.current_ = std::move(*current);
-    if (!backup.current_.snapshot) return error(Errc::damaged, path + ": contains a genesis manifest but no snapshot");
+    if (!backup.current_.snapshot)
+        return error(Errc::damaged, path + ": contains a genesis manifest but no snapshot");
     TRY_VOID(backup.check_file_list());
     return backup;
 }
@@ -50,7 +51,8 @@ Result<BackupReader> BackupReader::open_directory(io::Files& files, const std::s
     backup.path_ = path;
     backup.directory_files_ = &files;
     TRY(current, read_current(files, path));
-    if (!current.snapshot) return error(Errc::not_found, path + ": contains a genesis manifest but no snapshot");
+    if (!current.snapshot)
+        return error(Errc::not_found, path + ": contains a genesis manifest but no snapshot");
     backup.current_ = std::move(current);
     return backup;
 }

@@ -167,9 +167,10 @@ Result<void> check_member_ids(const BackupReader& backup, const RestorePlan& pla
     TRY(lowest, next_member_id(backup));
     for (const GenesisMember& member : plan.members)
         if (member.id < lowest)
-            return error(Errc::bad_input,
-                         fmt::format("member ID {} was already used in the backed-up cluster; new IDs start at {}",
-                                     member.id, lowest));
+            return error(
+                Errc::bad_input,
+                fmt::format("member ID {} was already used in the backed-up cluster; new IDs start at {}",
+                            member.id, lowest));
     return {};
 }
 

@@ -25,8 +25,8 @@ TEST(Flips, RandomBitsAreHarmlessRepairedOrRejected) {
     EXPECT_GT(sweep.stats.bits["archive"][static_cast<size_t>(Outcome::repaired)], 0u);
 }
 
-// Flips RAFTD_FLIP_COUNT bits, starting at RAFTD_FLIP_FROM, with a stride of RAFTD_FLIP_STEP. scripts/test flips
-// runs this test to cover every bit.
+// Flips RAFTD_FLIP_COUNT bits, starting at RAFTD_FLIP_FROM, with a stride of RAFTD_FLIP_STEP. scripts/test
+// flips runs this test to cover every bit.
 TEST(Flips, EachBitInTurn) {
     Sweep sweep;
     const uint64_t bits = sweep.bit_space().bits(), step = env_number("RAFTD_FLIP_STEP", 10007);

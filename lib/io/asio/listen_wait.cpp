@@ -44,7 +44,8 @@ bool wait_for_listen_address(Loop& loop, EventBuffer& buffer, const std::string&
         if (std::exchange(logged, *delay_reason) != *delay_reason) {
             LogLine(world.log, LogLevel::warn, "listen_waiting")("address", text)("why", *delay_reason)(
                 "hint",
-                "startup will continue as soon as the address is available; if it is wrong, correct it and restart");
+                "startup will continue as soon as the address is available; if it is wrong, correct it and "
+                "restart");
             notify_service_manager("STATUS=waiting to listen on " + text + ": " + *delay_reason);
         }
         const Instant retry_at = world.clock.now() + kListenRetryInterval;

@@ -37,7 +37,8 @@ TEST(DiskProbe, ReportsDurabilityRisks) {
         EXPECT_TRUE(durability_risk({"/", type, "rw"})) << type;
     for (const char* type : {"ext4", "xfs", "btrfs", "zfs", "fuseblk"})
         EXPECT_FALSE(durability_risk({"/", type, "rw,relatime"})) << type;
-    EXPECT_NE(durability_risk({"/", "overlay", "rw,volatile"})->find("syncs have no effect"), std::string::npos);
+    EXPECT_NE(durability_risk({"/", "overlay", "rw,volatile"})->find("syncs have no effect"),
+              std::string::npos);
     EXPECT_TRUE(durability_risk({"/", "xfs", "rw,nobarrier"}));
     EXPECT_TRUE(durability_risk({"/", "ext4", "rw,barrier=0,x"}));
     EXPECT_FALSE(durability_risk({"/", "ext4", "rw,barrier=01"}));

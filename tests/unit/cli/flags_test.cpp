@@ -76,8 +76,9 @@ TEST_F(Flags, RejectsOutOfRangeAndRepeatedNumbers) {
               "raftctl: --port: `65536` is not a number between 1 and 65535\nhint: raftctl stop --help\n");
     EXPECT_EQ(raftctl_.run({}, {"stop", "--port", "65535"}), ExitCode::success);
     EXPECT_NE(usage_output({"stop", "--port", "0"}).find("`0` is not"), std::string::npos);
-    EXPECT_NE(usage_output({"stop", "--port", "5", "--port", "6"}).find("--port was specified more than once"),
-              std::string::npos);
+    EXPECT_NE(
+        usage_output({"stop", "--port", "5", "--port", "6"}).find("--port was specified more than once"),
+        std::string::npos);
 }
 
 }  // namespace

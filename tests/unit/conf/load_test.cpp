@@ -75,7 +75,8 @@ TEST(NodeSettings, RejectsInvalidTypesUnitsAndRanges) {
               "n1/raftd.toml:6:9: logging.level: \"loud\" must be error, warn, info or debug");
     EXPECT_EQ(first_node_problem("[log]\nrecord_bytes_max = \"17MiB\"\n"),
               "n1/raftd.toml:6:20: log.record_bytes_max: must be 1 to 16MiB");
-    EXPECT_EQ(first_node_problem("raft = 3\n"), "n1/raftd.toml:5:8: raft: must be a table, written as [raft]");
+    EXPECT_EQ(first_node_problem("raft = 3\n"),
+              "n1/raftd.toml:5:8: raft: must be a table, written as [raft]");
     EXPECT_NE(first_node_problem("[raft\n"), "");
 }
 

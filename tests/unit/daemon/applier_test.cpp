@@ -239,7 +239,8 @@ TEST_F(ApplierTest, StartupExitsIfSnapshotStateIsForDifferentEntry) {
     dir.base = write(log.records(1, 4));
     ASSERT_FALSE(rig.world->machine().run([&] { load(); }));
     EXPECT_EQ(rig.world->exit_status()->code, ExitCode::damaged);
-    EXPECT_NE(rig.failure_message().find("the state file corresponds to a different log entry"), std::string::npos)
+    EXPECT_NE(rig.failure_message().find("the state file corresponds to a different log entry"),
+              std::string::npos)
         << rig.failure_message();
 }
 

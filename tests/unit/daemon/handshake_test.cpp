@@ -358,7 +358,8 @@ TEST_F(ReconfigurationHandshakeTest, RejectionNamesReplacedMember) {
     append_config();
     pb::Hello hello = make_hello(3);
     hello.set_expect_node_id(4);
-    EXPECT_EQ(reject_for(hello, open_inbound()).message(), "expected to reach the previous incarnation of n1, which has been replaced");
+    EXPECT_EQ(reject_for(hello, open_inbound()).message(),
+              "expected to reach the previous incarnation of n1, which has been replaced");
 }
 
 }  // namespace

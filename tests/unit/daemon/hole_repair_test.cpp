@@ -136,7 +136,8 @@ TEST(HoleRepair, ReportsOnlyUnavailableEntriesAsLost) {
     start_with_hole(sources);
     const std::string reason = wait_for_hole_exit(sources), lost = std::to_string(raw(third) + 1);
     EXPECT_TRUE(reason.starts_with("entries " + lost + " to " + lost)) << reason;
-    EXPECT_NE(reason.find("up to index " + std::to_string(raw(third)) + " are available"), reason.npos) << reason;
+    EXPECT_NE(reason.find("up to index " + std::to_string(raw(third)) + " are available"), reason.npos)
+        << reason;
 }
 
 /// Appends three entries on the only member, n1, and returns the index of the first.

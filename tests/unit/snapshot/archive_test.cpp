@@ -348,8 +348,8 @@ TEST_F(Archive, ReportsWrongFileNameAsCorruption) {
     auto misnamed = verify(files.content(path(info)), "17-19-" + std::string(32, 'a') + ".zst");
     ASSERT_FALSE(misnamed);
     EXPECT_EQ(misnamed.error().code, Errc::damaged);
-    EXPECT_TRUE(
-        misnamed.error().message.ends_with("does not match its contents, which belong to archive " + info.name()))
+    EXPECT_TRUE(misnamed.error().message.ends_with("does not match its contents, which belong to archive " +
+                                                   info.name()))
         << misnamed.error().message;
 }
 

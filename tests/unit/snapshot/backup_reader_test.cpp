@@ -341,7 +341,8 @@ TEST(Backup, RejectsGenesisWithoutSnapshot) {
     Contents contents;
     for (const std::string name : {"CURRENT", "manifest-0.json"})
         contents.emplace_back(name, rig.files.content("/new/snapshot/" + name));
-    EXPECT_EQ(rig.expect_rejected(make_tar(contents)).message, "/save: contains a genesis manifest but no snapshot");
+    EXPECT_EQ(rig.expect_rejected(make_tar(contents)).message,
+              "/save: contains a genesis manifest but no snapshot");
 }
 
 // H14: every file is intact and every hash matches, but the log started from a different genesis.

@@ -332,7 +332,10 @@ TEST(Diagnosis, HintNamesAffectedMember) {
         {status_from(1, "leader"), status_from(2, "follower", {"log_removed"}),
          status_from(3, "follower", {"retention_held cursor=slow", "certificate_ends_soon"})});
     ASSERT_EQ(summarize_causes(findings), "log_removed n2, retention_held n3, certificate_ends_soon n3");
-    EXPECT_TRUE(findings[0].hint.starts_with("if the directory was only moved, move it back; otherwise rebuild the member with raftctl member replace n2 --local")) << findings[0].hint;
+    EXPECT_TRUE(
+        findings[0].hint.starts_with("if the directory was only moved, move it back; otherwise rebuild the "
+                                     "member with raftctl member replace n2 --local"))
+        << findings[0].hint;
     EXPECT_TRUE(findings[1].message.ends_with("(cursor=slow)")) << findings[1].message;
     EXPECT_TRUE(findings[2].hint.starts_with("raftctl tls renew")) << findings[2].hint;
 }

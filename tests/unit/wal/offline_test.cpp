@@ -312,8 +312,9 @@ TEST(WalOffline, RebuildFooterRejectsSealThatContradictsGroups) {
         sim::SimFiles files(storage);
         const auto result = rebuild_footer(files, path);
         ASSERT_FALSE(result);
-        EXPECT_NE(result.error().message.find("the last group does not end at the offset recorded in the seal"),
-                  std::string::npos);
+        EXPECT_NE(
+            result.error().message.find("the last group does not end at the offset recorded in the seal"),
+            std::string::npos);
         EXPECT_EQ(storage.visible_bytes(path), before);
     }
     pristine.storage.rename(path, "d/copy");

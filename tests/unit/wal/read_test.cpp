@@ -251,8 +251,8 @@ TEST(WalRead, ReportsMissingEntryAsCorruption) {
         const ReadResult result = log.read({By::index, raw(location.last), 1 << 20, kNoIndexLimit});
         EXPECT_EQ(result.code, ReadCode::corrupt);
         EXPECT_EQ(result.first, location.last);
-        EXPECT_TRUE(
-            result.message.ends_with(last ? "is not contiguous with the previous segment" : "the group is corrupt"))
+        EXPECT_TRUE(result.message.ends_with(last ? "is not contiguous with the previous segment"
+                                                  : "the group is corrupt"))
             << result.message;
     }
 }

@@ -119,7 +119,8 @@ TEST(WalRepairFaults, ReportsUnrepairableSegmentAndLeavesItUnchanged) {
          [&](sim::SimStorage& storage, const GroupLocation& location) {
              storage.overwrite(location.path, 0, foreign.storage.durable_bytes(location.path));
          }},
-        {"is not contiguous with the previous group", [](sim::SimStorage& storage, const GroupLocation& location) {
+        {"is not contiguous with the previous group",
+         [](sim::SimStorage& storage, const GroupLocation& location) {
              rewrite_group_header(storage, location.path, location.offset,
                                   [](GroupHeader& group) { group.group_number = 1; });
          }}};

@@ -87,8 +87,8 @@ TEST_F(WalScan, RejectsOutOfSequenceGroup) {
     for (const uint64_t number : {2, 5}) {
         sim::SimStorage disk = unsealed_disk();
         rewrite_signed<GroupHeader>(disk, 1, group_at(number), [](auto& group) { group.before.chain ^= 1; });
-        expect_recovery_error(disk,
-                              "group " + std::to_string(number) + " is not contiguous with the previous group");
+        expect_recovery_error(
+            disk, "group " + std::to_string(number) + " is not contiguous with the previous group");
     }
 }
 
