@@ -21,8 +21,8 @@ void add_global_flags(Command& raftctl, Context& context) {
     raftctl.add_choice("-o,--output", context.output,
                        {{"json", Output::json}, {"jsonl", Output::jsonl}, {"text", Output::text}},
                        "text, json or jsonl");
-    raftctl.add_duration("--timeout DUR", context.timeout,
-                         "give up after this long without progress; default 10s", milliseconds(1));
+    raftctl.add_duration("--timeout DUR", context.timeout, "give up after this long without progress; default 10s",
+                         milliseconds(1));
     raftctl.add_choice("--progress", context.progress, modes, "auto, always or never");
     raftctl.add_choice("--color", context.color, modes, "auto, always or never");
     raftctl.add_flag("-q,--quiet", context.quiet,
@@ -102,8 +102,7 @@ static ExitCode run_raftctl(std::vector<std::string> args) {
     add_global_flags(raftctl, context);
     add_commands(raftctl);
     // This hidden command bypasses the parser, because its arguments are an unfinished command line.
-    if (!args.empty() && args.front() == "__complete")
-        return run_complete(context, {args.begin() + 1, args.end()});
+    if (!args.empty() && args.front() == "__complete") return run_complete(context, {args.begin() + 1, args.end()});
     const ExitCode exit = raftctl.run(context, args);
     if (exit == ExitCode::interrupted) finish_interrupted(context);
     return exit;

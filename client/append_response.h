@@ -18,8 +18,7 @@ struct AppendResponseView {
     bool decode(ByteView payload) {
         if (!proto::read_fixed(payload, header)) return false;
         items = payload.data() + sizeof header;
-        return proto::fixed_size(payload) >=
-               sizeof header + uint64_t{header.count} * sizeof(proto::AppendResponseItem);
+        return proto::fixed_size(payload) >= sizeof header + uint64_t{header.count} * sizeof(proto::AppendResponseItem);
     }
     /// Returns the item at `index`, which must be less than header.count.
     proto::AppendResponseItem item(uint32_t index) const {

@@ -14,8 +14,7 @@ using proto::AppendCode;
 const char* describe_deferral(AppendCode code, NodeId leader) {
     switch (code) {
         case AppendCode::not_leader:
-            return leader != NodeId{} ? "is not the leader"
-                                      : "is not the leader and does not know which member is";
+            return leader != NodeId{} ? "is not the leader" : "is not the leader and does not know which member is";
         case AppendCode::busy: return "is busy: too much data is waiting to be committed or archived";
         case AppendCode::disk_full:
             return "is rejecting appends: disk space is low on the leader or on a majority of the members";
@@ -27,14 +26,12 @@ const char* describe_deferral(AppendCode code, NodeId leader) {
 std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem& item, Lsn expected) {
     const Errc errc = classify_append_code(item.code).errc;
     switch (item.code) {
-        case AppendCode::too_large:
-            return make_shared_error(errc, "the batch exceeds the member's size limit");
+        case AppendCode::too_large: return make_shared_error(errc, "the batch exceeds the member's size limit");
         case AppendCode::condition_failed:
-            return make_shared_error(errc, "the next LSN is " + std::to_string(item.lsn_first) + ", not " +
-                                               std::to_string(raw(expected)));
+            return make_shared_error(
+                errc, "the next LSN is " + std::to_string(item.lsn_first) + ", not " + std::to_string(raw(expected)));
         case AppendCode::sequence_reused:
-            return make_shared_error(errc,
-                                     "the producer already used this sequence number for different data");
+            return make_shared_error(errc, "the producer already used this sequence number for different data");
         case AppendCode::denied:
             return make_shared_error(errc, "the client certificate does not have the append permission",
                                      "use a certificate with the append permission");
@@ -57,8 +54,7 @@ uint64_t Appender::submit(Batch&& batch, Instant now) {
     pending.batch = std::move(batch);
     if (pending.batch.count == 0) {
         refuse(pending,
-               make_shared_error(Errc::bad_input,
-                                 "a batch must have at least one record and be smaller than 4 GiB"),
+               make_shared_error(Errc::bad_input, "a batch must have at least one record and be smaller than 4 GiB"),
                now);
         skip_done();
     }
@@ -75,9 +71,7 @@ bool Appender::take_result(AppendResult& into) {
     return true;
 }
 
-void Appender::cancel_unsent(const Error& cause) {
-    refuse_unsent(std::make_shared<const Error>(cause), progress_at_);
-}
+void Appender::cancel_unsent(const Error& cause) { refuse_unsent(std::make_shared<const Error>(cause), progress_at_); }
 
 UnresolvedAppends Appender::unresolved() const {
     UnresolvedAppends summary;
@@ -107,8 +101,7 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     pending.state = State::done;
     pending.result.outcome = outcome;
     if (outcome == Outcome::unknown && producer_.is_named())
-        in_doubt_.emplace(pending.result.ticket,
-                          InDoubtBatch{pending.sequence(), pending.batch.body_checksum()});
+        in_doubt_.emplace(pending.result.ticket, InDoubtBatch{pending.sequence(), pending.batch.body_checksum()});
     bytes_ -= pending.batch.frame.size();
     pending.batch.frame = {};
     progress_at_ = now;
@@ -181,21 +174,18 @@ void Appender::on_append_done(io::ConnId conn, ByteView payload, Instant now) {
     }
 }
 
-void Appender::on_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader,
-                         Instant now) {
+void Appender::on_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader, Instant now) {
     const AppendCodeInfo info = classify_append_code(item.code);
     const bool is_sequenced = pending.sequence() != 0;
     if (info.ends_run == EndsRun::always || (info.ends_run == EndsRun::if_sequenced && is_sequenced))
         first_refused_ticket_ = std::min(first_refused_ticket_, pending.result.ticket);
     switch (info.is_sequenced_only && !is_sequenced ? AttemptOutcome::unknown : info.outcome) {
         case AttemptOutcome::committed:
-            if (item.code == AppendCode::committed || pending.is_in_doubt)
-                return on_committed(pending, item, now);
+            if (item.code == AppendCode::committed || pending.is_in_doubt) return on_committed(pending, item, now);
             // No earlier attempt can be in a log, so the committed batch belongs to another sender.
             return refuse_permanently(pending, {item.stream, AppendCode::sequence_reused, 0, 0, 0}, now);
         case AttemptOutcome::deferred:
-            if (item.code == AppendCode::refused && !is_sequenced)
-                return refuse_permanently(pending, item, now);
+            if (item.code == AppendCode::refused && !is_sequenced) return refuse_permanently(pending, item, now);
             return defer(pending, item.code, leader, now);
         case AttemptOutcome::refused: return on_refusal(pending, item, now);
         case AttemptOutcome::unknown: break;
@@ -286,8 +276,7 @@ void Appender::defer(Pending& pending, AppendCode code, NodeId leader, Instant n
     defer_refusal_ = classify_append_code(code).refusal;
     bool lost_leadership = code == AppendCode::unknown || code == AppendCode::refused;
     must_switch_conn_ = code == AppendCode::not_leader || lost_leadership;
-    if (!must_switch_conn_)
-        return back_off(now, code == AppendCode::disk_full ? milliseconds(100) : Duration{});
+    if (!must_switch_conn_) return back_off(now, code == AppendCode::disk_full ? milliseconds(100) : Duration{});
     bool is_redirect = leader != NodeId{} && (link == nullptr || leader != link->id);
     pool_.suggest_leader(is_redirect ? leader : NodeId{});
     // Follow the first redirect immediately, but back off on later ones in case they form a loop.
@@ -310,9 +299,8 @@ void Appender::rewind(Instant now) {
         if (window_[i].state != State::deferred) continue;
         if (i < rewind_limit && window_[i].sequence() == 0) {
             refuse(window_[i],
-                   make_shared_error(
-                       Errc::unavailable,
-                       "the batch was rejected and cannot be resent because a later append was accepted"),
+                   make_shared_error(Errc::unavailable,
+                                     "the batch was rejected and cannot be resent because a later append was accepted"),
                    now);
         } else {
             window_[i].state = State::queued;
@@ -400,10 +388,8 @@ void Appender::resolve_fenced(Instant now) {
     auto in_doubt = std::find_if(window_.begin(), window_.end(), [](const Pending& pending) {
         return pending.state != State::done && pending.is_in_doubt;
     });
-    if (in_doubt == window_.end() && producer_.is_named())
-        return refuse_unsent(producer_.terminal_error(), now);
-    if (in_doubt == window_.end())
-        return on_producer_expired(now);  // send the rest under a new anonymous producer
+    if (in_doubt == window_.end() && producer_.is_named()) return refuse_unsent(producer_.terminal_error(), now);
+    if (in_doubt == window_.end()) return on_producer_expired(now);  // send the rest under a new anonymous producer
     if (!query_.is_active()) query_.start(query_producer_request({}, producer_.id(), in_doubt->sequence()));
     query_.run(now);
 }
@@ -420,8 +406,7 @@ void Appender::on_resolution(Pending& pending, const LeaderResponse& response, I
     bool is_aborted = !response.error && response.producer.id == producer_.id() &&
                       (response.batch || pending.sequence() > response.producer.last_sequence);
     if (is_aborted) return refuse(pending, producer_.terminal_error(), now);
-    pending.result.error =
-        make_shared_error(Errc::unknown, "the cluster no longer knows the outcome of the append");
+    pending.result.error = make_shared_error(Errc::unknown, "the cluster no longer knows the outcome of the append");
     finish(pending, Outcome::unknown, now);
 }
 
@@ -494,11 +479,11 @@ bool Appender::check_size_limits(Pending& pending, Instant now) {
     if (pending.is_in_doubt) return true;  // checked before the first attempt
     std::string message;
     if (batch.record_bytes_max > limits.record_bytes_max)
-        message = "a record is too large: " + std::to_string(batch.record_bytes_max) +
-                  " bytes, but the limit is " + std::to_string(limits.record_bytes_max);
+        message = "a record is too large: " + std::to_string(batch.record_bytes_max) + " bytes, but the limit is " +
+                  std::to_string(limits.record_bytes_max);
     else if (batch.count > 1 && batch.body_bytes() > limits.batch_bytes_max)
-        message = "the batch is too large: " + std::to_string(batch.body_bytes()) +
-                  " bytes, but the limit is " + std::to_string(limits.batch_bytes_max);
+        message = "the batch is too large: " + std::to_string(batch.body_bytes()) + " bytes, but the limit is " +
+                  std::to_string(limits.batch_bytes_max);
     else
         return true;
     pending.result.refusal = Refusal::too_large;
@@ -523,16 +508,13 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
     capacity = capacity >= io::Network::kHighWaterBytes ? 0 : io::Network::kHighWaterBytes - capacity;
     const bool is_sequenced = options_.exactly_once;
     uint32_t in_flight_max = is_sequenced ? proto::kProducerInFlightMax : UINT32_MAX;
-    while (has_unsent() && capacity > 0 && (leader_confirmed_ || in_flight_ == 0) &&
-           in_flight_ < in_flight_max) {
+    while (has_unsent() && capacity > 0 && (leader_confirmed_ || in_flight_ == 0) && in_flight_ < in_flight_max) {
         Pending& pending = window_[next_unsent_];
         if (halted_ && !pending.is_in_doubt) break;
         if (pending.state != State::done && pending.sequence() == 0 && pending.batch.series &&
             pending.batch.series->has_failed)
             refuse(pending,
-                   make_shared_error(Errc::unavailable,
-                                     "the batch was not sent because an earlier batch failed"),
-                   now);
+                   make_shared_error(Errc::unavailable, "the batch was not sent because an earlier batch failed"), now);
         if (pending.state == State::done || !check_size_limits(pending, now)) {
             ++next_unsent_;
             continue;
@@ -577,8 +559,7 @@ void Appender::follow_leader(Instant now) {
 void Appender::run(Instant now) {
     follow_leader(now);
     if (conn_ != io::kNoConn && pool_.find_ready(conn_) == nullptr) {
-        on_connection_lost(
-            make_shared_error(Errc::unknown, "the connection closed before the response arrived"), now);
+        on_connection_lost(make_shared_error(Errc::unknown, "the connection closed before the response arrived"), now);
         leader_confirmed_ = false;
         stalled_ = true;
         must_switch_conn_ = true;
@@ -598,8 +579,7 @@ void Appender::run(Instant now) {
     if (halted_) refuse_unsent(halt_error_, now);
     if (now >= retry_at_) retry_at_ = kDistantPast;
     bool has_work = has_unsent() || registering;
-    if (has_work && !stalled_ && retry_at_ <= now && select_connection() && ensure_producer(now) &&
-        has_unsent())
+    if (has_work && !stalled_ && retry_at_ <= now && select_connection() && ensure_producer(now) && has_unsent())
         send(*pool_.find_ready(conn_), now);
     // Idempotent batches are safe to resend, so a silent member can be abandoned before the full timeout.
     if (in_flight_ > 0)
@@ -609,8 +589,7 @@ void Appender::run(Instant now) {
 
 void Appender::add_demand(ConnectionDemand& demand) const {
     // A silent leader may have been replaced. Connect to another member to find out.
-    if (const ConnectionPool::Link* link = pool_.find_ready(conn_);
-        link != nullptr && is_leader_suspect(*link)) {
+    if (const ConnectionPool::Link* link = pool_.find_ready(conn_); link != nullptr && is_leader_suspect(*link)) {
         demand.any = true;
         if (demand.exclude == io::kNoConn) demand.exclude = conn_;
     }

@@ -99,8 +99,7 @@ private:
 
     // Responses
     void on_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader, Instant now);
-    void on_unsequenced_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader,
-                               Instant now);
+    void on_unsequenced_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader, Instant now);
     void on_refusal(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void on_committed(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void refuse_permanently(Pending& pending, const proto::AppendResponseItem& item, Instant now);

@@ -27,8 +27,7 @@ private:
 
 }  // namespace
 
-std::unique_ptr<Runner> make_asio_runner(std::shared_ptr<const io::asio::TlsKeys> tls,
-                                         Duration connect_timeout) {
+std::unique_ptr<Runner> make_asio_runner(std::shared_ptr<const io::asio::TlsKeys> tls, Duration connect_timeout) {
     io::asio::LoopOptions options;
     options.connect_timeout = connect_timeout;
     options.tls = std::move(tls);
@@ -39,8 +38,7 @@ Result<Client> Client::open(ClientOptions options) {
     if (options.endpoints.empty()) return error(Errc::bad_input, "no endpoint given");
     for (const std::string& endpoint : options.endpoints)
         if (io::asio::Address to; !io::asio::parse_address(endpoint, to) || to.service == "0")
-            return error(Errc::bad_input,
-                         "invalid endpoint `" + endpoint + "`: expected HOST:PORT or unix:PATH");
+            return error(Errc::bad_input, "invalid endpoint `" + endpoint + "`: expected HOST:PORT or unix:PATH");
     if (options.window_batches == 0 || options.window_bytes == 0)
         return error(Errc::bad_input, "window_batches and window_bytes must be greater than 0");
     std::shared_ptr<const io::asio::TlsKeys> tls;

@@ -40,9 +40,8 @@ void Batch::append_frame(std::vector<Slice>& buffers, const SendParams& params) 
     append.draft.producer = params.producer;
     append.draft.producer_epoch = params.epoch;
     append.draft.sequence = params.sequence;
-    const proto::FrameHeader header =
-        proto::make_header(proto::FrameType::append, params.stream, proto::fixed_bytes(append),
-                           frame.size() - proto::kFrameHeaderBytes);
+    const proto::FrameHeader header = proto::make_header(
+        proto::FrameType::append, params.stream, proto::fixed_bytes(append), frame.size() - proto::kFrameHeaderBytes);
     std::memcpy(prefix.data(), &header, sizeof header);
     std::memcpy(prefix.data() + sizeof header, &append, sizeof append);
     buffers.push_back(std::move(prefix));

@@ -56,8 +56,7 @@ Checkpoint decode_checkpoint(const pb::CheckpointInfo& info) {
 /// Returns the single checkpoint in the response to an upload request.
 Result<Checkpoint> extract_checkpoint(const LeaderResponse& response) {
     if (!response.retention || response.retention->checkpoints_size() != 1)
-        return error(Errc::failed, "a member sent an unexpected response",
-                     "compare the versions: raftctl version");
+        return error(Errc::failed, "a member sent an unexpected response", "compare the versions: raftctl version");
     return decode_checkpoint(response.retention->checkpoints(0));
 }
 
@@ -75,14 +74,13 @@ Result<void> download(Client& client, const Checkpoint& checkpoint, uint64_t len
         const size_t count = stream.next(records, milliseconds(100));
         for (size_t i = 0; i < count && offset < length; ++i) {
             pb::Command command;
-            if (!command.ParseFromArray(records[i].data.data(), static_cast<int>(records[i].data.size())))
-                continue;
+            if (!command.ParseFromArray(records[i].data.data(), static_cast<int>(records[i].data.size()))) continue;
             // Skip unrelated commands, and accept parts by the same rules as the members.
             const pb::CheckpointChunk& part = command.request().put_checkpoint();
             const uint64_t end = part.offset() + part.data().size();
             if (part.upto() != raw(checkpoint.upto) || part.size() != checkpoint.size ||
-                part.sha256() != as_text(ByteView(checkpoint.sha256)) || part.offset() > offset ||
-                end <= offset || end > checkpoint.size)
+                part.sha256() != as_text(ByteView(checkpoint.sha256)) || part.offset() > offset || end <= offset ||
+                end > checkpoint.size)
                 continue;
             const ByteView data = as_bytes(part.data()).subspan(offset - part.offset());
             TRY_VOID(write(data));
@@ -171,8 +169,7 @@ AppendResult Client::append(std::span<const std::string_view> records, Lsn expec
     // A full window eventually drains, because every earlier batch finishes or times out.
     const Appender& appender = impl_->session.appender();
     while ((ticket = impl_->session.submit(make_batch(records, expected_lsn))) == 0)
-        impl_->pump_until(seconds(1),
-                          [&, before = appender.size()] { return collect() || appender.size() < before; });
+        impl_->pump_until(seconds(1), [&, before = appender.size()] { return collect() || appender.size() < before; });
     while (!result) impl_->pump_until(seconds(1), collect);
     return std::move(*result);
 }
@@ -223,9 +220,7 @@ Result<ProducerInfo> Client::open_producer(Duration wait) {
     const Producer& producer = session.appender().producer();
     session.require_producer();
     using State = Producer::State;
-    auto is_settled = [&] {
-        return producer.state() != State::unopened && producer.state() != State::opening;
-    };
+    auto is_settled = [&] { return producer.state() != State::unopened && producer.state() != State::opening; };
     impl_->pump_until(wait, [&] { return is_settled() || session.pool().fatal_error(); });
     if (producer.is_open()) return producer.info();
     if (is_settled()) return *producer.terminal_error();
@@ -242,9 +237,9 @@ Result<std::vector<BatchInfo>> Client::last_batches(const std::function<bool()>&
         const auto scope = impl_->use_check.enter();
         return impl_->session.appender().producer().info();
     }();
-    TRY(response, impl_->call_leader(
-                      query_producer_request({}, info.id, info.last_sequence, proto::kProducerInFlightMax),
-                      should_cancel));
+    TRY(response,
+        impl_->call_leader(query_producer_request({}, info.id, info.last_sequence, proto::kProducerInFlightMax),
+                           should_cancel));
     std::vector<BatchInfo> batches;
     if (response.batch) batches.push_back(*response.batch);
     batches.insert(batches.end(), response.earlier_batches.begin(), response.earlier_batches.end());
@@ -264,28 +259,22 @@ uint64_t parse_producer_id(std::string_view text) {
 
 Result<Resolution> Client::resolve(const AppendResult& unknown, const std::function<bool()>& should_cancel) {
     if (unknown.outcome != Outcome::unknown || unknown.producer == 0)
-        return error(
-            Errc::bad_input,
-            "an append can be resolved only if its outcome is unknown and it was sent by a producer");
+        return error(Errc::bad_input,
+                     "an append can be resolved only if its outcome is unknown and it was sent by a producer");
     const Appender::InDoubtBatch* in_doubt = [&] {
         const auto scope = impl_->use_check.enter();
         return impl_->session.appender().find_in_doubt(unknown.ticket);
     }();
-    if (in_doubt == nullptr)
-        return resolve(std::to_string(unknown.producer), unknown.sequence, should_cancel);
-    TRY(response,
-        impl_->call_leader(query_producer_request({}, unknown.producer, unknown.sequence), should_cancel));
-    const auto with_status = [&](Resolution::Status status) {
-        return Resolution{status, {}, 0, response.producer};
-    };
+    if (in_doubt == nullptr) return resolve(std::to_string(unknown.producer), unknown.sequence, should_cancel);
+    TRY(response, impl_->call_leader(query_producer_request({}, unknown.producer, unknown.sequence), should_cancel));
+    const auto with_status = [&](Resolution::Status status) { return Resolution{status, {}, 0, response.producer}; };
     const bool has_other_body = response.batch && response.batch->body_checksum != in_doubt->body_checksum;
     if (in_doubt->is_committed == false || has_other_body) return with_status(Resolution::Status::aborted);
     if (response.batch) return resolve_sequence(response, unknown.sequence);
     if (in_doubt->is_committed == true) return with_status(Resolution::Status::committed);
     // Another process may have used the sequence number, and there is no checksum left to compare.
     const Resolution resolution = resolve_sequence(response, unknown.sequence);
-    return resolution.status == Resolution::Status::committed ? with_status(Resolution::Status::forgotten)
-                                                              : resolution;
+    return resolution.status == Resolution::Status::committed ? with_status(Resolution::Status::forgotten) : resolution;
 }
 
 Result<Resolution> Client::resolve(std::string_view producer, uint64_t sequence,
@@ -297,19 +286,17 @@ Result<Resolution> Client::resolve(std::string_view producer, uint64_t sequence,
     if (response.producer.id == 0 && id != 0) {
         TRY(named, call(query_producer_request(name, 0, 0)));
         if (named.producer.id != 0)
-            return error(Errc::bad_input,
-                         "no producer has ID " + name + "; the producer with that name has ID " +
-                             std::to_string(named.producer.id),
-                         "raftctl append --resolve " + std::to_string(named.producer.id) + ":" +
-                             std::to_string(sequence));
-    } else if (response.producer.id == 0 && response.producer.records == 0 &&
-               !response.producer.is_uncertain) {
+            return error(
+                Errc::bad_input,
+                "no producer has ID " + name + "; the producer with that name has ID " +
+                    std::to_string(named.producer.id),
+                "raftctl append --resolve " + std::to_string(named.producer.id) + ":" + std::to_string(sequence));
+    } else if (response.producer.id == 0 && response.producer.records == 0 && !response.producer.is_uncertain) {
         return error(Errc::not_found, "no producer named " + name + " has ever appended a record");
     }
     Resolution resolution = resolve_sequence(response, sequence);
     // Another process may be using a named producer, and a query must not fence that process.
-    if (resolution.status != Resolution::Status::pending || !resolution.producer.name.empty())
-        return resolution;
+    if (resolution.status != Resolution::Status::pending || !resolution.producer.name.empty()) return resolution;
     TRY(opened, call(open_producer_request({}, resolution.producer.id, 0)));
     if (sequence > opened.producer.last_sequence) {
         resolution = resolve_sequence(opened, sequence);
@@ -367,8 +354,8 @@ ClusterInfo Client::cluster() const {
     info.leader = pool.leader();
     info.limits = pool.limits();
     for (const ConnectionPool::Link& link : pool.links())
-        info.members.push_back({link.id, link.name, link.address, link.state == ConnectionPool::State::ready,
-                                link.last_attempt});
+        info.members.push_back(
+            {link.id, link.name, link.address, link.state == ConnectionPool::State::ready, link.last_attempt});
     return info;
 }
 
@@ -414,8 +401,7 @@ uint64_t Tail::commit_lsn() const {
 
 // Client: control requests to the leader, to one member, or to all of them at once.
 
-Result<LeaderResponse> Client::Impl::call_leader(std::string request,
-                                                 const std::function<bool()>& should_cancel,
+Result<LeaderResponse> Client::Impl::call_leader(std::string request, const std::function<bool()>& should_cancel,
                                                  bool accept_any) {
     const auto scope = use_check.enter();
     LeaderCall& call = session.leader_call();
@@ -423,9 +409,7 @@ Result<LeaderResponse> Client::Impl::call_leader(std::string request,
     call.start(std::move(request), accept_any);
     std::optional<LeaderResponse> response;
     const std::function<bool()>& session_cancel = session.options().should_cancel;
-    auto is_canceled = [&] {
-        return (should_cancel && should_cancel()) || (session_cancel && session_cancel());
-    };
+    auto is_canceled = [&] { return (should_cancel && should_cancel()) || (session_cancel && session_cancel()); };
     Instant deadline = now() + session.options().timeout;
     while (!response && !session.pool().fatal_error() && now() < deadline && !is_canceled())
         pump_until(kCancelPollInterval, [&] { return (response = call.take_response()).has_value(); });
@@ -441,8 +425,7 @@ Result<LeaderResponse> Client::Impl::call_leader(std::string request,
     return cause ? *cause : error(Errc::unavailable, "no leader responded");
 }
 
-Result<pb::Response> Client::call_leader(const pb::Request& request,
-                                         const std::function<bool()>& should_cancel) {
+Result<pb::Response> Client::call_leader(const pb::Request& request, const std::function<bool()>& should_cancel) {
     TRY(response, impl_->call_leader(request.SerializeAsString(), should_cancel, true));
     return *response.message;
 }
@@ -473,15 +456,14 @@ std::vector<Reply> Client::call_each(const pb::Request& request, const std::func
     std::vector<PendingCall> pending;
     for (size_t next = 0; next < replies.size() || !pending.empty();) {
         for (; next < replies.size() && pending.size() < kConcurrentCallsMax; ++next) {
-            pending.push_back({&session.open_member_call(options.endpoints[next]), &replies[next],
-                               now() + options.timeout});
+            pending.push_back(
+                {&session.open_member_call(options.endpoints[next]), &replies[next], now() + options.timeout});
             pending.back().call->send(request);
         }
         const bool is_canceled = should_cancel && should_cancel();
         const Duration remaining = is_canceled ? Duration{} : pending.front().deadline - now();
         impl_->pump_until(std::min(remaining, kCancelPollInterval), [&] {
-            return std::ranges::any_of(pending,
-                                       [](const PendingCall& entry) { return entry.call->has_reply(); });
+            return std::ranges::any_of(pending, [](const PendingCall& entry) { return entry.call->has_reply(); });
         });
         std::erase_if(pending, [&](const PendingCall& entry) {
             if (!is_canceled && !entry.call->has_reply() && now() < entry.deadline) return false;
@@ -498,8 +480,7 @@ std::vector<Reply> Client::call_each(const pb::Request& request, const std::func
 Result<std::shared_ptr<const pb::RetentionInfo>> Client::Impl::call_retention(std::string request) {
     TRY(response, call_leader(std::move(request), {}));
     if (response.retention) return response.retention;
-    return error(Errc::failed, "a member sent an unexpected response",
-                 "compare the versions: raftctl version");
+    return error(Errc::failed, "a member sent an unexpected response", "compare the versions: raftctl version");
 }
 
 Result<TrimResult> Client::trim(Lsn before) {
@@ -534,8 +515,7 @@ Result<Cursor> Client::cursor(std::string_view name) {
     request.mutable_cursors()->set_name(std::string(name));
     TRY(state, impl_->call_retention(request.SerializeAsString()));
     if (state->cursors().empty())
-        return error(Errc::not_found, "cursor " + std::string(name) + " does not exist",
-                     "raftctl cursor list");
+        return error(Errc::not_found, "cursor " + std::string(name) + " does not exist", "raftctl cursor list");
     return decode_cursor(state->cursors(0));
 }
 
@@ -588,8 +568,7 @@ Result<Checkpoint> Client::put_checkpoint(Lsn upto, uint64_t size, const std::ar
     part.set_upto(raw(upto));
     part.set_size(size);
     part.set_sha256(std::string(as_text(ByteView(sha256))));
-    const uint64_t part_bytes_max =
-        std::min(kPartBytesMax, cluster().limits.batch_bytes_max - kPartOverheadBytes);
+    const uint64_t part_bytes_max = std::min(kPartBytesMax, cluster().limits.batch_bytes_max - kPartOverheadBytes);
     Checkpoint progress;
     TRY(stored, checkpoints());
     for (const Checkpoint& entry : stored)
@@ -601,8 +580,7 @@ Result<Checkpoint> Client::put_checkpoint(Lsn upto, uint64_t size, const std::ar
         if (!data.empty()) TRY_VOID(read({reinterpret_cast<std::byte*>(data.data()), data.size()}));
         part.set_offset(offset);
         offset += data.size();
-        if (progress.id != 0 && offset <= progress.received_bytes)
-            continue;  // a concurrent upload is further along
+        if (progress.id != 0 && offset <= progress.received_bytes) continue;  // a concurrent upload is further along
         TRY(response, impl_->call_leader(request.SerializeAsString(), {}));
         TRY(updated, extract_checkpoint(response));
         progress = updated;
@@ -621,8 +599,7 @@ Result<std::vector<Checkpoint>> Client::checkpoints() {
     return result;
 }
 
-Result<void> Client::get_checkpoint(const Checkpoint& checkpoint,
-                                    const std::function<Result<void>(ByteView)>& write) {
+Result<void> Client::get_checkpoint(const Checkpoint& checkpoint, const std::function<Result<void>(ByteView)>& write) {
     return download(*this, checkpoint, checkpoint.size, write);
 }
 

@@ -79,9 +79,7 @@ public:
     }
     /// Appends a single record and blocks until it has an outcome. If `expected_lsn` is not 0, the record is
     /// refused unless it gets that LSN.
-    AppendResult append(std::string_view record, Lsn expected_lsn = {}) {
-        return append({&record, 1}, expected_lsn);
-    }
+    AppendResult append(std::string_view record, Lsn expected_lsn = {}) { return append({&record, 1}, expected_lsn); }
 
     /// Queues a copy of `records` as one atomic batch and returns immediately. The next call to poll() sends
     /// the batch, so an event loop must call poll() before it waits on wait_fd(). poll() later reports the
@@ -180,8 +178,7 @@ public:
     /// Downloads a complete checkpoint and passes its bytes to `write`, in order. The caller must verify the
     /// SHA-256. Fails with `not_found` if the checkpoint has been dropped, with `damaged` if its data is
     /// corrupt, or with the error of `write`.
-    Result<void> get_checkpoint(const Checkpoint& checkpoint,
-                                const std::function<Result<void>(ByteView)>& write);
+    Result<void> get_checkpoint(const Checkpoint& checkpoint, const std::function<Result<void>(ByteView)>& write);
 
     // Raw control requests (lib/proto/control.proto). Each function calls `should_cancel` every 50 ms and
     // returns early if the result is true. To use Reply and MemberCall, include client/member_call.h.
@@ -189,8 +186,7 @@ public:
     /// Sends `request` to the leader and returns the response, which may itself contain an error. Retries for
     /// at most ClientOptions::timeout, and then fails with `unavailable` or `unreachable`, or with `unknown`
     /// if a change may have taken effect.
-    Result<pb::Response> call_leader(const pb::Request& request,
-                                     const std::function<bool()>& should_cancel = {});
+    Result<pb::Response> call_leader(const pb::Request& request, const std::function<bool()>& should_cancel = {});
     /// Sends `request` to all endpoints concurrently and returns one reply for each, in the order of
     /// ClientOptions::endpoints. Each member gets the full timeout. Failures are reported in the replies.
     std::vector<Reply> call_each(const pb::Request& request, const std::function<bool()>& should_cancel = {});

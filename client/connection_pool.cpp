@@ -84,8 +84,8 @@ ConnectionPool::Link* ConnectionPool::next_ready() {
 }
 
 bool ConnectionPool::has_ready(io::ConnId exclude) const {
-    return std::ranges::any_of(
-        links_, [&](const Link& link) { return link.state == State::ready && link.conn != exclude; });
+    return std::ranges::any_of(links_,
+                               [&](const Link& link) { return link.state == State::ready && link.conn != exclude; });
 }
 
 ConnectionPool::Link* ConnectionPool::next_idle(Instant now) {
@@ -150,8 +150,8 @@ void ConnectionPool::send_hello(Link& link) {
 void ConnectionPool::send_ping(Link& link) {
     pb::Request request;
     request.mutable_status();
-    Slice frame = proto::make_message_frame(proto::FrameType::request, kPingStream,
-                                            as_bytes(request.SerializeAsString()));
+    Slice frame =
+        proto::make_message_frame(proto::FrameType::request, kPingStream, as_bytes(request.SerializeAsString()));
     network_.send(link.conn, {&frame, 1});
     link.pinged = true;
 }
@@ -159,14 +159,12 @@ void ConnectionPool::send_ping(Link& link) {
 void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) {
     pb::HelloAccept accept;
     ByteView message = proto::extract_message(payload);
-    if (!accept.ParseFromArray(message.data(), static_cast<int>(message.size())) ||
-        accept.version() != kVersion)
+    if (!accept.ParseFromArray(message.data(), static_cast<int>(message.size())) || accept.version() != kVersion)
         return fail(link, now, Errc::failed, "sent an invalid handshake response");
     ClusterId cluster_id = decode_cluster_id(accept.cluster_id());
     if (cluster_ && cluster_id != *cluster_)
-        return mark_rejected(
-            link, Errc::conflict,
-            "reported cluster ID " + to_hex(cluster_id) + " instead of " + to_hex(*cluster_));
+        return mark_rejected(link, Errc::conflict,
+                             "reported cluster ID " + to_hex(cluster_id) + " instead of " + to_hex(*cluster_));
     cluster_ = cluster_id;
     cluster_name_ = accept.cluster_name();
     genesis_ = accept.genesis();
@@ -185,8 +183,7 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
         leader_ = NodeId{accept.leader()};
         leader_term_ = std::max(leader_term_, accept.leader_term());
     }
-    election_timeout_ =
-        milliseconds(static_cast<int64_t>(std::min<uint64_t>(accept.election_timeout_ms(), 60'000)));
+    election_timeout_ = milliseconds(static_cast<int64_t>(std::min<uint64_t>(accept.election_timeout_ms(), 60'000)));
     if (accept.config_index() < config_index_) return;  // the member's view is out of date
     config_index_ = accept.config_index();
     update_members(link.id, accept);
@@ -219,16 +216,15 @@ void ConnectionPool::update_members(NodeId self, const pb::HelloAccept& accept) 
 void ConnectionPool::drop_removed(const pb::HelloAccept& accept) {
     std::erase_if(links_, [&](const Link& link) {
         if (link.is_seed || link.state != State::idle) return false;
-        return std::ranges::none_of(
-            accept.members(), [&](const pb::MemberInfo& member) { return NodeId{member.id()} == link.id; });
+        return std::ranges::none_of(accept.members(),
+                                    [&](const pb::MemberInfo& member) { return NodeId{member.id()} == link.id; });
     });
 }
 
 void ConnectionPool::on_pong(Link& link, ByteView payload) {
     pb::Response response;
     ByteView message = proto::extract_message(payload);
-    if (!response.ParseFromArray(message.data(), static_cast<int>(message.size())) || !response.has_status())
-        return;
+    if (!response.ParseFromArray(message.data(), static_cast<int>(message.size())) || !response.has_status()) return;
     link.leaderless_pongs = response.status().leader() == 0 ? link.leaderless_pongs + 1 : 0;
 }
 
@@ -239,13 +235,11 @@ void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) 
         return fail(link, now, Errc::failed, "sent an invalid handshake response");
     switch (reject.code()) {
         case pb::HelloReject::WRONG_CLUSTER:
-            return mark_rejected(
-                link, Errc::conflict,
-                reject.message().empty() ? "did not report its cluster ID" : reject.message());
+            return mark_rejected(link, Errc::conflict,
+                                 reject.message().empty() ? "did not report its cluster ID" : reject.message());
         case pb::HelloReject::TLS_REQUIRED: return mark_rejected(link, Errc::denied, reject.message());
         case pb::HelloReject::VERSION:
-            return mark_rejected(link, Errc::too_new,
-                                 "refused the handshake: the client " + reject.message());
+            return mark_rejected(link, Errc::too_new, "refused the handshake: the client " + reject.message());
         case pb::HelloReject::WRONG_NODE:
             link.id = NodeId{};
             break;  // another member now has this address, so retry without an expected ID
@@ -281,14 +275,11 @@ bool ConnectionPool::handle(io::Event& event) {
             link->conn = io::kNoConn;
             using enum io::CloseReason;
             const bool denied = closed->close_reason == peer_untrusted ||
-                                closed->close_reason == certificate_rejected ||
-                                closed->close_reason == no_tls;
-            const bool is_unreachable = closed->close_reason == refused ||
-                                        closed->close_reason == unreachable ||
+                                closed->close_reason == certificate_rejected || closed->close_reason == no_tls;
+            const bool is_unreachable = closed->close_reason == refused || closed->close_reason == unreachable ||
                                         closed->close_reason == unresolved;
             link->refused_connects = is_unreachable || denied ? link->refused_connects + 1 : 0;
-            fail(*link, event.now, denied ? Errc::denied : Errc::unreachable, closed->text(),
-                 closed->reason());
+            fail(*link, event.now, denied ? Errc::denied : Errc::unreachable, closed->text(), closed->reason());
         }
     }
     return should_forward;
@@ -296,9 +287,8 @@ bool ConnectionPool::handle(io::Event& event) {
 
 Duration ConnectionPool::silence_timeout() const {
     Duration upper_bound = options_.timeout / 4;
-    return election_timeout_.ns == 0
-               ? upper_bound
-               : std::min(upper_bound, std::max(election_timeout_ * 2, kSilenceTimeoutMin));
+    return election_timeout_.ns == 0 ? upper_bound
+                                     : std::min(upper_bound, std::max(election_timeout_ * 2, kSilenceTimeoutMin));
 }
 
 void ConnectionPool::expire(Instant now) {
@@ -323,8 +313,7 @@ Instant ConnectionPool::update_deadline(Link& link, Instant now, bool is_satisfi
         case State::handshaking: return link.deadline;
         case State::rejected: return kNever;
         case State::idle:
-            if (is_satisfied || (link.id != NodeId{} && find_by_id(link.id)->state == State::ready))
-                return kNever;
+            if (is_satisfied || (link.id != NodeId{} && find_by_id(link.id)->state == State::ready)) return kNever;
             return std::max({next_dial_at_, link.deadline, now + milliseconds(1)});
         case State::ready: break;
     }
@@ -347,8 +336,7 @@ void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
     if (named != nullptr && named->state == State::idle && named->deadline <= now) connect(*named, now);
     bool has_leader = leader != nullptr && leader->state == State::ready;
     bool has_named = named != nullptr && named->state == State::ready;
-    bool is_satisfied = !demand.all && (!demand.any || has_ready(demand.exclude)) &&
-                        (!demand.leader || has_leader) &&
+    bool is_satisfied = !demand.all && (!demand.any || has_ready(demand.exclude)) && (!demand.leader || has_leader) &&
                         (demand.member.empty() || has_named || (named == nullptr && has_ready()));
     if (!is_satisfied && now >= next_dial_at_) {
         if (Link* link = next_idle(now)) {
@@ -361,14 +349,12 @@ void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
 }
 
 std::optional<Error> ConnectionPool::fatal_error() const {
-    const bool denied =
-        std::ranges::any_of(links_, [](const Link& link) { return link.error == Errc::denied; });
+    const bool denied = std::ranges::any_of(links_, [](const Link& link) { return link.error == Errc::denied; });
     // Members that were reachable before may come back, but a certificate rejection is permanent.
     bool all_rejected = true, is_unreachable = options_.fail_fast && (!has_connected_ || denied);
     for (const Link& link : links_) {
         if (link.state != State::rejected) all_rejected = false;
-        if (link.state != State::rejected && link.refused_connects < kFailFastRefusals)
-            is_unreachable = false;
+        if (link.state != State::rejected && link.refused_connects < kFailFastRefusals) is_unreachable = false;
     }
     if (!all_rejected && !is_unreachable) return std::nullopt;
     if (!all_rejected) return make_connect_error(denied ? Errc::denied : Errc::unreachable);
@@ -376,13 +362,11 @@ std::optional<Error> ConnectionPool::fatal_error() const {
 }
 
 Error ConnectionPool::make_connect_error(Errc code) const {
-    for (const Reason reason : {Reason::name_unresolved, Reason::certificate_expired,
-                                Reason::peer_certificate_expired, Reason::tls_unsupported})
-        if (std::ranges::find(links_, reason, &Link::reason) != links_.end())
-            return error(code, reason, summary());
+    for (const Reason reason : {Reason::name_unresolved, Reason::certificate_expired, Reason::peer_certificate_expired,
+                                Reason::tls_unsupported})
+        if (std::ranges::find(links_, reason, &Link::reason) != links_.end()) return error(code, reason, summary());
     const Reason first = links_.empty() ? Reason::none : links_.front().reason;
-    const bool is_common =
-        std::ranges::all_of(links_, [&](const Link& link) { return link.reason == first; });
+    const bool is_common = std::ranges::all_of(links_, [&](const Link& link) { return link.reason == first; });
     return error(code, is_common ? first : Reason::none, summary());
 }
 
@@ -392,8 +376,7 @@ std::string ConnectionPool::summary() const {
     for (const Link& link : links_) {
         if (!text.empty()) text += "; ";
         text += link.name.empty() ? link.address : link.name + " (" + link.address + ")";
-        if (link.state == State::rejected && link.error == Errc::conflict)
-            text += " is in another cluster: it";
+        if (link.state == State::rejected && link.error == Errc::conflict) text += " is in another cluster: it";
         text += link.last_attempt.empty() ? " no response" : " " + link.last_attempt;
     }
     return text;

@@ -24,8 +24,8 @@ bool is_overwrite(const pb::Request& request) {
 
 bool needs_precondition(const pb::Request& request) {
     const bool acquires_name = request.open_producer().id() == 0 && !request.open_producer().name().empty();
-    return !request.has_precondition() && (acquires_name || request.has_change_cursor() ||
-                                           request.has_change_retention() || request.has_trim());
+    return !request.has_precondition() &&
+           (acquires_name || request.has_change_cursor() || request.has_change_retention() || request.has_trim());
 }
 
 /// Returns bytes that set the precondition of the serialized request that they are appended to.
@@ -110,9 +110,8 @@ void LeaderCall::renew_precondition(const pb::Error& refusal) {
     precondition_ = encode_precondition(refusal.precondition());
     has_precondition_ = true;
     if (!is_in_doubt_ || !is_overwrite_ || !refusal.superseded()) return;
-    const Error cause =
-        error(Errc::unknown, "the response was lost, and another client has since made a newer change",
-              "check the current value before repeating the change");
+    const Error cause = error(Errc::unknown, "the response was lost, and another client has since made a newer change",
+                              "check the current value before repeating the change");
     auto parsed_response = std::make_shared<pb::Response>();
     encode_error(cause, *parsed_response->mutable_error());
     response_.emplace().error = cause;
@@ -149,18 +148,15 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     auto parsed_response = std::make_shared<pb::Response>();
     const pb::Response& response = *parsed_response;
     ByteView message = proto::extract_message(payload);
-    bool is_valid =
-        parsed_response->ParseFromArray(message.data(), static_cast<int>(message.size())) &&
-        (accept_any_ || response.has_error() || response.has_producer() || response.has_retained());
+    bool is_valid = parsed_response->ParseFromArray(message.data(), static_cast<int>(message.size())) &&
+                    (accept_any_ || response.has_error() || response.has_producer() || response.has_retained());
     if (!is_valid) {
         record_lost_attempt();
-        last_error_ =
-            std::make_shared<const Error>(error(Errc::failed, "a member sent a malformed response"));
+        last_error_ = std::make_shared<const Error>(error(Errc::failed, "a member sent a malformed response"));
         pool_.fail(link, now, Errc::failed, "sent a malformed response");
         return back_off(now);
     }
-    if (response.error().has_precondition() && !precondition_.empty())
-        return renew_precondition(response.error());
+    if (response.error().has_precondition() && !precondition_.empty()) return renew_precondition(response.error());
     std::optional<Error> failure;
     if (response.has_error()) {
         const pb::Error& wire_error = response.error();
@@ -172,8 +168,8 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     }
     // Every member can list the membership, but only the leader's list is authoritative.
     if (response.has_member_list() && NodeId{response.member_list().leader()} != link.id)
-        return redirect(link, NodeId{response.member_list().leader()},
-                        error(Errc::unavailable, "no leader responded"), now);
+        return redirect(link, NodeId{response.member_list().leader()}, error(Errc::unavailable, "no leader responded"),
+                        now);
     response_.emplace().error = std::move(failure);
     response_->message = parsed_response;
     response_->responder = link.id;

@@ -21,9 +21,9 @@ namespace raftd::client {
 struct LeaderResponse {
     ProducerInfo producer;  // the ID is 0 if there is no such producer
     std::optional<Error> error;
-    std::optional<BatchInfo> batch;          // the queried batch, if the cluster remembers it
-    std::vector<BatchInfo> earlier_batches;  // preceding batches, if requested; newest first
-    bool fenced = false;                     // the producer was not opened because its epoch differs
+    std::optional<BatchInfo> batch;                      // the queried batch, if the cluster remembers it
+    std::vector<BatchInfo> earlier_batches;              // preceding batches, if requested; newest first
+    bool fenced = false;                                 // the producer was not opened because its epoch differs
     std::shared_ptr<const pb::RetentionInfo> retention;  // for retention, cursor and checkpoint requests
     std::shared_ptr<const pb::Response> message;         // the complete response
     NodeId responder{};                                  // the member that responded
@@ -38,16 +38,14 @@ std::string open_producer_request(std::string_view name, uint64_t id, uint32_t e
 std::string close_producer_request(uint64_t id, uint32_t epoch);
 /// Returns a serialized request for the state of a producer, its batch `sequence` and up to `before` earlier
 /// batches.
-std::string query_producer_request(std::string_view name, uint64_t id, uint64_t sequence,
-                                   uint32_t before = 0);
+std::string query_producer_request(std::string_view name, uint64_t id, uint64_t sequence, uint32_t before = 0);
 /// Wraps a serialized request in a frame for `stream`.
 Slice make_request_frame(uint32_t stream, std::string_view request);
 
 /// Runs one request to the leader at a time, with retries. Single-threaded and sans-I/O.
 class LeaderCall {
 public:
-    LeaderCall(io::Network& network, ConnectionPool& pool, const ClientOptions& options,
-               uint32_t& last_stream)
+    LeaderCall(io::Network& network, ConnectionPool& pool, const ClientOptions& options, uint32_t& last_stream)
         : network_(network), pool_(pool), options_(options), last_stream_(last_stream) {}
 
     /// Cancels the current request and schedules the serialized `request` for the next turn. Only errors and

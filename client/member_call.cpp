@@ -18,8 +18,7 @@ MemberCall::MemberCall(io::Network& network, const ClientOptions& options, const
 
 void MemberCall::send(const pb::Request& request) {
     const std::string message = request.SerializeAsString();
-    requests_.push_back(
-        proto::make_message_frame(proto::FrameType::request, ++last_stream_, as_bytes(message)));
+    requests_.push_back(proto::make_message_frame(proto::FrameType::request, ++last_stream_, as_bytes(message)));
 }
 
 bool MemberCall::has_ended() const {

@@ -12,16 +12,13 @@ bool is_same_member(const pb::MemberInfo& a, const pb::MemberInfo& b) {
 
 }  // namespace
 
-TargetMembers copy_members(const pb::MemberList& list) {
-    return {list.members().begin(), list.members().end()};
-}
+TargetMembers copy_members(const pb::MemberList& list) { return {list.members().begin(), list.members().end()}; }
 
 bool has_same_members(const pb::MemberList& list, const TargetMembers& target) {
     return static_cast<size_t>(list.members_size()) == target.size() &&
            std::ranges::all_of(target, [&](const pb::MemberInfo& member) {
-               return std::ranges::any_of(list.members(), [&](const pb::MemberInfo& other) {
-                   return is_same_member(member, other);
-               });
+               return std::ranges::any_of(list.members(),
+                                          [&](const pb::MemberInfo& other) { return is_same_member(member, other); });
            });
 }
 

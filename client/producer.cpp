@@ -30,18 +30,16 @@ void Producer::on_fenced(uint64_t current_epoch, Instant now) {
     }
     state_ = State::fenced;
     std::string label = is_named() ? "producer " + options_.producer : "producer " + std::to_string(info_.id);
-    terminal_error_ =
-        make_shared_error(Errc::conflict, label + " was opened by another client (epoch " +
-                                              std::to_string(current_epoch) + "; this client has epoch " +
-                                              std::to_string(info_.epoch) + "), so this client is fenced");
+    terminal_error_ = make_shared_error(
+        Errc::conflict, label + " was opened by another client (epoch " + std::to_string(current_epoch) +
+                            "; this client has epoch " + std::to_string(info_.epoch) + "), so this client is fenced");
 }
 
 void Producer::expire() {
     if (is_named()) {
         state_ = State::expired;
         terminal_error_ = make_shared_error(
-            Errc::conflict,
-            "producer " + options_.producer + " has expired: it was closed, or was evicted while idle",
+            Errc::conflict, "producer " + options_.producer + " has expired: it was closed, or was evicted while idle",
             "raftctl append --producer " + options_.producer +
                 " --resume, with the same input, continues after the last committed record");
         return;

@@ -50,9 +50,7 @@ public:
     void release_sequences(uint64_t sequence) { next_sequence_ = std::min(next_sequence_, sequence); }
     /// Records that the batch with `sequence` was reported as unknown, so the application may resolve it at
     /// any time.
-    void mark_reported_unknown(uint64_t sequence) {
-        reported_unknown_max_ = std::max(reported_unknown_max_, sequence);
-    }
+    void mark_reported_unknown(uint64_t sequence) { reported_unknown_max_ = std::max(reported_unknown_max_, sequence); }
     /// Returns true if the next sequence number was already reported as unknown. Reusing it would make
     /// Client::resolve() describe a different batch, so the caller switches to a new producer with expire().
     /// Always returns false for a named producer, which cannot switch.

@@ -26,8 +26,7 @@ std::string describe_response(const proto::AppendResponseItem& item, uint64_t pr
         case AppendCode::fenced: return label + " was reopened: its epoch is now " + value;
         case AppendCode::expired: return label + " does not exist or has expired";
         case AppendCode::out_of_order: return "the last sequence number of " + label + " is " + value;
-        case AppendCode::sequence_reused:
-            return label + " already used this sequence number for different data";
+        case AppendCode::sequence_reused: return label + " already used this sequence number for different data";
         default: return "the leader is temporarily rejecting appends";
     }
 }
@@ -131,8 +130,7 @@ void SequencedAppender::on_result(const proto::AppendResponseItem& item, NodeId 
 void SequencedAppender::handle(io::Event& event) {
     if (!pool_.handle(event)) return;
     const auto& frame = std::get<io::Frame>(event.payload);
-    if (static_cast<proto::FrameType>(frame.type) != proto::FrameType::append_response || frame.conn != conn_)
-        return;
+    if (static_cast<proto::FrameType>(frame.type) != proto::FrameType::append_response || frame.conn != conn_) return;
     AppendResponseView response;
     if (!response.decode(frame.bytes.view())) {
         pool_.fail(*pool_.find_ready(conn_), event.now, Errc::failed, "sent a malformed response");
@@ -161,14 +159,13 @@ void SequencedAppender::expire_overdue(Instant now) {
         if (now < pending.deadline) continue;
         pending.is_in_doubt |= pending.sent;
         if (!pending.last_error || !pool_.has_ready())
-            pending.last_error =
-                pool_.has_ready()
-                    ? make_shared_error(Errc::unavailable, "no leader responded")
-                    : std::make_shared<const Error>(pool_.make_connect_error(Errc::unreachable));
-        pending.result.error = pending.is_in_doubt
-                                   ? make_shared_error(Errc::unknown, "timed out waiting for a response: " +
-                                                                          pending.last_error->message)
-                                   : pending.last_error;
+            pending.last_error = pool_.has_ready()
+                                     ? make_shared_error(Errc::unavailable, "no leader responded")
+                                     : std::make_shared<const Error>(pool_.make_connect_error(Errc::unreachable));
+        pending.result.error =
+            pending.is_in_doubt
+                ? make_shared_error(Errc::unknown, "timed out waiting for a response: " + pending.last_error->message)
+                : pending.last_error;
         finish(current, pending.is_in_doubt ? Outcome::unknown : Outcome::refused);
     }
 }
@@ -181,9 +178,8 @@ void SequencedAppender::send(ConnectionPool::Link& link, Instant now) {
     for (auto& [ticket, pending] : pending_) {
         if (queued >= io::Network::kHighWaterBytes) break;
         if (pending.sent || now < pending.retry_at) continue;
-        pending.batch.append_frame(send_buffers_,
-                                   {static_cast<uint32_t>(ticket) & kStreamMask, proto::kAppendResume,
-                                    pending.id.producer, pending.id.epoch, pending.id.sequence});
+        pending.batch.append_frame(send_buffers_, {static_cast<uint32_t>(ticket) & kStreamMask, proto::kAppendResume,
+                                                   pending.id.producer, pending.id.epoch, pending.id.sequence});
         pending.sent = true;
         queued += pending.batch.frame.size();
     }
@@ -204,8 +200,7 @@ Instant SequencedAppender::run(Instant now) {
         ConnectionPool::Link* link = leader;
         if (link == nullptr && !pool_.is_leader_pending()) link = pool_.next_ready();
         // Keep the old connection until its in-flight batches have a response or are lost.
-        const bool has_in_flight =
-            std::ranges::any_of(pending_, [](const auto& entry) { return entry.second.sent; });
+        const bool has_in_flight = std::ranges::any_of(pending_, [](const auto& entry) { return entry.second.sent; });
         if (link != nullptr && !has_in_flight) conn_ = link->conn;
         if (ConnectionPool::Link* chosen = pool_.find_ready(conn_)) {
             if (leader == nullptr || leader == chosen) send(*chosen, now);  // otherwise let it drain

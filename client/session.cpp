@@ -65,8 +65,7 @@ void Session::close_producer() {
 
 TailId Session::open_tail(TailOptions options) {
     TailId id{++last_tail_id_};
-    tails_.emplace(
-        id, std::make_unique<TailStream>(network_, pool_, options_, std::move(options), last_tail_stream_));
+    tails_.emplace(id, std::make_unique<TailStream>(network_, pool_, options_, std::move(options), last_tail_stream_));
     return id;
 }
 

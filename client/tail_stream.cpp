@@ -31,8 +31,7 @@ std::string display_name(const ConnectionPool::Link* link) {
 }
 
 template <class Fixed>
-void send_fixed_frame(io::Network& network, io::ConnId conn, proto::FrameType type, uint32_t stream,
-                      Fixed fixed) {
+void send_fixed_frame(io::Network& network, io::ConnId conn, proto::FrameType type, uint32_t stream, Fixed fixed) {
     fixed.size = sizeof fixed;
     Slice frame = proto::make_frame(type, stream, proto::fixed_bytes(fixed));
     network.send(conn, {&frame, 1});
@@ -40,13 +39,9 @@ void send_fixed_frame(io::Network& network, io::ConnId conn, proto::FrameType ty
 
 }  // namespace
 
-TailStream::TailStream(io::Network& network, ConnectionPool& pool, const ClientOptions& options,
-                       TailOptions tail, uint32_t& last_stream)
-    : network_(network),
-      pool_(pool),
-      options_(options),
-      tail_options_(std::move(tail)),
-      last_stream_(last_stream) {
+TailStream::TailStream(io::Network& network, ConnectionPool& pool, const ClientOptions& options, TailOptions tail,
+                       uint32_t& last_stream)
+    : network_(network), pool_(pool), options_(options), tail_options_(std::move(tail)), last_stream_(last_stream) {
     if (tail_options_.from == StartPosition::lsn) next_lsn_ = Lsn{std::max<uint64_t>(tail_options_.value, 1)};
 }
 
@@ -71,8 +66,8 @@ ConnectionPool::Link* TailStream::select_link() {
     }
     if (ConnectionPool::Link* link = pool_.find_ready_by_name(tail_options_.member)) return link;
     if (pool_.has_connected() && !pool_.has_member(tail_options_.member))
-        finish(error(Errc::not_found, Reason::unknown_member,
-                     "no member is named `" + tail_options_.member + "`", "raftctl member list"));
+        finish(error(Errc::not_found, Reason::unknown_member, "no member is named `" + tail_options_.member + "`",
+                     "raftctl member list"));
     return nullptr;
 }
 
@@ -127,16 +122,14 @@ void TailStream::on_trimmed(Lsn first, Instant now) {
     }
     // The first record was trimmed while the member was locating it.
     if (!by_index && !position_ && tail_options_.from != StartPosition::lsn)
-        return retry(now, Errc::unavailable,
-                     "records were trimmed while the start position was being located");
+        return retry(now, Errc::unavailable, "records were trimmed while the start position was being located");
     fail_trimmed(first);
 }
 
 void TailStream::fail_trimmed(Lsn first) {
     nearest_lsn_ = first;
-    finish(error(
-        Errc::not_found, Reason::trimmed,
-        "the requested records were trimmed; the oldest available LSN is " + std::to_string(raw(first))));
+    finish(error(Errc::not_found, Reason::trimmed,
+                 "the requested records were trimmed; the oldest available LSN is " + std::to_string(raw(first))));
 }
 
 /// Reopens the tail after a backoff, preferably on another member.
@@ -227,12 +220,10 @@ void TailStream::on_data(Slice payload, Instant now) {
     const std::optional<LogPoint> previous = position_;
     const bool first = !position_;
     if (first || resume_lsn_ != Lsn{})
-        position_ = LogPoint{Index{data.prev_index}, Term{data.prev_term}, data.prev_chain,
-                             Lsn{data.prev_lsn_next}, 0};
+        position_ = LogPoint{Index{data.prev_index}, Term{data.prev_term}, data.prev_chain, Lsn{data.prev_lsn_next}, 0};
     if (first) {
         resolve_start(data);
-        if (tail_options_.from == StartPosition::lsn && first_lsn_ > next_lsn_)
-            return fail_trimmed(first_lsn_);
+        if (tail_options_.from == StartPosition::lsn && first_lsn_ > next_lsn_) return fail_trimmed(first_lsn_);
     }
     if (const char* violation = check_entries(entries)) {
         position_ = previous;
@@ -280,8 +271,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
                              name + " has been lagging for a long time: it may be low on disk space");
             }
             return retry(now, Errc::unavailable,
-                         name + " cannot confirm that it is at most " +
-                             std::to_string(tail_options_.max_lag_ms) +
+                         name + " cannot confirm that it is at most " + std::to_string(tail_options_.max_lag_ms) +
                              " ms behind: it is lagging, or no leader responded in time");
         case TailCode::busy: return retry(now, Errc::unavailable, name + " is busy: too many tail streams");
         case TailCode::bad_request: return finish(error(Errc::bad_input, name + " refused the request"));
@@ -325,8 +315,7 @@ bool TailStream::check_timeout(Instant now) {
 
 void TailStream::run(Instant now) {
     if (finished_) return;
-    if (progress_at_ == kDistantPast || !queue_.empty() || std::exchange(has_delivered_, false))
-        progress_at_ = now;
+    if (progress_at_ == kDistantPast || !queue_.empty() || std::exchange(has_delivered_, false)) progress_at_ = now;
     if (is_open_ && pool_.find_ready(conn_) == nullptr) {
         is_open_ = false;
         conn_ = io::kNoConn;
@@ -340,8 +329,7 @@ void TailStream::run(Instant now) {
     if (!is_open_) return;
     ConnectionPool::Link& link = *pool_.find_ready(conn_);
     // A member that responds but is partitioned from the leader would never send new records.
-    if (tail_options_.follow && tail_options_.member.empty() &&
-        link.leaderless_pongs >= kLeaderlessPongsMax) {
+    if (tail_options_.follow && tail_options_.member.empty() && link.leaderless_pongs >= kLeaderlessPongsMax) {
         link.leaderless_pongs = 0;
         needs_leader_ = true;
         return retry(now, Errc::unavailable, display_name(&link) + " has lost contact with the leader");

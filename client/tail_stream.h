@@ -90,7 +90,7 @@ private:
     bool finished_ = false;
     bool caught_up_ = false;
     std::optional<LogPoint> position_;  // after the last received entry; empty before the first
-    Lsn resume_lsn_{};  // if not 0, reopen at this LSN: the next entry was trimmed, but no record was
+    Lsn resume_lsn_{};                  // if not 0, reopen at this LSN: the next entry was trimmed, but no record was
     std::deque<QueuedFrame> queue_;
     uint64_t queued_bytes_ = 0;
     std::vector<Slice> pinned_frames_;  // back the records that next() returned last

@@ -8,8 +8,7 @@ namespace {
 constexpr size_t kFlagColumnWidth = 24;
 }  // namespace
 
-ArgumentParser::ArgumentParser(std::string program, std::string version, std::string header,
-                               std::string footer)
+ArgumentParser::ArgumentParser(std::string program, std::string version, std::string header, std::string footer)
     : app_(std::make_unique<CLI::App>(std::move(header), std::move(program))),
       version_(std::move(version)),
       footer_(std::move(footer)) {
@@ -31,8 +30,7 @@ void ArgumentParser::add_option(const std::string& name, const std::string& desc
     CLI::detail::format_help(flags_help_, name, description, kFlagColumnWidth);
 }
 
-void ArgumentParser::add_string(const std::string& name, std::string& target,
-                                const std::string& description) {
+void ArgumentParser::add_string(const std::string& name, std::string& target, const std::string& description) {
     add_option(name, description, [&target](const std::string& value) {
         target = value;
         return true;
@@ -61,8 +59,7 @@ Result<bool> ArgumentParser::parse(int argc, char** argv) {
         return error(Errc::bad_input, e.what(), program + " --help");
     }
     if (wants_help)
-        std::printf("%s\n%s\n%s", app_->get_description().c_str(), flags_help_.str().c_str(),
-                    footer_.c_str());
+        std::printf("%s\n%s\n%s", app_->get_description().c_str(), flags_help_.str().c_str(), footer_.c_str());
     else if (wants_version)
         std::printf("%s %s\n", program.c_str(), version_.c_str());
     else if (const auto unknown = app_->remaining(); !unknown.empty())

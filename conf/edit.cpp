@@ -53,8 +53,7 @@ public:
         if (before.id != desired.id) set(block, "id", id);
         if (before.name != desired.name) set(block, "name", toml_quote(desired.name));
         if (before.peer != desired.peer) set(block, "peer", toml_quote(desired.peer));
-        if (differs("client", before.client != desired.client))
-            set(block, "client", toml_quote(desired.client));
+        if (differs("client", before.client != desired.client)) set(block, "client", toml_quote(desired.client));
         if (differs("role", before.learner != desired.learner)) set(block, "role", role);
         if (differs("priority", before.priority != desired.priority)) set(block, "priority", priority);
         if (before.data != desired.data) set(block, "data", toml_quote(desired.data));
@@ -140,11 +139,9 @@ private:
 
 /// Returns the member of `spec` that will occupy `block`: the member with the same ID, or else a new member
 /// with the same name. Returns nullptr if the block must be removed.
-const MemberSpec* find_member_for_block(const ClusterSpec& before, const MemberSpec& block,
-                                        const ClusterSpec& spec) {
+const MemberSpec* find_member_for_block(const ClusterSpec& before, const MemberSpec& block, const ClusterSpec& spec) {
     auto has_member = [](const ClusterSpec& cluster, NodeId id) {
-        return std::ranges::any_of(cluster.members,
-                                   [&](const MemberSpec& member) { return member.id == id; });
+        return std::ranges::any_of(cluster.members, [&](const MemberSpec& member) { return member.id == id; });
     };
     const bool keeps_id = block.id != NodeId{} && has_member(spec, block.id);
     for (const MemberSpec& member : spec.members)

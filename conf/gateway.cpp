@@ -27,8 +27,8 @@ std::vector<std::string> read_list(const toml::table& root, TableReader& reader,
     if (array != nullptr)
         for (const toml::node& node : *array) values.push_back(node.value_or(std::string()));
     if (root.contains(key) && (array == nullptr || !std::ranges::all_of(values, is_valid)))
-        reader.report_error(
-            key, fmt::format("expected a list like [{}], without paths or wildcards", toml_quote(example)));
+        reader.report_error(key,
+                            fmt::format("expected a list like [{}], without paths or wildcards", toml_quote(example)));
     return values;
 }
 
@@ -39,25 +39,23 @@ void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& 
         if (bytes && *bytes >= minimum && *bytes <= uint64_t{1} << 40)
             out = *bytes;
         else
-            reader.report_error(key, fmt::format("expected a size in quotes, from \"{}\" to \"1TiB\"",
-                                                 format_bytes(minimum)));
+            reader.report_error(
+                key, fmt::format("expected a size in quotes, from \"{}\" to \"1TiB\"", format_bytes(minimum)));
     };
     read_bytes("memory_bytes_max", kMemoryBytesMin, settings.memory_bytes_max);
     read_bytes("caller_buffer_bytes_max", 1u << 20, settings.caller_buffer_bytes_max);
 
     // By default, connections get 3/8 of the memory. They never get more than half.
     const uint64_t affordable = settings.memory_bytes_max / kGatewayConnectionBytes;
-    settings.connections_max =
-        reader.read_number("connections_max", 16, kGatewayCountMax, affordable * 3 / 8);
+    settings.connections_max = reader.read_number("connections_max", 16, kGatewayCountMax, affordable * 3 / 8);
     if (settings.connections_max > affordable / 2)
-        reader.report_error("connections_max", fmt::format("requires memory_bytes_max to be at least {}",
-                                                           format_bytes(2 * settings.connections_max *
-                                                                        kGatewayConnectionBytes)));
+        reader.report_error("connections_max",
+                            fmt::format("requires memory_bytes_max to be at least {}",
+                                        format_bytes(2 * settings.connections_max * kGatewayConnectionBytes)));
     settings.caller_connections_max =
         reader.read_number("caller_connections_max", 1, kGatewayCountMax, settings.connections_max * 3 / 4);
-    settings.caller_streams_max =
-        reader.read_number("caller_streams_max", 1, kGatewayCountMax,
-                           std::max<uint64_t>(settings.caller_connections_max * 8 / 9, 1));
+    settings.caller_streams_max = reader.read_number("caller_streams_max", 1, kGatewayCountMax,
+                                                     std::max<uint64_t>(settings.caller_connections_max * 8 / 9, 1));
 
     if (!root.contains("body_timeout")) return;
     const auto timeout = parse_duration(root["body_timeout"].value_or(std::string()));

@@ -57,8 +57,7 @@ Error problems_to_error(const std::vector<Problem>& problems) {
 }
 
 Result<NodeSettings> load_node_settings(const std::string& path) {
-    return load_file<NodeSettings>(path,
-                                   [](auto&... arguments) { return parse_node_settings(arguments...); });
+    return load_file<NodeSettings>(path, [](auto&... arguments) { return parse_node_settings(arguments...); });
 }
 
 Result<ClusterSpec> load_cluster_spec(const std::string& path) {
@@ -89,8 +88,7 @@ std::string render_node_toml(const NodeSettings& settings) {
         std::string line = (is_default ? "# " : "") + std::string(setting.key) + " = " + value;
         line.resize(std::max<size_t>(line.size() + 2, 38), ' ');
         std::string range = describe_range(setting);
-        text +=
-            line + "# " + std::string(setting.description) + (range.empty() ? "" : " (" + range + ")") + "\n";
+        text += line + "# " + std::string(setting.description) + (range.empty() ? "" : " (" + range + ")") + "\n";
     }
     return text;
 }

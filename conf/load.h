@@ -21,13 +21,11 @@ struct Problem {
 /// Parses the contents of a raftd.toml, using defaults for omitted settings, and adds each error to
 /// `problems` in line order. Relative directories are resolved against the directory of `path`. If
 /// `explicit_keys` is not null, it receives the names of the settings that appear in the file.
-NodeSettings parse_node_settings(std::string_view text, const std::string& path,
-                                 std::vector<Problem>& problems,
+NodeSettings parse_node_settings(std::string_view text, const std::string& path, std::vector<Problem>& problems,
                                  std::vector<std::string>* explicit_keys = nullptr);
 /// Parses the contents of a cluster.toml, and adds each error to `problems` in line order. `path` is used
 /// only in error locations.
-ClusterSpec parse_cluster_spec(std::string_view text, const std::string& path,
-                               std::vector<Problem>& problems);
+ClusterSpec parse_cluster_spec(std::string_view text, const std::string& path, std::vector<Problem>& problems);
 
 /// Reads and parses a raftd.toml. Returns the error of read_text_file() if the file cannot be read, and
 /// Errc::bad_input with the first problem if the file is invalid.

@@ -39,8 +39,7 @@ std::string explain_syntax_error(std::string_view text, const toml::parse_error&
 /// A visitor that stores one TOML value in its field of NodeSettings, or reports why the value is invalid.
 class SettingReader {
 public:
-    SettingReader(const Setting& setting, const toml::node& node, NodeSettings& settings,
-                  ProblemReport& report)
+    SettingReader(const Setting& setting, const toml::node& node, NodeSettings& settings, ProblemReport& report)
         : setting_(setting), node_(node), settings_(settings), report_(report) {}
 
     void operator()(DurationField field) const {
@@ -48,8 +47,8 @@ public:
         if (!text) return;
         std::optional<Duration> value = parse_duration(*text);
         if (!value)
-            return report_error(fmt::format("{} is not {} (units: us ms s m h d)", toml_quote(*text),
-                                            describe_syntax(setting_)));
+            return report_error(
+                fmt::format("{} is not {} (units: us ms s m h d)", toml_quote(*text), describe_syntax(setting_)));
         if (check_range(static_cast<uint64_t>(value->ns))) field(settings_) = *value;
     }
     void operator()(BytesField field) const {
@@ -57,8 +56,8 @@ public:
         if (!text) return;
         std::optional<uint64_t> value = parse_bytes(*text);
         if (!value)
-            return report_error(fmt::format("{} is not {} (units: KiB MiB GiB TiB)", toml_quote(*text),
-                                            describe_syntax(setting_)));
+            return report_error(
+                fmt::format("{} is not {} (units: KiB MiB GiB TiB)", toml_quote(*text), describe_syntax(setting_)));
         if (check_range(*value)) field(settings_) = *value;
     }
     void operator()(CountField field) const {
@@ -174,8 +173,7 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
                                const std::string& message) {
         const toml::node* node = root[section][key].node();
         if (node == nullptr) node = root[section][other].node();
-        if (node != nullptr)
-            report.add_at(node->source(), std::string(section) + "." + std::string(key), message);
+        if (node != nullptr) report.add_at(node->source(), std::string(section) + "." + std::string(key), message);
     };
     const RaftSettings& raft = settings.raft;
     if (raft.election_timeout < raft.heartbeat_interval * 3)
@@ -184,16 +182,13 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
             fmt::format("is {}, which is less than 3 times raft.heartbeat_interval ({}): one late heartbeat "
                         "could depose a healthy leader; use at least \"{}\", preferably \"{}\"",
                         format_duration(raft.election_timeout), format_duration(raft.heartbeat_interval),
-                        format_duration(raft.heartbeat_interval * 3),
-                        format_duration(raft.heartbeat_interval * 10)));
+                        format_duration(raft.heartbeat_interval * 3), format_duration(raft.heartbeat_interval * 10)));
     if (raft.in_flight_bytes_max < raft.batch_bytes_max)
-        report_conflict("raft", "in_flight_bytes_max", "batch_bytes_max",
-                        "is less than raft.batch_bytes_max");
+        report_conflict("raft", "in_flight_bytes_max", "batch_bytes_max", "is less than raft.batch_bytes_max");
     if (settings.log.disk_free_min < settings.log.disk_free_reserve)
         report_conflict("log", "disk_free_min", "disk_free_reserve", "is less than log.disk_free_reserve");
     if (settings.log.buffer_bytes < settings.log.record_bytes_max * 2)
-        report_conflict("log", "buffer_bytes", "record_bytes_max",
-                        "must be at least twice log.record_bytes_max");
+        report_conflict("log", "buffer_bytes", "record_bytes_max", "must be at least twice log.record_bytes_max");
     if (!settings.name.empty() && !is_valid_name(settings.name))
         report.add_at(root["name"].node()->source(), "name", describe_invalid_name(settings.name));
 }
@@ -214,8 +209,8 @@ MemberSpec read_member(TableReader& reader) {
         member.client = default_client_address(*peer);
         if (member.client.empty())
             reader.report_error(
-                "client", fmt::format("missing, and the default (the peer port plus {}) is out of range",
-                                      kClientPortOffset));
+                "client",
+                fmt::format("missing, and the default (the peer port plus {}) is out of range", kClientPortOffset));
     }
     std::string role = reader.read_string("role", false);
     if (!role.empty() && role != "voter" && role != "learner")
@@ -234,8 +229,7 @@ public:
                const std::string& owner) {
         if (value.empty()) return;
         auto [it, inserted] = seen_.emplace(group + "=" + value, owner);
-        if (!inserted)
-            reader.report_error(key, fmt::format("{} is already {}", toml_quote(value), it->second));
+        if (!inserted) reader.report_error(key, fmt::format("{} is already {}", toml_quote(value), it->second));
     }
 
 private:
@@ -275,17 +269,15 @@ void read_members(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
         uniqueness.check(reader, "peer", "address", member.peer, "the peer address" + owner_suffix);
         uniqueness.check(reader, "client", "address", member.client, "the client address" + owner_suffix);
         if (has_gateway(member))
-            uniqueness.check(reader, "http", http_scope(member), member.http,
-                             "the http address" + owner_suffix);
+            uniqueness.check(reader, "http", http_scope(member), member.http, "the http address" + owner_suffix);
         voters += !member.learner;
         spec.members.push_back(std::move(member));
     }
-    if (voters == 0)
-        report.add_at_end("the cluster has no voters", "set role = \"voter\" for at least one member");
+    if (voters == 0) report.add_at_end("the cluster has no voters", "set role = \"voter\" for at least one member");
     if (voters > kVotersMax || spec.members.size() > kMembersMax)
         report.add_at_end(
-            fmt::format("the cluster has {} voters and {} members; the limits are {} voters and {} members",
-                        voters, spec.members.size(), kVotersMax, kMembersMax));
+            fmt::format("the cluster has {} voters and {} members; the limits are {} voters and {} members", voters,
+                        spec.members.size(), kVotersMax, kMembersMax));
 }
 
 void read_cluster(const toml::table& root, ClusterSpec& spec, ProblemReport& report) {
@@ -335,8 +327,8 @@ void check_format(const toml::table& root, ProblemReport& report) {
         report.add_at(node->source(), "format", "must be 1, the only format that this version supports");
 }
 
-NodeSettings parse_node_settings(std::string_view text, const std::string& path,
-                                 std::vector<Problem>& problems, std::vector<std::string>* explicit_keys) {
+NodeSettings parse_node_settings(std::string_view text, const std::string& path, std::vector<Problem>& problems,
+                                 std::vector<std::string>* explicit_keys) {
     NodeSettings settings;
     ProblemReport report(text, path, problems);
     std::optional<toml::table> root = parse_toml(text, path, report);
@@ -347,8 +339,7 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
         const toml::node* node = find_node(*root, setting);
         if (node == nullptr) {
             if (setting.is_required)
-                report.add_at_top(
-                    fmt::format("{}: missing ({})", setting_path(setting), setting.description));
+                report.add_at_top(fmt::format("{}: missing ({})", setting_path(setting), setting.description));
             continue;
         }
         if (explicit_keys != nullptr) explicit_keys->push_back(setting_path(setting));
@@ -361,8 +352,7 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
     return settings;
 }
 
-ClusterSpec parse_cluster_spec(std::string_view text, const std::string& path,
-                               std::vector<Problem>& problems) {
+ClusterSpec parse_cluster_spec(std::string_view text, const std::string& path, std::vector<Problem>& problems) {
     ClusterSpec spec;
     ProblemReport report(text, path, problems);
     std::optional<toml::table> root = parse_toml(text, path, report);

@@ -31,59 +31,55 @@ constexpr Setting kTable[] = {
      "\"unencrypted\" accepts remote connections without TLS, so anyone who can reach the ports can read and "
      "append records"},
 
-    {"raft", "heartbeat_interval", DurationField{[](S& s) -> Duration& { return s.raft.heartbeat_interval; }},
-     kMs, 10 * kSecond, "", false, "maximum interval between messages from the leader to each member"},
-    {"raft", "election_timeout", DurationField{[](S& s) -> Duration& { return s.raft.election_timeout; }},
-     10 * kMs, 60 * kSecond, "", false,
+    {"raft", "heartbeat_interval", DurationField{[](S& s) -> Duration& { return s.raft.heartbeat_interval; }}, kMs,
+     10 * kSecond, "", false, "maximum interval between messages from the leader to each member"},
+    {"raft", "election_timeout", DurationField{[](S& s) -> Duration& { return s.raft.election_timeout; }}, 10 * kMs,
+     60 * kSecond, "", false,
      "how long the leader can be silent before an election starts; at least 3 heartbeat intervals"},
-    {"raft", "batch_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.raft.batch_bytes_max; }},
-     4 * kKiB, 16 * kMiB, "", false,
-     "maximum size of a batch that a client can append; a single record can be larger"},
-    {"raft", "in_flight_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.raft.in_flight_bytes_max; }},
-     64 * kKiB, kGiB, "", false, "maximum amount of unacknowledged data sent to one follower"},
+    {"raft", "batch_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.raft.batch_bytes_max; }}, 4 * kKiB,
+     16 * kMiB, "", false, "maximum size of a batch that a client can append; a single record can be larger"},
+    {"raft", "in_flight_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.raft.in_flight_bytes_max; }}, 64 * kKiB,
+     kGiB, "", false, "maximum amount of unacknowledged data sent to one follower"},
     {"raft", "clock_skew_max", DurationField{[](S& s) -> Duration& { return s.raft.clock_skew_max; }}, kMs,
      3600 * kSecond, "", false,
      "if the voters' clocks differ by more than this, log timestamps stop following the leader's clock"},
 
-    {"log", "record_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.log.record_bytes_max; }}, 1,
-     16 * kMiB, "", false, "maximum size of a record"},
-    {"log", "segment_bytes", BytesField{[](S& s) -> uint64_t& { return s.log.segment_bytes; }}, kMiB, kGiB,
-     "", false, "size of each segment file of the write-ahead log"},
-    {"log", "buffer_bytes", BytesField{[](S& s) -> uint64_t& { return s.log.buffer_bytes; }}, kMiB, 4 * kGiB,
-     "", false, "memory for caching recent entries"},
-    {"log", "disk_free_min", BytesField{[](S& s) -> uint64_t& { return s.log.disk_free_min; }}, kMiB, kTiB,
-     "", false, "appends are rejected when free disk space falls below this", kReloadable},
-    {"log", "disk_free_reserve", BytesField{[](S& s) -> uint64_t& { return s.log.disk_free_reserve; }}, kMiB,
-     kTiB, "", false, "disk space reserved for recovering from a full disk"},
+    {"log", "record_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.log.record_bytes_max; }}, 1, 16 * kMiB, "",
+     false, "maximum size of a record"},
+    {"log", "segment_bytes", BytesField{[](S& s) -> uint64_t& { return s.log.segment_bytes; }}, kMiB, kGiB, "", false,
+     "size of each segment file of the write-ahead log"},
+    {"log", "buffer_bytes", BytesField{[](S& s) -> uint64_t& { return s.log.buffer_bytes; }}, kMiB, 4 * kGiB, "", false,
+     "memory for caching recent entries"},
+    {"log", "disk_free_min", BytesField{[](S& s) -> uint64_t& { return s.log.disk_free_min; }}, kMiB, kTiB, "", false,
+     "appends are rejected when free disk space falls below this", kReloadable},
+    {"log", "disk_free_reserve", BytesField{[](S& s) -> uint64_t& { return s.log.disk_free_reserve; }}, kMiB, kTiB, "",
+     false, "disk space reserved for recovering from a full disk"},
     {"log", "scrub_rate", BytesField{[](S& s) -> uint64_t& { return s.log.scrub_rate; }}, 0, kTiB, "", false,
      "bytes per second read in the background to detect corruption, reduced under load; 0 disables scrubbing",
      kReloadable},
 
-    {"snapshot", "wal_keep_bytes", BytesField{[](S& s) -> uint64_t& { return s.snapshot.wal_keep_bytes; }}, 0,
-     kTiB, "", false,
+    {"snapshot", "wal_keep_bytes", BytesField{[](S& s) -> uint64_t& { return s.snapshot.wal_keep_bytes; }}, 0, kTiB, "",
+     false,
      "total size of the segments retained after archiving so that lagging members can catch up; after heavy "
      "load, up to this much additional space may be kept for recycling",
      kReloadable},
-    {"snapshot", "compression", CountField{[](S& s) -> uint32_t& { return s.snapshot.compression; }}, 1, 19,
-     "", false, "zstd compression level for archives; higher levels are slower but compress better",
-     kReloadable},
-    {"snapshot", "transfer_rate", BytesField{[](S& s) -> uint64_t& { return s.snapshot.transfer_rate; }},
-     64 * kKiB, kTiB, "", false, "maximum bytes per second at which this member downloads a snapshot",
-     kReloadable},
-    {"snapshot", "transfer_keep_bytes",
-     BytesField{[](S& s) -> uint64_t& { return s.snapshot.transfer_keep_bytes; }}, 0, kTiB, "", false,
-     "total size of the segments retained while another member downloads a snapshot from this member",
+    {"snapshot", "compression", CountField{[](S& s) -> uint32_t& { return s.snapshot.compression; }}, 1, 19, "", false,
+     "zstd compression level for archives; higher levels are slower but compress better", kReloadable},
+    {"snapshot", "transfer_rate", BytesField{[](S& s) -> uint64_t& { return s.snapshot.transfer_rate; }}, 64 * kKiB,
+     kTiB, "", false, "maximum bytes per second at which this member downloads a snapshot", kReloadable},
+    {"snapshot", "transfer_keep_bytes", BytesField{[](S& s) -> uint64_t& { return s.snapshot.transfer_keep_bytes; }}, 0,
+     kTiB, "", false, "total size of the segments retained while another member downloads a snapshot from this member",
      kReloadable},
 
-    {"limits", "connections_max", CountField{[](S& s) -> uint32_t& { return s.limits.connections_max; }}, 8,
-     65536, "", false,
+    {"limits", "connections_max", CountField{[](S& s) -> uint32_t& { return s.limits.connections_max; }}, 8, 65536, "",
+     false,
      "maximum number of client connections; at the limit, the connection that has been idle longest is "
      "closed. A client can open another connection only if it holds fewer connections than there are free "
      "slots"},
-    {"limits", "tails_max", CountField{[](S& s) -> uint32_t& { return s.limits.tails_max; }}, 1, 65536, "",
-     false, "maximum number of concurrent readers", kReloadable},
-    {"limits", "append_queue_bytes_max",
-     BytesField{[](S& s) -> uint64_t& { return s.limits.append_queue_bytes_max; }}, kMiB, 4 * kGiB, "", false,
+    {"limits", "tails_max", CountField{[](S& s) -> uint32_t& { return s.limits.tails_max; }}, 1, 65536, "", false,
+     "maximum number of concurrent readers", kReloadable},
+    {"limits", "append_queue_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.limits.append_queue_bytes_max; }},
+     kMiB, 4 * kGiB, "", false,
      "maximum total size of uncommitted appends from all clients; further appends are rejected as \"busy\"",
      kReloadable},
 
@@ -93,10 +89,10 @@ constexpr Setting kTable[] = {
 
     {"logging", "level", StringField{[](S& s) -> std::string& { return s.logging.level; }}, 0, 0,
      "error|warn|info|debug", false, "minimum severity of logged messages", kReloadable},
-    {"logging", "format", StringField{[](S& s) -> std::string& { return s.logging.format; }}, 0, 0,
-     "text|json", false, "format of log lines", kReloadable},
-    {"logging", "file_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.logging.file_bytes_max; }},
-     64 * kKiB, kGiB, "", false, "size at which raftd.log is rotated; one old file is kept", kReloadable},
+    {"logging", "format", StringField{[](S& s) -> std::string& { return s.logging.format; }}, 0, 0, "text|json", false,
+     "format of log lines", kReloadable},
+    {"logging", "file_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.logging.file_bytes_max; }}, 64 * kKiB,
+     kGiB, "", false, "size at which raftd.log is rotated; one old file is kept", kReloadable},
 
     {"debug", "faults", BoolField{[](S& s) -> bool& { return s.debug.faults; }}, 0, 0, "", false,
      "allows fault injection with `raftctl fault`; for test clusters only"},
@@ -123,9 +119,7 @@ std::string format_setting_value(const Setting& setting, const NodeSettings& set
     NodeSettings copy = settings;  // copied because the field accessors are not const
     struct Formatter {
         NodeSettings& settings;
-        std::string operator()(DurationField field) const {
-            return "\"" + format_duration(field(settings)) + "\"";
-        }
+        std::string operator()(DurationField field) const { return "\"" + format_duration(field(settings)) + "\""; }
         std::string operator()(BytesField field) const { return "\"" + format_bytes(field(settings)) + "\""; }
         std::string operator()(CountField field) const { return std::to_string(field(settings)); }
         std::string operator()(BoolField field) const { return field(settings) ? "true" : "false"; }
@@ -134,9 +128,7 @@ std::string format_setting_value(const Setting& setting, const NodeSettings& set
     return std::visit(Formatter{copy}, setting.field);
 }
 
-std::string format_setting_default(const Setting& setting) {
-    return format_setting_value(setting, NodeSettings{});
-}
+std::string format_setting_default(const Setting& setting) { return format_setting_value(setting, NodeSettings{}); }
 
 std::string describe_range(const Setting& setting) {
     if (!setting.choices.empty()) return describe_choices(setting.choices);
@@ -163,11 +155,10 @@ std::string describe_syntax(const Setting& setting) {
 std::vector<std::string> find_warnings(const NodeSettings& settings) {
     std::vector<std::string> warnings;
     const LogSettings& log = settings.log;
-    const auto warn_if_below = [&warnings](uint64_t value, const char* name, uint64_t minimum,
-                                           const char* reason) {
+    const auto warn_if_below = [&warnings](uint64_t value, const char* name, uint64_t minimum, const char* reason) {
         if (value < minimum)
-            warnings.push_back(fmt::format("{} is {}: {}; use at least \"{}\"", name, format_bytes(value),
-                                           reason, format_bytes(minimum)));
+            warnings.push_back(fmt::format("{} is {}: {}; use at least \"{}\"", name, format_bytes(value), reason,
+                                           format_bytes(minimum)));
     };
     warn_if_below(log.disk_free_reserve, "log.disk_free_reserve", 2 * log.segment_bytes,
                   "recovering from a full disk can require space for two segments (log.segment_bytes)");
@@ -203,8 +194,8 @@ std::string render_settings_page() {
         if (!range.empty()) range = " (" + range + ")";
         const std::string value =
             setting.is_required ? "(required)" : fmt::format("= `{}`", format_setting_default(setting));
-        page += wrap_list_item(fmt::format("- `{}` {}{}: {}{}", setting.key, value, range,
-                                           setting.description, setting.is_reloadable ? ". *SIGHUP*" : ""));
+        page += wrap_list_item(fmt::format("- `{}` {}{}: {}{}", setting.key, value, range, setting.description,
+                                           setting.is_reloadable ? ". *SIGHUP*" : ""));
     }
     return page;
 }

@@ -48,9 +48,9 @@ Result<Tokens> parse_tokens(std::string_view text) {
         if (line.empty() || line.front() == '#') continue;
         auto token = parse_token_line(line);
         if (!token)
-            return error(Errc::bad_input,
-                         fmt::format("line {} is invalid: expected a name, permissions and a SHA-256 hash",
-                                     line_number));
+            return error(
+                Errc::bad_input,
+                fmt::format("line {} is invalid: expected a name, permissions and a SHA-256 hash", line_number));
         tokens.push_back(std::move(*token));
     }
     return tokens;
@@ -58,8 +58,7 @@ Result<Tokens> parse_tokens(std::string_view text) {
 
 std::string render_tokens(const Tokens& tokens) {
     std::string text(kTokensFileHeader);
-    for (const Token& entry : tokens)
-        text += entry.name + " " + text_of(entry.permissions) + " " + entry.hash + "\n";
+    for (const Token& entry : tokens) text += entry.name + " " + text_of(entry.permissions) + " " + entry.hash + "\n";
     return text;
 }
 

@@ -17,9 +17,7 @@ std::string describe_type(const toml::node& node);
 class ProblemReport {
 public:
     ProblemReport(std::string_view text, const std::string& path, std::vector<Problem>& problems)
-        : path_(path),
-          problems_(problems),
-          line_count_(static_cast<uint32_t>(std::ranges::count(text, '\n'))) {}
+        : path_(path), problems_(problems), line_count_(static_cast<uint32_t>(std::ranges::count(text, '\n'))) {}
 
     /// Adds a problem at the start of `region`. A non-empty `key` is prepended to the message.
     void add_at(const toml::source_region& region, const std::string& key, const std::string& message,
@@ -127,8 +125,7 @@ public:
     /// Reports a problem at the value of `key`, or at the table if the key is missing.
     void report_error(std::string_view key, const std::string& message) {
         const toml::node* node = table_.get(key);
-        report_.add_at(node == nullptr ? table_.source() : node->source(), prefix_ + std::string(key),
-                       message);
+        report_.add_at(node == nullptr ? table_.source() : node->source(), prefix_ + std::string(key), message);
     }
 
 private:

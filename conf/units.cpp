@@ -17,9 +17,8 @@ struct Unit {
     uint64_t factor;
 };
 // Ordered from smallest to largest. Formatting uses the largest unit that divides the value.
-constexpr Unit kDurationUnits[] = {
-    {"us", 1'000},         {"ms", 1'000'000},        {"s", 1'000'000'000},
-    {"m", 60'000'000'000}, {"h", 3'600'000'000'000}, {"d", 86'400'000'000'000}};
+constexpr Unit kDurationUnits[] = {{"us", 1'000},         {"ms", 1'000'000},        {"s", 1'000'000'000},
+                                   {"m", 60'000'000'000}, {"h", 3'600'000'000'000}, {"d", 86'400'000'000'000}};
 constexpr Unit kSizeUnits[] = {
     {"", 1}, {"KiB", 1ull << 10}, {"MiB", 1ull << 20}, {"GiB", 1ull << 30}, {"TiB", 1ull << 40}};
 // These units are accepted but never written, because older versions cannot read them.
@@ -62,9 +61,7 @@ size_t edit_distance(std::string_view a, std::string_view b) {
     return cost[a.size()][b.size()];
 }
 
-bool is_alphanumeric(char c) {
-    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9');
-}
+bool is_alphanumeric(char c) { return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9'); }
 
 }  // namespace
 
@@ -121,8 +118,7 @@ std::string default_client_address(HostPort peer) {
     return format_host_port(peer);
 }
 
-std::optional<std::string_view> closest_match(std::string_view word,
-                                              std::span<const std::string_view> candidates) {
+std::optional<std::string_view> closest_match(std::string_view word, std::span<const std::string_view> candidates) {
     std::optional<std::string_view> best;
     size_t best_distance = word.size() / 3 + 2;  // candidates at this distance or more are unrelated
     for (std::string_view candidate : candidates) {
@@ -153,8 +149,7 @@ std::string toml_quote(std::string_view text) {
 
 bool is_valid_name(std::string_view name) {
     if (name.empty() || name.size() > 63 || !is_alphanumeric(name.front())) return false;
-    return std::ranges::all_of(name,
-                               [](char c) { return is_alphanumeric(c) || c == '.' || c == '_' || c == '-'; });
+    return std::ranges::all_of(name, [](char c) { return is_alphanumeric(c) || c == '.' || c == '_' || c == '-'; });
 }
 
 bool is_loopback(std::string_view address) {

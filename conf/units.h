@@ -43,8 +43,7 @@ std::string default_client_address(HostPort peer);
 
 /// Returns the candidate that is most similar to the mistyped `word`, or std::nullopt if no candidate is
 /// close.
-std::optional<std::string_view> closest_match(std::string_view word,
-                                              std::span<const std::string_view> candidates);
+std::optional<std::string_view> closest_match(std::string_view word, std::span<const std::string_view> candidates);
 
 /// Returns `text` as a quoted TOML string, with quotes, backslashes and control characters escaped.
 std::string toml_quote(std::string_view text);

@@ -36,7 +36,7 @@ struct Context {
     EventLog& events;
     MemberInfos members;                   // the active configuration, with address hints applied
     snapshot::AddressHints address_hints;  // override the addresses in the configuration
-    MemberInfo self_info{};  // this member as of startup; its addresses are fixed until a restart
+    MemberInfo self_info{};                // this member as of startup; its addresses are fixed until a restart
     Index config_index{};
     uint64_t genesis = 0;  // hash of the cluster's initial state; identical on all members
     LogClock log_clock;
@@ -60,9 +60,7 @@ struct Context {
         return log_clock.next_timestamp(now, world.clock.wall_ms(), newest_ms);
     }
     /// Returns the timestamp that next_timestamp() would return, without advancing the log clock.
-    LogTime log_time(uint64_t newest_ms) const {
-        return log_clock.peek(now, world.clock.wall_ms(), newest_ms);
-    }
+    LogTime log_time(uint64_t newest_ms) const { return log_clock.peek(now, world.clock.wall_ms(), newest_ms); }
     /// Returns a new ID for a linearizable read. IDs are unique across restarts, as the Raft core requires,
     /// and do not collide with the IDs that tails use.
     ReadId next_read_id() { return ReadId{dir.boots.own.number << 40 | uint64_t{1} << 39 | ++read_count}; }
@@ -89,9 +87,7 @@ struct Context {
         return path.starts_with(dir.path + "/") ? path.substr(dir.path.size() + 1) : path;
     }
     /// Returns how long a file transfer or a lagging tail waits for progress before it fails.
-    Duration progress_timeout() const {
-        return std::max(options.settings.raft.election_timeout * 2, seconds(2));
-    }
+    Duration progress_timeout() const { return std::max(options.settings.raft.election_timeout * 2, seconds(2)); }
     /// Returns the name of member `id`, or the ID in decimal if it is not in the active configuration.
     std::string name_of(NodeId id) const {
         auto found = members.find(id);

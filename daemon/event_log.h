@@ -26,9 +26,7 @@ public:
     /// Creates an event log that forwards lines to `log` and timestamps events with `clock`.
     EventLog(LogSink& log, io::Clock& clock) : log_(log), clock_(clock) {}
 
-    bool is_enabled(LogLevel level) const override {
-        return level <= LogLevel::info || log_.is_enabled(level);
-    }
+    bool is_enabled(LogLevel level) const override { return level <= LogLevel::info || log_.is_enabled(level); }
     void write(LogLevel level, std::string_view line) override;
 
     /// Returns up to `count_max` retained events whose number is greater than `number`, oldest first.

@@ -70,10 +70,9 @@ void HealthMonitor::check_clock_skew() {
         clock.clear_alarm();
     const std::optional<ClockSkew>& after = clock.alarm();
     if (after && (!before || before->member != after->member))
-        context_.log(LogLevel::warn, "clock_skew")("member", context_.name_of(after->member))(
-            "difference_ms", after->difference_ms);
-    if (before && !after)
-        context_.log(LogLevel::info, "clock_skew_over")("member", context_.name_of(before->member));
+        context_.log(LogLevel::warn, "clock_skew")("member", context_.name_of(after->member))("difference_ms",
+                                                                                              after->difference_ms);
+    if (before && !after) context_.log(LogLevel::info, "clock_skew_over")("member", context_.name_of(before->member));
 }
 
 proto::Trailer HealthMonitor::trailer() const {

@@ -13,9 +13,8 @@ namespace raftd::daemon {
 /// and reports changes to the Raft core. Also raises the clock and reload alarms.
 class HealthMonitor final : public Component {
 public:
-    HealthMonitor(Context& context, Replica& replica, const wal::Wal& wal, DiskMonitor& disk,
-                  const Applier& applier, const Peers& peers, const DivergenceDetector& divergence,
-                  const Compaction& compaction)
+    HealthMonitor(Context& context, Replica& replica, const wal::Wal& wal, DiskMonitor& disk, const Applier& applier,
+                  const Peers& peers, const DivergenceDetector& divergence, const Compaction& compaction)
         : Component(context),
           replica_(replica),
           wal_(wal),

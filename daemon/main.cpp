@@ -60,13 +60,10 @@ Result<bool> parse_arguments(int argc, char** argv, Arguments& arguments) {
         "On SIGTERM, the member shuts down gracefully. A second SIGTERM makes it exit immediately.\n"
         "On SIGHUP, the member reloads its settings and reopens its log file.\n");
     parser.add_string("--config FILE", arguments.config, "the member's settings file (raftd.toml)");
-    parser.add_string("--log-file FILE", arguments.log_file,
-                      "write the log to FILE (default: standard error)");
-    parser.add_string("--log-format FORMAT", arguments.log_format,
-                      "text or json (default: from the settings)");
-    parser.add_string(
-        "--peer HOST:PORT", arguments.peer,
-        "peer address to listen on until the member joins the cluster (`raftctl member replace`)");
+    parser.add_string("--log-file FILE", arguments.log_file, "write the log to FILE (default: standard error)");
+    parser.add_string("--log-format FORMAT", arguments.log_format, "text or json (default: from the settings)");
+    parser.add_string("--peer HOST:PORT", arguments.peer,
+                      "peer address to listen on until the member joins the cluster (`raftctl member replace`)");
     parser.add_string("--client HOST:PORT", arguments.client,
                       "client address to listen on until the member joins the cluster");
     TRY(should_run, parser.parse(argc, argv));
@@ -105,8 +102,7 @@ std::string default_hint(ExitCode code) {
     if (code == ExitCode::sync_failed)
         return "check the disk with raftctl doctor; if the disk has lost data, run: raftctl member replace "
                "NAME --local";
-    if (code == ExitCode::too_new)
-        return "install the version that the other members run, then restart this member";
+    if (code == ExitCode::too_new) return "install the version that the other members run, then restart this member";
     return {};
 }
 
@@ -129,28 +125,24 @@ int report_failure(LogSink& log, std::string_view event, const Error& err) {
 
 /// Handles a failed check by writing the black box to the member's directory for `raftsim --replay`.
 void write_black_box(std::string_view message) {
-    if (crash_context.log != nullptr)
-        LogLine(*crash_context.log, LogLevel::error, "check_failed")("what", message);
+    if (crash_context.log != nullptr) LogLine(*crash_context.log, LogLevel::error, "check_failed")("what", message);
     // Redirect standard error if its reader has stalled, because the next write would block.
     if (!io::asio::is_writable(STDERR_FILENO))
-        if (const int null_fd = ::open("/dev/null", O_WRONLY | O_CLOEXEC); null_fd >= 0)
-            ::dup2(null_fd, STDERR_FILENO);
+        if (const int null_fd = ::open("/dev/null", O_WRONLY | O_CLOEXEC); null_fd >= 0) ::dup2(null_fd, STDERR_FILENO);
     if (crash_context.node == nullptr) return;
     std::vector<std::byte> recording = crash_context.node->black_box();
     std::string path = fmt::format("{}/blackbox-{}.bin", crash_context.member_dir, ::time(nullptr));
     io::asio::write_file_best_effort(path, as_text(recording));
-    if (crash_context.log != nullptr)
-        LogLine(*crash_context.log, LogLevel::error, "black_box_written")("path", path);
+    if (crash_context.log != nullptr) LogLine(*crash_context.log, LogLevel::error, "black_box_written")("path", path);
 }
 
 /// Logs the reason and exits without running destructors. May be called on the disk thread.
 [[noreturn]] void exit_on_fatal(ExitCode code, std::string_view reason, std::string_view given_hint) {
-    const std::string hint = given_hint.empty()
-                                 ? substitute_member_name(default_hint(code), crash_context.name)
-                                 : std::string(given_hint);
+    const std::string hint =
+        given_hint.empty() ? substitute_member_name(default_hint(code), crash_context.name) : std::string(given_hint);
     if (crash_context.log != nullptr)
-        LogLine(*crash_context.log, LogLevel::error, "fatal")("why", reason)("hint", hint)(
-            "exit", static_cast<int>(code));
+        LogLine(*crash_context.log, LogLevel::error, "fatal")("why", reason)("hint", hint)("exit",
+                                                                                           static_cast<int>(code));
     else
         print_error(format_fatal(reason, given_hint), {}, code);
     notify_status(format_fatal(reason, given_hint));
@@ -182,8 +174,7 @@ std::string join_or_none(const std::vector<std::string>& words) {
 
 /// Loads this member's TLS keys, or returns nullptr if TLS is not configured. Validity dates are checked only
 /// on reload, because a wrong clock after a power loss must not prevent startup.
-Result<std::shared_ptr<const io::asio::TlsKeys>> load_tls(const conf::NodeSettings& settings,
-                                                          bool check_dates) {
+Result<std::shared_ptr<const io::asio::TlsKeys>> load_tls(const conf::NodeSettings& settings, bool check_dates) {
     if (settings.tls.folder.empty()) return std::shared_ptr<const io::asio::TlsKeys>();
     TRY(keys, io::asio::TlsKeys::load(io::asio::member_tls_files(settings.tls.folder)));
     TRY_VOID(keys->check_trusted(check_dates));
@@ -238,9 +229,8 @@ private:
         const auto new_settings = conf::load_node_settings(arguments_.config);
         const auto renewed = reload_certificates();
         std::vector<std::string> errors;
-        for (const Error& err :
-             {new_settings ? Error() : new_settings.error(), renewed ? Error() : renewed.error(),
-              check_gateway_certificate(node_.settings())}) {
+        for (const Error& err : {new_settings ? Error() : new_settings.error(), renewed ? Error() : renewed.error(),
+                                 check_gateway_certificate(node_.settings())}) {
             if (err.message.empty()) continue;
             LogLine(log_, LogLevel::error, "reload_failed")("why", err.message)("hint", err.hint);
             errors.push_back(err.message);
@@ -285,8 +275,8 @@ std::string status_line(const daemon::Node& node) {
                                    : fmt::format("following {} (term {})", leader->second.name, core.term());
 }
 
-int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node,
-                      io::asio::LogFile& log, io::asio::DirectoryLock& lock) {
+int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node, io::asio::LogFile& log,
+                      io::asio::DirectoryLock& lock) {
     const auto addresses = node.listen_addresses();
     if (!addresses) return report_failure(log, "start_failed", addresses.error());
     auto early_events = io::asio::wait_for_listen_addresses(loop, *addresses);
@@ -345,9 +335,9 @@ int run(const Arguments& arguments) {
 
     io::asio::LogFile log(log_options(arguments, settings->logging, crash_context.member_dir));
     if (int err = log.open_or_use_stderr(); err != 0)
-        return print_error(fmt::format("cannot open the log file {}: {}", arguments.log_file,
-                                       std::generic_category().message(err)),
-                           {}, ExitCode::usage);
+        return print_error(
+            fmt::format("cannot open the log file {}: {}", arguments.log_file, std::generic_category().message(err)),
+            {}, ExitCode::usage);
     crash_context.log = &log;
     set_check_hook(write_black_box);
     set_fatal_hook(exit_on_fatal);
@@ -397,8 +387,7 @@ int main(int argc, char** argv) {
     raftd::Arguments arguments;
     const auto should_run = raftd::parse_arguments(argc, argv, arguments);
     if (!should_run)
-        return raftd::print_error(should_run.error().message, should_run.error().hint,
-                                  raftd::ExitCode::usage);
+        return raftd::print_error(should_run.error().message, should_run.error().hint, raftd::ExitCode::usage);
     const int code = *should_run ? raftd::run(arguments) : 0;
     raftd::crash_context.log = nullptr;
     return code;

@@ -48,14 +48,14 @@ Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& op
                                        .boot = dir.boots.own.number,
                                        .max_member_id = used_ids.empty() ? NodeId{} : *used_ids.rbegin(),
                                        .commit = commit};
-    raft::Core core(core_options(options.settings, dir.genesis), dir.identity.id, initial_state,
-                    random.next(), world.clock.now());
+    raft::Core core(core_options(options.settings, dir.genesis), dir.identity.id, initial_state, random.next(),
+                    world.clock.now());
     if (options.simulated) core.set_invariant_checks(true);
     const auto last = recovered.last;
     const auto report = recovered.stats;
-    std::unique_ptr<Node> node(new Node(
-        std::make_unique<Impl>(world, options, std::move(dir), std::move(recovered), std::move(addresses),
-                               ConfigHistory(std::move(configs)), std::move(core), std::move(state))));
+    std::unique_ptr<Node> node(
+        new Node(std::make_unique<Impl>(world, options, std::move(dir), std::move(recovered), std::move(addresses),
+                                        ConfigHistory(std::move(configs)), std::move(core), std::move(state))));
     Context& context = node->impl_->context;
     context.log(LogLevel::info, "recovered")("member", context.dir.identity.name)(
         "cluster", to_hex(context.dir.identity.cluster_id))("term", raw(initial_state.hard.term))(
@@ -99,8 +99,7 @@ Result<void> Node::start() {
         if (auto admin = listen(io::ConnClass::admin, "unix:" + context.dir.path + "/admin.sock"); !admin)
             context.log(LogLevel::warn, "admin_socket_failed")("why", admin.error().message);
     TRY_VOID(snapshot::commit_startup(context.world.files, context.dir));
-    for (const std::string& note : context.dir.warnings)
-        context.log(LogLevel::warn, "snapshot_leftovers")("why", note);
+    for (const std::string& note : context.dir.warnings) context.log(LogLevel::warn, "snapshot_leftovers")("why", note);
     impl_->peers.start();
     end_turn(context.world.clock.now());
     return {};
@@ -115,9 +114,7 @@ conf::ReloadResult Node::reload(const conf::NodeSettings& new_settings) {
     return conf::apply_reloadable(impl_->options.settings, new_settings);
 }
 
-void Node::set_reload_errors(std::vector<std::string> errors) {
-    impl_->options.reload_errors = std::move(errors);
-}
+void Node::set_reload_errors(std::vector<std::string> errors) { impl_->options.reload_errors = std::move(errors); }
 
 const conf::NodeSettings& Node::settings() const { return impl_->options.settings; }
 
@@ -161,8 +158,7 @@ Node::MemoryUsage Node::memory_usage() const {
                       .in_flight = 0};
     Index from = std::max(view.durable + 1, buffer.first());
     if (from <= buffer.last()) usage.not_durable = buffer.bytes_of(from, buffer.last());
-    for (const auto& follower : view.followers)
-        usage.in_flight = std::max(usage.in_flight, follower.in_flight_bytes);
+    for (const auto& follower : view.followers) usage.in_flight = std::max(usage.in_flight, follower.in_flight_bytes);
     return usage;
 }
 const ConfigHistory& Node::config_history() const { return impl_->replica.config_history(); }

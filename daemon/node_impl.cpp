@@ -66,8 +66,7 @@ void Node::Impl::drain_log() {
 /// Closes a TCP connection that has no certificate although TLS is configured, and returns true if it did.
 /// The network layer already enforces this. The second check keeps a mistake there from exposing the log.
 bool Node::Impl::reject_unauthenticated(const io::Opened& opened) {
-    if (opened.principal || options.settings.tls.folder.empty() || opened.peer.starts_with("unix:"))
-        return false;
+    if (opened.principal || options.settings.tls.folder.empty() || opened.peer.starts_with("unix:")) return false;
     context.log(LogLevel::error, "uncertified")("address", opened.peer);
     context.world.network.close(opened.conn);
     if (!opened.accepted) peers.on_closed({opened.conn, io::CloseReason::protocol});
@@ -128,8 +127,8 @@ void Node::Impl::activate_config() {
     peers.update_members();
     follower_latencies.retain_only(context.members);
     clients.broadcast_cluster_info(replica.core().leader());
-    context.log(LogLevel::info, "configuration")("index", raw(config.index))(
-        "joint", config.membership.is_joint())("members", config.infos.size());
+    context.log(LogLevel::info, "configuration")("index", raw(config.index))("joint", config.membership.is_joint())(
+        "members", config.infos.size());
 }
 
 /// Announces a new leader to clients immediately, so that they need not time out on the old leader.
@@ -147,11 +146,9 @@ void Node::Impl::update_alarms() {
     alarm_check_at = context.now + milliseconds(100);
     std::vector<std::string> current = context.alarms();
     for (const std::string& alarm : current)
-        if (std::ranges::count(alarms, alarm) == 0)
-            context.log(LogLevel::warn, "alarm_raised")("alarm", alarm);
+        if (std::ranges::count(alarms, alarm) == 0) context.log(LogLevel::warn, "alarm_raised")("alarm", alarm);
     for (const std::string& alarm : alarms)
-        if (std::ranges::count(current, alarm) == 0)
-            context.log(LogLevel::info, "alarm_cleared")("alarm", alarm);
+        if (std::ranges::count(current, alarm) == 0) context.log(LogLevel::info, "alarm_cleared")("alarm", alarm);
     alarms = std::move(current);
 }
 

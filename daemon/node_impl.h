@@ -40,8 +40,7 @@ struct Node::Impl {
     AppendService appends{context, replica, *wal, compaction, peers, clients, producers};
     TailService tails{context, replica, reader, clients, applier.state()};
     FollowerLatencies follower_latencies;
-    Pump pump{context,    replica, *wal,  reader, applier,           peers,
-              divergence, appends, tails, health, follower_latencies};
+    Pump pump{context, replica, *wal, reader, applier, peers, divergence, appends, tails, health, follower_latencies};
     MemberRequests member_requests{context, replica, peers, clients, disk};
     SnapshotInstaller installer{context, replica, *wal, peers, applier, compaction, divergence};
     Repair repair{context, replica, *wal, reader, peers, compaction};
@@ -70,9 +69,8 @@ struct Node::Impl {
     uint64_t config_version = 1;  // the version of replica.config_history() that was last activated
     Index committed_config_index{UINT64_MAX};
 
-    Impl(io::World& world, const NodeOptions& node_options, snapshot::DataDir data_dir,
-         wal::RecoveryResult recovered, snapshot::AddressHints addresses, ConfigHistory members,
-         raft::Core core, LoadedState state)
+    Impl(io::World& world, const NodeOptions& node_options, snapshot::DataDir data_dir, wal::RecoveryResult recovered,
+         snapshot::AddressHints addresses, ConfigHistory members, raft::Core core, LoadedState state)
         : options(node_options),
           dir(std::move(data_dir)),
           wal(std::move(recovered.wal)),

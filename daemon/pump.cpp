@@ -35,9 +35,9 @@ LogPoint point_of(const wal::ReadResult& result) {
 
 }  // namespace
 
-Pump::Pump(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier,
-           Peers& peers, DivergenceDetector& divergence, AppendService& appends, TailService& tails,
-           HealthMonitor& health, FollowerLatencies& latencies)
+Pump::Pump(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier, Peers& peers,
+           DivergenceDetector& divergence, AppendService& appends, TailService& tails, HealthMonitor& health,
+           FollowerLatencies& latencies)
     : context_(context),
       replica_(replica),
       wal_(wal),
@@ -73,11 +73,10 @@ void Pump::turn() {
 /// Performs steps 2 to 8 for output_. Returns true if the core received new input and needs another round.
 bool Pump::process_output() {
     if (output_.diverged)
-        fatal(
-            ExitCode::diverged,
-            fmt::format("entry {} of this member's log conflicts with the cluster's log; nothing was changed",
-                        *output_.diverged),
-            "compare the members with raftctl verify before you continue");
+        fatal(ExitCode::diverged,
+              fmt::format("entry {} of this member's log conflicts with the cluster's log; nothing was changed",
+                          *output_.diverged),
+              "compare the members with raftctl verify before you continue");
     bool stepped = false;
     if (output_.reset) reset_log(*output_.reset);
     if (output_.write) write(*output_.write);
@@ -90,8 +89,7 @@ bool Pump::process_output() {
     if (output_.proposal) stepped |= propose_for_core(*output_.proposal);
     // This must precede the commit: a new leader may have replaced our entries and committed its own.
     if (output_.in_doubt_after)
-        for (LogListener* listener : context_.listeners)
-            listener->on_leadership_lost(*output_.in_doubt_after);
+        for (LogListener* listener : context_.listeners) listener->on_leadership_lost(*output_.in_doubt_after);
     advance_commit(output_.commit);
     complete_reads();
     appends_.queue_ready_refusals();
@@ -198,16 +196,14 @@ bool Pump::fetch(const raft::Output::FetchRequest& fetch) {
     const LogBuffer& buffer = replica_.buffer();
     if (buffer.contains(fetch.first)) {
         Index last = buffer.last_within(fetch.first, replica_.core().last(), fetch.bytes_max);
-        replica_.step(context_.now,
-                      raft::ev::Fetched{fetch.id, fetch.to, fetch.first, last,
-                                        buffer.bytes_of(fetch.first, last), raft::ev::FetchStatus::ok});
+        replica_.step(context_.now, raft::ev::Fetched{fetch.id, fetch.to, fetch.first, last,
+                                                      buffer.bytes_of(fetch.first, last), raft::ev::FetchStatus::ok});
         return true;
     }
-    reader_.read_from_files(
-        {wal::ReadRequest::By::index, raw(fetch.first), fetch.bytes_max, buffer.first() - 1},
-        ReadFrom::segments, [this, fetch, term = replica_.core().term()](const auto& result) {
-            on_fetch_done(fetch.id, fetch.to, term, result);
-        });
+    reader_.read_from_files({wal::ReadRequest::By::index, raw(fetch.first), fetch.bytes_max, buffer.first() - 1},
+                            ReadFrom::segments, [this, fetch, term = replica_.core().term()](const auto& result) {
+                                on_fetch_done(fetch.id, fetch.to, term, result);
+                            });
     return false;
 }
 
@@ -218,8 +214,7 @@ void Pump::on_fetch_done(uint64_t id, NodeId to, Term term, const wal::ReadResul
                                                                   : raft::ev::FetchStatus::corrupt;
     std::erase_if(fetched_, [&](const FetchedRun& run) { return run.to == to; });
     if (ok) fetched_.push_back({to, term, result.first, result.last, result.entries});
-    replica_.step(context_.now,
-                  raft::ev::Fetched{id, to, result.first, result.last, result.entries.size(), status});
+    replica_.step(context_.now, raft::ev::Fetched{id, to, result.first, result.last, result.entries.size(), status});
 }
 
 void Pump::send_from_disk(NodeId to, msg::AppendEntries append, const wal::ReadResult& result) {
@@ -314,8 +309,8 @@ void Pump::on_role_change(const raft::Output::RoleChange& role) {
     if (role.is_leader) ++context_.counters.elections;
     auto found = context_.members.find(role.leader);
     context_.log(LogLevel::info, role.is_leader ? "became_leader" : "following")("term", raw(role.term))(
-        "leader", found != context_.members.end() ? found->second.name : "none")(
-        "commit", raw(output_.commit))("last", raw(replica_.core().last()));
+        "leader", found != context_.members.end() ? found->second.name : "none")("commit", raw(output_.commit))(
+        "last", raw(replica_.core().last()));
 }
 
 }  // namespace raftd::daemon

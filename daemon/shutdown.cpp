@@ -21,8 +21,7 @@ void Shutdown::begin() {
 }
 
 bool Shutdown::advance() {
-    if (stage_ == Stage::grace_period &&
-        (!is_leader() || next_successor() == NodeId{} || context_.now >= wake_at_)) {
+    if (stage_ == Stage::grace_period && (!is_leader() || next_successor() == NodeId{} || context_.now >= wake_at_)) {
         stage_ = Stage::transferring;
         wake_at_ = transfer_deadline_;
     }
@@ -61,11 +60,9 @@ NodeId Shutdown::next_successor() const {
     Index best_match{};
     for (const auto& follower : replica_.core().status().followers) {
         auto member = context_.members.find(follower.id);
-        if (member == context_.members.end() || member->second.learner || !peers_.is_connected(follower.id))
-            continue;
+        if (member == context_.members.end() || member->second.learner || !peers_.is_connected(follower.id)) continue;
         const auto& trailer = peers_.trailer(follower.id);
-        bool is_eligible =
-            trailer && (trailer->flags & proto::kTrailerCannotLead) == 0 && !follower.regressed;
+        bool is_eligible = trailer && (trailer->flags & proto::kTrailerCannotLead) == 0 && !follower.regressed;
         if (!is_eligible || std::ranges::count(failed_targets_, follower.id) != 0) continue;
         if (best == NodeId{} || follower.match > best_match) {
             best = follower.id;

@@ -28,8 +28,7 @@ Result<std::vector<ClusterConfig>> recover_configs(const snapshot::CurrentManife
     for (const auto& config : recovered.configs) {
         auto decoded = decode_cluster_config(config.index, config.body);
         if (!decoded)
-            return error(Errc::damaged,
-                         fmt::format("cannot decode membership entry {} in the log", config.index));
+            return error(Errc::damaged, fmt::format("cannot decode membership entry {} in the log", config.index));
         configs.push_back(std::move(*decoded));
     }
     if (!current.snapshot) return configs;
@@ -47,8 +46,7 @@ Index snapshot_commit_index(const snapshot::CurrentManifest& current, Index last
     return current.snapshot ? std::min(current.snapshot->at.index, last) : Index{};
 }
 
-Index recover_commit_index(const snapshot::DataDir& dir, const wal::RecoveryResult& recovered,
-                           Index applied) {
+Index recover_commit_index(const snapshot::DataDir& dir, const wal::RecoveryResult& recovered, Index applied) {
     const Index recorded = dir.boots.durable_end ? dir.boots.durable_end->commit : Index{};
     // The configurations in a hole are unknown, unless the snapshot has them.
     const Index intact = recovered.holes.empty() ? recovered.last.index : recovered.holes.front().from.index;
@@ -58,15 +56,13 @@ Index recover_commit_index(const snapshot::DataDir& dir, const wal::RecoveryResu
 
 Result<void> check_owner(const snapshot::DataDir& dir, const NodeOptions& options) {
     const auto& identity = dir.identity;
-    if (options.principal)
-        TRY_VOID(check_certificate(identity, *options.principal, options.settings.tls.folder));
-    return snapshot::check_owner(
-        identity, dir.path, options.cluster_spec ? std::optional(options.cluster_spec->id) : std::nullopt,
-        options.settings.name);
+    if (options.principal) TRY_VOID(check_certificate(identity, *options.principal, options.settings.tls.folder));
+    return snapshot::check_owner(identity, dir.path,
+                                 options.cluster_spec ? std::optional(options.cluster_spec->id) : std::nullopt,
+                                 options.settings.name);
 }
 
-snapshot::AddressHints address_hints_of(const std::optional<conf::ClusterSpec>& spec,
-                                        const ClusterConfig& config) {
+snapshot::AddressHints address_hints_of(const std::optional<conf::ClusterSpec>& spec, const ClusterConfig& config) {
     snapshot::AddressHints hints;
     if (!spec || Index{spec->config_index} < config.index) return hints;
     for (const conf::MemberSpec& member : spec->members)
@@ -79,12 +75,10 @@ Result<MemberInfo> resolve_self(const Context& context) {
     const snapshot::Identity& self = context.dir.identity;
     const NodeOptions& options = context.options;
     if (auto it = context.members.find(self.id); it != context.members.end()) return it->second;
-    MemberInfo info{
-        .id = self.id, .name = self.name, .peer = {}, .client = {}, .incarnation = self.incarnation};
+    MemberInfo info{.id = self.id, .name = self.name, .peer = {}, .client = {}, .incarnation = self.incarnation};
     // A member started with explicit addresses is replacing the member of that name in cluster.toml.
-    const conf::MemberSpec* listed = options.cluster_spec && options.peer.empty()
-                                         ? conf::find_member(*options.cluster_spec, self.name)
-                                         : nullptr;
+    const conf::MemberSpec* listed =
+        options.cluster_spec && options.peer.empty() ? conf::find_member(*options.cluster_spec, self.name) : nullptr;
     const bool id_differs = listed != nullptr && listed->id != NodeId{} && listed->id != self.id;
     info.peer = options.peer;
     info.client = options.client;
@@ -93,9 +87,8 @@ Result<MemberInfo> resolve_self(const Context& context) {
         info.client = listed->client;
     }
     if (!info.peer.empty() || !options.settings.listen_peer.empty()) return info;
-    const std::string listing = id_differs
-                                    ? fmt::format("cluster.toml lists {} with id {}", self.name, listed->id)
-                                    : "cluster.toml does not list the member";
+    const std::string listing = id_differs ? fmt::format("cluster.toml lists {} with id {}", self.name, listed->id)
+                                           : "cluster.toml does not list the member";
     return error(Errc::conflict,
                  fmt::format("{} (id {}) is not in the cluster configuration stored in its log, and {}: the "
                              "member was removed, replaced or never added",

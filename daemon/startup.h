@@ -38,8 +38,7 @@ Result<void> check_owner(const snapshot::DataDir& dir, const NodeOptions& option
 using snapshot::check_certificate;
 /// Returns the member addresses in cluster.toml as overrides for the addresses in `config`. Returns no hints
 /// if the file is absent or older than `config`.
-snapshot::AddressHints address_hints_of(const std::optional<conf::ClusterSpec>& spec,
-                                        const ClusterConfig& config);
+snapshot::AddressHints address_hints_of(const std::optional<conf::ClusterSpec>& spec, const ClusterConfig& config);
 /// Returns this member's name and addresses from the active configuration, or else from the command line or
 /// cluster.toml. If these have no peer address, returns an empty address if a peer listen address is set, and
 /// fails with Errc::conflict otherwise.

@@ -28,12 +28,10 @@ int main(int argc, char** argv) {
                 std::printf("%llu\n", static_cast<unsigned long long>(raw(result.first_lsn)));
                 break;
             case client::Outcome::refused:
-                std::fprintf(stderr, "append: refused: %s\n",
-                             result.error ? result.error->message.c_str() : "");
+                std::fprintf(stderr, "append: refused: %s\n", result.error ? result.error->message.c_str() : "");
                 return 4;
             case client::Outcome::unknown:
-                std::fprintf(stderr, "append: unknown: %s\n",
-                             result.error ? result.error->message.c_str() : "");
+                std::fprintf(stderr, "append: unknown: %s\n", result.error ? result.error->message.c_str() : "");
                 return 5;
         }
     }

@@ -81,8 +81,7 @@ int main() {
         Node& to = nodes[raw(packet.send.to) - 1];
         step(to, {now, raft::ev::Message{packet.from, packet.send.message, packet.entries}}, packet.entries);
     }
-    std::printf("leader n%llu (term %llu) after %lld ms\n",
-                static_cast<unsigned long long>(raw(leader()->id)),
+    std::printf("leader n%llu (term %llu) after %lld ms\n", static_cast<unsigned long long>(raw(leader()->id)),
                 static_cast<unsigned long long>(raw(leader()->core.term())),
                 static_cast<long long>(now.ns / 1'000'000));
     return 0;

@@ -20,9 +20,7 @@
 
 using namespace raftd;
 void on_leading(Term term) { std::printf("leading term=%lu\n", raw(term)); }
-void on_following(Term term, NodeId leader) {
-    std::printf("following n%lu term=%lu\n", raw(leader), raw(term));
-}
+void on_following(Term term, NodeId leader) { std::printf("following n%lu term=%lu\n", raw(leader), raw(term)); }
 
 /// The persistent state: the current term, the vote and the log. The log contains only each leader's no-op
 /// entry, so only the terms of the entries are stored.
@@ -97,8 +95,7 @@ struct Elector {
             step(raft::ev::Propose{noop}, noop);
         }
         for (const auto& fetch : output.fetch)  // entries have no payload to read
-            step(raft::ev::Fetched{fetch.id, fetch.to, fetch.first, core.last(), 96,
-                                   raft::ev::FetchStatus::ok});
+            step(raft::ev::Fetched{fetch.id, fetch.to, fetch.first, core.last(), 96, raft::ev::FetchStatus::ok});
         if (output.write || output.proposal || !output.fetch.empty()) turn();
     }
     /// Sends the message's raw bytes, followed by the terms of its entries. This encoding works only because
@@ -108,8 +105,7 @@ struct Elector {
         words[0] = raw(id);
         std::memcpy(&words[1], &outgoing.message, sizeof outgoing.message);
         if (const auto* append = std::get_if<raft::msg::AppendEntries>(&outgoing.message))
-            for (Index i = append->prev.index + 1; i <= append->last; ++i)
-                words.push_back(raw(core.term_at(i)));
+            for (Index i = append->prev.index + 1; i <= append->last; ++i) words.push_back(raw(core.term_at(i)));
         const auto* to = reinterpret_cast<const sockaddr*>(&addresses[raw(outgoing.to) - 1]);
         (void)sendto(socket, words.data(), words.size() * 8, 0, to, sizeof addresses[0]);
     }
@@ -146,11 +142,9 @@ int main(int argc, char** argv) {
     const DurableState disk = load(argv[2]);
     std::vector<TermRun> runs;
     for (size_t i = 0; i < disk.terms.size(); ++i)
-        if (runs.empty() || raw(runs.back().term) != disk.terms[i])
-            runs.push_back({Term{disk.terms[i]}, Index{i + 1}});
+        if (runs.empty() || raw(runs.back().term) != disk.terms[i]) runs.push_back({Term{disk.terms[i]}, Index{i + 1}});
     const std::vector<ConfigEntry> genesis{{Index{0}, members}};
-    const raft::RecoveredState restart{disk.hard_state, {}, runs, Index{disk.terms.size()},
-                                       genesis,         {}, 1,    {}};
+    const raft::RecoveredState restart{disk.hard_state, {}, runs, Index{disk.terms.size()}, genesis, {}, 1, {}};
     const auto seed = static_cast<uint64_t>(getpid());
     Elector elector{id, argv[2], addresses, udp, disk, raft::Core({}, id, restart, seed, Elector::now())};
     for (;;) {

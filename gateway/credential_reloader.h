@@ -54,9 +54,8 @@ public:
         if (has_authentication) return load();
         return error(
             Errc::bad_input,
-            fmt::format(
-                "cannot use the certificate {}: HTTPS requires a cluster with TLS to authenticate callers",
-                chain_),
+            fmt::format("cannot use the certificate {}: HTTPS requires a cluster with TLS to authenticate callers",
+                        chain_),
             "raftctl tls init");
     }
 
@@ -74,8 +73,7 @@ public:
         failures_ = loaded ? 0 : failures_ + 1;
         if (loaded) LogLine(log_, LogLevel::info, "reloaded")("taken", chain_);
         if (failures_ == 2)
-            LogLine(log_, LogLevel::error, "reload_failed")("why", loaded.error().message)(
-                "hint", loaded.error().hint);
+            LogLine(log_, LogLevel::error, "reload_failed")("why", loaded.error().message)("hint", loaded.error().hint);
     }
 
 private:
@@ -99,9 +97,8 @@ class CredentialReloader final : public io::Handler {
 public:
     /// An empty `tls_dir` means that the gateway runs without TLS. `reissue_command` is the hint that is
     /// logged if the key file has no signing secret.
-    CredentialReloader(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway,
-                       io::asio::LogFile& log, const std::string& tls_dir, std::string tokens_file,
-                       std::string reissue_command)
+    CredentialReloader(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, io::asio::LogFile& log,
+                       const std::string& tls_dir, std::string tokens_file, std::string reissue_command)
         : loop_(loop),
           http_(http),
           gateway_(gateway),
@@ -109,9 +106,9 @@ public:
           files_(io::asio::gateway_tls_files(tls_dir)),
           tokens_file_(std::move(tokens_file)),
           reissue_command_(std::move(reissue_command)),
-          certificate_watcher_(tls_dir.empty() ? std::vector<std::string>()
-                                               : std::vector{files_.certificate, files_.key,
-                                                             files_.members_ca, files_.clients_ca}),
+          certificate_watcher_(tls_dir.empty()
+                                   ? std::vector<std::string>()
+                                   : std::vector{files_.certificate, files_.key, files_.members_ca, files_.clients_ca}),
           tokens_watcher_({tokens_file_}),
           requires_auth_(!tls_dir.empty()) {
         if (!requires_auth_) return;
@@ -146,8 +143,7 @@ private:
         auto keys = io::asio::TlsKeys::load(files_);
         if (!keys) {
             if (++failures_ == 2)
-                LogLine(log_, LogLevel::error, "reload_failed")("why", keys.error().message)(
-                    "hint", keys.error().hint);
+                LogLine(log_, LogLevel::error, "reload_failed")("why", keys.error().message)("hint", keys.error().hint);
             return;
         }
         failures_ = 0;
@@ -165,8 +161,8 @@ private:
                                       : text     ? conf::parse_tokens(*text)
                                                  : Result<conf::Tokens>(text.error());
         if (!std::exchange(tokens_unreadable_, !tokens) && !tokens)
-            LogLine(log_, LogLevel::error, "reload_failed")(
-                "why", (text ? tokens_file_ + ": " : "") + tokens.error().message)(
+            LogLine(log_, LogLevel::error, "reload_failed")("why",
+                                                            (text ? tokens_file_ + ": " : "") + tokens.error().message)(
                 "hint", "new requests with a token are rejected until the file is fixed");
         gateway_.set_tokens(std::move(tokens));
     }

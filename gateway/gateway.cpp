@@ -28,8 +28,8 @@ std::optional<HttpError> check_parse_error(io::HttpParseError fault) {
 io::HttpHeaders dashboard_headers() {
     return {{"Content-Type", "text/html; charset=utf-8"},
             {"Cache-Control", "no-cache"},
-            {"Content-Security-Policy", std::string("default-src 'none'; script-src ") + kPageScript +
-                                            "; style-src " + kPageStyle +
+            {"Content-Security-Policy", std::string("default-src 'none'; script-src ") + kPageScript + "; style-src " +
+                                            kPageStyle +
                                             "; connect-src 'self'; img-src data:; base-uri 'none'; "
                                             "form-action 'none'; frame-ancestors 'none'"},
             {"Referrer-Policy", "no-referrer"},
@@ -37,8 +37,7 @@ io::HttpHeaders dashboard_headers() {
 }
 
 bool is_health_check(const io::HttpRequest& request) {
-    const std::string_view target = strip_authority(request.target),
-                           path = target.substr(0, target.find('?'));
+    const std::string_view target = strip_authority(request.target), path = target.substr(0, target.find('?'));
     return path == "/healthz" || path == "/readyz";
 }
 
@@ -90,8 +89,7 @@ void Gateway::stop() {
         if (http_.has_begun(entry.first))
             http_.abort_response(entry.first);  // a normal end would mean that the result is complete
         else
-            send_error(http_, entry.first,
-                       to_http_error(error(Errc::unavailable, "the gateway is stopping")));
+            send_error(http_, entry.first, to_http_error(error(Errc::unavailable, "the gateway is stopping")));
         return true;
     });
 }
@@ -103,8 +101,7 @@ void Gateway::set_tokens(Result<conf::Tokens> tokens) {
     handlers_.merge(parked_);
     std::erase_if(handlers_, [&](const auto& entry) {
         const conf::Token& token = entry.second->token;
-        if (token.name.empty() ||
-            std::find(valid_tokens.begin(), valid_tokens.end(), token) != valid_tokens.end())
+        if (token.name.empty() || std::find(valid_tokens.begin(), valid_tokens.end(), token) != valid_tokens.end())
             return false;
         http_.abort_response(entry.first);
         return true;
@@ -131,16 +128,14 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request) {
     ParsedRequest parsed;
     conf::Token token;
     std::optional<HttpError> http_error = parse_and_authorize(request, parsed, token);
-    const bool is_cors_allowed =
-        is_allowed_origin(request.header("origin"), settings_.hosts, settings_.origins);
+    const bool is_cors_allowed = is_allowed_origin(request.header("origin"), settings_.hosts, settings_.origins);
     http_.open(id, request, parsed.route, is_cors_allowed);
     if (accepts_event_stream(request, parsed.route) && parsed.route->operation == Operation::read_records &&
         request.header("last-event-id").empty()) {
         const int64_t now_ms = clock_.wall_ms();
         http_.set_retry_id(id, ReadQuery(parsed, request, now_ms).retry_id(now_ms));
     }
-    if (is_cors_allowed && request.method == "OPTIONS")
-        return http_.respond(id, {204, preflight_headers(request)}, {});
+    if (is_cors_allowed && request.method == "OPTIONS") return http_.respond(id, {204, preflight_headers(request)}, {});
     if (http_error) return send_error(http_, id, *http_error);
     const std::string& caller = !token.name.empty() ? token.name
                                 : request.principal ? request.principal->name
@@ -202,8 +197,7 @@ bool Gateway::run_handlers(Instant now) {
         handlers_.merge(parked_);
         woken_at_ = now;
     }
-    const size_t finished =
-        std::erase_if(handlers_, [&](const auto& entry) { return entry.second->run(now); });
+    const size_t finished = std::erase_if(handlers_, [&](const auto& entry) { return entry.second->run(now); });
     for (auto entry = handlers_.begin(); entry != handlers_.end();) {
         const auto next = std::next(entry);
         if (entry->second->is_waiting_for_records()) parked_.insert(handlers_.extract(entry));

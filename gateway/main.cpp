@@ -51,8 +51,7 @@ struct Arguments {
 Result<Arguments> apply_member_config(Arguments arguments) {
     TRY(settings, conf::load_node_settings(arguments.config));
     std::error_code ignored;
-    const std::filesystem::path member_dir =
-        std::filesystem::absolute(arguments.config, ignored).parent_path();
+    const std::filesystem::path member_dir = std::filesystem::absolute(arguments.config, ignored).parent_path();
     arguments.member_dir = member_dir.string();
     arguments.member_name = settings.name;
     arguments.tls_dir = settings.tls.folder.empty() ? arguments.credentials : settings.tls.folder;
@@ -62,9 +61,8 @@ Result<Arguments> apply_member_config(Arguments arguments) {
     const conf::MemberSpec* member = conf::find_member(spec, settings.name);
     // Every member's systemd unit starts the gateway's unit, so a missing `http` is not a failure under
     // systemd.
-    arguments.is_disabled =
-        member != nullptr && !conf::has_gateway(*member) &&
-        io::asio::notify_service_manager("READY=1\nSTATUS=no `http` address in cluster.toml");
+    arguments.is_disabled = member != nullptr && !conf::has_gateway(*member) &&
+                            io::asio::notify_service_manager("READY=1\nSTATUS=no `http` address in cluster.toml");
     if (arguments.is_disabled) return arguments;
     if (member == nullptr || !conf::has_gateway(*member))
         return error(Errc::bad_input,
@@ -88,8 +86,7 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
                       "serve the member configured by this raftd.toml: listen on its `http` address,\nlog to "
                       "its directory, and exit if that directory is removed");
     parser.add_string("--cluster PATH", arguments.cluster, "a cluster.toml file or its directory");
-    parser.add_string("--endpoint ADDRESS", arguments.endpoints,
-                      "comma-separated client addresses of members");
+    parser.add_string("--endpoint ADDRESS", arguments.endpoints, "comma-separated client addresses of members");
     parser.add_string("--listen HOST:PORT", arguments.listen,
                       "address to listen on, which must be a loopback address unless the gateway\n"
                       "has a certificate (gate.pem); port 0 selects a free port");
@@ -109,14 +106,12 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
     TRY(should_run, parser.parse(argc, argv));
     arguments.is_done = !should_run;
     if (arguments.is_done) return arguments;
-    const int source_count =
-        !arguments.config.empty() + !arguments.cluster.empty() + !arguments.endpoints.empty();
+    const int source_count = !arguments.config.empty() + !arguments.cluster.empty() + !arguments.endpoints.empty();
     if (source_count != 1)
         return error(Errc::bad_input, "exactly one of --config, --cluster and --endpoint is required",
                      "raftgate --help");
     if (!arguments.config.empty()) return apply_member_config(std::move(arguments));
-    if (arguments.shares_files)
-        return error(Errc::bad_input, "--share-files needs --config", "raftgate --help");
+    if (arguments.shares_files) return error(Errc::bad_input, "--share-files needs --config", "raftgate --help");
     arguments.tls_dir = arguments.credentials;
     if (arguments.listen.empty())
         return error(Errc::bad_input, "--listen is missing", "raftgate --listen 127.0.0.1:7301 ...");
@@ -146,14 +141,12 @@ Result<std::shared_ptr<const io::asio::TlsKeys>> load_keys(const Arguments& argu
             ::access((cluster_directory(arguments) / "tls/members-ca.pem").c_str(), F_OK) != 0)
             return std::shared_ptr<const io::asio::TlsKeys>();
         return error(Errc::denied, "the cluster uses TLS, so the gateway needs a certificate of its own",
-                     arguments.config.empty()
-                         ? "raftctl tls gate NAME --host HOST, then pass --credentials NAME-tls"
-                         : "raftctl tls init");
+                     arguments.config.empty() ? "raftctl tls gate NAME --host HOST, then pass --credentials NAME-tls"
+                                              : "raftctl tls init");
     }
     auto keys = io::asio::TlsKeys::load(io::asio::gateway_tls_files(arguments.tls_dir));
     if (keys || keys.error().code != Errc::not_found) return keys;
-    return wrap_error(keys.error(), Errc::denied,
-                      "the gateway needs a certificate of its own: " + keys.error().message,
+    return wrap_error(keys.error(), Errc::denied, "the gateway needs a certificate of its own: " + keys.error().message,
                       fmt::format("raftctl tls gate {} --host HOST", arguments.member_name));
 }
 
@@ -201,8 +194,7 @@ Result<conf::GatewaySettings> load_settings(const Arguments& arguments) {
 }
 
 io::asio::HttpOptions http_options(const conf::GatewaySettings& settings) {
-    const Error plaintext_error =
-        error(Errc::bad_input, "this port requires TLS", "use https:// instead of http://");
+    const Error plaintext_error = error(Errc::bad_input, "this port requires TLS", "use https:// instead of http://");
     return {.connections_max = static_cast<uint32_t>(settings.connections_max),
             .unread_bytes_max = MemoryBudget(settings).unread_response_bytes,
             .body_timeout = settings.body_timeout,
@@ -219,8 +211,7 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
         std::filesystem::path file = arguments.cluster;
         if (std::filesystem::is_directory(file, ignored)) file /= "cluster.toml";
         TRY(spec, conf::load_cluster_spec(file.string()));
-        for (const conf::MemberSpec& member : spec.members)
-            options.session.endpoints.push_back(member.client);
+        for (const conf::MemberSpec& member : spec.members) options.session.endpoints.push_back(member.client);
         if (spec.id != ClusterId{}) options.session.cluster = spec.id;
         options.spec = std::move(spec);
         options.monitor = monitor_options(arguments, file.string());
@@ -232,8 +223,7 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
         const std::string_view endpoint = rest.substr(0, comma);
         // A member's admin socket would give every caller all permissions, even in a cluster with TLS.
         if (endpoint.starts_with("unix:") || !conf::parse_host_port(endpoint))
-            return error(Errc::bad_input,
-                         fmt::format("--endpoint: `{}` is not a valid HOST:PORT address", endpoint),
+            return error(Errc::bad_input, fmt::format("--endpoint: `{}` is not a valid HOST:PORT address", endpoint),
                          "--endpoint 127.0.0.1:7201");
         options.session.endpoints.emplace_back(endpoint);
         rest.remove_prefix(std::min(comma + 1, rest.size()));
@@ -242,9 +232,8 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
 }
 
 /// Serves requests until the gateway is stopped or its member's directory is removed.
-void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway,
-           CredentialReloader& credentials, CertificateReloader& certificate,
-           const std::optional<GatewayLock>& lock) {
+void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, CredentialReloader& credentials,
+           CertificateReloader& certificate, const std::optional<GatewayLock>& lock) {
     io::Clock& clock = loop.world().clock;
     credentials.end_turn(clock.now());
     loop.turn(credentials, Instant{});  // starts connecting to the members
@@ -279,8 +268,7 @@ int run(const Arguments& arguments) {
     if (auto files = io::asio::raise_descriptor_limit(); !files) return report_fatal(files.error());
     io::asio::LogFileOptions log_options;
     // A gateway that runs as its own user cannot write to the member's directory and logs to the journal.
-    log_options.redirect_stderr =
-        !arguments.member_dir.empty() && ::access(arguments.member_dir.c_str(), W_OK) == 0;
+    log_options.redirect_stderr = !arguments.member_dir.empty() && ::access(arguments.member_dir.c_str(), W_OK) == 0;
     if (log_options.redirect_stderr) log_options.path = arguments.member_dir + "/raftgate.log";
     io::asio::LogFile log(log_options);
     if (const int error_number = log.open_or_use_stderr(); error_number != 0)
@@ -317,8 +305,8 @@ int run(const Arguments& arguments) {
     io::asio::notify_service_manager("READY=1");
     serve(loop, http, gateway, credentials, certificate, lock);
     if (gateway.is_cluster_replaced()) {
-        LogLine(log, LogLevel::error, "cluster_replaced")(
-            "why", "the member addresses now belong to a different cluster")(
+        LogLine(log, LogLevel::error, "cluster_replaced")("why",
+                                                          "the member addresses now belong to a different cluster")(
             "hint", "restart the gateway to serve the new cluster");
         return 1;
     }

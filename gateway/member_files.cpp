@@ -43,16 +43,15 @@ Result<void> share_files(const std::string& config) {
     const fs::path cluster = cluster_file.parent_path();
     const fs::path tls = settings.tls.folder.empty() ? member / "tls" : fs::path(settings.tls.folder);
     // Protect the secrets first, because until now a parent directory may have been their only protection.
-    for (const fs::path& secret : {fs::path(settings.data_dir), tls / "member.key",
-                                   cluster / "tls/client.key", cluster / "tls/authority"})
+    for (const fs::path& secret :
+         {fs::path(settings.data_dir), tls / "member.key", cluster / "tls/client.key", cluster / "tls/authority"})
         if (!change_mode(secret, S_IRWXG | S_IRWXO, 0))
-            return os_error(Errc::denied, fmt::format("cannot protect {} from the gateway", secret.string()),
-                            errno, "chmod go= " + secret.string());
+            return os_error(Errc::denied, fmt::format("cannot protect {} from the gateway", secret.string()), errno,
+                            "chmod go= " + secret.string());
     // raftctl keeps the mode of a file that it replaces, so the gateway can also read later versions.
     create_if_missing(member / "LOCK", "");
     create_if_missing(cluster / "tls/tokens", conf::render_tokens({}));
-    for (const fs::path& directory : {cluster, cluster / "tls", member, tls})
-        change_mode(directory, S_IWGRP, S_IXGRP);
+    for (const fs::path& directory : {cluster, cluster / "tls", member, tls}) change_mode(directory, S_IWGRP, S_IXGRP);
     for (const fs::path& file :
          {fs::path(config), cluster_file, cluster / "tls/tokens", member / "LOCK", member / "gateway.toml",
           tls / "gate.pem", tls / "gate.key", tls / "members-ca.pem", tls / "clients-ca.pem"})
@@ -60,8 +59,7 @@ Result<void> share_files(const std::string& config) {
     return {};
 }
 
-std::string load_signing_secret(const std::string& key_file, const std::string& reissue_command,
-                                LogSink& log) {
+std::string load_signing_secret(const std::string& key_file, const std::string& reissue_command, LogSink& log) {
     const auto text = conf::read_text_file(key_file);
     std::string secret = text ? conf::find_signing_secret(*text) : std::string();
     if (secret.empty())

@@ -19,8 +19,7 @@ Result<void> share_files(const std::string& config);
 
 /// Returns the signing secret in `key_file`. If there is none, logs a warning that recommends
 /// `reissue_command` and returns an empty string.
-std::string load_signing_secret(const std::string& key_file, const std::string& reissue_command,
-                                LogSink& log);
+std::string load_signing_secret(const std::string& key_file, const std::string& reissue_command, LogSink& log);
 
 /// An exclusive lock on the LOCK file in a member's directory. raftctl uses the lock to find the member's
 /// gateway. The lock is held until the process exits.

@@ -28,8 +28,7 @@ MessageTerm term_of_message(const msg::Any& message) {
     return {std::visit([](const auto& any) { return any.term; }, message), true};
 }
 bool is_leader_message(const msg::Any& message) {
-    return std::holds_alternative<msg::AppendEntries>(message) ||
-           std::holds_alternative<msg::InstallSnapshot>(message);
+    return std::holds_alternative<msg::AppendEntries>(message) || std::holds_alternative<msg::InstallSnapshot>(message);
 }
 }  // namespace
 
@@ -123,8 +122,7 @@ void Core::State::on(const ev::Health& event) {
 void Core::State::on(const ev::Repaired& event) {
     // Ignore the repair if the entries have since been compacted, truncated or replaced. By the Log Matching
     // Property, an equal index and term imply an equal prefix.
-    if (event.last <= log.base().index || event.last > log.last() ||
-        log.term_at(event.last) != event.runs.back().term)
+    if (event.last <= log.base().index || event.last > log.last() || log.term_at(event.last) != event.runs.back().term)
         return;
     const uint64_t version = log.config_version();
     // A snapshot may cover part of the repaired range.
@@ -165,8 +163,7 @@ void Core::State::on(const ev::LinkChanged& event) {
     if (event.up) record_contact(event.peer);
     auto* follower = as<Follower>();
     if (event.up && is_fresh() && leader() == NodeId{} && is_member(membership(), event.peer)) {
-        if (follower != nullptr)
-            follower->election_at = std::min(follower->election_at, early_election_time());
+        if (follower != nullptr) follower->election_at = std::min(follower->election_at, early_election_time());
         if (auto* pre = as<PreCandidate>()) pre->retry_at = std::min(pre->retry_at, early_election_time());
     }
     if (follower == nullptr || event.up || event.peer != follower->leader || follower->link_lost) return;
@@ -181,8 +178,7 @@ void Core::State::on(const ev::SnapshotProgress& event) {
     if (!is_plausible_term(event.term, hard.term)) return;
     if (event.term > hard.term) return become_follower(event.term, NodeId{});
     const auto* follower = as<Follower>();
-    if (follower != nullptr && event.term == hard.term && event.from == follower->leader)
-        on_leader_contact(event.from);
+    if (follower != nullptr && event.term == hard.term && event.from == follower->leader) on_leader_contact(event.from);
 }
 
 Core::AppendResult Core::State::on(const ev::Message& event) {
@@ -206,8 +202,7 @@ bool Core::State::apply_term_rule(const ev::Message& event) {
     if (message_term.term == hard.term) return false;
     const auto* vote = std::get_if<msg::RequestVote>(&event.message);
     if (vote != nullptr && !vote->transfer && has_live_leader()) {
-        send_when_durable(event.from,
-                          msg::VoteResponse{hard.term, false, false, removal_index_of(event.from)});
+        send_when_durable(event.from, msg::VoteResponse{hard.term, false, false, removal_index_of(event.from)});
         return true;
     }
     become_follower(message_term.term, is_leader_message(event.message) ? event.from : NodeId{});
@@ -218,12 +213,10 @@ bool Core::State::apply_term_rule(const ev::Message& event) {
 // wait for each other forever. Stale responses are dropped.
 void Core::State::reject_stale(const ev::Message& event) {
     if (const auto* append = std::get_if<msg::AppendEntries>(&event.message))
-        send_when_durable(
-            event.from,
-            msg::AppendReject{hard.term, {}, log.last(), append->round, msg::RejectReason::stale_term});
-    else if (std::holds_alternative<msg::InstallSnapshot>(event.message))
         send_when_durable(event.from,
-                          msg::AppendReject{hard.term, {}, log.last(), 0, msg::RejectReason::stale_term});
+                          msg::AppendReject{hard.term, {}, log.last(), append->round, msg::RejectReason::stale_term});
+    else if (std::holds_alternative<msg::InstallSnapshot>(event.message))
+        send_when_durable(event.from, msg::AppendReject{hard.term, {}, log.last(), 0, msg::RejectReason::stale_term});
     else if (const auto* vote = std::get_if<msg::RequestVote>(&event.message))
         send_when_durable(event.from,
                           msg::VoteResponse{hard.term, false, vote->pre_vote, removal_index_of(event.from)});
@@ -242,8 +235,7 @@ Core::AppendResult Core::State::dispatch(const ev::Message& event) {
     if (const auto* vote = std::get_if<msg::RequestVote>(&event.message)) on_request_vote(from, *vote);
     if (const auto* vote_response = std::get_if<msg::VoteResponse>(&event.message))
         on_vote_response(from, *vote_response);
-    if (const auto* snapshot = std::get_if<msg::InstallSnapshot>(&event.message))
-        on_install_snapshot(from, *snapshot);
+    if (const auto* snapshot = std::get_if<msg::InstallSnapshot>(&event.message)) on_install_snapshot(from, *snapshot);
     if (std::holds_alternative<msg::TimeoutNow>(event.message)) on_timeout_now(from);
     if (const auto* request = std::get_if<msg::ReadIndex>(&event.message)) on_read_index(from, *request);
     if (const auto* read_response = std::get_if<msg::ReadIndexResponse>(&event.message))
@@ -302,8 +294,8 @@ void Core::State::collect_output(Output& output) {
         pending_writes.push_back({id, log.last(), now});
     }
     for (QueuedMessage& queued : outbox)
-        output.send.push_back({queued.to, std::move(queued.message),
-                               queued.needs_hard_state ? pending_hard_state_write() : WriteId{}});
+        output.send.push_back(
+            {queued.to, std::move(queued.message), queued.needs_hard_state ? pending_hard_state_write() : WriteId{}});
     outbox.clear();
     flush_append_ack(output);
     // Delay a new leader's first messages until they can carry its no-op entry.
@@ -335,8 +327,7 @@ Instant Core::State::deadline() const {
     if (const auto* leader = as<Leader>()) {
         earliest = std::min(earliest, leader->heartbeat_at);
     } else if (const auto* follower = as<Follower>()) {
-        if (follower->leader != NodeId{} || should_campaign())
-            earliest = std::min(earliest, follower->election_at);
+        if (follower->leader != NodeId{} || should_campaign()) earliest = std::min(earliest, follower->election_at);
     } else if (const auto* pre = as<PreCandidate>()) {
         earliest = std::min(earliest, pre->retry_at);
     } else if (const auto* candidate = as<Candidate>()) {
@@ -362,10 +353,9 @@ Status Core::State::status() const {
     status.accepts_proposals = !leader->transfer && !is_disk_stalled(options.disk_stall_max);
     if (leader->transfer) status.transfer_to = leader->transfer->to;
     for (const Progress& progress : leader->followers) {
-        status.followers.push_back(
-            {progress.id, progress.mode, progress.match, progress.next, progress.inflights.bytes(),
-             progress.last_contact, progress.regressed,
-             is_responsive(progress, options.election_timeout) && is_caught_up(progress)});
+        status.followers.push_back({progress.id, progress.mode, progress.match, progress.next,
+                                    progress.inflights.bytes(), progress.last_contact, progress.regressed,
+                                    is_responsive(progress, options.election_timeout) && is_caught_up(progress)});
         status.first_needed = std::min(status.first_needed, progress.match + 1);
     }
     return status;
@@ -397,10 +387,8 @@ void Core::collect_output(Output& output) {
 void Core::set_invariant_checks(bool enabled) { state_->checks_invariants = enabled; }
 Instant Core::deadline() const { return state_->deadline(); }
 EntryId Core::next_id() const { return {state_->hard.term, state_->log.last() + 1}; }
-std::optional<Index> Core::preview_append(const msg::AppendEntries& append,
-                                          std::span<const EntryMeta> entries) const {
-    if (append.term < state_->hard.term || (append.term == state_->hard.term && state_->is_leader()))
-        return {};
+std::optional<Index> Core::preview_append(const msg::AppendEntries& append, std::span<const EntryMeta> entries) const {
+    if (append.term < state_->hard.term || (append.term == state_->hard.term && state_->is_leader())) return {};
     const State::AppendCheck check = state_->check_append(append, entries);
     if (check.kind != State::AppendCheck::Kind::accepted) return {};
     return check.keep_upto;

@@ -77,8 +77,7 @@ public:
     /// Returns the `keep_upto` that step() would return for this AppendEntries message, without changing any
     /// state. Returns std::nullopt if step() would not accept the message, for example because its term is
     /// stale or `prev` does not match. This lets the caller verify the chain first (H15).
-    std::optional<Index> preview_append(const msg::AppendEntries& append,
-                                        std::span<const EntryMeta> entries) const;
+    std::optional<Index> preview_append(const msg::AppendEntries& append, std::span<const EntryMeta> entries) const;
     /// Returns true if a snapshot that ends at `last_included` can be installed now. Returns false if the
     /// snapshot does not extend past the commit index, or if corrupt entries make it impossible to tell
     /// whether the log contains `last_included`.

@@ -137,8 +137,8 @@ void Core::State::step_down() {
     for (const PendingRead& read : leader.reads)
         if (read.from == NodeId{}) reads_failed.push_back(read.id);
     if (leader.transfer && leader.transfer->is_requested)
-        transfer_result = leader.transfer->timeout_now_sent ? Output::TransferResult::done
-                                                            : Output::TransferResult::lost_leadership;
+        transfer_result =
+            leader.transfer->timeout_now_sent ? Output::TransferResult::done : Output::TransferResult::lost_leadership;
 }
 
 // The vote does not depend on whether the local configuration lists either member as a voter (thesis 4.1).
@@ -147,8 +147,8 @@ void Core::State::on_request_vote(NodeId from, const msg::RequestVote& vote) {
     const bool is_vote_available = vote.term > hard.term || hard.vote == NodeId{} || hard.vote == from;
     const bool is_term_open = vote.term >= hard.term && !(vote.term == hard.term && leader() != NodeId{});
     const bool is_log_ok = is_up_to_date(vote.last, log.last_id());
-    const bool granted = is_term_open && is_vote_available && health.can_vote &&
-                         (vote.transfer || !has_live_leader()) && is_log_ok;
+    const bool granted =
+        is_term_open && is_vote_available && health.can_vote && (vote.transfer || !has_live_leader()) && is_log_ok;
     // A candidate that asks a non-voter for its vote has a newer configuration.
     if (is_term_open && !is_log_ok && leader() == NodeId{} && !is_voter(membership(), self) &&
         vote.last.index > log.active_config().index)
@@ -186,8 +186,7 @@ void Core::State::on_request_vote(NodeId from, const msg::RequestVote& vote) {
 
 /// Records that this member was removed. The response's term is irrelevant, because IDs are never reused.
 void Core::State::record_removal(const msg::VoteResponse& response) {
-    if (!response.granted && response.removed_at > removed_at_index &&
-        response.removed_at >= log.active_config().index)
+    if (!response.granted && response.removed_at > removed_at_index && response.removed_at >= log.active_config().index)
         removed_at_index = response.removed_at;
 }
 

@@ -111,17 +111,15 @@ void Log::replace_metadata(Index first, Index last, std::span<const TermRun> run
     for (const TermRun& run : runs_)
         if (run.first < first) add(run.term, run.first);
     for (size_t i = 0; i < runs.size(); ++i)
-        if (i + 1 == runs.size() || runs[i + 1].first > first)
-            add(runs[i].term, std::max(runs[i].first, first));
+        if (i + 1 == runs.size() || runs[i + 1].first > first) add(runs[i].term, std::max(runs[i].first, first));
     if (last < last_) add(term_at(last + 1), last + 1);
     for (const TermRun& run : runs_)
         if (run.first > last) add(run.term, run.first);
     runs_ = std::move(merged);
     for (const ConfigEntry& config : configs) {
         if (config.index < first) continue;
-        auto position = std::find_if(configs_.begin(), configs_.end(), [&](const ConfigEntry& existing) {
-            return existing.index >= config.index;
-        });
+        auto position = std::find_if(configs_.begin(), configs_.end(),
+                                     [&](const ConfigEntry& existing) { return existing.index >= config.index; });
         if (position != configs_.end() && position->index == config.index) continue;
         raise_max_member_id(config.members);
         configs_.insert(position, config);

@@ -84,8 +84,7 @@ public:
     void truncate_after(Index keep_upto);
     /// Replaces the assumed terms and configurations of the repaired entries in [first, last] with the actual
     /// ones. The range must be within (base, last()]. `runs` must cover the range and may start before it.
-    void replace_metadata(Index first, Index last, std::span<const TermRun> runs,
-                          std::span<const ConfigEntry> configs);
+    void replace_metadata(Index first, Index last, std::span<const TermRun> runs, std::span<const ConfigEntry> configs);
     /// Advances the base to `upto` and keeps the later entries. Has no effect if `upto` is not after the
     /// base; otherwise matches(upto) must be true.
     void compact(EntryId upto);

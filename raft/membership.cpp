@@ -14,8 +14,7 @@ bool Core::State::is_responsive(const Progress& progress, Duration within) const
 
 /// Returns true if the follower is streaming and lags by at most half of the in-flight limit.
 bool Core::State::is_caught_up(const Progress& progress) const {
-    if (progress.mode != FollowerMode::stream || progress.regressed || progress.has_chain_mismatch)
-        return false;
+    if (progress.mode != FollowerMode::stream || progress.regressed || progress.has_chain_mismatch) return false;
     if (progress.match >= log.last()) return true;
     return log.sizes().contains(progress.match + 1) &&
            log.sizes().bytes(progress.match + 1, log.last()) <= options.in_flight_bytes_max / 2;
@@ -23,8 +22,7 @@ bool Core::State::is_caught_up(const Progress& progress) const {
 
 /// Returns true if a majority of the voters in `voter_set` responded within the election timeout and, if
 /// `must_be_caught_up` is set, are caught up.
-bool Core::State::has_responsive_majority(const std::vector<Member>& voter_set,
-                                          bool must_be_caught_up) const {
+bool Core::State::has_responsive_majority(const std::vector<Member>& voter_set, bool must_be_caught_up) const {
     const auto& leader = std::get<Leader>(role);
     return quorum_value({voter_set, {}, false}, [&](NodeId id) -> uint64_t {
                if (id == self) return is_disk_stalled(options.disk_stall_max) ? 0 : 1;
@@ -39,14 +37,12 @@ bool Core::State::has_responsive_majority(const std::vector<Member>& voter_set,
 /// Returns true if the member responds and reports no disk problem that prevents clients' appends.
 bool Core::State::can_accept_appends(NodeId id) const {
     if (id == self) return health.can_accept_appends && !is_disk_stalled(options.disk_stall_max);
-    return is_responsive(std::get<Leader>(role).progress_of(id), options.election_timeout) &&
-           peer_can_lead(id);
+    return is_responsive(std::get<Leader>(role).progress_of(id), options.election_timeout) && peer_can_lead(id);
 }
 
 /// Returns true if a majority of the voters in `voter_set` can accept appends.
 bool Core::State::has_append_quorum(const std::vector<Member>& voter_set) const {
-    return quorum_value({voter_set, {}, false},
-                        [&](NodeId id) -> uint64_t { return can_accept_appends(id); }) == 1;
+    return quorum_value({voter_set, {}, false}, [&](NodeId id) -> uint64_t { return can_accept_appends(id); }) == 1;
 }
 
 // --- changes
@@ -78,8 +74,7 @@ std::optional<ChangeRefusal> Core::State::check_change(const Configuration& targ
         (target.current.size() > options.members_max && target.current.size() > current.size()))
         return ChangeRefusal::too_many_members;
     for (const Member& member : target.current)
-        if (!is_member(membership(), member.id) && member.id <= log.max_member_id())
-            return ChangeRefusal::id_reused;
+        if (!is_member(membership(), member.id) && member.id <= log.max_member_id()) return ChangeRefusal::id_reused;
     return voters == current_voters ? std::nullopt : check_new_voters(target.current);
 }
 
@@ -91,8 +86,7 @@ std::optional<ChangeRefusal> Core::State::check_new_voters(const std::vector<Mem
     for (NodeId id : voters_of(target)) {
         if (is_voter(membership(), id)) continue;
         auto is_ready = [&](const Progress& progress) {
-            return progress.id == id && is_responsive(progress, options.election_timeout) &&
-                   is_caught_up(progress);
+            return progress.id == id && is_responsive(progress, options.election_timeout) && is_caught_up(progress);
         };
         if (std::none_of(leader.followers.begin(), leader.followers.end(), is_ready))
             return ChangeRefusal::not_caught_up;
@@ -174,11 +168,9 @@ void Core::State::promote_learners() {
     std::vector<NodeId> ready;
     for (const Member& member : membership().current) {
         const Progress* progress = member.learner && member.promote ? find_progress(member.id) : nullptr;
-        if (progress == nullptr || progress->caught_up_rounds < 2 ||
-            progress->match < leader.write_check_index)
+        if (progress == nullptr || progress->caught_up_rounds < 2 || progress->match < leader.write_check_index)
             continue;
-        if (can_accept_appends(member.id) || !has_append_quorum(membership().current))
-            ready.push_back(member.id);
+        if (can_accept_appends(member.id) || !has_append_quorum(membership().current)) ready.push_back(member.id);
     }
     for (; !ready.empty() && !is_changing(); ready.pop_back()) {
         Configuration target{membership().current, {}, false};
@@ -217,8 +209,7 @@ void Core::State::add_follower(NodeId id) {
     progress.next = log.last() + 1;
     progress.last_contact = now;
     followers.push_back(std::move(progress));
-    std::sort(followers.begin(), followers.end(),
-              [](const Progress& a, const Progress& b) { return a.id < b.id; });
+    std::sort(followers.begin(), followers.end(), [](const Progress& a, const Progress& b) { return a.id < b.id; });
 }
 
 /// Requests the entry that is due: the no-op that opens a term or serves a write check, the first
@@ -231,8 +222,7 @@ void Core::State::request_proposal(Output& output) {
         output.proposal = Output::ProposalRequest{hard.term, EntryKind::membership, *leader.pending_config};
     } else if (membership().is_joint() && membership().auto_leave && log.active_config().index <= commit &&
                log.term_at(commit) == hard.term) {
-        output.proposal =
-            Output::ProposalRequest{hard.term, EntryKind::membership, leave_joint(membership())};
+        output.proposal = Output::ProposalRequest{hard.term, EntryKind::membership, leave_joint(membership())};
     }
 }
 
@@ -276,8 +266,7 @@ NodeId Core::State::best_successor() const {
 void Core::State::maybe_transfer_by_priority() {
     auto& leader = std::get<Leader>(role);
     const Member* own_member = find_member(membership(), self);
-    if (own_member == nullptr || now < leader.priority_transfer_at || is_changing() ||
-        log.term_at(commit) != hard.term)
+    if (own_member == nullptr || now < leader.priority_transfer_at || is_changing() || log.term_at(commit) != hard.term)
         return;
     const NodeId best = best_successor();
     if (best == NodeId{} || find_member(membership(), best)->priority <= own_member->priority) return;
@@ -333,8 +322,7 @@ void Core::State::end_transfer(Output::TransferResult result) {
 
 void Core::State::on_install_snapshot(NodeId from, const msg::InstallSnapshot& request) {
     const auto* follower = as<Follower>();
-    if (is_leader() || (follower != nullptr && follower->leader != NodeId{} && follower->leader != from))
-        return;
+    if (is_leader() || (follower != nullptr && follower->leader != NodeId{} && follower->leader != from)) return;
     on_leader_contact(from);
     if (is_match_unknown(request.last_included))
         return;  // the leader repeats the request at each heartbeat; decide after the repair
@@ -349,8 +337,7 @@ void Core::State::on(const ev::SnapshotInstalled& event) {
     const bool has_entry = log.matches(event.last_included);
     // The snapshot may cover a configuration entry in a hole. That entry will now never be repaired, so the
     // configuration must come from the snapshot.
-    const bool has_new_config =
-        has_entry && log.config_at(event.last_included.index).members != event.members;
+    const bool has_new_config = has_entry && log.config_at(event.last_included.index).members != event.members;
     if (event.last_included.index <= commit && !has_new_config) return;  // the log has already caught up
     if (has_entry) {
         commit_to(event.last_included.index);
@@ -360,8 +347,7 @@ void Core::State::on(const ev::SnapshotInstalled& event) {
     } else if (!is_leader()) {  // a leader's log is never replaced
         log.reset(event.last_included, event.members);
         commit = durable = event.last_included.index;
-        for (size_t at = 0; at < pending_writes.size(); ++at)
-            pending_writes[at].last = event.last_included.index;
+        for (size_t at = 0; at < pending_writes.size(); ++at) pending_writes[at].last = event.last_included.index;
         written_upto = unchanged_upto = event.last_included.index;
         promised_match = Index{};
         pending_ack.verified_upto = std::min(pending_ack.verified_upto, event.last_included.index);

@@ -84,7 +84,7 @@ struct ReadIndexResponse {
 };
 
 /// Any Raft message.
-using Any = std::variant<AppendEntries, AppendAck, AppendReject, RequestVote, VoteResponse, InstallSnapshot,
-                         TimeoutNow, ReadIndex, ReadIndexResponse>;
+using Any = std::variant<AppendEntries, AppendAck, AppendReject, RequestVote, VoteResponse, InstallSnapshot, TimeoutNow,
+                         ReadIndex, ReadIndexResponse>;
 
 }  // namespace raftd::raft::msg

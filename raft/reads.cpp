@@ -46,9 +46,8 @@ void Core::State::start_reads(Leader& leader) {
 
 void Core::State::finish_reads(Leader& leader) {
     if (leader.reads.empty() || leader.reads.front().round == 0) return;
-    const uint64_t confirmed = quorum_value(membership(), [&](NodeId id) -> uint64_t {
-        return id == self ? leader.round : leader.progress_of(id).round;
-    });
+    const uint64_t confirmed = quorum_value(
+        membership(), [&](NodeId id) -> uint64_t { return id == self ? leader.round : leader.progress_of(id).round; });
     size_t done = 0;  // the queue is sorted by round
     for (; done < leader.reads.size(); ++done) {
         const PendingRead& read = leader.reads[done];
@@ -88,8 +87,7 @@ void Core::State::on_read_index_response(NodeId from, const msg::ReadIndexRespon
 }
 
 void Core::State::fail_forwarded_reads() {
-    for (; !forwarded_reads.empty(); forwarded_reads.pop_front())
-        reads_failed.push_back(forwarded_reads.front().id);
+    for (; !forwarded_reads.empty(); forwarded_reads.pop_front()) reads_failed.push_back(forwarded_reads.front().id);
 }
 
 void Core::State::expire_reads() {

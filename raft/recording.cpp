@@ -123,14 +123,14 @@ private:
 
 template <class Archive>
 void serialize(Archive& archive, Core::State& state) {
-    archive(state.options, state.self, state.random, state.now, state.health, state.boot, state.hard,
-            state.hard_dirty, state.hard_write, state.log, state.commit, state.durable, state.role,
-            state.last_write, state.durable_write, state.pending_writes, state.written_upto,
-            state.unchanged_upto, state.promised_match, state.removed_at_index, state.is_vote_needed,
-            state.ineligible_peers, state.contacted_peers, state.readers_waiting, state.read_counter,
-            state.fetch_counter, state.forwarded_reads, state.outbox, state.pending_ack, state.reset,
-            state.install, state.in_doubt_after, state.diverged, state.transfer_result, state.reads_done,
-            state.reads_failed, state.reported_role, state.reported_config_version, state.checks_invariants);
+    archive(state.options, state.self, state.random, state.now, state.health, state.boot, state.hard, state.hard_dirty,
+            state.hard_write, state.log, state.commit, state.durable, state.role, state.last_write, state.durable_write,
+            state.pending_writes, state.written_upto, state.unchanged_upto, state.promised_match,
+            state.removed_at_index, state.is_vote_needed, state.ineligible_peers, state.contacted_peers,
+            state.readers_waiting, state.read_counter, state.fetch_counter, state.forwarded_reads, state.outbox,
+            state.pending_ack, state.reset, state.install, state.in_doubt_after, state.diverged, state.transfer_result,
+            state.reads_done, state.reads_failed, state.reported_role, state.reported_config_version,
+            state.checks_invariants);
 }
 
 /// Appends a checksum of the bytes in `out` and returns the finished record.
@@ -142,8 +142,7 @@ std::optional<ByteView> verify_and_unwrap(ByteView bytes) {
     if (bytes.size() < 2 * sizeof(uint64_t)) return std::nullopt;
     const ByteView content = bytes.first(bytes.size() - sizeof(uint64_t));
     ByteReader trailer(bytes.last(sizeof(uint64_t))), layout(content);
-    if (trailer.get<uint64_t>() != checksum(content) || layout.get<uint64_t>() != kLayoutTag)
-        return std::nullopt;
+    if (trailer.get<uint64_t>() != checksum(content) || layout.get<uint64_t>() != kLayoutTag) return std::nullopt;
     return content.subspan(sizeof(uint64_t));
 }
 }  // namespace
@@ -180,9 +179,7 @@ void put_entries(Serializer& serializer, std::span<const EntryMeta> entries) {
         serializer(members);
     }
 }
-void put_payload(Serializer& serializer, const ev::Propose& payload) {
-    put_entries(serializer, payload.entries);
-}
+void put_payload(Serializer& serializer, const ev::Propose& payload) { put_entries(serializer, payload.entries); }
 void put_payload(Serializer& serializer, const ev::ProposeMembership& payload) {
     Configuration target = payload.target;
     serializer(target);
@@ -245,9 +242,7 @@ struct RecordedEvent::Impl {
         get_entries(deserializer);
         payload.entries = entries;
     }
-    void get_payload(Deserializer& deserializer, ev::ProposeMembership& payload) {
-        deserializer(payload.target);
-    }
+    void get_payload(Deserializer& deserializer, ev::ProposeMembership& payload) { deserializer(payload.target); }
     void get_payload(Deserializer& deserializer, ev::Message& payload) {
         payload.from = deserializer.in.get<NodeId>();
         deserializer(payload.message);
@@ -268,8 +263,7 @@ struct RecordedEvent::Impl {
     }
     template <class What>
     requires(std::is_trivially_copyable_v<What> &&
-             !std::is_same_v<What, ev::Repaired>) void get_payload(Deserializer& deserializer,
-                                                                   What& payload) {
+             !std::is_same_v<What, ev::Repaired>) void get_payload(Deserializer& deserializer, What& payload) {
         payload = deserializer.in.get<What>();
     }
     template <size_t... At>

@@ -29,8 +29,7 @@ bool is_consistent(const msg::AppendEntries& append, std::span<const EntryMeta> 
 size_t Core::State::find_conflict(std::span<const EntryMeta> entries) const {
     for (size_t at = 0; at < entries.size(); ++at) {
         const EntryId id = entries[at].id;
-        if (is_term_unknown(id.index) ? id.term > log.term_at(health.terms_known_from) : !log.matches(id))
-            return at;
+        if (is_term_unknown(id.index) ? id.term > log.term_at(health.terms_known_from) : !log.matches(id)) return at;
     }
     return entries.size();
 }
@@ -48,8 +47,7 @@ Core::State::AppendCheck Core::State::check_append(const msg::AppendEntries& app
         if (entries[covered - 1].id != base) return {Kind::diverged, base.index, 0, {}};
     } else if (is_term_unknown(append.prev.index)) {
         // Only the repair can tell whether `prev` matches, unless its term is too high for the hole.
-        const bool differs =
-            append.prev.term > log.term_at(health.terms_known_from) && append.prev.index > commit;
+        const bool differs = append.prev.term > log.term_at(health.terms_known_from) && append.prev.index > commit;
         return {differs ? Kind::conflict : Kind::repairing, append.prev.index, 0, {}};
     } else if (!log.matches(append.prev)) {
         return {append.prev.index <= commit ? Kind::diverged : Kind::conflict, append.prev.index, 0, {}};
@@ -60,8 +58,7 @@ Core::State::AppendCheck Core::State::check_append(const msg::AppendEntries& app
         return {Kind::accepted, log.last(), first_new, verified};
     }
     const Index keep = entries[first_new].id.index - 1;
-    if (keep >= health.hole_first && keep < health.terms_known_from &&
-        append.prev.index < health.hole_first) {
+    if (keep >= health.hole_first && keep < health.terms_known_from && append.prev.index < health.hole_first) {
         // The logs diverge at an unknown index within or directly after the unknown terms. Entries before
         // that index may have been acknowledged. Dropping them, even just until the leader's copies are
         // durable, would violate P1.
@@ -76,13 +73,11 @@ Core::State::AppendCheck Core::State::check_append(const msg::AppendEntries& app
     return {Kind::accepted, keep, first_new, append.last};
 }
 
-Core::AppendResult Core::State::on_append_entries(const ev::Message& event,
-                                                  const msg::AppendEntries& append) {
+Core::AppendResult Core::State::on_append_entries(const ev::Message& event, const msg::AppendEntries& append) {
     const AppendResult unchanged{log.last(), log.last()};
     const auto* follower = as<Follower>();
-    if (is_leader() ||
-        (follower != nullptr && follower->leader != NodeId{} && follower->leader != event.from))
-        return unchanged;  // two leaders in one term imply a faulty member; an election resolves this
+    if (is_leader() || (follower != nullptr && follower->leader != NodeId{} && follower->leader != event.from))
+        return unchanged;           // two leaders in one term imply a faulty member; an election resolves this
     on_leader_contact(event.from);  // a rejected append counts as well
     const AppendCheck check = check_append(append, event.entries);
     switch (check.kind) {
@@ -92,10 +87,9 @@ Core::AppendResult Core::State::on_append_entries(const ev::Message& event,
             const Index below = append.prev.index <= log.last() ? append.prev.index - 1 : log.last();
             EntryId hint = log.find_conflict_by_term({append.prev.term, below});
             // Restart before the hole, because the entries that replace it must arrive together.
-            if (is_term_unknown(hint.index))
-                hint = {log.term_at(health.hole_first - 1), health.hole_first - 1};
-            send_when_durable(event.from, msg::AppendReject{hard.term, hint, log.last(), append.round,
-                                                            msg::RejectReason::conflict});
+            if (is_term_unknown(hint.index)) hint = {log.term_at(health.hole_first - 1), health.hole_first - 1};
+            send_when_durable(
+                event.from, msg::AppendReject{hard.term, hint, log.last(), append.round, msg::RejectReason::conflict});
             return unchanged;
         }
         case AppendCheck::Kind::disk_full:
@@ -209,8 +203,7 @@ void Core::State::on_append_ack(NodeId from, const msg::AppendAck& ack) {
 void Core::State::on_append_reject(NodeId from, const msg::AppendReject& reject) {
     Progress* progress = find_progress(from);
     auto* leader = as<Leader>();
-    if (progress == nullptr || reject.round > leader->round || reject.reason == msg::RejectReason::stale_term)
-        return;
+    if (progress == nullptr || reject.round > leader->round || reject.reason == msg::RejectReason::stale_term) return;
     progress->last_contact = now;
     progress->round = std::max(progress->round, reject.round);
     if (reject.reason != msg::RejectReason::conflict) {
@@ -242,9 +235,7 @@ Index Core::State::own_match() const {
 
 void Core::State::advance_commit() {
     const auto& leader = std::get<Leader>(role);
-    auto match_of = [&](NodeId id) -> uint64_t {
-        return raw(id == self ? own_match() : leader.progress_of(id).match);
-    };
+    auto match_of = [&](NodeId id) -> uint64_t { return raw(id == self ? own_match() : leader.progress_of(id).match); };
     const Index quorum_index{quorum_value(membership(), match_of)};
     if (quorum_index <= commit) return;
     // Only entries of the current term are committed by counting replicas (thesis 3.6.2; Figure 8 in the Raft
@@ -261,8 +252,7 @@ bool Core::State::is_quorum_active() const {
     return quorum_value(membership(), [&](NodeId id) -> uint64_t {
                if (id == self) return 1;
                const Progress& progress = leader.progress_of(id);
-               const bool is_stalled =
-                   progress.has_unacked && now - progress.unacked_since > options.disk_stall_max;
+               const bool is_stalled = progress.has_unacked && now - progress.unacked_since > options.disk_stall_max;
                return now - progress.last_contact < election_timeout_min() && !is_stalled ? 1 : 0;
            }) == 1;
 }
@@ -288,21 +278,18 @@ void Core::State::send_appends(Output& output) {
 }
 
 void Core::State::maybe_send_append(Progress& progress, Output& output) {
-    if (progress.mode != FollowerMode::snapshot && progress.next - 1 < log.base().index)
-        progress.become_snapshot();
+    if (progress.mode != FollowerMode::snapshot && progress.next - 1 < log.base().index) progress.become_snapshot();
     if (progress.mode == FollowerMode::snapshot) return send_snapshot(progress, output);
     uint64_t bytes = 0;
     const Index prev_index = progress.next - 1;
     Index last = prev_index;
     if (now >= progress.paused_until && !progress.probe_sent) last = next_batch(progress, bytes, output);
-    if (last == prev_index && !progress.is_send_due &&
-        (progress.mode == FollowerMode::stream || progress.probe_sent))
+    if (last == prev_index && !progress.is_send_due && (progress.mode == FollowerMode::stream || progress.probe_sent))
         return;
     const auto& leader = std::get<Leader>(role);
     // A leader's term is durable since its election, so there is nothing to wait for.
     output.send.push_back(
-        {progress.id,
-         msg::AppendEntries{hard.term, {log.term_at(prev_index), prev_index}, last, commit, leader.round},
+        {progress.id, msg::AppendEntries{hard.term, {log.term_at(prev_index), prev_index}, last, commit, leader.round},
          WriteId{}});
     if (last != prev_index) progress.on_sent(last, bytes, now);
     // Prefetch the following entries, so that they are ready when the in-flight window opens.
@@ -322,14 +309,12 @@ Index Core::State::next_batch(Progress& progress, uint64_t& bytes, Output& outpu
         return std::exchange(progress.fetched, {}).last;
     }
     const uint64_t in_flight = progress.inflights.bytes();
-    if (progress.next > log.last() || progress.inflights.is_full() ||
-        in_flight >= options.in_flight_bytes_max)
+    if (progress.next > log.last() || progress.inflights.is_full() || in_flight >= options.in_flight_bytes_max)
         return prev_index;
     const bool is_streaming = progress.mode == FollowerMode::stream;
     // A probe is likely to be rejected, so keep it small.
-    const uint64_t budget = is_streaming
-                                ? std::min(options.batch_bytes_max, options.in_flight_bytes_max - in_flight)
-                                : options.batch_bytes_max / 4;
+    const uint64_t budget = is_streaming ? std::min(options.batch_bytes_max, options.in_flight_bytes_max - in_flight)
+                                         : options.batch_bytes_max / 4;
     const bool at_least_one = is_streaming ? progress.inflights.empty() : progress.blocked_at != Index{};
     if (!log.sizes().contains(progress.next)) {
         if (progress.fetch_id == 0 && (is_streaming || at_least_one)) {
@@ -363,9 +348,9 @@ void Core::State::send_snapshot(Progress& progress, Output& output) {
     progress.is_send_due = false;
     const EntryId base = log.base();
     output.send.push_back({progress.id, msg::InstallSnapshot{hard.term, base}, WriteId{}});
-    output.send.push_back(
-        {progress.id, msg::AppendEntries{hard.term, base, base.index, commit, std::get<Leader>(role).round},
-         WriteId{}});
+    output.send.push_back({progress.id,
+                           msg::AppendEntries{hard.term, base, base.index, commit, std::get<Leader>(role).round},
+                           WriteId{}});
 }
 
 }  // namespace raftd::raft

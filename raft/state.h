@@ -126,8 +126,8 @@ struct Leader {
     Instant priority_transfer_at;                 // earliest time for a priority-based transfer
     template <class Archive>
     void serialize(Archive& archive) {
-        archive(followers, round, heartbeat_at, reads, transfer, write_check, write_check_index,
-                pending_config, priority_transfer_at);
+        archive(followers, round, heartbeat_at, reads, transfer, write_check, write_check_index, pending_config,
+                priority_transfer_at);
     }
 };
 
@@ -156,8 +156,7 @@ struct ForwardedRead {
 
 /// The implementation of Core.
 struct Core::State {
-    State(const Options& options_in, NodeId self_in, const RecoveredState& recovered, uint64_t seed,
-          Instant now_in);
+    State(const Options& options_in, NodeId self_in, const RecoveredState& recovered, uint64_t seed, Instant now_in);
     explicit State(const Options& options_in)  // for load_core(), which fills in the rest
         : options(options_in), random(0), log(options_in.in_flight_bytes_max) {}
 
@@ -266,9 +265,7 @@ struct Core::State {
     };
     AppendCheck check_append(const msg::AppendEntries& append, std::span<const EntryMeta> entries) const;
     /// Returns true if the entry at `index` is corrupt and its term is unknown.
-    bool is_term_unknown(Index index) const {
-        return index >= health.hole_first && index < health.terms_known_from;
-    }
+    bool is_term_unknown(Index index) const { return index >= health.hole_first && index < health.terms_known_from; }
     /// Returns true if only a repair can tell whether the log contains `id`. The core must not guess: if the
     /// entry matches, the later entries may have been acknowledged and must be kept, and otherwise they must
     /// be discarded.

@@ -30,8 +30,8 @@ struct EntryMeta {
 /// repair.
 struct Health {
     bool can_vote = true, can_lead = true, can_ack = true;  // can_ack: new entries can be stored
-    Index hole_first{};        // first entry of the hole, or 0 if there is no hole
-    Index terms_known_from{};  // terms in [hole_first, terms_known_from) are unknown; 0 if all are known
+    Index hole_first{};                                     // first entry of the hole, or 0 if there is no hole
+    Index terms_known_from{};        // terms in [hole_first, terms_known_from) are unknown; 0 if all are known
     bool can_accept_appends = true;  // false if the disk is too full for clients' appends or the log is gone
     bool operator==(const Health&) const = default;
 };
@@ -150,8 +150,7 @@ struct Event {
     Instant now;
     std::variant<ev::Tick, ev::Propose, ev::ProposeMembership, ev::Message, ev::Durable, ev::Fetched,
                  ev::SnapshotProgress, ev::SnapshotInstalled, ev::Compacted, ev::LinkChanged, ev::PeerHealth,
-                 ev::Health, ev::TransferLeadership, ev::Read, ev::ReadersWaiting, ev::ChainMismatch,
-                 ev::Repaired>
+                 ev::Health, ev::TransferLeadership, ev::Read, ev::ReadersWaiting, ev::ChainMismatch, ev::Repaired>
         payload;
 };
 

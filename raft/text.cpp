@@ -53,8 +53,8 @@ struct MessageFormatter {
                " commit=" + number_text(m.commit) + " round=" + number_text(m.round);
     }
     std::string operator()(const msg::AppendAck& m) const {
-        return "append-ok" + term_text(m.term) + " match=" + number_text(m.match) +
-               " round=" + number_text(m.round) + (m.readers_waiting ? " readers" : "");
+        return "append-ok" + term_text(m.term) + " match=" + number_text(m.match) + " round=" + number_text(m.round) +
+               (m.readers_waiting ? " readers" : "");
     }
     std::string operator()(const msg::AppendReject& m) const {
         return "append-no" + term_text(m.term) + " " + name_of(m.reason) + " hint=" + to_text(m.hint) +
@@ -65,8 +65,7 @@ struct MessageFormatter {
                (m.transfer ? " transfer" : "");
     }
     std::string operator()(const msg::VoteResponse& m) const {
-        return (m.pre_vote ? "pre-vote-ok" : "vote-ok") + term_text(m.term) +
-               (m.granted ? " granted" : " refused") +
+        return (m.pre_vote ? "pre-vote-ok" : "vote-ok") + term_text(m.term) + (m.granted ? " granted" : " refused") +
                (m.removed_at == Index{} ? "" : " removed-at=" + number_text(m.removed_at));
     }
     std::string operator()(const msg::InstallSnapshot& m) const {
@@ -85,9 +84,7 @@ struct MessageFormatter {
 struct EventFormatter {
     std::string operator()(const ev::Tick&) const { return "tick"; }
     std::string operator()(const ev::Propose& e) const { return "propose " + to_text(e.entries); }
-    std::string operator()(const ev::ProposeMembership& e) const {
-        return "propose-membership " + to_text(e.target);
-    }
+    std::string operator()(const ev::ProposeMembership& e) const { return "propose-membership " + to_text(e.target); }
     std::string operator()(const ev::Message& e) const {
         return "from " + to_text(e.from) + " " + to_text(e.message) +
                (e.entries.empty() ? "" : " " + to_text(e.entries));
@@ -166,8 +163,7 @@ std::string to_text(ChangeRefusal refusal) {
     return "?";
 }
 std::string to_text(const Configuration& membership) {
-    return members_text(membership.current) +
-           (membership.is_joint() ? "->" + members_text(membership.incoming) : "");
+    return members_text(membership.current) + (membership.is_joint() ? "->" + members_text(membership.incoming) : "");
 }
 std::string to_text(std::span<const EntryMeta> entries) {
     std::string out = "[";
@@ -190,15 +186,13 @@ std::vector<std::string> to_text(const Output& output) {
     std::vector<std::string> out;
     if (output.role)
         add_line(out, std::string("role ") + (output.role->is_leader ? "leader" : "follower") +
-                          term_text(output.role->term) + " leader=" +
-                          (output.role->leader == NodeId{} ? "?" : to_text(output.role->leader)));
+                          term_text(output.role->term) +
+                          " leader=" + (output.role->leader == NodeId{} ? "?" : to_text(output.role->leader)));
     if (output.reset) add_line(out, "reset " + to_text(*output.reset));
     if (output.write)
-        add_line(
-            out,
-            "write #" + number_text(output.write->id) + term_text(output.write->hard.term) +
-                " vote=" + (output.write->hard.vote == NodeId{} ? "-" : to_text(output.write->hard.vote)) +
-                " keep=" + number_text(output.write->keep_upto) + " last=" + number_text(output.write->last));
+        add_line(out, "write #" + number_text(output.write->id) + term_text(output.write->hard.term) +
+                          " vote=" + (output.write->hard.vote == NodeId{} ? "-" : to_text(output.write->hard.vote)) +
+                          " keep=" + number_text(output.write->keep_upto) + " last=" + number_text(output.write->last));
     if (output.proposal)
         add_line(out, std::string("want ") + (output.proposal->kind == EntryKind::noop
                                                   ? "noop"
@@ -210,14 +204,12 @@ std::vector<std::string> to_text(const Output& output) {
         add_line(out, "fetch " + number_text(fetch.id) + " for " + to_text(fetch.to) +
                           " first=" + number_text(fetch.first) + " bytes<=" + number_text(fetch.bytes_max));
     if (output.install)
-        add_line(out, "install " + to_text(output.install->last_included) + " from " +
-                          to_text(output.install->from));
+        add_line(out, "install " + to_text(output.install->last_included) + " from " + to_text(output.install->from));
     if (output.membership)
-        add_line(out, "membership " + to_text(output.membership->members) + " of " +
-                          number_text(output.membership->index));
+        add_line(out,
+                 "membership " + to_text(output.membership->members) + " of " + number_text(output.membership->index));
     if (output.in_doubt_after) add_line(out, "lost-after " + number_text(*output.in_doubt_after));
-    for (const auto& [id, index] : output.reads)
-        add_line(out, "read " + number_text(id) + " at " + number_text(index));
+    for (const auto& [id, index] : output.reads) add_line(out, "read " + number_text(id) + " at " + number_text(index));
     for (ReadId id : output.reads_failed) add_line(out, "read " + number_text(id) + " failed");
     if (output.transfer) add_line(out, std::string("transfer ") + name_of(*output.transfer));
     if (output.diverged) add_line(out, "diverged " + number_text(*output.diverged));
@@ -234,8 +226,8 @@ std::string to_text(const Status& status) {
     if (status.membership.index != Index{} || status.membership.members.is_joint())
         out += " members=" + to_text(status.membership.members);
     for (const Status::Follower& follower : status.followers) {
-        out += " | " + to_text(follower.id) + " " + to_text(follower.mode) + " " +
-               number_text(follower.match) + "->" + number_text(follower.next);
+        out += " | " + to_text(follower.id) + " " + to_text(follower.mode) + " " + number_text(follower.match) + "->" +
+               number_text(follower.next);
         if (follower.in_flight_bytes > 0) out += " in-flight=" + number_text(follower.in_flight_bytes);
         if (follower.regressed) out += " regressed";
     }

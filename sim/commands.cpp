@@ -69,11 +69,9 @@ SimulationOptions options_of(const CommandLine& command, uint64_t seed) {
 
 std::string repro_command(const CommandLine& command, uint64_t seed) {
     if (!command.scenario.empty()) return "raftsim --scenario " + command.scenario;
-    std::string text =
-        fmt::format("raftsim --seed {} --profile {}", seed, text_of(command.simulation.profile));
+    std::string text = fmt::format("raftsim --seed {} --profile {}", seed, text_of(command.simulation.profile));
     if (command.simulation.members != 0) text += fmt::format(" --nodes {}", command.simulation.members);
-    if (command.simulation.length)
-        text += fmt::format(" --time {}", command.simulation.length->ns / 1'000'000'000);
+    if (command.simulation.length) text += fmt::format(" --time {}", command.simulation.length->ns / 1'000'000'000);
     return text;
 }
 
@@ -81,10 +79,10 @@ std::string repro_command(const CommandLine& command, uint64_t seed) {
 bool write_reports(const CommandLine& command, uint64_t seed, const SimulationResult& result) {
     if (command.explain) std::fputs(explain(*result.history, command.index).c_str(), stdout);
     if (command.html.empty()) return true;
-    const std::string page = render_timeline_page(
-        *result.history, {.title = "A cluster under faults: no acknowledged record is lost",
-                          .description = result.knobs,
-                          .command = repro_command(command, seed)});
+    const std::string page =
+        render_timeline_page(*result.history, {.title = "A cluster under faults: no acknowledged record is lost",
+                                               .description = result.knobs,
+                                               .command = repro_command(command, seed)});
     std::ofstream file(command.html, std::ios::binary);
     file << page;
     file.close();
@@ -131,19 +129,18 @@ struct BatchStats {
         print_line(
             "elections={} records_acked={} starts={} frames={} dropped={} doubled={} "
             "reordered={} delayed={} resets={} corrupted={}",
-            elections, acked, restarts, net.frames, net.dropped, net.duplicated, net.reordered, net.delayed,
-            net.resets, net.corrupted);
+            elections, acked, restarts, net.frames, net.dropped, net.duplicated, net.reordered, net.delayed, net.resets,
+            net.corrupted);
         const uint64_t unknown = coverage[CoveragePoint::append_unknown];
-        const uint64_t appends = unknown + coverage[CoveragePoint::append_committed] +
-                                 coverage[CoveragePoint::append_refused_client];
+        const uint64_t appends =
+            unknown + coverage[CoveragePoint::append_committed] + coverage[CoveragePoint::append_refused_client];
         print_line("appends={} unknown={} unknown_percent={:.3f}", appends, unknown,
                    appends == 0 ? 0.0 : 100.0 * static_cast<double>(unknown) / static_cast<double>(appends));
         std::string line = "faults:";
         for (const auto& [name, times] : faults) line += fmt::format(" {}={}", name, times);
         print_line("{}", line);
         if (changes.completed() > 0)
-            print_line("changes_completed={} (completed/refused/abandoned: {})", changes.completed(),
-                       changes.text());
+            print_line("changes_completed={} (completed/refused/abandoned: {})", changes.completed(), changes.text());
         line = "reached:";
         for (size_t i = 0; i < kCoveragePointCount; ++i)
             line += fmt::format(" {}={}", text_of(static_cast<CoveragePoint>(i)), coverage.counts[i]);
@@ -159,8 +156,7 @@ SimulationResult run_seed(const CommandLine& command, uint64_t seed) {
     SimulationResult repeat = run_simulation(options);
     if (repeat.hash == result.hash && repeat.events == result.events) return result;
     result.failure = FailureKind::nondeterminism;
-    result.message =
-        fmt::format("two runs of the same seed differed ({} and {} events)", result.events, repeat.events);
+    result.message = fmt::format("two runs of the same seed differed ({} and {} events)", result.events, repeat.events);
     return result;
 }
 
@@ -186,8 +182,7 @@ int run_seeds(const CommandLine& command, double (*real_seconds)()) {
         if (result.history && last && !write_reports(command, seed, result)) return kExitWriteFailed;
         if (result.failure == FailureKind::none) {
             if (command.seeds == 1)
-                print_line("knobs: {}\nhash={:016x} committed={}", result.knobs, result.hash,
-                           result.committed);
+                print_line("knobs: {}\nhash={:016x} committed={}", result.knobs, result.hash, result.committed);
             continue;
         }
         const SimulationOptions options = options_of(command, seed);
@@ -226,9 +221,8 @@ int shrink_first_failure(const CommandLine& command) {
         const size_t events = failed.schedule.events.size();
         std::fprintf(stderr, "%s failed: %s\n", repro_command(command, seed).c_str(), failed.message.c_str());
         const ShrinkResult smallest = shrink(options, std::move(failed));
-        std::fprintf(stderr, "%zu of %zu events remain after %llu runs\n",
-                     smallest.options.schedule->events.size(), events,
-                     static_cast<unsigned long long>(smallest.runs));
+        std::fprintf(stderr, "%zu of %zu events remain after %llu runs\n", smallest.options.schedule->events.size(),
+                     events, static_cast<unsigned long long>(smallest.runs));
         std::fputs(format_scenario(smallest.options, smallest.result.message).c_str(), stdout);
         if (std::fflush(stdout) == 0) return static_cast<int>(smallest.result.failure);
         std::fprintf(stderr, "raftsim: cannot write the scenario\n");

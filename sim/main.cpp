@@ -50,8 +50,7 @@ std::optional<uint64_t> parse_number(std::string_view text) {
 
 /// Returns false if there is nothing to run because the help or the version was printed.
 Result<bool> parse_arguments(int argc, char** argv, CommandLine& command) {
-    conf::ArgumentParser parser("raftsim", std::string(kVersion) + ", revision " + kRevision, kHelpHeader,
-                                kHelpFooter);
+    conf::ArgumentParser parser("raftsim", std::string(kVersion) + ", revision " + kRevision, kHelpHeader, kHelpFooter);
     const auto add_number = [&](const char* name, const char* description, uint64_t low, uint64_t high,
                                 std::function<void(uint64_t)> store) {
         parser.add_option(name, description, [=](const std::string& text) {
@@ -62,14 +61,12 @@ Result<bool> parse_arguments(int argc, char** argv, CommandLine& command) {
         });
     };
     const auto add_file = [&](const char* name, std::string& target, const char* description) {
-        parser.add_option(name, description,
-                          [&target](const std::string& path) { return !(target = path).empty(); });
+        parser.add_option(name, description, [&target](const std::string& path) { return !(target = path).empty(); });
     };
     SimulationOptions& run = command.simulation;
     std::optional<uint64_t> seed;
     std::optional<Profile> profile;
-    add_number("--seed N", "first seed, decimal or 0x... (default: 1)", 0, UINT64_MAX,
-               [&](uint64_t n) { seed = n; });
+    add_number("--seed N", "first seed, decimal or 0x... (default: 1)", 0, UINT64_MAX, [&](uint64_t n) { seed = n; });
     add_number("--seeds COUNT", "number of consecutive seeds (default: 1)", 1, UINT64_MAX,
                [&](uint64_t n) { command.seeds = n; });
     parser.add_option(
@@ -78,8 +75,8 @@ Result<bool> parse_arguments(int argc, char** argv, CommandLine& command) {
         [&](const std::string& name) { return (profile = parse_profile(name)).has_value(); });
     add_number("--nodes N", "number of members, 1 to 9 (default: random)", 1, 9,
                [&](uint64_t n) { run.members = static_cast<uint32_t>(n); });
-    add_number("--time SECONDS", "virtual duration of the fault phase (default: random, 10 to 170)", 1,
-               1'000'000, [&](uint64_t n) { run.length = seconds(static_cast<int64_t>(n)); });
+    add_number("--time SECONDS", "virtual duration of the fault phase (default: random, 10 to 170)", 1, 1'000'000,
+               [&](uint64_t n) { run.length = seconds(static_cast<int64_t>(n)); });
     parser.add_flag("--twice", command.twice, "run each seed twice and compare (default: 1% of seeds)");
     add_number("--changes-min N", "fail if fewer than N membership changes complete", 0, UINT64_MAX,
                [&](uint64_t n) { command.changes_min = n; });
@@ -90,8 +87,7 @@ Result<bool> parse_arguments(int argc, char** argv, CommandLine& command) {
                [&](uint64_t n) { command.index = n; });
     parser.add_flag("--trace", run.trace, "print every event");
     parser.add_flag("--shrink", command.shrink, "minimize the failing run and print it as a scenario");
-    add_file("--scenario FILE", command.scenario,
-             "run a scenario; with --seeds, try COUNT different timings");
+    add_file("--scenario FILE", command.scenario, "run a scenario; with --seeds, try COUNT different timings");
     add_file("--replay FILE", command.replay, "replay the black box that raftd wrote when a check failed");
     TRY(should_run, parser.parse(argc, argv));
     command.has_run_options = seed || profile || run.members != 0 || run.length;

@@ -24,8 +24,7 @@ std::string failure_signature(const SimulationResult& result) {
     std::istringstream line(first_line(result.message));
     std::string signature = std::to_string(static_cast<int>(result.failure));
     for (std::string word; line >> word;)
-        if (word.find_first_of("0123456789") == std::string::npos || is_source_location(word))
-            signature += " " + word;
+        if (word.find_first_of("0123456789") == std::string::npos || is_source_location(word)) signature += " " + word;
     return signature;
 }
 
@@ -90,9 +89,8 @@ private:
             for (int64_t part = parts - 1; part >= 0 && schedule().end > seconds(4); --part) {
                 const Duration length = microseconds(schedule().end.ns / 1000 / parts), from = length * part;
                 const bool removed = still_fails_with([&](Schedule& smaller) {
-                    std::erase_if(smaller.events, [&](const Event& event) {
-                        return event.at > from && event.at <= from + length;
-                    });
+                    std::erase_if(smaller.events,
+                                  [&](const Event& event) { return event.at > from && event.at <= from + length; });
                     for (Event& event : smaller.events)
                         if (event.at > from) event.at = event.at - length;
                     smaller.end = smaller.end - length;
@@ -117,8 +115,7 @@ private:
             for (std::ptrdiff_t from = 0; from < std::ssize(schedule().events);) {
                 const bool removed = still_fails_with([&](Schedule& smaller) {
                     const auto begin = smaller.events.begin();
-                    smaller.events.erase(begin + from,
-                                         begin + std::min(from + count, std::ssize(smaller.events)));
+                    smaller.events.erase(begin + from, begin + std::min(from + count, std::ssize(smaller.events)));
                 });
                 if (!removed) from += count;
             }
@@ -199,16 +196,14 @@ ShrinkResult shrink(const SimulationOptions& options, SimulationResult failed, c
 std::string format_scenario(const SimulationOptions& options, std::string_view comment) {
     const Schedule& schedule = *options.schedule;
     std::ostringstream text;
-    text << "# " << first_line(comment) << "\nseed " << options.seed << "\nprofile "
-         << text_of(options.profile);
+    text << "# " << first_line(comment) << "\nseed " << options.seed << "\nprofile " << text_of(options.profile);
     if (options.length) text << "\ntime " << format_seconds(*options.length);
-    text << "\nnodes " << options.members << "\nclients " << schedule.clients << "\ntiming "
-         << schedule.timing;
+    text << "\nnodes " << options.members << "\nclients " << schedule.clients << "\ntiming " << schedule.timing;
     if (!schedule.disabled.empty()) text << "\nwithout";
     for (const std::string& name : schedule.disabled) text << " " << name;
     for (const Schedule::Event& event : schedule.events) {
-        text << "\nat " << format_seconds(event.at) << " "
-             << Schedule::kGroups[static_cast<size_t>(event.group)] << " " << event.seed;
+        text << "\nat " << format_seconds(event.at) << " " << Schedule::kGroups[static_cast<size_t>(event.group)] << " "
+             << event.seed;
         if (!event.description.empty()) text << "  # " << event.description;
     }
     text << "\nend " << format_seconds(schedule.end) << "\n";
@@ -229,8 +224,7 @@ Result<SimulationOptions> parse_scenario(const std::string& text) {
     }
     std::ranges::stable_sort(schedule.events, {}, &Schedule::Event::at);
     if (schedule.end == Duration{} || (!schedule.events.empty() && schedule.end < schedule.events.back().at))
-        return error(Errc::bad_input,
-                     "a scenario needs an `end SECONDS` line that is no earlier than its last event");
+        return error(Errc::bad_input, "a scenario needs an `end SECONDS` line that is no earlier than its last event");
     return options;
 }
 

@@ -12,12 +12,10 @@
 namespace raftd::sim {
 namespace {
 
-constexpr int64_t kRecoveryTimeouts = 20;  // election timeouts that a healed majority may take to recover
+constexpr int64_t kRecoveryTimeouts = 20;               // election timeouts that a healed majority may take to recover
 constexpr Duration kCatchUpPerEntry = milliseconds(8);  // time allowed per missing entry, of any size
 
-[[noreturn]] void fail_liveness(const std::string& description) {
-    throw Violation(FailureKind::liveness, description);
-}
+[[noreturn]] void fail_liveness(const std::string& description) { throw Violation(FailureKind::liveness, description); }
 
 class Simulation {
 public:
@@ -134,8 +132,7 @@ void Simulation::set_retention() {
 /// Restores the cluster from the backup of a source cluster. The source's clients keep running and are not
 /// told about the restore.
 void Simulation::restore_from_source() {
-    source_ = std::make_unique<SourceCluster>(context_, knobs_.cluster, knobs_.source_members,
-                                              knobs_.cluster.members);
+    source_ = std::make_unique<SourceCluster>(context_, knobs_.cluster, knobs_.source_members, knobs_.cluster.members);
     if (!source_->run_until_backup(knobs_.one_uses_other_backup))
         fail_liveness("the source cluster did not take a snapshot");
     source_->shut_down();
@@ -207,8 +204,8 @@ SimClient& Simulation::add_idle_client(const std::set<uint32_t>& healed) {
         names.push_back(cluster_->member_name(i));
         addresses.push_back(cluster_->client_address(i));
     }
-    clients_.push_back(std::make_unique<SimClient>(context_, *oracle_,
-                                                   static_cast<uint32_t>(clients_.size()) + 1, names, load));
+    clients_.push_back(
+        std::make_unique<SimClient>(context_, *oracle_, static_cast<uint32_t>(clients_.size()) + 1, names, load));
     clients_.back()->set_members(names, addresses);
     clients_.back()->start();
     return *clients_.back();
@@ -248,8 +245,7 @@ void Simulation::check_reconfiguration(const std::set<uint32_t>& healed) {
         return false;
     };
     churn_->start_final_change(healed);
-    wait_for(bound, "cannot change the membership",
-             [&] { return done([&] { churn_->start_final_change(healed); }); });
+    wait_for(bound, "cannot change the membership", [&] { return done([&] { churn_->start_final_change(healed); }); });
     std::vector<uint32_t> others;
     for (uint32_t i : healed)
         if (ConfigChecker::is_voter(committed_membership(), NodeId{i}) && i != cluster_->checker().leader())
@@ -267,14 +263,12 @@ void Simulation::check_full_reads(const std::set<uint32_t>& healed) {
         // The client gets only this address, because a removed member with the same name may still be
         // running.
         SimClient& client = add_idle_client({i});
-        auto wanted =
-            static_cast<int64_t>(raw(cluster_->checker().committed_lsn_end()) - 1);  // a lower bound
+        auto wanted = static_cast<int64_t>(raw(cluster_->checker().committed_lsn_end()) - 1);  // a lower bound
         client.read_all(cluster_->member_name(i));
         wait_for(catch_up_timeout(), fmt::format("cannot read the log from n{}", i),
                  [&] { return client.full_read_end() >= 0; });
         if (client.full_read_end() < wanted)
-            fail_run("n{} returned records up to LSN {}, expected at least {}", i, client.full_read_end(),
-                     wanted);
+            fail_run("n{} returned records up to LSN {}, expected at least {}", i, client.full_read_end(), wanted);
     }
 }
 
@@ -297,8 +291,7 @@ void Simulation::check_stable_leader() {
     const Term term = checker.term_max();
     if (context_.history) context_.history->stop_recording_messages();
     kernel_.run_until(kernel_.now() + seconds(60));
-    if (checker.elections() != elections)
-        fail_liveness("an election took place after all faults were healed");
+    if (checker.elections() != elections) fail_liveness("an election took place after all faults were healed");
     if (checker.term_max() != term) fail_liveness("the term increased after all faults were healed");
 }
 
@@ -309,10 +302,8 @@ std::string Simulation::pending_cleanup(uint32_t member) const {
     constexpr auto kOwedMax = 2;
     const daemon::Node& node = *cluster_->node(member);
     const auto& marks = node.state().archives().marks();
-    const Index snapshot_index =
-        node.snapshot() != nullptr ? node.snapshot()->at.index : marks.front().first - 1;
-    const auto owed =
-        std::ranges::count_if(marks, [&](const auto& mark) { return mark.first > snapshot_index + 1; });
+    const Index snapshot_index = node.snapshot() != nullptr ? node.snapshot()->at.index : marks.front().first - 1;
+    const auto owed = std::ranges::count_if(marks, [&](const auto& mark) { return mark.first > snapshot_index + 1; });
     if (owed > 0 && owed <= kOwedMax) return fmt::format("has {} overdue snapshots", owed);
     SimStorage image = cluster_->storage(member);
     SimFiles files(image);
@@ -372,8 +363,7 @@ void Simulation::run() {
             return client->outstanding() == 0 || (!all && !client->is_idempotent());
         });
     };
-    wait_for(recovery_timeout(), "idempotent appends still have no outcome",
-             [&] { return have_outcomes(false); });
+    wait_for(recovery_timeout(), "idempotent appends still have no outcome", [&] { return have_outcomes(false); });
     wait_for(knobs_.load.timeout, "appends still have no outcome", [&] { return have_outcomes(true); });
     faults_->heal_all();
     std::set<uint32_t> all;
@@ -387,8 +377,7 @@ void Simulation::run() {
         fail_run("the restored cluster acknowledged an append that was sent to the source cluster");
     for (uint32_t i : all) {
         const daemon::Node& node = *cluster_->node(i);
-        if (node.state().applied() != node.core().commit())
-            fail_liveness("the replicated state is not up to date");
+        if (node.state().applied() != node.core().commit()) fail_liveness("the replicated state is not up to date");
         cluster_->checker().check_state(i, node.state());
         if (const auto* snapshot = node.snapshot()) cluster_->checker().check_archives(i, snapshot->archives);
         const Instant until = kernel_.now() + seconds(150);
@@ -430,8 +419,7 @@ void Simulation::collect_result() {
     result.coverage = coverage_;
     if (context_.history == nullptr) return;
     if (result.failure != FailureKind::none)
-        context_.history->add(
-            {kernel_.now(), History::Kind::run_failed, 0, 0, "The run failed: " + result.message});
+        context_.history->add({kernel_.now(), History::Kind::run_failed, 0, 0, "The run failed: " + result.message});
     result.history = std::move(context_.history);
 }
 

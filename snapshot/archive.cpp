@@ -57,9 +57,8 @@ bool is_archive_name(std::string_view name) {
 }
 
 const ArchiveInfo* find_archive(const std::vector<ArchiveInfo>& archives, Index index) {
-    const auto found =
-        std::partition_point(archives.begin(), archives.end(),
-                             [index](const ArchiveInfo& archive) { return archive.last() < index; });
+    const auto found = std::partition_point(archives.begin(), archives.end(),
+                                            [index](const ArchiveInfo& archive) { return archive.last() < index; });
     return found != archives.end() && found->first() <= index ? &*found : nullptr;
 }
 
@@ -84,9 +83,7 @@ public:
                      io::write_with_periodic_sync(files_, file_.id(), offset, bytes, io::CacheMode::bypass));
     }
     Result<void> sync() { return check("cannot sync", files_.sync(file_.id()).error); }
-    Result<void> rename(const std::string& to) {
-        return check("cannot rename", files_.rename(path_, to).error);
-    }
+    Result<void> rename(const std::string& to) { return check("cannot rename", files_.rename(path_, to).error); }
 
 private:
     Result<void> check(std::string_view action, int err) const {
@@ -144,8 +141,7 @@ struct ArchiveWriter::Encoder {
         set_parameter(ZSTD_c_compressionLevel, level);
         set_parameter(ZSTD_c_hashLog,
                       level == kHeadersLevel ? kHeadersHashLog : 0);  // 0 selects the default
-        const size_t bytes =
-            ZSTD_compress2(zstd.get(), buffer.data(), buffer.size(), content.data(), content.size());
+        const size_t bytes = ZSTD_compress2(zstd.get(), buffer.data(), buffer.size(), content.data(), content.size());
         CHECK(!ZSTD_isError(bytes));
         return bytes;
     }
@@ -161,11 +157,7 @@ struct ArchiveWriter::Encoder {
 };
 
 ArchiveWriter::ArchiveWriter(std::string dir, const LogPoint& before, int level)
-    : dir_(std::move(dir)),
-      before_(before),
-      end_(before),
-      level_(level),
-      encoder_(std::make_unique<Encoder>()) {}
+    : dir_(std::move(dir)), before_(before), end_(before), level_(level), encoder_(std::make_unique<Encoder>()) {}
 ArchiveWriter::~ArchiveWriter() = default;
 ArchiveWriter::ArchiveWriter(ArchiveWriter&&) noexcept = default;
 ArchiveWriter& ArchiveWriter::operator=(ArchiveWriter&&) noexcept = default;

@@ -43,8 +43,7 @@ struct ArchiveInfo {
     std::string name() const;
     /// Compares archives by content. Ignores the file size, which depends on the zstd version and level.
     bool operator==(const ArchiveInfo& other) const {
-        return before == other.before && end == other.end && content_bytes == other.content_bytes &&
-               hash == other.hash;
+        return before == other.before && end == other.end && content_bytes == other.content_bytes && hash == other.hash;
     }
 };
 using raftd::to_hex;

@@ -31,8 +31,7 @@ public:
     /// Reads a decimal number. Rejects signs and leading zeros so that the encoding is canonical.
     uint64_t read_number() {
         uint64_t value = 0;
-        const auto [end, ec] =
-            std::from_chars(remaining_.data(), remaining_.data() + remaining_.size(), value);
+        const auto [end, ec] = std::from_chars(remaining_.data(), remaining_.data() + remaining_.size(), value);
         const auto digits = static_cast<size_t>(end - remaining_.data());
         if (ec != std::errc{} || (remaining_.front() == '0' && digits != 1)) ok_ = false;
         if (ok_) remaining_.remove_prefix(digits);
@@ -94,8 +93,7 @@ private:
 void append_archives(std::string& text, const std::vector<ArchiveInfo>& archives) {
     text += '[';
     for (const ArchiveInfo& archive : archives) {
-        append_point(text.append(&archive == archives.data() ? "{\"before\":" : ",{\"before\":"),
-                     archive.before);
+        append_point(text.append(&archive == archives.data() ? "{\"before\":" : ",{\"before\":"), archive.before);
         text.append(",\"content_bytes\":").append(std::to_string(archive.content_bytes));
         append_point(text.append(",\"end\":"), archive.end);
         text.append(",\"file_bytes\":").append(std::to_string(archive.file_bytes));

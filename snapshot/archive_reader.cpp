@@ -35,8 +35,7 @@ Error ArchiveReader::corruption_error(uint64_t offset, std::string_view reason) 
 Result<ArchiveReader> ArchiveReader::open(io::Files& files, const std::string& path) {
     int err = 0;
     const io::FileId file = files.open(path, io::OpenMode::read, err);
-    if (file == io::kNoFile)
-        return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path, err);
+    if (file == io::kNoFile) return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path, err);
     ArchiveReader reader(files, path, file);
     TRY_VOID(reader.read_index());
     return reader;
@@ -58,8 +57,7 @@ ArchiveReader::ArchiveReader(ArchiveReader&& other) noexcept
 Result<void> ArchiveReader::read_at(uint64_t offset, MutableBytes into, std::string_view description) {
     const io::FileResult result = files_->read(file_, offset, into);
     if (result.error != 0)
-        return error_in_file(Errc::io,
-                             {path_, offset, std::string("read failed: ") + std::strerror(result.error)});
+        return error_in_file(Errc::io, {path_, offset, std::string("read failed: ") + std::strerror(result.error)});
     if (result.bytes != into.size())
         return corruption_error(offset + result.bytes, std::string(description) + " is truncated");
     return {};
@@ -104,9 +102,7 @@ Result<void> ArchiveReader::read_index() {
                 fmt::format("the footer specifies format {}, but the checksum matches format 1", format));
         return error_in_file(
             Errc::too_new,
-            {path_,
-             {},
-             fmt::format("the archive has format {}, but this version supports only format 1", format)});
+            {path_, {}, fmt::format("the archive has format {}, but this version supports only format 1", format)});
     }
     TRY(bytes, std::move(index_result));
     const uint64_t index_offset = size.bytes - bytes.size();
@@ -170,8 +166,7 @@ Result<ByteView> ArchiveReader::read_frame(size_t frame_number) {
     const FrameRecord& frame = frames_.at(frame_number);
     TRY(compressed, read_compressed_frame(frame_number));
     content_.resize(frame.content_bytes);
-    const size_t bytes =
-        ZSTD_decompress(content_.data(), content_.size(), compressed.data(), compressed.size());
+    const size_t bytes = ZSTD_decompress(content_.data(), content_.size(), compressed.data(), compressed.size());
     if (ZSTD_isError(bytes)) return corruption_error(frame.offset, ZSTD_getErrorName(bytes));
     if (bytes != content_.size())
         return corruption_error(frame.offset, "the decompressed frame is shorter than the index specifies");
@@ -188,8 +183,8 @@ Result<void> ArchiveReader::check_entries(size_t frame_number, ByteView content)
         if (entry_error == EntryError::none) entry_error = check_header_format(*header);
         if (entry_error == EntryError::none) entry_error = check_body(*header, cursor.body());
         if (entry_error != EntryError::none)
-            return corruption_error(frame.offset, fmt::format("entry {} in the frame is corrupt: {}",
-                                                              point.index + 1, text_of(entry_error)));
+            return corruption_error(frame.offset, fmt::format("entry {} in the frame is corrupt: {}", point.index + 1,
+                                                              text_of(entry_error)));
         point = point_after(*header);
     }
     if (cursor.remaining() != 0 || point != frame_end(frame_number))
@@ -251,9 +246,8 @@ Result<void> ArchiveReader::verify() {
     }
     const auto hash = std::bit_cast<ContentHash>(hasher.finish());
     if (hash == info_.hash) return {};
-    return corruption_error(
-        0, fmt::format("content hash mismatch: the SHA-256 is {}, but the index specifies {}", to_hex(hash),
-                       to_hex(info_.hash)));
+    return corruption_error(0, fmt::format("content hash mismatch: the SHA-256 is {}, but the index specifies {}",
+                                           to_hex(hash), to_hex(info_.hash)));
 }
 
 Result<ArchiveInfo> verify_archive(io::Files& files, const std::string& dir, const std::string& name) {
@@ -262,8 +256,7 @@ Result<ArchiveInfo> verify_archive(io::Files& files, const std::string& dir, con
     if (reader.info().name() != name)
         return error_in_file(
             Errc::damaged,
-            {path, 0,
-             "the file name does not match its contents, which belong to archive " + reader.info().name()});
+            {path, 0, "the file name does not match its contents, which belong to archive " + reader.info().name()});
     TRY_VOID(reader.verify());
     return reader.info();
 }

@@ -52,8 +52,7 @@ Result<void> ChunkVerifier::verify_archive_chunk(io::Files& files, const ChunkVi
         TRY(content, reader.read_frame(next_frame_));
         if (is_hashing_) hasher_.add(content);
     }
-    if (depth_ == Depth::frames || next_frame_ < frames.size() || !std::exchange(is_hashing_, false))
-        return {};
+    if (depth_ == Depth::frames || next_frame_ < frames.size() || !std::exchange(is_hashing_, false)) return {};
     return compare_hash(reader.info().hash);
 }
 
@@ -61,8 +60,8 @@ Result<void> ChunkVerifier::verify_archive_chunk(io::Files& files, const ChunkVi
 Result<void> ChunkVerifier::verify_frame(ArchiveReader& reader, const ChunkView& chunk) const {
     const FrameRecord& frame = reader.frames()[next_frame_];
     if (frame.offset >= chunk.offset && frame.offset + frame.compressed_bytes <= chunk.end)
-        return reader.check_compressed_frame(
-            next_frame_, chunk.bytes.subspan(frame.offset - chunk.offset, frame.compressed_bytes));
+        return reader.check_compressed_frame(next_frame_,
+                                             chunk.bytes.subspan(frame.offset - chunk.offset, frame.compressed_bytes));
     TRY_VOID(reader.read_compressed_frame(next_frame_));
     return {};
 }

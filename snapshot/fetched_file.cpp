@@ -36,14 +36,12 @@ Result<bool> FetchedFile::process_chunk(io::Files& files) {
     const uint64_t end = std::min(verified_bytes_ + kVerifyChunkBytes, size.bytes);
     std::vector<std::byte> bytes(expected_.state || expected_.is_resumed ? end - verified_bytes_ : 0);
     const io::FileResult result = files.read(file_, verified_bytes_, bytes);
-    if (result.error != 0 || result.bytes != bytes.size())
-        return make_io_error(result.error != 0 ? result.error : EIO);
+    if (result.error != 0 || result.bytes != bytes.size()) return make_io_error(result.error != 0 ? result.error : EIO);
     if (expected_.is_resumed) {
         // After a failed sync, written data may still be readable although it never reaches the disk, and the
         // next sync succeeds (H1). An earlier process may have seen such a failure, so rewrite the data that
         // it left.
-        const int err =
-            io::write_with_periodic_sync(files, file_, verified_bytes_, bytes, io::CacheMode::keep);
+        const int err = io::write_with_periodic_sync(files, file_, verified_bytes_, bytes, io::CacheMode::keep);
         if (err != 0) return make_io_error(err);
     }
     TRY_VOID(verifier_.verify(files, {1, size.bytes, verified_bytes_, end, bytes}));

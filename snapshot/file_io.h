@@ -12,8 +12,7 @@ inline Error file_error(std::string_view action, const std::string& path, int er
 }
 
 /// Replaces the file `name` in `dir` so that a crash leaves either the old or the new content.
-inline Result<void> write_atomically(io::Files& files, std::string_view dir, std::string_view name,
-                                     ByteView content) {
+inline Result<void> write_atomically(io::Files& files, std::string_view dir, std::string_view name, ByteView content) {
     const int err = io::write_file_atomically(files, dir, name, content).error;
     if (err != 0) return file_error("cannot write", std::string(dir) + "/" + std::string(name), err);
     return {};

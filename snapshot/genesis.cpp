@@ -30,10 +30,8 @@ Genesis genesis_from_json(const Json& json) {
     genesis.lsn_next = Lsn{number_from_json<uint64_t>(json.at("lsn_next"))};
     genesis.chain_before = hash_from_json(json, "chain");
     genesis.feature_level = number_from_json<uint32_t>(json.at("feature_level"));
-    if (json.contains("min_members"))
-        genesis.min_members = number_from_json<uint32_t>(json.at("min_members"));
-    if (json.contains("max_members"))
-        genesis.max_members = number_from_json<uint32_t>(json.at("max_members"));
+    if (json.contains("min_members")) genesis.min_members = number_from_json<uint32_t>(json.at("min_members"));
+    if (json.contains("max_members")) genesis.max_members = number_from_json<uint32_t>(json.at("max_members"));
     if (!genesis.is_restored()) return genesis;
     genesis.timestamp_ms = number_from_json<uint64_t>(json.at("timestamp_ms"));
     genesis.content_hash = content_hash_from_json(json, "content");
@@ -55,9 +53,7 @@ Incarnation genesis_incarnation(ClusterId cluster, NodeId member) {
     return incarnation;
 }
 
-std::string genesis_file_name(const Genesis& genesis) {
-    return fmt::format("manifest-{}.json", genesis.at.index);
-}
+std::string genesis_file_name(const Genesis& genesis) { return fmt::format("manifest-{}.json", genesis.at.index); }
 
 std::string encode_genesis(const Genesis& genesis) {
     Json members = Json::array();
@@ -86,17 +82,15 @@ Result<Genesis> parse_genesis(std::string_view text) {
         uint64_t format = number_from_json<uint64_t>(json.at("format"));
         if (format != kGenesisFormat)
             return error(Errc::too_new,
-                         fmt::format("the manifest has format {}, but this version supports only format {}",
-                                     format, kGenesisFormat));
+                         fmt::format("the manifest has format {}, but this version supports only format {}", format,
+                                     kGenesisFormat));
         Genesis genesis = genesis_from_json(json);
         if (genesis.feature_level > feature_level_max())
-            return error(
-                Errc::too_new,
-                fmt::format("the manifest requires feature level {}, but this version supports only up to {}",
-                            genesis.feature_level, feature_level_max()),
-                "install the version that the other members run, then restart this member");
-        if (encode_genesis(genesis) != text)
-            return corrupt_genesis_error("the manifest is not in canonical form");
+            return error(Errc::too_new,
+                         fmt::format("the manifest requires feature level {}, but this version supports only up to {}",
+                                     genesis.feature_level, feature_level_max()),
+                         "install the version that the other members run, then restart this member");
+        if (encode_genesis(genesis) != text) return corrupt_genesis_error("the manifest is not in canonical form");
         return genesis;
     } catch (const std::exception& e) {
         return corrupt_genesis_error(e.what());
@@ -124,8 +118,7 @@ LogPoint initial_log_base(const Genesis& genesis) {
 Configuration genesis_membership(const Genesis& genesis) {
     Configuration membership;
     for (const GenesisMember& member : genesis.members)
-        membership.current.push_back(
-            {.id = member.id, .learner = member.learner, .priority = member.priority});
+        membership.current.push_back({.id = member.id, .learner = member.learner, .priority = member.priority});
     return membership;
 }
 

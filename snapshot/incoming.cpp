@@ -17,8 +17,7 @@ std::string strip_partial_suffix(const std::string& name) {
 Result<void> write_incoming_manifest(io::Files& files, const std::string& snapshot_dir,
                                      const SnapshotManifest& manifest) {
     const std::string text = encode_snapshot_manifest(manifest);
-    const io::FileResult result =
-        io::write_file_atomically(files, snapshot_dir, kIncomingName, as_bytes(text));
+    const io::FileResult result = io::write_file_atomically(files, snapshot_dir, kIncomingName, as_bytes(text));
     if (result.error != 0) return os_error(Errc::io, incoming_path(snapshot_dir), result.error);
     return {};
 }
@@ -44,10 +43,8 @@ std::vector<std::string> remove_stale_partial_files(io::Files& files, const std:
     if (!leftovers) return {};
     std::erase_if(*leftovers, [&](const std::string& name) {
         const std::string final_name = strip_partial_suffix(name);
-        if (final_name.empty())
-            return manifest.needs_file(name) || name.ends_with(".tmp") || name == kIncomingName;
-        if (!manifest.needs_file(final_name) &&
-            !(current->snapshot && current->snapshot->needs_file(final_name)))
+        if (final_name.empty()) return manifest.needs_file(name) || name.ends_with(".tmp") || name == kIncomingName;
+        if (!manifest.needs_file(final_name) && !(current->snapshot && current->snapshot->needs_file(final_name)))
             (void)files.remove(snapshot_dir + "/" + name);
         return true;
     });

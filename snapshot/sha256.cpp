@@ -18,9 +18,7 @@ Sha256Hasher::~Sha256Hasher() = default;
 Sha256Hasher::Sha256Hasher(Sha256Hasher&&) noexcept = default;
 Sha256Hasher& Sha256Hasher::operator=(Sha256Hasher&&) noexcept = default;
 
-void Sha256Hasher::add(ByteView bytes) {
-    CHECK_EQ(EVP_DigestUpdate(context_->md, bytes.data(), bytes.size()), 1);
-}
+void Sha256Hasher::add(ByteView bytes) { CHECK_EQ(EVP_DigestUpdate(context_->md, bytes.data(), bytes.size()), 1); }
 
 Sha256 Sha256Hasher::finish() {
     Sha256 sum;

@@ -34,12 +34,10 @@ bool is_snapshot_file_name(std::string_view name) {
            name.ends_with(".tmp") || name.ends_with(".part") || name == "incoming";
 }
 
-Result<CurrentManifest> resolve_current(io::Files& files, const std::string& snapshot_dir,
-                                        const std::string& line) {
+Result<CurrentManifest> resolve_current(io::Files& files, const std::string& snapshot_dir, const std::string& line) {
     const size_t space = line.find(' ');
     if (space == std::string::npos || line.size() != space + 18 || line.find('/') != std::string::npos)
-        return error_in_file(Errc::damaged,
-                             {snapshot_dir + "/CURRENT", 0, "expected a line of the form `name hash`"});
+        return error_in_file(Errc::damaged, {snapshot_dir + "/CURRENT", 0, "expected a line of the form `name hash`"});
     CurrentManifest current;
     current.name = line.substr(0, space);
     auto manifest_text = read_snapshot_file(files, snapshot_dir, current.name);
@@ -66,8 +64,7 @@ Result<CurrentManifest> resolve_current(io::Files& files, const std::string& sna
     if (current.snapshot && current.snapshot->at.index < current.genesis.at.index)
         return error_in_file(Errc::damaged, {path, {}, "the snapshot ends before its cluster's genesis"});
     if (current.snapshot && current.snapshot->cluster_id != current.genesis.cluster_id)
-        return error_in_file(Errc::damaged,
-                             {path, {}, "the snapshot and the genesis belong to different clusters"});
+        return error_in_file(Errc::damaged, {path, {}, "the snapshot and the genesis belong to different clusters"});
     return current;
 }
 
@@ -112,8 +109,7 @@ Result<CurrentManifest> read_and_correct_current(io::Files& files, const std::st
     return retried;
 }
 
-Result<void> repair_current(io::Files& files, const std::string& snapshot_dir,
-                            const CurrentManifest& current) {
+Result<void> repair_current(io::Files& files, const std::string& snapshot_dir, const CurrentManifest& current) {
     if (current.corrected_line.empty()) return {};
     return write_atomically(files, snapshot_dir, kCurrentName, as_bytes(current.corrected_line));
 }
@@ -121,26 +117,22 @@ Result<void> repair_current(io::Files& files, const std::string& snapshot_dir,
 Result<void> publish(io::Files& files, const std::string& snapshot_dir, const SnapshotManifest& manifest) {
     const std::string text = encode_snapshot_manifest(manifest);
     if (text.size() > kManifestBytesMax)
-        return error(Errc::failed,
-                     fmt::format("{}/{}: there are too many archives", snapshot_dir, manifest.name()));
+        return error(Errc::failed, fmt::format("{}/{}: there are too many archives", snapshot_dir, manifest.name()));
     // Writing the manifest syncs the directory, which also makes the archive and state file names durable.
     TRY_VOID(write_atomically(files, snapshot_dir, manifest.name(), as_bytes(text)));
-    return write_atomically(files, snapshot_dir, kCurrentName,
-                            as_bytes(make_current_line(manifest.name(), text)));
+    return write_atomically(files, snapshot_dir, kCurrentName, as_bytes(make_current_line(manifest.name(), text)));
 }
 
 void update_archive_sizes(io::Files& files, const std::string& snapshot_dir, SnapshotManifest& manifest) {
     for (ArchiveInfo& archive : manifest.archives) {
         const io::ScopedFile file(files, snapshot_dir + "/" + archive.name(), io::OpenMode::read);
         if (!file) continue;
-        if (const io::FileResult size = files.size(file.id()); size.error == 0)
-            archive.file_bytes = size.bytes;
+        if (const io::FileResult size = files.size(file.id()); size.error == 0) archive.file_bytes = size.bytes;
     }
 }
 
 Result<std::vector<std::string>> find_leftovers(io::Files& files, const std::string& snapshot_dir,
-                                                const CurrentManifest& current,
-                                                const std::set<std::string>& keep) {
+                                                const CurrentManifest& current, const std::set<std::string>& keep) {
     std::set<std::string> needed = keep;
     needed.insert({std::string(kCurrentName), current.name, current.genesis_name});
     if (current.snapshot) {
@@ -150,14 +142,13 @@ Result<std::vector<std::string>> find_leftovers(io::Files& files, const std::str
     int err = 0;
     std::vector<std::string> names = files.list(snapshot_dir, err);
     if (err != 0) return file_error("cannot list", snapshot_dir, err);
-    std::erase_if(names, [&](const std::string& name) {
-        return !is_snapshot_file_name(name) || needed.contains(name);
-    });
+    std::erase_if(names,
+                  [&](const std::string& name) { return !is_snapshot_file_name(name) || needed.contains(name); });
     return names;
 }
 
-Result<uint32_t> remove_leftovers(io::Files& files, const std::string& snapshot_dir,
-                                  const CurrentManifest& current, const std::set<std::string>& keep) {
+Result<uint32_t> remove_leftovers(io::Files& files, const std::string& snapshot_dir, const CurrentManifest& current,
+                                  const std::set<std::string>& keep) {
     TRY(names, find_leftovers(files, snapshot_dir, current, keep));
     for (const std::string& name : names) {
         const io::FileResult result = files.remove(snapshot_dir + "/" + name);

@@ -84,8 +84,7 @@ Result<CurrentManifest> read_current(io::Files& files, const std::string& snapsh
 /// correction in CurrentManifest::corrected_line. Modifies no file. Intended for a member's own directory.
 Result<CurrentManifest> read_and_correct_current(io::Files& files, const std::string& snapshot_dir);
 /// Durably rewrites CURRENT if read_and_correct_current() found a corrupt byte in it. Errors: io.
-Result<void> repair_current(io::Files& files, const std::string& snapshot_dir,
-                            const CurrentManifest& current);
+Result<void> repair_current(io::Files& files, const std::string& snapshot_dir, const CurrentManifest& current);
 
 /// Durably makes `manifest` the current snapshot. Its archives and state file must already be synced and have
 /// their final names; this function syncs the directory. Errors: failed if the manifest exceeds
@@ -100,10 +99,9 @@ void update_archive_sizes(io::Files& files, const std::string& snapshot_dir, Sna
 /// Returns the names of the snapshot files that `current` does not reference and `keep` does not list.
 /// Ignores files that raftd did not create. Errors: io.
 Result<std::vector<std::string>> find_leftovers(io::Files& files, const std::string& snapshot_dir,
-                                                const CurrentManifest& current,
-                                                const std::set<std::string>& keep = {});
+                                                const CurrentManifest& current, const std::set<std::string>& keep = {});
 /// Removes the files that find_leftovers() reports and returns their number. Errors: io.
-Result<uint32_t> remove_leftovers(io::Files& files, const std::string& snapshot_dir,
-                                  const CurrentManifest& current, const std::set<std::string>& keep = {});
+Result<uint32_t> remove_leftovers(io::Files& files, const std::string& snapshot_dir, const CurrentManifest& current,
+                                  const std::set<std::string>& keep = {});
 
 }  // namespace raftd::snapshot

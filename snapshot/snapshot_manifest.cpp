@@ -28,9 +28,8 @@ Json encode_json(const LogPoint& point) {
 }
 
 LogPoint point_from_json(const Json& json) {
-    return {Index{number_from_json<uint64_t>(json.at("index"))},
-            Term{number_from_json<uint64_t>(json.at("term"))}, hash_from_json(json, "chain"),
-            Lsn{number_from_json<uint64_t>(json.at("lsn_next"))},
+    return {Index{number_from_json<uint64_t>(json.at("index"))}, Term{number_from_json<uint64_t>(json.at("term"))},
+            hash_from_json(json, "chain"), Lsn{number_from_json<uint64_t>(json.at("lsn_next"))},
             number_from_json<uint64_t>(json.at("timestamp_ms"))};
 }
 
@@ -47,9 +46,8 @@ Json encode_json(const std::vector<Member>& members) {
 std::vector<Member> member_set_from_json(const Json& json) {
     std::vector<Member> members;
     for (const Json& member : json)
-        members.push_back({NodeId{number_from_json<uint64_t>(member.at("id"))},
-                           member.at("learner").get<bool>(), member.at("promote").get<bool>(),
-                           number_from_json<uint8_t>(member.at("priority"))});
+        members.push_back({NodeId{number_from_json<uint64_t>(member.at("id"))}, member.at("learner").get<bool>(),
+                           member.at("promote").get<bool>(), number_from_json<uint8_t>(member.at("priority"))});
     return members;
 }
 
@@ -83,8 +81,7 @@ SnapshotManifest manifest_from_json(const Json& json) {
     manifest.revision = number_from_json<uint64_t>(json.at("revision"));
     manifest.feature_level = number_from_json<uint32_t>(json.at("feature_level"));
     for (const Json& config : json.at("configurations")) manifest.configs.push_back(config_from_json(config));
-    for (const Json& id : json.at("used_ids"))
-        manifest.used_ids.insert(NodeId{number_from_json<uint64_t>(id)});
+    for (const Json& id : json.at("used_ids")) manifest.used_ids.insert(NodeId{number_from_json<uint64_t>(id)});
     const Json& state = json.at("state");
     manifest.state = {state_file_name(manifest.at.index), number_from_json<uint64_t>(state.at("bytes")),
                       content_hash_from_json(state, "sha256")};
@@ -97,15 +94,13 @@ std::optional<std::string> find_inconsistency(const SnapshotManifest& manifest) 
         return "the archives do not end at the snapshot position";
     for (size_t i = 0; i < manifest.archives.size(); ++i) {
         const ArchiveInfo& archive = manifest.archives[i];
-        if (archive.end.index <= archive.before.index ||
-            (i != 0 && manifest.archives[i - 1].end != archive.before))
+        if (archive.end.index <= archive.before.index || (i != 0 && manifest.archives[i - 1].end != archive.before))
             return "the archives are not contiguous";
     }
     if (manifest.configs.empty() || manifest.configs.back().index > manifest.at.index)
         return "there is no cluster configuration at the snapshot position";
     for (size_t i = 1; i < manifest.configs.size(); ++i)
-        if (manifest.configs[i - 1].index >= manifest.configs[i].index)
-            return "the configurations are out of order";
+        if (manifest.configs[i - 1].index >= manifest.configs[i].index) return "the configurations are out of order";
     if (manifest.genesis_name.empty() || manifest.genesis_name.find('/') != std::string::npos)
         return "invalid genesis file name";
     return std::nullopt;
@@ -151,19 +146,17 @@ Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text) {
         const Json json = has_archives ? Json::parse("{" + std::string(rest.substr(1))) : Json::parse(text);
         const auto format = number_from_json<uint64_t>(json.at("format"));
         if (format > kSnapshotFormat)
-            return error(
-                Errc::too_new,
-                fmt::format("the snapshot manifest has format {}, but this version supports only format {}",
-                            format, kSnapshotFormat));
+            return error(Errc::too_new,
+                         fmt::format("the snapshot manifest has format {}, but this version supports only format {}",
+                                     format, kSnapshotFormat));
         if (!has_archives) return corrupt_manifest_error("the manifest is not in canonical form");
         SnapshotManifest manifest = manifest_from_json(json);
         manifest.archives = std::move(*archives);
         if (manifest.feature_level > feature_level_max())
-            return error(
-                Errc::too_new,
-                fmt::format("the snapshot requires feature level {}, but this version supports only up to {}",
-                            manifest.feature_level, feature_level_max()),
-                "install the version that the other members run, then restart this member");
+            return error(Errc::too_new,
+                         fmt::format("the snapshot requires feature level {}, but this version supports only up to {}",
+                                     manifest.feature_level, feature_level_max()),
+                         "install the version that the other members run, then restart this member");
         if (auto reason = find_inconsistency(manifest)) return corrupt_manifest_error(*reason);
         if (encode_after_archives(manifest) != rest)
             return corrupt_manifest_error("the manifest is not in canonical form");

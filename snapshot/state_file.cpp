@@ -119,12 +119,11 @@ Result<StateFile> StateFile::parse(std::string content, const std::string& path)
     if (header.magic_version != kStateFileMagic) {
         if ((header.magic_version & ~kStateVersionMask) != (kStateFileMagic & ~kStateVersionMask))
             return corrupt_state_file_error(path, 0, "not a state file");
-        return error_in_file(
-            Errc::too_new,
-            {path,
-             {},
-             fmt::format("the state file has format {}, but this version supports only format 1",
-                         header.magic_version >> 56)});
+        return error_in_file(Errc::too_new,
+                             {path,
+                              {},
+                              fmt::format("the state file has format {}, but this version supports only format 1",
+                                          header.magic_version >> 56)});
     }
     if (header.reserved != 0) return corrupt_state_file_error(path, 48, "reserved bytes are not zero");
     file.at_ = header.at;
@@ -145,8 +144,7 @@ Result<StateFile> StateFile::parse(std::string content, const std::string& path)
 }
 
 /// parse() has already validated the lengths.
-Result<void> StateFile::for_each(
-    const std::function<void(std::string_view key, std::string_view value)>& visit) const {
+Result<void> StateFile::for_each(const std::function<void(std::string_view key, std::string_view value)>& visit) const {
     ByteReader reader(as_bytes(content_).subspan(sizeof(StateFileHeader)));
     while (!reader.is_at_end()) {
         const auto key_bytes = reader.get<uint32_t>(), value_bytes = reader.get<uint32_t>();

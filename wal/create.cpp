@@ -18,9 +18,8 @@ Error segment_create_error(const std::string& path, int err) {
     return result;
 }
 
-SegmentHeader make_segment_header(const Options& options, SegmentKey key, const LogPoint& base,
-                                  const Segment* previous, NumberedHardState hard, uint64_t file_bytes,
-                                  bool is_reset) {
+SegmentHeader make_segment_header(const Options& options, SegmentKey key, const LogPoint& base, const Segment* previous,
+                                  NumberedHardState hard, uint64_t file_bytes, bool is_reset) {
     SegmentHeader header{};
     header.magic_version = is_reset ? kSegmentResetMagic : kSegmentMagic;
     header.segment_id = key.id;
@@ -36,8 +35,7 @@ SegmentHeader make_segment_header(const Options& options, SegmentKey key, const 
     return header;
 }
 
-Seal make_seal(const Segment& segment, const FooterLocation& footer, uint64_t next_id,
-               Index next_first_index) {
+Seal make_seal(const Segment& segment, const FooterLocation& footer, uint64_t next_id, Index next_first_index) {
     Seal seal{};
     seal.magic_version = kSealMagic;
     seal.segment_id = segment.key.id;

@@ -10,13 +10,11 @@ namespace raftd::wal {
 
 /// Returns the checksummed header of a segment that follows `previous`, which is null for the first segment.
 /// If `is_reset` is true, the segment makes all earlier segments obsolete.
-SegmentHeader make_segment_header(const Options& options, SegmentKey key, const LogPoint& base,
-                                  const Segment* previous, NumberedHardState hard, uint64_t file_bytes,
-                                  bool is_reset = false);
+SegmentHeader make_segment_header(const Options& options, SegmentKey key, const LogPoint& base, const Segment* previous,
+                                  NumberedHardState hard, uint64_t file_bytes, bool is_reset = false);
 /// Returns the checksummed seal for `segment`, which records the end of its groups, its footer and its
 /// successor.
-Seal make_seal(const Segment& segment, const FooterLocation& footer, uint64_t next_id,
-               Index next_first_index);
+Seal make_seal(const Segment& segment, const FooterLocation& footer, uint64_t next_id, Index next_first_index);
 /// Returns the checksummed header of a group without entries that follows the last group of `segment`.
 GroupHeader make_empty_group(const Segment& segment, NumberedHardState hard);
 

@@ -26,9 +26,7 @@ public:
     DumpLine(const DumpLine&) = delete;
     DumpLine& operator=(const DumpLine&) = delete;
 
-    DumpLine& operator()(const char* key, uint64_t value) {
-        return add_field(key, std::to_string(value), false);
-    }
+    DumpLine& operator()(const char* key, uint64_t value) { return add_field(key, std::to_string(value), false); }
     template <Tagged E>
     DumpLine& operator()(const char* key, E value) {
         return (*this)(key, raw(value));
@@ -61,8 +59,7 @@ private:
 
 class SegmentDumper {
 public:
-    SegmentDumper(FileWindow& window, DumpFormat format, uint64_t id)
-        : window_(window), format_(format), id_(id) {}
+    SegmentDumper(FileWindow& window, DumpFormat format, uint64_t id) : window_(window), format_(format), id_(id) {}
 
     SegmentDump run() {
         SegmentHeader header;
@@ -116,13 +113,11 @@ private:
         add_line("segment", 0)("id", header.segment_id)("cluster", to_hex(header.cluster_id))(
             "incarnation", to_hex(header.incarnation))("before_segment", header.prev_segment_id)(
             "before_end", header.prev_end_offset)("hard_number", header.hard.number)(
-            "hard_term", header.hard.state.term)("vote", header.hard.state.vote)(
-            "made_bytes", header.file_bytes)("file_bytes", window_.file_bytes())("begins_anew",
-                                                                                 header.is_reset())
+            "hard_term", header.hard.state.term)("vote", header.hard.state.vote)("made_bytes", header.file_bytes)(
+            "file_bytes", window_.file_bytes())("begins_anew", header.is_reset())
             .add_point(header.base);
         if (window_.file_bytes() < header.file_bytes)
-            report_corruption(window_.file_bytes(), SegmentPart::file,
-                              "the file is shorter than its original size");
+            report_corruption(window_.file_bytes(), SegmentPart::file, "the file is shorter than its original size");
     }
 
     void dump_seal() {
@@ -145,12 +140,11 @@ private:
             ScannedGroup scanned = read_group(window_, key_, position_, &index_);
             if (scanned.status == GroupStatus::valid) {
                 dump_group(scanned.header);
-                position_ = {position_.offset + scanned.header.group_bytes, scanned.header.group_number,
-                             scanned.after};
+                position_ = {position_.offset + scanned.header.group_bytes, scanned.header.group_number, scanned.after};
                 continue;
             }
-            std::optional<GroupHeader> later = find_later_group(
-                window_, key_, position_.offset, known_end_ != 0 ? known_end_ : window_.file_bytes());
+            std::optional<GroupHeader> later =
+                find_later_group(window_, key_, position_.offset, known_end_ != 0 ? known_end_ : window_.file_bytes());
             if (!later && known_end_ == 0) return dump_torn_group(scanned);
             is_complete_ = false;
             dump_corrupt_group(scanned, later);
@@ -178,8 +172,7 @@ private:
                               "the group is not contiguous with the previous group");
         } else {
             report_corruption(
-                position_.offset,
-                later && is_contiguous(*later, position_) ? SegmentPart::marker : SegmentPart::group,
+                position_.offset, later && is_contiguous(*later, position_) ? SegmentPart::marker : SegmentPart::group,
                 scanned.status == GroupStatus::zero ? "a group is missing" : "the group header is corrupt");
         }
     }
@@ -188,8 +181,7 @@ private:
         if (scanned.status != GroupStatus::bad_entries) return;  // stale data in a recycled file
         result_.torn_offset = position_.offset;
         add_line("torn", position_.offset)(
-            "what",
-            std::string("the last group is torn or corrupt; no later group proves that it was synced"));
+            "what", std::string("the last group is torn or corrupt; no later group proves that it was synced"));
     }
 
     void dump_end() {
@@ -200,8 +192,7 @@ private:
         add_line("footer", footer_.offset)("marks", footer->index.seek_points.size())(
             "term_runs", footer->index.term_runs.size())("memberships", footer->index.configs.size());
         // Seek points are not compared, because their positions depend on how the entries were batched.
-        const bool matches_groups = footer->end == position_.log &&
-                                    footer->index.term_runs == index_.term_runs &&
+        const bool matches_groups = footer->end == position_.log && footer->index.term_runs == index_.term_runs &&
                                     footer->index.configs == index_.configs;
         if (is_complete_ && !matches_groups)
             report_corruption(footer_.offset, SegmentPart::footer, "the footer does not match the groups");
@@ -234,8 +225,7 @@ private:
 Result<SegmentDump> dump_segment(io::Files& files, const std::string& path, DumpFormat format) {
     io::ScopedFile file(files, path, io::OpenMode::read);
     if (!file)
-        return os_error(file.error() == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path,
-                        file.error());
+        return os_error(file.error() == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path, file.error());
     FileWindow window(files, file.id(), kDumpReadAheadBytes);
     // The file name gives the segment ID. For a renamed copy, trust the ID in the header.
     const size_t slash = path.rfind('/');

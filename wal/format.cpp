@@ -40,9 +40,7 @@ bool load_struct(ByteView bytes, T& out) {
 
 void set_checksum(SegmentHeader& header) { header.checksum = compute_checksum(header, 0); }
 void set_checksum(Seal& seal, SegmentKey key) { seal.checksum = compute_checksum(seal, key.salt); }
-void set_checksum(GroupHeader& header, SegmentKey key) {
-    header.checksum = compute_checksum(header, key.salt);
-}
+void set_checksum(GroupHeader& header, SegmentKey key) { header.checksum = compute_checksum(header, key.salt); }
 
 BlockStatus parse_segment_header(ByteView block, uint64_t id, SegmentHeader& out) {
     if (is_all_zero(block)) return BlockStatus::zero;
@@ -52,15 +50,14 @@ BlockStatus parse_segment_header(ByteView block, uint64_t id, SegmentHeader& out
         return matches_known_version(out) ? BlockStatus::corrupt : BlockStatus::too_new;
     if (out.magic_version != kSegmentMagic && !out.is_reset()) return BlockStatus::corrupt;
     if (out.checksum != compute_checksum(out, 0)) return BlockStatus::corrupt;
-    return out.segment_id == id && out.file_bytes >= kFirstGroupOffset ? BlockStatus::valid
-                                                                       : BlockStatus::corrupt;
+    return out.segment_id == id && out.file_bytes >= kFirstGroupOffset ? BlockStatus::valid : BlockStatus::corrupt;
 }
 
 BlockStatus parse_seal(ByteView block, SegmentKey key, Seal& out) {
     if (is_all_zero(block.first(std::min(block.size(), sizeof(Seal))))) return BlockStatus::zero;
     if (!load_struct(block, out)) return BlockStatus::corrupt;
-    bool is_valid = out.magic_version == kSealMagic && out.segment_id == key.id &&
-                    out.checksum == compute_checksum(out, key.salt);
+    bool is_valid =
+        out.magic_version == kSealMagic && out.segment_id == key.id && out.checksum == compute_checksum(out, key.salt);
     return is_valid ? BlockStatus::valid : BlockStatus::corrupt;
 }
 
@@ -76,8 +73,8 @@ uint64_t derive_salt(uint64_t previous_salt, uint64_t segment_id) {
 
 bool looks_like_group(ByteView bytes, uint64_t segment_id, uint64_t offset) {
     GroupHeader header;
-    return load_struct(bytes, header) && header.magic_version == kGroupMagic &&
-           header.segment_id == segment_id && header.file_offset == offset;
+    return load_struct(bytes, header) && header.magic_version == kGroupMagic && header.segment_id == segment_id &&
+           header.file_offset == offset;
 }
 
 bool is_all_zero(ByteView bytes) {
@@ -102,8 +99,6 @@ std::optional<uint64_t> parse_segment_name(std::string_view name) {
     return id;
 }
 
-std::string segment_path(std::string_view dir, uint64_t id) {
-    return std::string(dir) + "/" + segment_name(id);
-}
+std::string segment_path(std::string_view dir, uint64_t id) { return std::string(dir) + "/" + segment_name(id); }
 
 }  // namespace raftd::wal

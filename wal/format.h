@@ -24,9 +24,7 @@ inline constexpr uint64_t kFirstGroupOffset = 2 * kBlockBytes;
 /// The approximate distance between seek points in a segment, which bounds how far a random read must scan.
 inline constexpr uint64_t kSeekIntervalBytes = 64u << 10;
 
-constexpr uint64_t round_up_to_block(uint64_t bytes) {
-    return (bytes + kBlockBytes - 1) / kBlockBytes * kBlockBytes;
-}
+constexpr uint64_t round_up_to_block(uint64_t bytes) { return (bytes + kBlockBytes - 1) / kBlockBytes * kBlockBytes; }
 /// Returns true if `groups_end` is block-aligned and within the group area of a file of `file_bytes` bytes.
 constexpr bool is_valid_end_offset(uint64_t groups_end, uint64_t file_bytes) {
     return groups_end >= kFirstGroupOffset && groups_end <= file_bytes && groups_end % kBlockBytes == 0;

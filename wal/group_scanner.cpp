@@ -20,9 +20,7 @@ GroupScanner::GroupScanner(std::string path, const SegmentHeader& header, const 
     result_.hard = header.hard;
 }
 
-std::string GroupScanner::describe_position() const {
-    return fmt::format("{} at byte {}", path_, result_.end.offset);
-}
+std::string GroupScanner::describe_position() const { return fmt::format("{} at byte {}", path_, result_.end.offset); }
 
 std::string GroupScanner::describe_group(const ScannedGroup& scanned) const {
     const uint64_t number = result_.end.last_group + 1;
@@ -50,8 +48,7 @@ void GroupScanner::accept_group(const ScannedGroup& scanned) {
 /// Returns true if the successor begins at or before the scan position. In that case any lost entries were
 /// already truncated, and the successor's header repeats the hard state.
 bool GroupScanner::is_truncated(const ScannedGroup& scanned) const {
-    const bool is_in_order =
-        scanned.status != GroupStatus::out_of_order && scanned.status != GroupStatus::valid;
+    const bool is_in_order = scanned.status != GroupStatus::out_of_order && scanned.status != GroupStatus::valid;
     return is_in_order && bounds_.log_end && bounds_.log_end->index <= result_.end.log.index;
 }
 
@@ -59,8 +56,7 @@ bool GroupScanner::is_truncated(const ScannedGroup& scanned) const {
 /// position is known on both sides.
 std::optional<Hole> GroupScanner::find_hole(const ScannedGroup& scanned,
                                             const std::optional<GroupHeader>& later) const {
-    const bool is_in_order =
-        scanned.status != GroupStatus::out_of_order && scanned.status != GroupStatus::valid;
+    const bool is_in_order = scanned.status != GroupStatus::out_of_order && scanned.status != GroupStatus::valid;
     if (!bounds_.allow_holes || !is_in_order) return std::nullopt;
     Hole hole;
     hole.segment_id = key_.id;
@@ -78,8 +74,7 @@ std::optional<Hole> GroupScanner::find_hole(const ScannedGroup& scanned,
         hole.end_offset = bounds_.end_offset;
     }
     const bool is_consistent = hole.to.index > hole.from.index && hole.to.term >= hole.from.term &&
-                               hole.to.lsn_next >= hole.from.lsn_next &&
-                               hole.to.timestamp_ms >= hole.from.timestamp_ms;
+                               hole.to.lsn_next >= hole.from.lsn_next && hole.to.timestamp_ms >= hole.from.timestamp_ms;
     if (!is_consistent) return std::nullopt;
     hole.group_number = result_.end.last_group + 1;
     hole.hard_number = result_.hard.number;
@@ -119,8 +114,7 @@ Result<bool> GroupScanner::apply_outcome(GroupOutcome outcome, const ScannedGrou
         case GroupOutcome::torn:
             if (scanned.status == GroupStatus::bad_entries)
                 result_.torn_end = position.offset + scanned.header.group_bytes;
-            if (scanned.status == GroupStatus::bad_entries &&
-                scanned.header.hard.number > result_.hard.number) {
+            if (scanned.status == GroupStatus::bad_entries && scanned.header.hard.number > result_.hard.number) {
                 result_.hard = scanned.header.hard;
                 result_.is_hard_state_torn = true;
             }
@@ -152,9 +146,8 @@ Result<bool> GroupScanner::scan_next(FileWindow& window) {
     const GroupOutcome outcome = decide_group(scanned.status, later_group, end);
     const std::string error_suffix = read_error != 0 ? std::string(", ") + std::strerror(read_error) : "";
     if (outcome == GroupOutcome::corrupt && is_truncated(scanned)) {
-        skip_range(bounds_.end_offset,
-                   fmt::format("{}: {}{}; the next segment had already truncated these entries",
-                               describe_position(), describe_group(scanned), error_suffix));
+        skip_range(bounds_.end_offset, fmt::format("{}: {}{}; the next segment had already truncated these entries",
+                                                   describe_position(), describe_group(scanned), error_suffix));
         return true;
     }
     if (outcome == GroupOutcome::corrupt) {
@@ -167,8 +160,7 @@ Result<bool> GroupScanner::scan_next(FileWindow& window) {
     }
     // An unreadable block cannot be classified, so fail unless it is skipped or lies past the last group.
     if (read_error != 0 && outcome != GroupOutcome::skip && end != KnownEnd::here)
-        return corruption_error(path_, read_error_offset,
-                                fmt::format("read failed: {}", std::strerror(read_error)));
+        return corruption_error(path_, read_error_offset, fmt::format("read failed: {}", std::strerror(read_error)));
     return apply_outcome(outcome, scanned, later);
 }
 

@@ -65,10 +65,9 @@ Result<Slice> OfflineReader::next(uint64_t bytes_max) {
         job.read(*files_);
     }
     if (job.code != ReadCode::ok || job.first != next_)
-        return error(
-            job.code == ReadCode::failed ? Errc::io : Errc::damaged,
-            job.message.empty() ? fmt::format("{}: entry {} is missing", options_.dir, next_) : job.message,
-            "this member's log is corrupt; another surviving member may have an intact copy");
+        return error(job.code == ReadCode::failed ? Errc::io : Errc::damaged,
+                     job.message.empty() ? fmt::format("{}: entry {} is missing", options_.dir, next_) : job.message,
+                     "this member's log is corrupt; another surviving member may have an intact copy");
     next_ = job.last + 1;
     return job.buffer.subslice(0, job.bytes);
 }
@@ -98,17 +97,15 @@ Result<void> OfflineWriter::append(ByteView entries) {
     while (const EntryHeader* header = cursor.next()) {
         EntryError entry_error = check_continuity(position, *header);
         if (entry_error != EntryError::none)
-            return error(Errc::bad_input, fmt::format("cannot append entry {} to the new log: {}",
-                                                      position.index + 1, text_of(entry_error)));
+            return error(Errc::bad_input, fmt::format("cannot append entry {} to the new log: {}", position.index + 1,
+                                                      text_of(entry_error)));
         position = point_after(*header);
         uint64_t entry_offset = cursor.offset() - encoded_bytes(*header);
-        if (entry_offset == group_start || cursor.offset() - group_start <= options_.group_bytes_max)
-            continue;
+        if (entry_offset == group_start || cursor.offset() - group_start <= options_.group_bytes_max) continue;
         TRY_VOID(write_group(entries.subspan(group_start, entry_offset - group_start)));
         group_start = entry_offset;
     }
-    if (cursor.remaining() != 0)
-        return error(Errc::bad_input, "cannot append an incomplete entry to the new log");
+    if (cursor.remaining() != 0) return error(Errc::bad_input, "cannot append an incomplete entry to the new log");
     return group_start < entries.size() ? write_group(entries.subspan(group_start)) : Result<void>();
 }
 
@@ -126,8 +123,7 @@ Result<void> OfflineWriter::write_group(ByteView entries) {
     uint64_t offset = header.file_offset + kGroupHeaderBytes;
     EntryCursor cursor(entries);
     while (const EntryHeader* entry = cursor.next()) {
-        index_.add_entry(end_, Term{entry->term}, entry->kind == EntryKind::membership, offset,
-                         header.file_offset);
+        index_.add_entry(end_, Term{entry->term}, entry->kind == EntryKind::membership, offset, header.file_offset);
         end_ = point_after(*entry);
         offset += encoded_bytes(*entry);
         ++header.entry_count;
@@ -155,26 +151,25 @@ Result<void> OfflineWriter::begin_segment(uint64_t group_bytes) {
     segment_ = Segment{};
     segment_.key = {previous.key.id + 1, derive_salt(previous.key.salt, previous.key.id + 1)};
     segment_.base = segment_.end = segment_.logical_end = end_;
-    segment_.file_bytes =
-        round_up_to_block(std::max(is_first ? options_.first_segment_bytes : options_.segment_bytes,
-                                   kFirstGroupOffset + group_bytes + 8 * kBlockBytes));
+    segment_.file_bytes = round_up_to_block(std::max(is_first ? options_.first_segment_bytes : options_.segment_bytes,
+                                                     kFirstGroupOffset + group_bytes + 8 * kBlockBytes));
     index_ = {};
     int err = 0;
     file_ = files_.open(path(), io::OpenMode::create_new, err);
     if (file_ == io::kNoFile) return io_error(path(), "create", err);
     if (err = files_.fill_zeros(file_, 0, segment_.file_bytes).error; err != 0)
         return io_error(path(), "preallocate", err);
-    return write_at(0, encode_block(make_segment_header(options_, segment_.key, segment_.base,
-                                                        is_first ? nullptr : &previous, next_hard_state(),
-                                                        segment_.file_bytes)));
+    return write_at(
+        0, encode_block(make_segment_header(options_, segment_.key, segment_.base, is_first ? nullptr : &previous,
+                                            next_hard_state(), segment_.file_bytes)));
 }
 
 Result<void> OfflineWriter::seal_segment() {
     std::vector<std::byte> footer = encode_footer(segment_.key.id, segment_.end, index_);
     FooterLocation location{segment_.end_offset, footer.size(), checksum(footer, segment_.key.salt)};
     TRY_VOID(write_at(location.offset, footer));
-    TRY_VOID(write_at(kSealOffset, encode_block(make_seal(segment_, location, segment_.key.id + 1,
-                                                          segment_.end.index + 1))));
+    TRY_VOID(write_at(kSealOffset,
+                      encode_block(make_seal(segment_, location, segment_.key.id + 1, segment_.end.index + 1))));
     return sync_and_close();
 }
 

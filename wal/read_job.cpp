@@ -35,9 +35,7 @@ bool ReadJob::report_corruption(const std::string& path, uint64_t offset, const 
     return false;
 }
 
-uint64_t ReadJob::window_bytes() const {
-    return std::clamp(request.bytes_max, 2 * kBlockBytes, kWindowBytesMax);
-}
+uint64_t ReadJob::window_bytes() const { return std::clamp(request.bytes_max, 2 * kBlockBytes, kWindowBytesMax); }
 
 /// Returns the read-ahead size within `group`. A read starts at a seek point before its first entry, so a
 /// window of the requested size ends slightly too early. The next window is smaller, to avoid reading twice
@@ -65,8 +63,7 @@ bool ReadJob::read_range(io::Files& files, const EntryRange& range, bool is_firs
     seek_to_start(window, range, is_first_range);
     bool has_more = read_entries(window, range, path);
     if (window.error() != 0 && code != ReadCode::ok) {
-        report_corruption(path, window.error_offset(),
-                          fmt::format("read failed: {}", std::strerror(window.error())));
+        report_corruption(path, window.error_offset(), fmt::format("read failed: {}", std::strerror(window.error())));
         return false;
     }
     return has_more;
@@ -95,8 +92,7 @@ void ReadJob::seek_to_start(FileWindow& window, const EntryRange& range, bool is
 std::optional<GroupHeader> ReadJob::next_group(FileWindow& window, const EntryRange& range) {
     GroupHeader header;
     uint64_t group_offset = group_offset_ != 0 ? group_offset_ : offset_;
-    if (offset_ - group_offset >= kSeekIntervalBytes)
-        window.set_read_ahead(kBlockBytes);  // only the header is needed
+    if (offset_ - group_offset >= kSeekIntervalBytes) window.set_read_ahead(kBlockBytes);  // only the header is needed
     if (parse_group_header(window.read(group_offset, kGroupHeaderBytes), range.key, group_offset, header)) {
         if (group_offset_ != 0 || header.before == position_) return header;
         return std::nullopt;
@@ -126,11 +122,9 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
                 is_skipped = entry_error == EntryError::none && is_before_start(header);
             }
             if (entry_error == EntryError::none && !is_skipped)
-                entry_error =
-                    read_entry(window, offset, group_end, position_, BodyCheck::verify, header, &entry);
+                entry_error = read_entry(window, offset, group_end, position_, BodyCheck::verify, header, &entry);
             if (entry_error != EntryError::none)
-                return report_corruption(path, offset,
-                                         fmt::format("corrupt entry: {}", text_of(entry_error)));
+                return report_corruption(path, offset, fmt::format("corrupt entry: {}", text_of(entry_error)));
             if (Index{header.index} > request.last_index) return false;
             if (!is_skipped && !append_entry(header, entry)) return false;
             position_ = point_after(header);

@@ -18,8 +18,7 @@ constexpr uint64_t kScanReadAheadBytes = 1u << 20;
 class Recovery {
 public:
     /// Segments with an ID below `first_id` are removed without being read.
-    Recovery(io::Files& files, const Options& options, RecoveryResult& result, RecoveryMode mode,
-             uint64_t first_id = 0)
+    Recovery(io::Files& files, const Options& options, RecoveryResult& result, RecoveryMode mode, uint64_t first_id = 0)
         : files_(files), options_(options), result_(result), mode_(mode), first_id_(first_id) {}
 
     Result<RecoveredFiles> run() {
@@ -111,8 +110,7 @@ Result<void> Recovery::read_file_headers() {
     log_files_.next_segment_id = all_files_.back().id + 1;
     for (const SegmentFile& file : all_files_) TRY_VOID(sync_and_drop_cache(files_, file.path));
     if (err = files_.sync_dir(options_.dir).error; err != 0) return io_error(options_.dir, "sync", err);
-    for (SegmentFile& file : all_files_)
-        TRY_VOID(read_header_and_seal(files_, file, result_.stats.bytes_read));
+    for (SegmentFile& file : all_files_) TRY_VOID(read_header_and_seal(files_, file, result_.stats.bytes_read));
     return {};
 }
 
@@ -177,8 +175,8 @@ Result<void> Recovery::classify_files() {
         }
         TRY_VOID(apply_outcome(outcome, &file));
     }
-    return apply_outcome(
-        decide_file(previous_seal_state(nullptr), NextFileState::absent, FileBody::no_groups), nullptr);
+    return apply_outcome(decide_file(previous_seal_state(nullptr), NextFileState::absent, FileBody::no_groups),
+                         nullptr);
 }
 
 Result<void> Recovery::apply_outcome(FileOutcome outcome, SegmentFile* file) {
@@ -195,8 +193,7 @@ Result<void> Recovery::apply_outcome(FileOutcome outcome, SegmentFile* file) {
         case FileOutcome::spare:
             if (file->seal_status != BlockStatus::zero)
                 return apply_outcome(FileOutcome::remove, file);  // its preallocation was interrupted
-            if (log_files_.spare_id != 0)
-                paths_to_remove_.push_back(segment_path(options_.dir, log_files_.spare_id));
+            if (log_files_.spare_id != 0) paths_to_remove_.push_back(segment_path(options_.dir, log_files_.spare_id));
             log_files_.spare_id = file->id;
             log_files_.spare_bytes = file->bytes;
             break;
@@ -206,10 +203,8 @@ Result<void> Recovery::apply_outcome(FileOutcome outcome, SegmentFile* file) {
             break;
         case FileOutcome::corrupt:
             if (file == nullptr)
-                return corruption_error(path, kSealOffset,
-                                        "the segment is sealed and its successor is missing");
-            if (previous_seal_state(file) ==
-                SealState::torn)  // or an unsealed segment's seal block is corrupt
+                return corruption_error(path, kSealOffset, "the segment is sealed and its successor is missing");
+            if (previous_seal_state(file) == SealState::torn)  // or an unsealed segment's seal block is corrupt
                 return corruption_error(segment_files_.back()->path, kSealOffset,
                                         "the seal is corrupt and the segment has no valid successor");
             return corruption_error(path, 0,
@@ -217,8 +212,7 @@ Result<void> Recovery::apply_outcome(FileOutcome outcome, SegmentFile* file) {
                                         ? "the header of the first segment is corrupt"
                                         : "the segment is not a successor of " + segment_files_.back()->path);
         case FileOutcome::foreign:
-            return error(Errc::conflict,
-                         path + " belongs to another cluster or another member's data directory",
+            return error(Errc::conflict, path + " belongs to another cluster or another member's data directory",
                          "restore the correct data directory");
         case FileOutcome::too_new:
             return error(Errc::too_new, path + " was written by a newer version",
@@ -240,8 +234,7 @@ void Recovery::split_off_obsolete() {
 Result<void> Recovery::remove_obsolete() {
     for (const SegmentFile* file : obsolete_files_) {
         if (int err = files_.remove(file->path).error; err != 0) return io_error(file->path, "remove", err);
-        if (int err = files_.sync_dir(options_.dir).error; err != 0)
-            return io_error(options_.dir, "sync", err);
+        if (int err = files_.sync_dir(options_.dir).error; err != 0) return io_error(options_.dir, "sync", err);
     }
     return {};
 }
@@ -266,8 +259,7 @@ bool Recovery::contains_base() const {
 Result<RecoveredFiles> Recovery::finish_reset() {
     result_.stats.finished_reset = true;
     if (mode_ == RecoveryMode::read_only)
-        return error_in_file(Errc::conflict,
-                             {options_.dir, {}, "the member stopped while installing a snapshot"},
+        return error_in_file(Errc::conflict, {options_.dir, {}, "the member stopped while installing a snapshot"},
                              "start the member once to complete the installation");
     const SegmentKey key{log_files_.next_segment_id,
                          derive_salt(log_files_.segments.back().key.salt, log_files_.next_segment_id)};
@@ -282,8 +274,7 @@ Result<RecoveredFiles> Recovery::finish_reset() {
     io::ScopedFile file(files_, path, io::OpenMode::create_new);
     if (!file) return segment_create_error(path, file.error());
     io::FileResult io_result = files_.fill_zeros(file.id(), 0, bytes);
-    if (io_result.error == 0)
-        io_result = files_.sync(file.id());  // a valid header must imply a complete, zeroed file
+    if (io_result.error == 0) io_result = files_.sync(file.id());  // a valid header must imply a complete, zeroed file
     if (io_result.error == 0) io_result = files_.write(file.id(), 0, block);
     if (io_result.error == 0) io_result = files_.sync(file.id());
     if (io_result.error == 0) io_result = files_.sync_dir(options_.dir);
@@ -294,22 +285,19 @@ Result<RecoveredFiles> Recovery::finish_reset() {
     return Recovery(files_, options_, result_, mode_).run();
 }
 
-Result<Footer> Recovery::load_sealed_index(const SegmentFile& file, const SegmentFile& next,
-                                           FileWindow& window) {
+Result<Footer> Recovery::load_sealed_index(const SegmentFile& file, const SegmentFile& next, FileWindow& window) {
     SegmentKey key{file.id, file.header.salt};
     FooterLocation location{file.seal.footer_offset, file.seal.footer_bytes, file.seal.footer_checksum};
     std::optional<Footer> footer = read_footer(window, key, location);
     const bool has_footer = footer.has_value();
-    if (has_footer && (!options_.allow_holes || can_read_configs(footer->index, window)))
-        return std::move(*footer);
+    if (has_footer && (!options_.allow_holes || can_read_configs(footer->index, window))) return std::move(*footer);
     if (location.offset != 0)
-        log_files_.warnings.push_back(
-            fmt::format("{} at byte {}: {} is corrupt; the segment was scanned instead", file.path,
-                        location.offset, has_footer ? "a membership entry" : "the footer"));
+        log_files_.warnings.push_back(fmt::format("{} at byte {}: {} is corrupt; the segment was scanned instead",
+                                                  file.path, location.offset,
+                                                  has_footer ? "a membership entry" : "the footer"));
     window.clear_error();
-    TRY(groups,
-        scan_groups(window, file.path, file.header,
-                    {file.seal.end_offset, next.header.base, options_.allow_holes}, log_files_.warnings));
+    TRY(groups, scan_groups(window, file.path, file.header,
+                            {file.seal.end_offset, next.header.base, options_.allow_holes}, log_files_.warnings));
     result_.stats.entries += groups.entries;
     log_files_.holes.insert(log_files_.holes.end(), groups.holes.begin(), groups.holes.end());
     if (!groups.holes.empty()) sealed_has_holes_ = true;
@@ -339,8 +327,7 @@ Result<void> Recovery::read_segment(size_t i) {
         index = std::move(footer.index);
         index.seek_points = {};  // loaded on demand by reads
     } else {
-        ScanBounds bounds{next != nullptr ? next->header.prev_end_offset : 0, std::nullopt,
-                          options_.allow_holes};
+        ScanBounds bounds{next != nullptr ? next->header.prev_end_offset : 0, std::nullopt, options_.allow_holes};
         if (next != nullptr) bounds.log_end = next->header.base;
         TRY(groups, scan_groups(window, file.path, file.header, bounds, log_files_.warnings));
         log_files_.holes.insert(log_files_.holes.end(), groups.holes.begin(), groups.holes.end());
@@ -359,8 +346,7 @@ Result<void> Recovery::read_segment(size_t i) {
     // Some later segment must continue this segment, but not necessarily the next: a segment that was
     // repaired after two truncations ends at the second truncation point.
     size_t later = i + 1;
-    while (later < segment_files_.size() && !segment.can_continue_from(segment_files_[later]->header.base))
-        ++later;
+    while (later < segment_files_.size() && !segment.can_continue_from(segment_files_[later]->header.base)) ++later;
     if (next != nullptr && later == segment_files_.size())
         return corruption_error(next->path, 0, "there is a gap between this segment and the previous one");
     truncate_segments(log_files_.segments, segment.base);
@@ -385,8 +371,8 @@ Result<void> Recovery::check_base() const {
     if (first.index > options_.base.index)
         return corruption_error(
             path, 0,
-            fmt::format("the log begins after entry {}, but the snapshot or genesis ends at entry {}",
-                        first.index, options_.base.index));
+            fmt::format("the log begins after entry {}, but the snapshot or genesis ends at entry {}", first.index,
+                        options_.base.index));
     if (first.index == options_.base.index && first != options_.base)
         return error_in_file(Errc::conflict,
                              {path, {}, "the log does not begin with this directory's genesis or snapshot"},
@@ -411,8 +397,7 @@ Result<void> Recovery::collect_terms_and_configs() {
             EntryHeader header{};
             std::optional<ByteView> body = read_config(window, location, header);
             if (!body)
-                return corruption_error(segment_files_[i]->path, location.offset,
-                                        "the membership entry is corrupt");
+                return corruption_error(segment_files_[i]->path, location.offset, "the membership entry is corrupt");
             result_.configs.push_back({location.index, {body->begin(), body->end()}});
         }
         result_.stats.bytes_read += window.bytes_read();
@@ -429,17 +414,16 @@ Result<void> Recovery::finish_rolls() {
         std::vector<std::byte> footer = encode_footer(segment.key.id, segment.end, indexes_[i]);
         FooterLocation location{segment.end_offset, footer.size(), checksum(footer, segment.key.salt)};
         io::FileResult io_result{};
-        const bool has_holes =
-            std::any_of(log_files_.holes.begin(), log_files_.holes.end(),
-                        [&](const Hole& hole) { return hole.segment_id == segment.key.id; });
+        const bool has_holes = std::any_of(log_files_.holes.begin(), log_files_.holes.end(),
+                                           [&](const Hole& hole) { return hole.segment_id == segment.key.id; });
         if (!has_holes) io_result = files_.write(file.id(), location.offset, footer);
         // If the index is incomplete or cannot be written, seal without a footer. Readers then scan the file.
         if (has_holes || io_result.error != 0 || io_result.bytes != footer.size()) location = {};
         if (io_result = files_.sync(file.id()); io_result.error != 0)
             return io_error(segment_files_[i]->path, "sync", io_result.error);
         std::vector<std::byte> block(kBlockBytes);
-        Seal seal = make_seal(segment, location, segment_files_[i + 1]->id,
-                              segment_files_[i + 1]->header.base.index + 1);
+        Seal seal =
+            make_seal(segment, location, segment_files_[i + 1]->id, segment_files_[i + 1]->header.base.index + 1);
         std::memcpy(block.data(), &seal, sizeof seal);
         io_result = files_.write(file.id(), kSealOffset, block);
         if (io_result.error == 0) io_result = files_.sync(file.id());
@@ -473,8 +457,7 @@ Result<void> Recovery::zero_range(io::FileId file, uint64_t from, uint64_t to) {
     if (to <= from) return {};
     if (int err = files_.fill_zeros(file, from, to).error; err != 0)
         return io_error(segment_files_.back()->path, "clear the torn end of", err);
-    if (int err = files_.sync(file).error; err != 0)
-        return io_error(segment_files_.back()->path, "sync", err);
+    if (int err = files_.sync(file).error; err != 0) return io_error(segment_files_.back()->path, "sync", err);
     result_.stats.torn_bytes += to - from;
     return {};
 }
@@ -504,8 +487,7 @@ Result<void> Recovery::repair_torn_end() {
 
 }  // namespace
 
-Result<RecoveredFiles> recover(io::Files& files, const Options& options, RecoveryResult& result,
-                               RecoveryMode mode) {
+Result<RecoveredFiles> recover(io::Files& files, const Options& options, RecoveryResult& result, RecoveryMode mode) {
     Result<RecoveredFiles> log_files = Recovery(files, options, result, mode).run();
     if (log_files || log_files.error().code != Errc::damaged) return log_files;
     // The corruption may be confined to segments that the snapshot has made obsolete.
@@ -513,8 +495,7 @@ Result<RecoveredFiles> recover(io::Files& files, const Options& options, Recover
     if (first_id == 0) return log_files;
     result = RecoveryResult{};
     Result<RecoveredFiles> retried = Recovery(files, options, result, mode, first_id).run();
-    if (retried)
-        retried->warnings.push_back(log_files.error().message + "; the snapshot replaces this segment");
+    if (retried) retried->warnings.push_back(log_files.error().message + "; the snapshot replaces this segment");
     return retried;
 }
 

@@ -22,17 +22,16 @@ Result<std::string> check_durable_end(const Options& options, bool has_base, boo
     // The header of a torn group proves only that the groups before it were synced.
     const uint64_t newest_complete = log_files.hard.number - (is_vote_from_torn_group ? 1 : 0);
     // Missing headers are harmless if they changed nothing, as closing markers do.
-    const bool is_complete = newest_complete >= synced.header_number ||
-                             (active.end == synced.last && log_files.hard.state == synced.hard);
+    const bool is_complete =
+        newest_complete >= synced.header_number || (active.end == synced.last && log_files.hard.state == synced.hard);
     const bool has_snapshot_end = has_base || options.was_installing;
     if (is_complete && has_snapshot_end) {
         log_files.hard.number = std::max(log_files.hard.number, synced.header_number);
         return std::string();
     }
-    const std::string expected = is_complete
-                                     ? fmt::format("the snapshot ends at {}", describe_log_end(options.base))
-                                     : fmt::format("it was synced up to {} in term {}",
-                                                   describe_log_end(synced.last), synced.hard.term);
+    const std::string expected =
+        is_complete ? fmt::format("the snapshot ends at {}", describe_log_end(options.base))
+                    : fmt::format("it was synced up to {} in term {}", describe_log_end(synced.last), synced.hard.term);
     Error loss_error =
         corruption_error(segment_path(options.dir, active.key.id), active.end_offset,
                          fmt::format("the log ends at {} in term {}, but {}; the end of the log is corrupt, "

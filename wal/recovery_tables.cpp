@@ -51,16 +51,15 @@ constexpr FileRule kFileRules[] = {
     {any_of({S::zero}), any_of({N::zero, N::corrupt}), any_of({FileBody::has_groups}), F::corrupt},
     {any_of({S::zero}), any_of({N::not_successor}), any<FileBody>(), F::corrupt},
 
-    {any_of({S::torn}), any_of({N::absent, N::zero, N::corrupt, N::not_successor}), any<FileBody>(),
-     F::corrupt},
+    {any_of({S::torn}), any_of({N::absent, N::zero, N::corrupt, N::not_successor}), any<FileBody>(), F::corrupt},
 
     {any_of({S::points_to_next}), any_of({N::successor}), any<FileBody>(), F::accept},
     {any_of({S::points_to_next}), any_of({N::absent, N::zero, N::corrupt, N::not_successor}), any<FileBody>(),
      F::corrupt},
 
     {any_of({S::points_to_other}), any_of({N::zero}), any_of({FileBody::has_groups}), F::corrupt},
-    {any_of({S::points_to_other}), any_of({N::absent, N::corrupt, N::successor, N::not_successor}),
-     any<FileBody>(), F::corrupt},
+    {any_of({S::points_to_other}), any_of({N::absent, N::corrupt, N::successor, N::not_successor}), any<FileBody>(),
+     F::corrupt},
 };
 
 struct GroupRule {
@@ -79,26 +78,23 @@ using G = GroupOutcome;
 constexpr GroupRule kGroupRules[] = {
     {any_of({GS::valid}), any<L>(), any_of({K::none, K::further}), G::accept},
     {any_of({GS::valid}), any<L>(), any_of({K::here}), G::corrupt},
-    {any_of({GS::zero, GS::bad_header, GS::bad_entries, GS::out_of_order}), any<L>(), any_of({K::here}),
-     G::end},
+    {any_of({GS::zero, GS::bad_header, GS::bad_entries, GS::out_of_order}), any<L>(), any_of({K::here}), G::end},
 
     {any_of({GS::out_of_order}), any<L>(), any_of({K::none, K::further}), G::corrupt},
     {any_of({GS::zero}), any_of({L::none}), any_of({K::none}), G::end},
     {any_of({GS::bad_header, GS::bad_entries}), any_of({L::none}), any_of({K::none}), G::torn},
-    {any_of({GS::zero, GS::bad_header, GS::bad_entries}), any_of({L::none}), any_of({K::further}),
-     G::corrupt},
+    {any_of({GS::zero, GS::bad_header, GS::bad_entries}), any_of({L::none}), any_of({K::further}), G::corrupt},
     {any_of({GS::zero, GS::bad_header}), any_of({L::contiguous}), any_of({K::none, K::further}), G::skip},
     {any_of({GS::bad_entries}), any_of({L::contiguous}), any_of({K::none, K::further}), G::corrupt},
-    {any_of({GS::zero, GS::bad_header, GS::bad_entries}), any_of({L::after_gap}),
-     any_of({K::none, K::further}), G::corrupt},
+    {any_of({GS::zero, GS::bad_header, GS::bad_entries}), any_of({L::after_gap}), any_of({K::none, K::further}),
+     G::corrupt},
 };
 
 }  // namespace
 
 FileOutcome decide_file(SealState seal, NextFileState next, FileBody body) {
     for (const FileRule& rule : kFileRules)
-        if (rule.seal.contains(seal) && rule.next.contains(next) && rule.body.contains(body))
-            return rule.outcome;
+        if (rule.seal.contains(seal) && rule.next.contains(next) && rule.body.contains(body)) return rule.outcome;
     UNREACHABLE();
 }
 
@@ -119,8 +115,7 @@ int count_matching_file_rules(SealState seal, NextFileState next, FileBody body)
 int count_matching_group_rules(GroupStatus status, LaterGroup later, KnownEnd known_end) {
     int count = 0;
     for (const GroupRule& rule : kGroupRules)
-        if (rule.status.contains(status) && rule.later.contains(later) && rule.end.contains(known_end))
-            ++count;
+        if (rule.status.contains(status) && rule.later.contains(later) && rule.end.contains(known_end)) ++count;
     return count;
 }
 

@@ -41,10 +41,8 @@ EntryError read_entry(FileWindow& window, uint64_t offset, uint64_t group_end, c
     ByteView bytes = window.read(offset, kEntryHeaderBytes);
     if (bytes.size() != kEntryHeaderBytes) return EntryError::truncated;
     std::memcpy(&header, bytes.data(), sizeof header);
-    if (EntryError entry_error = check_header_format(header); entry_error != EntryError::none)
-        return entry_error;
-    if (EntryError entry_error = check_continuity(before, header); entry_error != EntryError::none)
-        return entry_error;
+    if (EntryError entry_error = check_header_format(header); entry_error != EntryError::none) return entry_error;
+    if (EntryError entry_error = check_continuity(before, header); entry_error != EntryError::none) return entry_error;
     if (offset + encoded_bytes(header) > group_end) return EntryError::truncated;
     if (body_check == BodyCheck::skip) return EntryError::none;
     bytes = window.read(offset, encoded_bytes(header));
@@ -76,8 +74,7 @@ bool can_read_configs(const SegmentIndex& index, FileWindow& window) {
     return true;
 }
 
-ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& position,
-                        SegmentIndex* index) {
+ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& position, SegmentIndex* index) {
     ScannedGroup scanned;
     ByteView block = window.read(position.offset, kBlockBytes);
     if (is_all_zero(block)) return scanned;
@@ -95,8 +92,8 @@ ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& 
     for (uint32_t i = 0; i < header.entry_count; ++i) {
         EntryHeader entry;
         scanned.error_offset = offset;
-        scanned.entry_error = read_entry(window, offset, position.offset + header.group_bytes, scanned.after,
-                                         BodyCheck::verify, entry);
+        scanned.entry_error =
+            read_entry(window, offset, position.offset + header.group_bytes, scanned.after, BodyCheck::verify, entry);
         if (scanned.entry_error != EntryError::none) return scanned;
         if (index != nullptr)
             index->add_entry(scanned.after, Term{entry.term}, entry.kind == EntryKind::membership, offset,
@@ -112,8 +109,7 @@ ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& 
     return scanned;
 }
 
-std::optional<GroupHeader> find_later_group(FileWindow& window, SegmentKey key, uint64_t after,
-                                            uint64_t end) {
+std::optional<GroupHeader> find_later_group(FileWindow& window, SegmentKey key, uint64_t after, uint64_t end) {
     end = std::min(end, window.file_bytes());
     for (uint64_t offset = after + kBlockBytes; offset < end; offset += kBlockBytes) {
         GroupHeader header;

@@ -87,8 +87,7 @@ struct ScannedGroup {
 /// Reads and verifies the group at `position`. If `index` is not null, adds the group's entries to it,
 /// stopping at the first invalid entry. A first block that is unreadable or past the end of the file yields
 /// GroupStatus::zero, so the caller must check window.error().
-ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& position,
-                        SegmentIndex* index);
+ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& position, SegmentIndex* index);
 
 /// Returns the first valid group header in the blocks strictly between the offsets `after` and `end`, or
 /// std::nullopt if there is none.

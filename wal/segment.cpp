@@ -60,8 +60,7 @@ std::vector<std::byte> encode_footer(uint64_t segment_id, const LogPoint& end, c
 }
 
 std::optional<Footer> decode_footer(ByteView bytes, SegmentKey key, const FooterLocation& location) {
-    if (location.offset == 0 || bytes.size() != location.bytes ||
-        checksum(bytes, key.salt) != location.checksum)
+    if (location.offset == 0 || bytes.size() != location.bytes || checksum(bytes, key.salt) != location.checksum)
         return std::nullopt;
     ByteReader reader(bytes);
     auto header = reader.get<FooterHeader>();
@@ -88,8 +87,7 @@ const SeekPoint* find_last_before(const std::vector<SeekPoint>& seek_points, Ear
 }  // namespace
 
 const SeekPoint* seek_point_for_index(const std::vector<SeekPoint>& seek_points, Index index) {
-    return find_last_before(seek_points,
-                            [&](const SeekPoint& seek_point) { return seek_point.before.index < index; });
+    return find_last_before(seek_points, [&](const SeekPoint& seek_point) { return seek_point.before.index < index; });
 }
 
 const SeekPoint* seek_point_for_lsn(const std::vector<SeekPoint>& seek_points, Lsn lsn) {
@@ -98,8 +96,8 @@ const SeekPoint* seek_point_for_lsn(const std::vector<SeekPoint>& seek_points, L
 }
 
 const SeekPoint* seek_point_for_time(const std::vector<SeekPoint>& seek_points, uint64_t time_ms) {
-    return find_last_before(
-        seek_points, [&](const SeekPoint& seek_point) { return seek_point.before.timestamp_ms < time_ms; });
+    return find_last_before(seek_points,
+                            [&](const SeekPoint& seek_point) { return seek_point.before.timestamp_ms < time_ms; });
 }
 
 LogPoint lowest_base(const std::vector<Segment>& segments) {

@@ -12,8 +12,7 @@ Result<void> sync_and_drop_cache(io::Files& files, const std::string& path) {
     io::ScopedFile file(files, path, io::OpenMode::read_write);
     if (!file) return io_error(path, "open", file.error());
     if (int err = files.sync(file.id()).error; err != 0) return io_error(path, "sync", err);
-    if (int err = files.drop_cache(file.id()).error; err != 0)
-        return io_error(path, "drop the page cache of", err);
+    if (int err = files.drop_cache(file.id()).error; err != 0) return io_error(path, "drop the page cache of", err);
     return {};
 }
 
@@ -55,8 +54,7 @@ uint64_t find_first_needed_segment(io::Files& files, const Options& options) {
         const SegmentHeader& header = file.header;
         if (header.cluster_id != options.cluster_id || header.incarnation != options.incarnation) return 0;
         if (previous != nullptr && previous->seal_status == BlockStatus::valid &&
-            previous->seal.next_segment_id == file.id &&
-            previous->seal.next_first_index != raw(header.base.index) + 1)
+            previous->seal.next_segment_id == file.id && previous->seal.next_first_index != raw(header.base.index) + 1)
             break;
         if (header.base.index <= options.base.index) first_needed = file.id;
         // An unsealed segment may be the active one, so a later file does not prove that it is obsolete.

@@ -214,14 +214,12 @@ Result<void> RepairJob::fill_hole(io::Files& files) {
         uint64_t bytes = sizeof group;
         for (const Slice& slice : entries) bytes += slice.size();
         if (bytes > group.group_bytes)
-            return error(Errc::io,
-                         temp_path() + ": the replacement entries do not fit into the corrupt range");
+            return error(Errc::io, temp_path() + ": the replacement entries do not fit into the corrupt range");
         TRY_VOID(write_at(files, offset_, {reinterpret_cast<const std::byte*>(&group), sizeof group}));
         offset_ += sizeof group;
     }
     if (next_slice_ == entries.size()) return zero_until(files, hole.end_offset);
-    for (const uint64_t from = offset_; next_slice_ < entries.size() && offset_ - from < kStepBytes;
-         ++next_slice_) {
+    for (const uint64_t from = offset_; next_slice_ < entries.size() && offset_ - from < kStepBytes; ++next_slice_) {
         TRY_VOID(write_at(files, offset_, entries[next_slice_].view()));
         offset_ += entries[next_slice_].size();
     }
@@ -254,11 +252,9 @@ Result<void> RepairJob::verify_new_file() {
     if (!at_end) return {};
     const GroupScanResult& scan = scanner_->result();
     bool is_valid = scan.end.offset == segment.end_offset;
-    is_valid =
-        is_valid && (scan.end.log.index > segment.logical_end.index || scan.end.log == segment.logical_end);
+    is_valid = is_valid && (scan.end.log.index > segment.logical_end.index || scan.end.log == segment.logical_end);
     for (const Hole& remaining : scan.holes) {
-        const bool is_disjoint =
-            remaining.from.index >= hole.to.index || remaining.to.index <= hole.from.index;
+        const bool is_disjoint = remaining.from.index >= hole.to.index || remaining.to.index <= hole.from.index;
         is_valid = is_valid && is_disjoint && is_corrupt(remaining.offset);
     }
     if (!is_valid) return error(Errc::io, temp_path() + ": the repaired segment failed verification");
@@ -271,11 +267,9 @@ Result<void> RepairJob::finish(io::Files& files) {
     if (io::FileResult result = files.sync(new_file_); result.error != 0)
         return fail_in_doubt(temp_path(), "sync", result.error);
     if (io::FileResult result = files.rename(temp_path(), path()); result.error != 0)
-        return result.error == ENOSPC || result.error == EDQUOT
-                   ? io_error(temp_path(), "rename", result.error)
-                   : fail_in_doubt(temp_path(), "rename", result.error);
-    if (io::FileResult result = files.sync_dir(dir); result.error != 0)
-        return fail_in_doubt(dir, "sync", result.error);
+        return result.error == ENOSPC || result.error == EDQUOT ? io_error(temp_path(), "rename", result.error)
+                                                                : fail_in_doubt(temp_path(), "rename", result.error);
+    if (io::FileResult result = files.sync_dir(dir); result.error != 0) return fail_in_doubt(dir, "sync", result.error);
     return {};
 }
 

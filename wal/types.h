@@ -141,8 +141,7 @@ struct RepairResult {
 
 /// Cumulative write statistics of a Wal since it was opened.
 struct Counters {
-    uint64_t groups = 0, group_entries = 0, syncs = 0, bytes_written = 0, rolls = 0, truncations = 0,
-             marker_groups = 0;
+    uint64_t groups = 0, group_entries = 0, syncs = 0, bytes_written = 0, rolls = 0, truncations = 0, marker_groups = 0;
 };
 
 }  // namespace raftd::wal

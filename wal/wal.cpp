@@ -18,8 +18,7 @@ Slice make_zeroed(uint32_t bytes) {
 }
 }  // namespace
 
-Wal::Wal(io::World& world, const Options& options, RecoveredFiles log_files, io::FileId active,
-         io::FileId spare)
+Wal::Wal(io::World& world, const Options& options, RecoveredFiles log_files, io::FileId active, io::FileId spare)
     : world_(world),
       options_(options),
       pending_(log_files.segments.back().end),
@@ -49,8 +48,7 @@ void Wal::write(const WriteRequest& request) {
     CHECK_IMPLIES(request.hard_state.term == hard_state_.term,
                   request.hard_state.vote == hard_state_.vote || hard_state_.vote == NodeId{});
     const bool truncates = request.before.index < pending_.end().index;
-    const bool is_noop =
-        request.entries.empty() && !truncates && !truncation_ && request.hard_state == hard_state_;
+    const bool is_noop = request.entries.empty() && !truncates && !truncation_ && request.hard_state == hard_state_;
     if (is_noop && !unsynced_.empty()) {  // becomes durable with the previous write
         if (group_.last_write_id == unsynced_.back().id) group_.last_write_id = request.id;
         unsynced_.back().id = request.id;
@@ -209,8 +207,7 @@ void Wal::on_write_done(io::Completed& completion) {
     if (completion.error != 0 && disk_write_.op != Op::roll_footer) {
         // The disk is probably full. Retry with identical bytes: even unacknowledged data must not be
         // replaced, since part of it may have reached the disk.
-        if (!is_disk_full_)
-            LogLine(world_.log, LogLevel::warn, "wal_write_refused")("errno", completion.error);
+        if (!is_disk_full_) LogLine(world_.log, LogLevel::warn, "wal_write_refused")("errno", completion.error);
         is_disk_full_ = true;
         last_errno_ = completion.error;
         disk_write_.retry_at = world_.clock.now() + kRetryDelay;
@@ -307,9 +304,7 @@ void Wal::tick(Instant now) {
     }
 }
 
-bool Wal::is_closed() const {
-    return disk_write_.is_idle() && !roll_ && unsynced_.empty() && has_closing_marker_;
-}
+bool Wal::is_closed() const { return disk_write_.is_idle() && !roll_ && unsynced_.empty() && has_closing_marker_; }
 
 void Wal::begin_close() {
     is_closing_ = true;
@@ -335,8 +330,7 @@ uint64_t Wal::live_bytes() const {
 
 uint64_t Wal::bytes_after(Index index) const {
     uint64_t sum = 0;
-    for (auto it = segments_.rbegin(); it != segments_.rend() && !(it->is_sealed && it->end.index <= index);
-         ++it)
+    for (auto it = segments_.rbegin(); it != segments_.rend() && !(it->is_sealed && it->end.index <= index); ++it)
         sum += it->file_bytes;
     return sum;
 }
@@ -347,8 +341,7 @@ uint64_t Wal::used_bytes_after(Index index) {
         if (it->logical_end.index <= index && it->base.index < index) break;
         sum += it->is_sealed ? it->file_bytes : it->end_offset;
         if (it->base.index >= index) continue;
-        const std::shared_ptr<const SparseIndex> cached =
-            it->is_sealed ? index_cache_.find(it->key.id) : nullptr;
+        const std::shared_ptr<const SparseIndex> cached = it->is_sealed ? index_cache_.find(it->key.id) : nullptr;
         const SparseIndex* seek_points = it->is_sealed ? cached.get() : &active_index_.seek_points;
         if (const SeekPoint* seek_point =
                 seek_points != nullptr ? seek_point_for_index(*seek_points, index + 1) : nullptr)
@@ -371,14 +364,13 @@ Result<RecoveryResult> open(io::World& world, const Options& options) {
     }
     recovered.holes = log_files.holes;
     for (const Hole& hole : log_files.holes)
-        LogLine(world.log, LogLevel::error, "wal_damaged")("what", hole.message)(
-            "first", hole.from.index + 1)("last", hole.to.index);
+        LogLine(world.log, LogLevel::error, "wal_damaged")("what", hole.message)("first", hole.from.index + 1)(
+            "last", hole.to.index);
     for (const std::string& warning : log_files.warnings)
         LogLine(world.log, LogLevel::warn, "wal_damage_survived")("what", warning);
     LogLine(world.log, LogLevel::info, "wal_recovered")("segments", recovered.stats.segments)(
-        "last", recovered.last.index)("term", recovered.hard_state.term)(
-        "torn_bytes", recovered.stats.torn_bytes)("finished_roll", recovered.stats.finished_roll)(
-        "bytes_read", recovered.stats.bytes_read);
+        "last", recovered.last.index)("term", recovered.hard_state.term)("torn_bytes", recovered.stats.torn_bytes)(
+        "finished_roll", recovered.stats.finished_roll)("bytes_read", recovered.stats.bytes_read);
     recovered.wal = std::make_unique<Wal>(world, options, std::move(log_files), active, spare);
     return recovered;
 }

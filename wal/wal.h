@@ -44,8 +44,7 @@ class Wal {
 public:
     /// Constructs the log from recovered state. Use open() instead. `active` and `spare` are the active and
     /// preallocated segment files, opened through `world.disk`.
-    Wal(io::World& world, const Options& options, RecoveredFiles log_files, io::FileId active,
-        io::FileId spare);
+    Wal(io::World& world, const Options& options, RecoveredFiles log_files, io::FileId active, io::FileId spare);
     Wal(const Wal&) = delete;
     Wal& operator=(const Wal&) = delete;
 

@@ -16,9 +16,7 @@ const Segment* Wal::find_segment(uint64_t id) const {
         if (segment.key.id == id) return &segment;
     return nullptr;
 }
-Segment* Wal::find_segment(uint64_t id) {
-    return const_cast<Segment*>(std::as_const(*this).find_segment(id));
-}
+Segment* Wal::find_segment(uint64_t id) { return const_cast<Segment*>(std::as_const(*this).find_segment(id)); }
 
 Successor Wal::successor_of(const Segment& segment) const {
     for (size_t i = 0; i + 1 < segments_.size(); ++i)
@@ -52,10 +50,9 @@ void Wal::scan_for_corruption(Index index) {
 }
 
 void Wal::scan_for_corruption(std::unique_ptr<CorruptionScanJob> job) {
-    world_.worker.submit(io::WorkQueue::read, std::move(job),
-                         [this](std::unique_ptr<CorruptionScanJob> returned_job) {
-                             on_corruption_scan_done(std::move(returned_job));
-                         });
+    world_.worker.submit(io::WorkQueue::read, std::move(job), [this](std::unique_ptr<CorruptionScanJob> returned_job) {
+        on_corruption_scan_done(std::move(returned_job));
+    });
 }
 
 void Wal::on_corruption_scan_done(std::unique_ptr<CorruptionScanJob> returned_job) {
@@ -80,11 +77,10 @@ void Wal::add_holes(const std::vector<Hole>& new_holes) {
         const Segment* segment = find_segment(hole.segment_id);
         if (segment == nullptr || !clip_hole(hole, *segment)) continue;
         for (Hole& part : subtract_known_holes(holes_, hole)) {
-            LogLine(world_.log, LogLevel::error, "wal_damaged")("what", part.message)(
-                "first", part.from.index + 1)("last", part.to.index);
-            auto next_hole = std::find_if(holes_.begin(), holes_.end(), [&](const Hole& other) {
-                return other.from.index >= part.to.index;
-            });
+            LogLine(world_.log, LogLevel::error, "wal_damaged")("what", part.message)("first", part.from.index + 1)(
+                "last", part.to.index);
+            auto next_hole = std::find_if(holes_.begin(), holes_.end(),
+                                          [&](const Hole& other) { return other.from.index >= part.to.index; });
             holes_.insert(next_hole, std::move(part));
         }
     }
@@ -95,8 +91,7 @@ void Wal::add_holes(const std::vector<Hole>& new_holes) {
 bool Wal::has_space_to_repair(const Hole& hole) const {
     const Segment* segment = find_segment(hole.segment_id);
     if (segment == nullptr) return true;
-    const uint64_t bytes =
-        segment->file_bytes + (segment->is_sealed ? 0 : round_up_to_block(options_.segment_bytes));
+    const uint64_t bytes = segment->file_bytes + (segment->is_sealed ? 0 : round_up_to_block(options_.segment_bytes));
     return world_.disk.free_bytes() >= bytes + options_.disk_free_reserve;
 }
 
@@ -112,18 +107,14 @@ void Wal::repair(const Hole& hole, std::vector<Slice> entries) {
 /// needs the truncated entries, which the repair of a clipped hole discards.
 void Wal::advance_repair() {
     const Segment* segment = find_segment(repair_->hole.segment_id);
-    const bool still_exists =
-        std::any_of(holes_.begin(), holes_.end(), [&target = repair_->hole](const Hole& hole) {
-            return hole.segment_id == target.segment_id && hole.from == target.from && hole.to == target.to;
-        });
-    if (segment == nullptr || !still_exists)
-        return finish_repair("the entries were truncated or are no longer needed");
-    if (!has_space_to_repair(repair_->hole))
-        return finish_repair("not enough disk space for the repaired segment");
+    const bool still_exists = std::any_of(holes_.begin(), holes_.end(), [&target = repair_->hole](const Hole& hole) {
+        return hole.segment_id == target.segment_id && hole.from == target.from && hole.to == target.to;
+    });
+    if (segment == nullptr || !still_exists) return finish_repair("the entries were truncated or are no longer needed");
+    if (!has_space_to_repair(repair_->hole)) return finish_repair("not enough disk space for the repaired segment");
     if (truncation_ || scanning_id_ == segment->key.id) return;
     if (!segment->is_sealed) {
-        if (spare_.state == SpareSegment::State::ready)
-            begin_roll(0);  // writes continue until a spare is ready
+        if (spare_.state == SpareSegment::State::ready) begin_roll(0);  // writes continue until a spare is ready
         return;
     }
     auto job = std::make_unique<RepairJob>();
@@ -141,9 +132,8 @@ void Wal::advance_repair() {
 void Wal::repair(std::unique_ptr<RepairJob> job) {
     // Repairs share the read queue, so earlier reads finish first and cannot cache seek points of the old
     // file afterward.
-    world_.worker.submit(
-        io::WorkQueue::read, std::move(job),
-        [this](std::unique_ptr<RepairJob> returned_job) { on_repair_done(std::move(returned_job)); });
+    world_.worker.submit(io::WorkQueue::read, std::move(job),
+                         [this](std::unique_ptr<RepairJob> returned_job) { on_repair_done(std::move(returned_job)); });
 }
 
 void Wal::on_repair_done(std::unique_ptr<RepairJob> returned_job) {

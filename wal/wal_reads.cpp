@@ -70,9 +70,8 @@ std::unique_ptr<ReadJob> Wal::make_read_job(const ReadRequest& request) {
             uint64_t from = kFirstGroupOffset;
             if (it == first) {
                 std::shared_ptr<const SparseIndex> cached = index_cache_.find(it->key.id);
-                const SeekPoint* seek_point = it->is_sealed
-                                                  ? cached ? find_seek_point(*cached, request) : nullptr
-                                                  : find_seek_point(active_index_.seek_points, request);
+                const SeekPoint* seek_point = it->is_sealed ? cached ? find_seek_point(*cached, request) : nullptr
+                                                            : find_seek_point(active_index_.seek_points, request);
                 if (seek_point != nullptr) job->seek_point = *seek_point;
                 if (seek_point != nullptr) from = seek_point->offset;
             }
@@ -82,8 +81,7 @@ std::unique_ptr<ReadJob> Wal::make_read_job(const ReadRequest& request) {
     // Allocate the buffer here, because chunks are accounted for only on the event loop thread.
     if (!job->ranges.empty()) {
         const uint64_t buffer_bytes_max = std::clamp(request.bytes_max, kBlockBytes, kReadBytesMax);
-        job->buffer =
-            Chunk::allocate(static_cast<uint32_t>(std::clamp(bytes, kBlockBytes, buffer_bytes_max)));
+        job->buffer = Chunk::allocate(static_cast<uint32_t>(std::clamp(bytes, kBlockBytes, buffer_bytes_max)));
     }
     return job;
 }
@@ -101,10 +99,9 @@ void Wal::read(const ReadRequest& request, uint64_t cookie) {
 void Wal::read(std::unique_ptr<ReadJob> job, InFlightRead read) {
     const uint64_t read_id = ++read_count_;
     reads_.emplace(read_id, std::move(read));
-    world_.worker.submit(io::WorkQueue::read, std::move(job),
-                         [this, read_id](std::unique_ptr<ReadJob> returned_job) {
-                             on_read_done(std::move(returned_job), read_id);
-                         });
+    world_.worker.submit(io::WorkQueue::read, std::move(job), [this, read_id](std::unique_ptr<ReadJob> returned_job) {
+        on_read_done(std::move(returned_job), read_id);
+    });
 }
 
 void Wal::invalidate_reads_after(Index last) {
@@ -112,8 +109,7 @@ void Wal::invalidate_reads_after(Index last) {
 }
 
 void Wal::record_truncation(Index first) {
-    while (!truncation_history_.empty() && truncation_history_.back().second >= first)
-        truncation_history_.pop_back();
+    while (!truncation_history_.empty() && truncation_history_.back().second >= first) truncation_history_.pop_back();
     truncation_history_.emplace_back(++truncation_count_, first);
     if (truncation_history_.size() <= kTruncationHistoryMax) return;
     truncation_history_[1].second = truncation_history_[0].second;
@@ -131,8 +127,7 @@ std::optional<Index> Wal::truncated_since(uint64_t& seen_count) const {
 void Wal::on_read_done(std::unique_ptr<ReadJob> job, uint64_t read_id) {
     auto it = reads_.find(read_id);
     if (it == reads_.end()) return;
-    if (job->loaded_seek_points)
-        index_cache_.insert(job->loaded_segment_id, std::move(job->loaded_seek_points));
+    if (job->loaded_seek_points) index_cache_.insert(job->loaded_segment_id, std::move(job->loaded_seek_points));
     InFlightRead read = it->second;
     reads_.erase(it);
     const bool was_truncated = read.truncated_after != Index{UINT64_MAX};

@@ -40,8 +40,7 @@ void Wal::continue_roll() {
     }
     preallocate_spare();
     if (spare_.state == SpareSegment::State::none) is_disk_full_ = true;
-    if (spare_.state == SpareSegment::State::creating)
-        world_.disk.expedite();  // writes are now waiting for the spare
+    if (spare_.state == SpareSegment::State::creating) world_.disk.expedite();  // writes are now waiting for the spare
 }
 
 /// Removes the spare. This must finish before another spare is created, or recovery could mistake the old
@@ -60,9 +59,8 @@ void Wal::write_roll_header() {
     next.base = next.end = next.logical_end = pending_.begin();
     roll_->is_reset = truncation_ && truncation_->is_reset;
     truncation_.reset();  // the new segment's base now records the truncation
-    disk_write_.parts.assign(
-        1, make_block(make_segment_header(options_, next.key, next.base, &active(), next_hard_state(),
-                                          next.file_bytes, roll_->is_reset)));
+    disk_write_.parts.assign(1, make_block(make_segment_header(options_, next.key, next.base, &active(),
+                                                               next_hard_state(), next.file_bytes, roll_->is_reset)));
     submit_write(Op::roll_header, spare_.file, 0);
 }
 
@@ -79,8 +77,7 @@ void Wal::write_footer() {
 void Wal::write_seal() {
     roll_->stage = Roll::Stage::seal;
     const Segment& next = roll_->next;
-    disk_write_.parts.assign(
-        1, make_block(make_seal(active(), roll_->footer, next.key.id, next.base.index + 1)));
+    disk_write_.parts.assign(1, make_block(make_seal(active(), roll_->footer, next.key.id, next.base.index + 1)));
     submit_write(Op::roll_seal, active_file_, kSealOffset);
 }
 
@@ -89,8 +86,7 @@ void Wal::finish_roll() {
     previous.is_sealed = true;
     previous.footer = roll_->footer;
     index_cache_.insert(previous.key.id, std::make_shared<SparseIndex>(std::move(active_index_.seek_points)));
-    LogLine(world_.log, LogLevel::debug, "wal_rolled")("segment", roll_->next.key.id)("base",
-                                                                                      roll_->next.base.index);
+    LogLine(world_.log, LogLevel::debug, "wal_rolled")("segment", roll_->next.key.id)("base", roll_->next.base.index);
     world_.disk.close(active_file_);
     if (roll_->is_reset) {
         for (const RecycledSegment& recycled : recycled_) obsolete_ids_.push_back(recycled.id);
@@ -135,8 +131,7 @@ void Wal::preallocate_spare() {
     spare_retry_at_ = kNever;
     spare_.state = SpareSegment::State::creating;
     spare_.id = next_segment_id_++;
-    spare_.bytes =
-        round_up_to_block(std::max({target_bytes, kSegmentBytesMin, roll_ ? roll_->file_bytes_min : 0}));
+    spare_.bytes = round_up_to_block(std::max({target_bytes, kSegmentBytesMin, roll_ ? roll_->file_bytes_min : 0}));
     const std::string path = segment_path(options_.dir, spare_.id);
     // Both calls sync the directory entry. It must be durable before the old segment's seal refers to it, or
     // a crash could make the log unrecoverable. Both also provide blocks that were already written, however
@@ -145,8 +140,8 @@ void Wal::preallocate_spare() {
     if (can_recycle(spare_.bytes)) {
         spare_.recycled_id = recycled_.front().id;
         recycled_.pop_front();
-        world_.disk.recycle(segment_path(options_.dir, spare_.recycled_id), path, spare_.bytes,
-                            kFirstGroupOffset, make_token(Op::create));
+        world_.disk.recycle(segment_path(options_.dir, spare_.recycled_id), path, spare_.bytes, kFirstGroupOffset,
+                            make_token(Op::create));
     } else {
         world_.disk.create(path, spare_.bytes, make_token(Op::create));
     }
@@ -156,10 +151,8 @@ void Wal::preallocate_spare() {
 void Wal::on_spare_created(io::Completed& completion) {
     const uint64_t recycled_id = std::exchange(spare_.recycled_id, 0);
     if (completion.error != 0) {
-        if (recycled_id != 0)
-            dropping_id_ = recycled_id;  // if the file still exists, remove it before newer files
-        LogLine(world_.log, LogLevel::warn, "wal_segment_refused")("errno", completion.error)("bytes",
-                                                                                              spare_.bytes);
+        if (recycled_id != 0) dropping_id_ = recycled_id;  // if the file still exists, remove it before newer files
+        LogLine(world_.log, LogLevel::warn, "wal_segment_refused")("errno", completion.error)("bytes", spare_.bytes);
         spare_ = {};
         spare_retry_at_ = world_.clock.now() + kSpareRetryDelay;
         last_errno_ = completion.error;
@@ -201,8 +194,7 @@ LogPoint Wal::base_after_drop(Index last_index, uint64_t keep_bytes) const {
 void Wal::retire_segments() {
     while (segments_.size() >= 2 && drop_point_.index != Index{}) {
         const Segment& oldest = segments_.front();
-        if (!oldest.is_sealed || oldest.logical_end.index > drop_point_.index ||
-            is_repairing_segment(oldest.key.id))
+        if (!oldest.is_sealed || oldest.logical_end.index > drop_point_.index || is_repairing_segment(oldest.key.id))
             break;
         // Until a truncation is durable, recovery may still need the truncated end of this segment.
         if ((truncation_ || roll_) && oldest.logical_end != oldest.end) break;
@@ -222,8 +214,7 @@ void Wal::release_recycled() {
 
 uint64_t Wal::recycled_count_max() const {
     if (!keeps_recycled_) return 0;
-    const bool is_reusable =
-        recycled_.empty() || recycled_.front().bytes == round_up_to_block(options_.segment_bytes);
+    const bool is_reusable = recycled_.empty() || recycled_.front().bytes == round_up_to_block(options_.segment_bytes);
     return is_reusable && world_.disk.free_bytes() >= 4 * options_.disk_free_reserve
                ? std::max(kRecycledCountMin, recycled_bytes_max_ / options_.segment_bytes)
                : 0;

@@ -27,8 +27,7 @@ bool read_confirmation(const std::string& expected) {
     return line == expected || (expected == "y" && (line == "Y" || line == "yes"));
 }
 
-Error ambiguous_target_error(const Context& context, const std::string& subject,
-                             const LocatedCluster& local) {
+Error ambiguous_target_error(const Context& context, const std::string& subject, const LocatedCluster& local) {
     return error(Errc::bad_input, fmt::format("ambiguous target: {} than {}", subject, local.file),
                  context.command_line + " --cluster " + shell_quote(local.dir));
 }
@@ -47,16 +46,14 @@ Result<void> check_endpoints_match(const Context& context, const LocatedCluster&
 }  // namespace
 
 Result<void> check_unambiguous_target(const Context& context, const LocatedCluster& cluster, Scope scope) {
-    if (scope == Scope::directory && context.cluster.empty())
-        TRY_VOID(check_endpoints_match(context, cluster));
+    if (scope == Scope::directory && context.cluster.empty()) TRY_VOID(check_endpoints_match(context, cluster));
     if (!cluster.origin.starts_with('$')) return {};
     const auto local = find_enclosing_cluster();
     if (!local) return {};
     std::error_code ec;
-    const bool is_same =
-        scope == Scope::directory
-            ? std::filesystem::equivalent(local->file, cluster.file, ec)
-            : query_cluster_id(context, cluster).value_or(local->spec->id) == local->spec->id;
+    const bool is_same = scope == Scope::directory
+                             ? std::filesystem::equivalent(local->file, cluster.file, ec)
+                             : query_cluster_id(context, cluster).value_or(local->spec->id) == local->spec->id;
     if (is_same) return {};
     return ambiguous_target_error(context, cluster.origin + " names a different cluster", *local);
 }
@@ -64,8 +61,7 @@ Result<void> check_unambiguous_target(const Context& context, const LocatedClust
 std::optional<ExitCode> confirm(const Context& context, const LocatedCluster& cluster,
                                 const ConfirmOptions& confirm_options, const std::string& loss,
                                 const std::string& expected) {
-    if (auto checked = check_unambiguous_target(context, cluster); !checked)
-        return fail(context, checked.error());
+    if (auto checked = check_unambiguous_target(context, cluster); !checked) return fail(context, checked.error());
     if (confirm_options.dry_run) {
         const Json json = Json::object().add("dry_run", true).add("would", null_if_empty(loss));
         write_stdout(context.output != Output::text ? json.to_line()
@@ -79,8 +75,7 @@ std::optional<ExitCode> confirm(const Context& context, const LocatedCluster& cl
                                    command_line_with_flag(context, "--yes")));
     // The prompt is printed even with --quiet.
     std::cerr << "This would " << loss << ". "
-              << (expected == "y" ? "Continue? [y/N] " : fmt::format("Type {} to continue: ", expected))
-              << std::flush;
+              << (expected == "y" ? "Continue? [y/N] " : fmt::format("Type {} to continue: ", expected)) << std::flush;
     if (read_confirmation(expected)) return std::nullopt;
     if (is_interrupted()) return ExitCode::interrupted;
     return fail(context, error(Errc::failed, "canceled; nothing was done"));

@@ -23,9 +23,8 @@ std::string connect_error_hint(const LocatedCluster& cluster, const Error& failu
     if (code == Errc::conflict)
         return "check that the id in cluster.toml matches the ID of the cluster at these addresses";
     if (code == Errc::denied)
-        return cluster.tls_dir.empty() || failure.reason == Reason::tls_unsupported
-                   ? access_denied_hint(failure.reason)
-                   : "raftctl tls show";
+        return cluster.tls_dir.empty() || failure.reason == Reason::tls_unsupported ? access_denied_hint(failure.reason)
+                                                                                    : "raftctl tls show";
     if (code != Errc::unreachable) return {};
     if (const std::string step = next_step_hint({}, cluster); !step.empty())
         return step;  // the processes may be running but hung
@@ -35,8 +34,7 @@ std::string connect_error_hint(const LocatedCluster& cluster, const Error& failu
 
 }  // namespace
 
-boost::system::result<ClusterConnection, ExitCode> connect(const Context& context,
-                                                           client::ClientOptions options,
+boost::system::result<ClusterConnection, ExitCode> connect(const Context& context, client::ClientOptions options,
                                                            Requirement requirement) {
     auto cluster = find_cluster(context);
     if (!cluster) return fail(context, cluster.error());
@@ -54,8 +52,7 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
     for (;;) {
         auto result = connection.client.connect(milliseconds(100));
         if (result) break;
-        if (!is_interrupted() && !connection.client.has_fatal_error() && connection.client.now() < deadline)
-            continue;
+        if (!is_interrupted() && !connection.client.has_fatal_error() && connection.client.now() < deadline) continue;
         Error failure = result.error();
         failure.hint = connect_error_hint(connection.cluster, failure);
         return fail_with_cluster(context, connection, failure, "no member of the cluster responded: ");

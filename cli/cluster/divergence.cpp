@@ -68,13 +68,11 @@ private:
     bool check_usable(const MemberReport& source, const pb::Chain& chain) {
         if (chain.availability() == pb::Chain::AVAILABLE) return true;
         if (chain.availability() == pb::Chain::CORRUPT)
-            result_.differences.push_back(
-                {"damage", source.name, "", chain.index(), 0, chain.file(), chain.message()});
+            result_.differences.push_back({"damage", source.name, "", chain.index(), 0, chain.file(), chain.message()});
         else if (chain.availability() == pb::Chain::TRIMMED)
             report_not_compared(fmt::format("{} no longer has entry {}", source.name, chain.index()));
         else
-            report_not_compared(fmt::format("{} cannot report the checksum of entry {}{}", source.name,
-                                            chain.index(),
+            report_not_compared(fmt::format("{} cannot report the checksum of entry {}{}", source.name, chain.index(),
                                             chain.message().empty() ? "" : ": " + chain.message()));
         return false;
     }
@@ -106,15 +104,14 @@ private:
         std::string message = fmt::format("{} has {}, but {} has {}", member_.name, describe_entry(entry),
                                           reference_.name, describe_entry(pair.reference));
         if (or_before) message += "; the difference may begin earlier, in entries that cannot be compared";
-        result_.differences.push_back({"chain", member_.name, reference_.name, entry.index(),
-                                       entry.lsn_first(), entry.file(), std::move(message)});
+        result_.differences.push_back({"chain", member_.name, reference_.name, entry.index(), entry.lsn_first(),
+                                       entry.file(), std::move(message)});
     }
     static std::string describe_entry(const pb::Chain& entry) {
-        const std::string records = entry.records() == 0
-                                        ? "no records"
-                                        : fmt::format("{} from LSN {}", entry.records(), entry.lsn_first());
-        return fmt::format("term {}, {}, body {}, chain {}", entry.term(), records,
-                           to_hex(entry.body_checksum()), to_hex(entry.chain()));
+        const std::string records =
+            entry.records() == 0 ? "no records" : fmt::format("{} from LSN {}", entry.records(), entry.lsn_first());
+        return fmt::format("term {}, {}, body {}, chain {}", entry.term(), records, to_hex(entry.body_checksum()),
+                           to_hex(entry.chain()));
     }
 
     const MemberReport& reference_;
@@ -128,10 +125,9 @@ const MemberReport* choose_reference(const std::vector<const MemberReport*>& mem
                                      const std::map<const MemberReport*, uint64_t>& chains) {
     auto rank = [&](const MemberReport* member) {
         const auto own_chain = chains.find(member);
-        const auto votes =
-            own_chain == chains.end() ? 0 : std::ranges::count_if(chains, [&](const auto& other) {
-                return other.second == own_chain->second;
-            });
+        const auto votes = own_chain == chains.end() ? 0 : std::ranges::count_if(chains, [&](const auto& other) {
+            return other.second == own_chain->second;
+        });
         return std::pair(votes, member->chain->commit_index());
     };
     return *std::ranges::max_element(members, {}, rank);
@@ -142,8 +138,7 @@ template <class Value>
 struct ValueGroups {
     std::map<Value, std::vector<const MemberReport*>> groups;
     const MemberReport* plurality_member() const {
-        auto largest =
-            std::ranges::max_element(groups, {}, [](const auto& group) { return group.second.size(); });
+        auto largest = std::ranges::max_element(groups, {}, [](const auto& group) { return group.second.size(); });
         return largest->second.front();
     }
 };
@@ -167,9 +162,8 @@ void compare_states(const std::vector<MemberReport>& members, uint64_t (*index)(
                 result.differences.push_back(
                     {"state", member->name, reference->name, entry, 0,
                      std::string(source) == "snapshot" ? fmt::format("snapshot/state-{}", entry) : "",
-                     fmt::format("its replicated state at entry {} has digest {}, but the digest on {} is {}",
-                                 entry, to_hex(value), reference->name,
-                                 to_hex(digest(*reference->read_back)))});
+                     fmt::format("its replicated state at entry {} has digest {}, but the digest on {} is {}", entry,
+                                 to_hex(value), reference->name, to_hex(digest(*reference->read_back)))});
             }
     }
 }
@@ -189,8 +183,8 @@ void drop_lagging_members(std::vector<const MemberReport*>& members, Comparison&
         if (other == members.end()) return;
         result.not_compared.push_back(
             {member->name, "log",
-             fmt::format("its log ends at entry {}, but {}'s log begins after entry {}",
-                         member->chain->commit_index(), (*other)->name, (*other)->chain->base_index())});
+             fmt::format("its log ends at entry {}, but {}'s log begins after entry {}", member->chain->commit_index(),
+                         (*other)->name, (*other)->chain->base_index())});
         members.erase(members.begin());
     }
 }
@@ -238,8 +232,7 @@ void compare_archives(const std::vector<MemberReport>& members, uint64_t from_ls
         }
     }
     auto name = [](uint64_t first, const Archive& archive) {
-        return fmt::format("{}-{}-{}", first, archive.first,
-                           archive.second.substr(0, kArchiveNameHashDigits));
+        return fmt::format("{}-{}-{}", first, archive.first, archive.second.substr(0, kArchiveNameHashDigits));
     };
     for (const auto& [first, tally] : by_first) {
         if (tally.groups.size() < 2) continue;
@@ -250,11 +243,10 @@ void compare_archives(const std::vector<MemberReport>& members, uint64_t from_ls
         for (const auto& [archive, group] : tally.groups)
             for (const MemberReport* member : group)
                 if (archive != reference_group->first)
-                    result.differences.push_back(
-                        {"archive", member->name, reference->name, first, lsns[first],
-                         "snapshot/" + name(first, archive) + ".zst",
-                         fmt::format("it has {}, but {} has {}", name(first, archive), reference->name,
-                                     name(first, reference_group->first))});
+                    result.differences.push_back({"archive", member->name, reference->name, first, lsns[first],
+                                                  "snapshot/" + name(first, archive) + ".zst",
+                                                  fmt::format("it has {}, but {} has {}", name(first, archive),
+                                                              reference->name, name(first, reference_group->first))});
     }
 }
 

@@ -47,18 +47,15 @@ std::string gateway_url(const LocalMember& member) {
 
 /// Runs the health checks in parallel and records their results. `timeout_of` returns the timeout for a
 /// gateway.
-void probe_gateways(std::vector<GatewayView>& gateways,
-                    const std::function<Duration(const GatewayView&)>& timeout_of) {
+void probe_gateways(std::vector<GatewayView>& gateways, const std::function<Duration(const GatewayView&)>& timeout_of) {
     std::map<GatewayView*, io::asio::HealthProbe> probes;
     for (GatewayView& gateway : gateways)
-        if (!gateway.address.empty())
-            probes.try_emplace(&gateway, gateway.address, gateway.url.starts_with("https:"));
+        if (!gateway.address.empty()) probes.try_emplace(&gateway, gateway.address, gateway.url.starts_with("https:"));
     for (const Deadline clock(seconds(3600)); !probes.empty();) {
         for (auto entry = probes.begin(); entry != probes.end();) {
             const Duration timeout = timeout_of(*entry->first);
             std::optional<std::string> result = entry->second.poll();
-            if (!result && clock.elapsed() >= timeout)
-                result = "no response within " + format_duration(timeout);
+            if (!result && clock.elapsed() >= timeout) result = "no response within " + format_duration(timeout);
             if (result) entry->first->set_result(*result);
             entry = result ? probes.erase(entry) : std::next(entry);
         }
@@ -72,15 +69,12 @@ bool is_bound_to(pid_t pid, const std::string& address) {
     io::asio::Address parsed;
     if (!bound || !io::asio::parse_address(address, parsed)) return false;
     const auto candidates = io::asio::resolve_blocking(parsed, kGatewayCheckTimeout).addresses;
-    return candidates.empty() ||
-           std::ranges::any_of(candidates, [&](const io::asio::SocketAddress& candidate) {
+    return candidates.empty() || std::ranges::any_of(candidates, [&](const io::asio::SocketAddress& candidate) {
                return io::asio::host_of(candidate) == io::asio::host_of(*bound);
            });
 }
 
-bool is_gateway_listening(const LocalMember& member) {
-    return actual_http_address(member) == member.spec.http;
-}
+bool is_gateway_listening(const LocalMember& member) { return actual_http_address(member) == member.spec.http; }
 
 /// Waits for systemd, which starts the gateway of a service once the member is ready.
 bool wait_for_systemd_gateway(const LocatedCluster& cluster, const LocalMember& member) {
@@ -98,12 +92,10 @@ bool wait_for_systemd_gateway(const LocatedCluster& cluster, const LocalMember& 
 Result<void> provide_gateway_certificate(const Context& context, const LocatedCluster& cluster,
                                          const LocalMember& member) {
     const std::string tls = tls_directory(member);
-    if (tls.empty() || locate_ca(cluster.dir, *cluster.spec) != CaLocation::local ||
-        !can_redirect_to(member.dir, tls))
+    if (tls.empty() || locate_ca(cluster.dir, *cluster.spec) != CaLocation::local || !can_redirect_to(member.dir, tls))
         return {};
     const std::optional<CertificateHolder> existing = load_gateway_holder(tls);
-    if (existing && existing->hosts == gateway_holder(cluster.dir, tls, *cluster.spec, member.spec).hosts)
-        return {};
+    if (existing && existing->hosts == gateway_holder(cluster.dir, tls, *cluster.spec, member.spec).hosts) return {};
     TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
     TRY(cas, load_cas(cluster.dir, cluster.spec->name));
     DirectoryBuilder builder;
@@ -146,11 +138,10 @@ Result<void> start_gateway(const Context& context, const LocatedCluster& cluster
         poll_exit(launched);
         const std::vector<std::string> lines = read_log_since_launch(launched, kGatewayLogLines);
         const auto has_logged = [&](std::string_view name) {
-            return std::ranges::any_of(
-                lines, [&](const std::string& line) { return LogRecord::parse(line).event == name; });
+            return std::ranges::any_of(lines,
+                                       [&](const std::string& line) { return LogRecord::parse(line).event == name; });
         };
-        if ((launched.unit ? is_gateway_listening(member) : has_logged("started")) && !launched.exit_code)
-            return {};
+        if ((launched.unit ? is_gateway_listening(member) : has_logged("started")) && !launched.exit_code) return {};
         const bool has_failed = launched.exit_code || (!launched.unit && has_logged("listen_waiting"));
         if (!has_failed && deadline.wait_to_poll(kGatewayPollInterval)) continue;
         if (!has_failed && is_interrupted()) return error(Errc::failed, "interrupted");
@@ -164,14 +155,12 @@ Result<void> start_gateway(const Context& context, const LocatedCluster& cluster
 template <class Value>
 bool warn_if_failed(const Context& context, const LocalMember& member, const Result<Value>& result) {
     if (result) return true;
-    print_note(context,
-               fmt::format("warning: {}: {}", gateway_process_of(member).spec.name, result.error().message));
+    print_note(context, fmt::format("warning: {}: {}", gateway_process_of(member).spec.name, result.error().message));
     if (!result.error().hint.empty()) print_hint(context, result.error().hint);
     return false;
 }
 
-std::vector<LocalMember> local_members_named(const LocatedCluster& cluster,
-                                             const std::vector<std::string>& names) {
+std::vector<LocalMember> local_members_named(const LocatedCluster& cluster, const std::vector<std::string>& names) {
     auto members = local_members(cluster, {});
     if (!members) return {};
     std::erase_if(*members, [&](const LocalMember& member) {
@@ -182,8 +171,8 @@ std::vector<LocalMember> local_members_named(const LocatedCluster& cluster,
 
 }  // namespace
 
-GatewayUrls start_gateways(const Context& context, const LocatedCluster& cluster,
-                           const std::vector<std::string>& names, const std::vector<std::string>& running) {
+GatewayUrls start_gateways(const Context& context, const LocatedCluster& cluster, const std::vector<std::string>& names,
+                           const std::vector<std::string>& running) {
     GatewayUrls urls;
     for (const LocalMember& member : local_members_named(cluster, names)) {
         if (!conf::has_gateway(member.spec)) continue;
@@ -212,8 +201,7 @@ void supervise_gateway(const Context& context, const LocatedCluster& cluster, co
         warn_if_failed(context, member, launch_supervised(*args, gateway_process_of(member)));
 }
 
-void reconcile_gateways(const Context& context, LocatedCluster cluster,
-                        const std::vector<std::string>& names) {
+void reconcile_gateways(const Context& context, LocatedCluster cluster, const std::vector<std::string>& names) {
     auto spec = conf::load_cluster_spec(cluster.file);
     if (!spec) return;
     cluster.spec = std::move(*spec);
@@ -232,8 +220,8 @@ void reconcile_gateways(const Context& context, LocatedCluster cluster,
     print_gateway_urls(context, started);
 }
 
-Result<std::vector<std::string>> stop_gateways(const Context& context,
-                                               const std::vector<LocalMember>& members, bool kill) {
+Result<std::vector<std::string>> stop_gateways(const Context& context, const std::vector<LocalMember>& members,
+                                               bool kill) {
     std::vector<LocalMember> processes;
     for (const LocalMember& member : members) processes.push_back(gateway_process_of(member));
     return stop_members(context, processes, kill);
@@ -243,8 +231,7 @@ bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member
     if (!is_gateway_listening(member)) return false;
     conf::ClusterSpec single_member;
     single_member.members = {member.spec};
-    std::vector<GatewayView> gateways =
-        list_gateways(single_member, cluster.dir, !tls_directory(member).empty());
+    std::vector<GatewayView> gateways = list_gateways(single_member, cluster.dir, !tls_directory(member).empty());
     probe_gateways(gateways, [](const GatewayView&) { return kGatewayCheckTimeout; });
     return !gateways.empty() && gateways.front().state == GatewayView::State::up;
 }
@@ -270,31 +257,25 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
     const std::string hint = fmt::format("raftctl member set {} --http HOST:PORT", member.name);
     const bool is_per_machine =
         conf::is_loopback(address) || conf::is_wildcard_host(conf::parse_host_port(address)->host);
-    for (const conf::MemberSpec& other :
-         cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>()) {
+    for (const conf::MemberSpec& other : cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>()) {
         if (is_per_machine && !conf::is_loopback(other.peer)) continue;
-        if (other.peer == address || other.client == address ||
-            (other.http == address && other.name != member.name))
-            return error(Errc::conflict, fmt::format("{} is already assigned to {}", address, other.name),
-                         hint);
+        if (other.peer == address || other.client == address || (other.http == address && other.name != member.name))
+            return error(Errc::conflict, fmt::format("{} is already assigned to {}", address, other.name), hint);
     }
     if (member.data.empty() || (member.id != NodeId{} && !local)) return {};
     const int err = probe_listen_errno(address);
     const pid_t own_pid = local ? running_pid(gateway_process_of(*local)) : 0;
-    if (err == 0 || own_pid < 0 || (err == EADDRINUSE && own_pid > 0 && bound_address(own_pid, address)))
-        return {};
+    if (err == 0 || own_pid < 0 || (err == EADDRINUSE && own_pid > 0 && bound_address(own_pid, address))) return {};
     return error(Errc::conflict, "the gateway cannot listen: " + describe_listen_error(address, err), hint);
 }
 
-std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster,
-                                                std::vector<conf::MemberSpec> members) {
+std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, std::vector<conf::MemberSpec> members) {
     if (!cluster.spec) return {};
     const std::vector<LocalMember> local = scan_member_dirs(cluster);
     std::erase_if(members, [&](const conf::MemberSpec& member) {
         const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.name);
         return (listed != nullptr && !listed->http.empty()) ||
-               std::ranges::any_of(
-                   local, [&](const LocalMember& candidate) { return candidate.spec.id == member.id; });
+               std::ranges::any_of(local, [&](const LocalMember& candidate) { return candidate.spec.id == member.id; });
     });
     conf::ClusterSpec candidates;
     std::vector<conf::MemberSpec> known = cluster.spec->members;
@@ -318,8 +299,7 @@ void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration t
     probe_gateways(gateways, [&](const GatewayView& gateway) {
         // Do not wait a second time for a machine that is probably down.
         const MemberView* member = view.find(gateway.member);
-        const bool has_responded =
-            member != nullptr && (member->status || member->is_denied || is_stopped(*member));
+        const bool has_responded = member != nullptr && (member->status || member->is_denied || is_stopped(*member));
         return has_responded ? timeout : std::min(timeout, kSilentMachineTimeout);
     });
     add_gateways(view, std::move(gateways));

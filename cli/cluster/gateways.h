@@ -18,8 +18,8 @@ inline constexpr Duration kGatewayCheckTimeout = seconds(2);
 /// any gateway that is not serving as configured. Returns the URLs of the gateways that are serving. A
 /// failure only prints a warning. Prints a note for each gateway that is started for a member listed in
 /// `running`.
-GatewayUrls start_gateways(const Context& context, const LocatedCluster& cluster,
-                           const std::vector<std::string>& names, const std::vector<std::string>& running);
+GatewayUrls start_gateways(const Context& context, const LocatedCluster& cluster, const std::vector<std::string>& names,
+                           const std::vector<std::string>& running);
 /// Prints the gateway URLs as a note. Prints nothing if `urls` is empty.
 void print_gateway_urls(const Context& context, const GatewayUrls& urls);
 /// Starts the member's gateway under a supervisor that keeps it running until this process exits, and returns
@@ -28,13 +28,12 @@ void print_gateway_urls(const Context& context, const GatewayUrls& urls);
 void supervise_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member);
 /// Starts, moves or stops the gateways of the named running members (of all, if `names` is empty) to match
 /// the current contents of cluster.toml.
-void reconcile_gateways(const Context& context, LocatedCluster cluster,
-                        const std::vector<std::string>& names);
+void reconcile_gateways(const Context& context, LocatedCluster cluster, const std::vector<std::string>& names);
 
 /// Stops the gateways of `members` and returns the names of the gateways that were running. Returns the
 /// errors of stop_members().
-Result<std::vector<std::string>> stop_gateways(const Context& context,
-                                               const std::vector<LocalMember>& members, bool kill = false);
+Result<std::vector<std::string>> stop_gateways(const Context& context, const std::vector<LocalMember>& members,
+                                               bool kill = false);
 
 /// Returns true if the local member's gateway is running and passes a health check at its configured address.
 bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member);
@@ -50,8 +49,7 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
 
 /// Probes the default gateway address of each remote member in `members` that has no `http` in cluster.toml.
 /// Returns the members whose gateway responded, with `http` set to that address.
-std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster,
-                                                std::vector<conf::MemberSpec> members);
+std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, std::vector<conf::MemberSpec> members);
 /// Checks the health of all gateways in cluster.toml in parallel, and adds the results to `view`. Waits up to
 /// `timeout`, but at most 250 ms for a gateway whose member's machine did not respond.
 void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration timeout);

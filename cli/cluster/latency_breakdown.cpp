@@ -92,8 +92,7 @@ std::string LatencyBreakdown::to_text() const {
             for (const double fraction : {0.5, 0.99})
                 rows[step + 1].push_back(format_quantile(member.steps[step], fraction));
     }
-    return fmt::format("client   p50 {}  p99 {}\n{}", format_quantile(client_, 0.5),
-                       format_quantile(client_, 0.99),
+    return fmt::format("client   p50 {}  p99 {}\n{}", format_quantile(client_, 0.5), format_quantile(client_, 0.99),
                        format_table(rows, "l" + std::string(2 * members_.size(), 'r')));
 }
 
@@ -102,8 +101,7 @@ void LatencyBreakdown::add_to_json(Json& json) const {
     Json list = Json::array();
     for (const MemberLatencies& member : members_) {
         Json entry = Json::object().add("name", member.name);
-        for (size_t step = 0; step < kSteps; ++step)
-            add_quantiles(entry, kStepNames[step], member.steps[step]);
+        for (size_t step = 0; step < kSteps; ++step) add_quantiles(entry, kStepNames[step], member.steps[step]);
         list.add(entry);
     }
     json.add("members", list);

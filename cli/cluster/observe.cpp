@@ -19,9 +19,8 @@ constexpr Duration kRestartGracePeriod = seconds(2), kGracePollInterval = millis
 constexpr Duration kVoterTimeout = milliseconds(500);
 
 bool has_alarms(const ClusterView& view) {
-    return std::ranges::any_of(view.members, [](const MemberView& member) {
-        return member.status && member.status->alarms_size() != 0;
-    });
+    return std::ranges::any_of(
+        view.members, [](const MemberView& member) { return member.status && member.status->alarms_size() != 0; });
 }
 
 }  // namespace
@@ -92,8 +91,7 @@ bool is_election_impossible(const LocatedCluster& cluster) {
                });
     };
     return !poll_briefly_until(cluster, [&](const ClusterView& view, const DownPredicate& is_down) {
-        const VoterCount may_vote =
-            view.count_voters([&](const MemberView& member) { return !is_down(member); });
+        const VoterCount may_vote = view.count_voters([&](const MemberView& member) { return !is_down(member); });
         return view.leader != nullptr || view.members.empty() || may_vote.has_quorum() ||
                std::ranges::any_of(view.members, reaches_leader);
     });
@@ -104,8 +102,7 @@ std::string describe_impairment(const ClusterView& view, const MemberView& membe
     if (!member.status) return {};
     for (const std::string& text : member.status->alarms()) {
         const AlarmInfo* alarm = find_alarm(text);
-        if (alarm == nullptr || (alarm->kind == AlarmKind::disk_full && view.refusal() == Reason::disk_full))
-            continue;
+        if (alarm == nullptr || (alarm->kind == AlarmKind::disk_full && view.refusal() == Reason::disk_full)) continue;
         if (alarm->write_failure != nullptr || alarm->kind == AlarmKind::damaged ||
             alarm->kind == AlarmKind::chain_mismatch)
             return member.name + " " + alarm->description;
@@ -168,9 +165,8 @@ NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster
         ++down;
     }
     for (const GatewayView* gateway : failed_gateways(view))
-        if (std::ranges::any_of(*local, [&](const LocalMember& candidate) {
-                return candidate.spec.name == gateway->member;
-            })) {
+        if (std::ranges::any_of(*local,
+                                [&](const LocalMember& candidate) { return candidate.spec.name == gateway->member; })) {
             names += " " + gateway->member;
             ++down;
         }

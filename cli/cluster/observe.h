@@ -63,7 +63,6 @@ std::string next_step_hint(const ClusterView& view, const LocatedCluster& cluste
 Error unknown_member_error(const ClusterView& view, const std::string& node);
 /// Returns the client address of the member named `node`, from cluster.toml or else from the running members.
 /// Returns a `not_found` error if there is no such member.
-Result<std::string> find_client_address(const Context& context, const LocatedCluster& cluster,
-                                        const std::string& node);
+Result<std::string> find_client_address(const Context& context, const LocatedCluster& cluster, const std::string& node);
 
 }  // namespace raftd::cli

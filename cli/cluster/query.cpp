@@ -79,8 +79,8 @@ MemberResponse record_reply(const std::string& endpoint, client::Reply reply, Du
     record_endpoint_result(endpoint, result.response ? "ok" : result.failure);
     if (result.response) remember_denial(*result.response);
     if (result.is_denied)
-        last_denial = error(Errc::denied, result.reason, endpoint + " " + result.failure,
-                            access_denied_hint(result.reason));
+        last_denial =
+            error(Errc::denied, result.reason, endpoint + " " + result.failure, access_denied_hint(result.reason));
     return result;
 }
 
@@ -140,13 +140,11 @@ Result<pb::Response> query_member(MemberConnection& connection, const pb::Reques
 Result<pb::Response> receive_response(MemberConnection& connection) {
     client::Reply reply = connection.client.wait(*connection.call, is_interrupted);
     const Errc code = reply.timed_out && is_interrupted() ? Errc::failed : reply.code;
-    MemberResponse result =
-        record_reply(connection.call->endpoint(), std::move(reply), connection.call->timeout());
+    MemberResponse result = record_reply(connection.call->endpoint(), std::move(reply), connection.call->timeout());
     if (result.response) return std::move(*result.response);
     if (code == Errc::denied) return *last_denial;
     return error(code, result.reason,
-                 result.endpoint + (result.is_wrong_cluster ? " belongs to another cluster: " : ": ") +
-                     result.failure);
+                 result.endpoint + (result.is_wrong_cluster ? " belongs to another cluster: " : ": ") + result.failure);
 }
 
 Result<std::string> find_responsive_endpoint(const std::vector<std::string>& endpoints,
@@ -171,8 +169,7 @@ Error change_interrupted_error() {
     return error(Errc::failed, "interrupted; any change already in progress will continue in the background");
 }
 
-Result<pb::Response> query_leader(const Context& context, const LocatedCluster& cluster,
-                                  const pb::Request& request) {
+Result<pb::Response> query_leader(const Context& context, const LocatedCluster& cluster, const pb::Request& request) {
     return query_leader(
         cluster.endpoints,
         [&](const std::vector<std::string>& endpoints) {
@@ -200,12 +197,11 @@ Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, con
     response = query({view.leader->client});
     if (response) return response;
     if (is_interrupted()) return change_interrupted_error();
-    return wrap_error(response.error(), response.error().code,
-                      view.leader->name + ": " + response.error().message, "raftctl status");
+    return wrap_error(response.error(), response.error().code, view.leader->name + ": " + response.error().message,
+                      "raftctl status");
 }
 
-MemberResponse query_status(const std::string& endpoint, Duration timeout,
-                            std::optional<ClusterId> cluster_id) {
+MemberResponse query_status(const std::string& endpoint, Duration timeout, std::optional<ClusterId> cluster_id) {
     pb::Request request;
     request.mutable_status();
     return query_each({endpoint}, request, timeout, cluster_id).front();

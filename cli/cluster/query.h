@@ -32,8 +32,7 @@ Error denial_or(Error fallback);
 std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints, const pb::Request& request,
                                        Duration timeout, std::optional<ClusterId> cluster_id = {});
 /// Requests the status of the member at `endpoint` through query_each(), and returns the response or failure.
-MemberResponse query_status(const std::string& endpoint, Duration timeout,
-                            std::optional<ClusterId> cluster_id = {});
+MemberResponse query_status(const std::string& endpoint, Duration timeout, std::optional<ClusterId> cluster_id = {});
 /// Sends `request` to the leader and returns the response, which may contain an error. Waits up to `timeout`
 /// for a leader. After 500 ms without a response, calls `should_give_up` once, and stops waiting if that
 /// returns true. Errors: unavailable, unreachable, denied.
@@ -45,8 +44,7 @@ Result<pb::Response> send_to_leader(const std::vector<std::string>& endpoints, c
 /// `context.timeout` for a leader. On failure, observes the cluster to explain the cause, or retries once if
 /// a leader is found. Errors: unavailable, unreachable, denied, conflict (wrong cluster), failed
 /// (interrupted).
-Result<pb::Response> query_leader(const Context& context, const LocatedCluster& cluster,
-                                  const pb::Request& request);
+Result<pb::Response> query_leader(const Context& context, const LocatedCluster& cluster, const pb::Request& request);
 /// Sends a request to the leader, starting the search at `endpoints`, and returns the response.
 using LeaderQuery = std::function<Result<pb::Response>(const std::vector<std::string>& endpoints)>;
 /// Returns the leader's response from `query`. If `query` fails, calls `observe_cluster` and either retries

@@ -52,10 +52,9 @@ std::vector<std::string> find_archive_differences(const std::vector<pb::Snapshot
     return differences;
 }
 
-std::vector<MemberResponse> query_snapshots(const std::vector<std::string>& endpoints, uint64_t from,
-                                            Duration timeout, std::optional<ClusterId> cluster_id) {
-    std::vector<MemberResponse> replies =
-        query_each(endpoints, make_snapshots_request(from), timeout, cluster_id);
+std::vector<MemberResponse> query_snapshots(const std::vector<std::string>& endpoints, uint64_t from, Duration timeout,
+                                            std::optional<ClusterId> cluster_id) {
+    std::vector<MemberResponse> replies = query_each(endpoints, make_snapshots_request(from), timeout, cluster_id);
     for (MemberResponse& reply : replies) {
         while (const uint64_t next = next_page_start(reply)) {
             MemberResponse next_page =

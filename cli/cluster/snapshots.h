@@ -12,8 +12,8 @@ namespace raftd::cli {
 
 /// Returns each member's snapshot and its list of archives, starting with the archive that contains entry
 /// `from`. Members send the list in pages, which this function fetches and merges.
-std::vector<MemberResponse> query_snapshots(const std::vector<std::string>& endpoints, uint64_t from,
-                                            Duration timeout, std::optional<ClusterId> cluster_id = {});
+std::vector<MemberResponse> query_snapshots(const std::vector<std::string>& endpoints, uint64_t from, Duration timeout,
+                                            std::optional<ClusterId> cluster_id = {});
 /// Returns why `reply` lacks the requested data, or `fallback` if the member responded without an error.
 std::string describe_query_failure(const MemberResponse& reply, const char* fallback);
 /// Returns one line for each archive that begins at the same entry on two members but differs between them

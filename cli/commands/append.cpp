@@ -55,8 +55,7 @@ struct InDoubtRange {
 class AppendCommand {
 public:
     /// `bytes` is the total size of the input, or 0 if unknown.
-    AppendCommand(const Context& context, const AppendOptions& options, ClusterConnection& connection,
-                  uint64_t bytes)
+    AppendCommand(const Context& context, const AppendOptions& options, ClusterConnection& connection, uint64_t bytes)
         : context_(context),
           options_(options),
           connection_(connection),
@@ -77,10 +76,9 @@ public:
         else
             for (const std::string& file : options_.files) append_file(file);
         if (skipper_.remaining() > 0 && !should_stop() && !input_error_ && !input_abandoned_)
-            on_input_mismatch(
-                error(Errc::bad_input,
-                      fmt::format("the input ends after {}; it does not match the input of the previous run",
-                                  describe_shortfall())));
+            on_input_mismatch(error(
+                Errc::bad_input, fmt::format("the input ends after {}; it does not match the input of the previous run",
+                                             describe_shortfall())));
         flush_batch();
         while (!is_interrupted() && client_.pending_appends() > 0) poll_once(-1);
         return finish();
@@ -95,18 +93,16 @@ private:
         for (;;) {
             auto info = client_.open_producer(milliseconds(100));
             if (!info) {
-                bool is_fatal =
-                    info.error().code != Errc::unavailable && info.error().code != Errc::unreachable;
+                bool is_fatal = info.error().code != Errc::unavailable && info.error().code != Errc::unreachable;
                 if (!is_fatal && !is_interrupted() && client_.now() < deadline) continue;
                 return fail_with_cluster(context_, connection_, info.error(),
                                          fmt::format("cannot open producer {}: ", options_.producer));
             }
             if (options_.resume) return resume(*info);
             if (info->records > 0)
-                print_note(context_,
-                           fmt::format("producer {} has already appended {}; appending the entire input "
-                                       "after the existing records (use --resume to skip those records)",
-                                       options_.producer, format_count(info->records, "record")));
+                print_note(context_, fmt::format("producer {} has already appended {}; appending the entire input "
+                                                 "after the existing records (use --resume to skip those records)",
+                                                 options_.producer, format_count(info->records, "record")));
             return std::nullopt;
         }
     }
@@ -115,13 +111,12 @@ private:
     /// for example if the cluster no longer knows their number.
     std::optional<ExitCode> resume(const client::ProducerInfo& info) {
         if (info.is_uncertain)
-            return fail(context_,
-                        error(Errc::conflict,
-                              fmt::format("cannot resume: the cluster no longer knows how many records {} "
-                                          "has appended, because the producer was dropped or the cluster was "
-                                          "restored with --to; omit --resume to append the entire input",
-                                          options_.producer),
-                              "raftctl tail"));
+            return fail(context_, error(Errc::conflict,
+                                        fmt::format("cannot resume: the cluster no longer knows how many records {} "
+                                                    "has appended, because the producer was dropped or the cluster was "
+                                                    "restored with --to; omit --resume to append the entire input",
+                                                    options_.producer),
+                                        "raftctl tail"));
         std::vector<client::BatchInfo> batches;
         if (info.records > 0) {
             auto remembered = client_.last_batches(is_interrupted);
@@ -130,8 +125,8 @@ private:
         }
         skipper_ = ResumeSkipper(info.records, std::move(batches));
         const bool is_lines = options_.records.empty() && options_.framing == Framing::lines;
-        print_note(context_, fmt::format("resuming {} at input {} {}", options_.producer,
-                                         is_lines ? "line" : "record", info.records + 1));
+        print_note(context_, fmt::format("resuming {} at input {} {}", options_.producer, is_lines ? "line" : "record",
+                                         info.records + 1));
         return std::nullopt;
     }
 
@@ -154,10 +149,10 @@ private:
             !is_progress_enabled(context_) || shows_lsns)
             return;
         last_progress_at_ = client_.now();
-        print_progress(context_, format_count(committed_, "record") + " appended" +
-                                     (input_bytes_ == 0 ? ""
-                                                        : fmt::format(", {}% of the input read",
-                                                                      bytes_read_ * 100 / input_bytes_)));
+        print_progress(
+            context_,
+            format_count(committed_, "record") + " appended" +
+                (input_bytes_ == 0 ? "" : fmt::format(", {}% of the input read", bytes_read_ * 100 / input_bytes_)));
     }
 
     void flush_batch() {
@@ -208,9 +203,7 @@ private:
                         .add("term", if_known(raw(result.term)))
                         .add("timestamp_ms", if_known(result.timestamp_ms));
         if (result.producer != 0)
-            line.add("producer", result.producer)
-                .add("sequence", result.sequence)
-                .add("repeated", result.is_duplicate);
+            line.add("producer", result.producer).add("sequence", result.sequence).add("repeated", result.is_duplicate);
         return line.to_line();
     }
 
@@ -218,9 +211,9 @@ private:
         std::vector<ByteView> records;
         for (const std::string& text : options_.records) {
             if (text.size() > limits_.record_bytes_max) {
-                on_input_error(error(Errc::bad_input,
-                                     fmt::format("argument {} is too large: {} bytes, but the limit is {}",
-                                                 records.size() + 1, text.size(), limits_.record_bytes_max)));
+                on_input_error(
+                    error(Errc::bad_input, fmt::format("argument {} is too large: {} bytes, but the limit is {}",
+                                                       records.size() + 1, text.size(), limits_.record_bytes_max)));
                 return;
             }
             records.push_back(as_bytes(text));
@@ -244,8 +237,7 @@ private:
         while (!should_stop() && !input_error_) {
             const bool ready = poll_once(input_fd);
             if (ready || client_.pending_appends() > 0) last_activity = client_.now();
-            if (output_closed_ && client_.now() > last_activity + kClosedOutputIdleTimeout)
-                input_abandoned_ = true;
+            if (output_closed_ && client_.now() > last_activity + kClosedOutputIdleTimeout) input_abandoned_ = true;
             if (input_abandoned_) return;
             if (!ready && skipper_.remaining() > 0) report_short_input(client_.now() - last_activity);
             if (!ready) continue;
@@ -257,8 +249,7 @@ private:
             Result<void> split =
                 count == 0
                     ? splitter_.finish(records)
-                    : splitter_.feed(as_bytes(std::string_view(buffer).substr(0, static_cast<size_t>(count))),
-                                     records);
+                    : splitter_.feed(as_bytes(std::string_view(buffer).substr(0, static_cast<size_t>(count))), records);
             add_records(records);
             if (!split) return on_input_error(split.error());
             if (count == 0) return;
@@ -272,12 +263,11 @@ private:
     void report_short_input(Duration idle) {
         if (skipper_.skipped() > 0 && idle > context_.timeout)
             return on_input_mismatch(
-                error(Errc::bad_input,
-                      "--timeout expired while waiting for more input after " + describe_shortfall()));
+                error(Errc::bad_input, "--timeout expired while waiting for more input after " + describe_shortfall()));
         if (client_.now() < next_warning_at_) return;
         next_warning_at_ = client_.now() + seconds(60);
-        print_note(context_, "warning: --resume is still skipping records: so far the input has only " +
-                                 describe_shortfall());
+        print_note(context_,
+                   "warning: --resume is still skipping records: so far the input has only " + describe_shortfall());
     }
 
     void add_records(const std::vector<ByteView>& records) {
@@ -316,8 +306,7 @@ private:
         client_.cancel_unsent();
         collect_results();
         client::UnresolvedAppends unresolved = client_.unresolved();
-        in_doubt_.add(unresolved.records, unresolved.producer, unresolved.first_sequence,
-                      unresolved.last_sequence);
+        in_doubt_.add(unresolved.records, unresolved.producer, unresolved.first_sequence, unresolved.last_sequence);
         if (in_doubt_.records > 0) return fail_unknown();
         if (failure_) {
             const char* rest = committed_ == 0 ? ": " : "; the remaining records were refused: ";
@@ -349,11 +338,10 @@ private:
                                              "been committed; before those records, {}",
                                              in_doubt_.records, describe_committed()));
         if (in_doubt_.first != 0)
-            failure.message +=
-                in_doubt_.first == in_doubt_.last
-                    ? fmt::format("; producer {}, sequence {}", in_doubt_.producer, in_doubt_.first)
-                    : fmt::format("; producer {}, sequences {} to {}", in_doubt_.producer, in_doubt_.first,
-                                  in_doubt_.last);
+            failure.message += in_doubt_.first == in_doubt_.last
+                                   ? fmt::format("; producer {}, sequence {}", in_doubt_.producer, in_doubt_.first)
+                                   : fmt::format("; producer {}, sequences {} to {}", in_doubt_.producer,
+                                                 in_doubt_.first, in_doubt_.last);
         if (is_interrupted() && !failure_) failure.message = "interrupted: " + failure.message;
         if (failure_) failure.message += " (" + failure_->message + ")";
         std::string from = committed_ == 0 ? "-n 10" : "--from " + std::to_string(raw(last_) + 1);
@@ -361,20 +349,18 @@ private:
         if (!options_.producer.empty())
             failure.hint = retry_command(true);  // resumes after the committed records
         else if (in_doubt_.first != 0)
-            failure.hint =
-                fmt::format("raftctl append --resolve {}:{}{}", in_doubt_.producer, in_doubt_.first,
-                            in_doubt_.first == in_doubt_.last ? "" : fmt::format("-{}", in_doubt_.last));
+            failure.hint = fmt::format("raftctl append --resolve {}:{}{}", in_doubt_.producer, in_doubt_.first,
+                                       in_doubt_.first == in_doubt_.last ? "" : fmt::format("-{}", in_doubt_.last));
         return fail_with_cluster(context_, connection_, failure);
     }
 
     void print_resume_hint() {
-        bool is_lines =
-            options_.records.empty() && options_.files.size() == 1 && options_.framing == Framing::lines;
+        bool is_lines = options_.records.empty() && options_.files.size() == 1 && options_.framing == Framing::lines;
         if (!options_.producer.empty())
             print_hint(context_, retry_command(true));
         else if (is_lines)
-            print_hint(context_, fmt::format("tail -n +{} {} | raftctl append", committed_ + 1,
-                                             shell_quote(options_.files[0])));
+            print_hint(context_,
+                       fmt::format("tail -n +{} {} | raftctl append", committed_ + 1, shell_quote(options_.files[0])));
     }
 
     /// Returns the original command line with --resume added or removed.
@@ -437,8 +423,7 @@ Result<void> check_append_input(const AppendOptions& options) {
                      "raftctl append --" + records);
     }
     if (!options.records.empty() && !options.files.empty())
-        return error(Errc::bad_input, "cannot combine record arguments with --file",
-                     "specify one or the other");
+        return error(Errc::bad_input, "cannot combine record arguments with --file", "specify one or the other");
     return {};
 }
 
@@ -482,15 +467,13 @@ void add_append(Command& raftctl) {
                      "records to append (put `--` before any that starts with a dash); default or `-`: "
                      "standard input, one per line");
     command.add_string("--file F", options.files, "read records from this file");
-    command.add_choice(
-        "--format", options.framing, framing_names(),
-        "lines (default), nul, raw (all input is one record), length (big-endian u32 length prefix)");
+    command.add_choice("--format", options.framing, framing_names(),
+                       "lines (default), nul, raw (all input is one record), length (big-endian u32 length prefix)");
     command.add_number("--batch N", options.batch,
                        "maximum number of records per batch; default: all records from a single read");
-    command.add_duration("--linger DUR", options.linger,
-                         "how long a batch waits for more records; default 0");
-    command.add_number("--in-flight N", options.in_flight,
-                       "maximum number of unacknowledged batches; default 1024", {1, 65536});
+    command.add_duration("--linger DUR", options.linger, "how long a batch waits for more records; default 0");
+    command.add_number("--in-flight N", options.in_flight, "maximum number of unacknowledged batches; default 1024",
+                       {1, 65536});
     command.add_string("--producer NAME", options.producer,
                        "producer name; a newer process with the same name fences this one");
     command.add_flag("--resume", options.resume, "skip the records that this producer has already appended");

@@ -41,8 +41,7 @@ std::string format_committed_lsns(const Resolution& resolution) {
 std::string format_resolution(const Resolution& resolution) {
     switch (resolution.status) {
         case Resolution::Status::committed: return format_committed_lsns(resolution);
-        case Resolution::Status::aborted:
-            return "never committed: the batch is not in the log and never will be";
+        case Resolution::Status::aborted: return "never committed: the batch is not in the log and never will be";
         case Resolution::Status::pending:
             return "still open: the batch is not in the log, but a process that uses this producer can still "
                    "send it";
@@ -77,10 +76,10 @@ Json resolution_to_json(const SequenceRange& range, uint64_t sequence, const Res
 Result<ExitCode> append_resolve(const Context& context, const std::string& argument) {
     auto range = parse_sequence_range(argument);
     if (!range)
-        return error(Errc::bad_input,
-                     fmt::format("invalid batch `{}`: expected PRODUCER:SEQUENCE, such as job:42 or 17:42-45",
-                                 argument),
-                     "raftctl append --resolve 17:42");
+        return error(
+            Errc::bad_input,
+            fmt::format("invalid batch `{}`: expected PRODUCER:SEQUENCE, such as job:42 or 17:42-45", argument),
+            "raftctl append --resolve 17:42");
     TRY(connection, connect(context));
     const bool is_single = range->first == range->last;
     Json list = Json::array();
@@ -92,8 +91,7 @@ Result<ExitCode> append_resolve(const Context& context, const std::string& argum
             exit = resolution_exit_code(resolution->status);
         const Json json = resolution_to_json(*range, sequence, *resolution);
         if (context.output == Output::text)
-            write_text((is_single ? "" : std::to_string(sequence) + "  ") + format_resolution(*resolution) +
-                       "\n");
+            write_text((is_single ? "" : std::to_string(sequence) + "  ") + format_resolution(*resolution) + "\n");
         else if (is_single || context.output == Output::jsonl)
             print_json(json);
         else

@@ -49,8 +49,7 @@ Duration cpu_time() {
 /// affect the measurement.
 class PayloadGenerator {
 public:
-    explicit PayloadGenerator(uint32_t record_bytes)
-        : bytes_(record_bytes), pool_(record_bytes + kPoolBytes, '\0') {
+    explicit PayloadGenerator(uint32_t record_bytes) : bytes_(record_bytes), pool_(record_bytes + kPoolBytes, '\0') {
         Random random(1);
         for (char& byte : pool_) byte = static_cast<char>(random.next());
     }
@@ -124,8 +123,7 @@ private:
         }
     }
     void submit_open_loop(Instant end) {
-        for (Instant now = client_.now(); next_due_ <= now && next_due_ < end;
-             next_due_ = next_due_ + interval_)
+        for (Instant now = client_.now(); next_due_ <= now && next_due_ < end; next_due_ = next_due_ + interval_)
             if (!submit(next_due_)) return;  // the window is full; retry later
     }
     void collect_results(Instant end) {
@@ -148,8 +146,7 @@ private:
             if (result.outcome != client::Outcome::committed || sent_at < measure_from_) continue;
             ++stats_.committed;
             stats_.latency.add(now - sent_at);
-            if (result.leader_latency > Duration{})
-                stats_.client_latency.add(now - sent_at - result.leader_latency);
+            if (result.leader_latency > Duration{}) stats_.client_latency.add(now - sent_at - result.leader_latency);
             stats_.longest_gap = std::max(stats_.longest_gap, now - last_ack_);
             last_ack_ = now;
         }
@@ -193,14 +190,12 @@ std::string format_rate(double per_second) { return std::to_string(static_cast<u
 
 std::string format_bench_stats(const BenchStats& stats, const BenchAppendOptions& options) {
     double time = std::max(to_seconds(stats.time), 1e-9), count = static_cast<double>(stats.committed);
-    std::string text =
-        fmt::format("{} appends of {} x {} in {}: {} appends/s, {} records/s\n", stats.committed,
-                    options.batch, format_bytes(options.record_bytes), format_duration(stats.time),
-                    format_rate(count / time), format_rate(count * options.batch / time));
-    text += fmt::format("latency  p50 {}  p99 {}  p99.9 {}  max {}\n",
-                        format_duration(stats.latency.quantile(0.5)),
-                        format_duration(stats.latency.quantile(0.99)),
-                        format_duration(stats.latency.quantile(0.999)), format_duration(stats.latency.max()));
+    std::string text = fmt::format("{} appends of {} x {} in {}: {} appends/s, {} records/s\n", stats.committed,
+                                   options.batch, format_bytes(options.record_bytes), format_duration(stats.time),
+                                   format_rate(count / time), format_rate(count * options.batch / time));
+    text += fmt::format("latency  p50 {}  p99 {}  p99.9 {}  max {}\n", format_duration(stats.latency.quantile(0.5)),
+                        format_duration(stats.latency.quantile(0.99)), format_duration(stats.latency.quantile(0.999)),
+                        format_duration(stats.latency.max()));
     if (stats.refused + stats.unknown > 0)
         text += fmt::format("refused {}  unknown {}\n", stats.refused, stats.unknown);
     return text;
@@ -214,14 +209,12 @@ ExitCode print_bench_result(const Context& context, const std::string& text, con
 /// Benchmark records stay in the log, so an interactive user must confirm if the log is not empty, in case
 /// this is the wrong cluster. Scripts only get a warning, because no data is lost. Returns an exit code if
 /// the benchmark must not run.
-std::optional<ExitCode> confirm_if_log_in_use(const Context& context, ClusterConnection& connection,
-                                              bool yes) {
+std::optional<ExitCode> confirm_if_log_in_use(const Context& context, ClusterConnection& connection, bool yes) {
     auto log = connection.client.retention();
     if (!log) return fail_with_cluster(context, connection, log.error());
     if (log->last_lsn < log->first_lsn || yes) return std::nullopt;
-    const std::string loss =
-        fmt::format("permanently append random records to a log that already has {}",
-                    format_count(raw(log->last_lsn) + 1 - raw(log->first_lsn), "record"));
+    const std::string loss = fmt::format("permanently append random records to a log that already has {}",
+                                         format_count(raw(log->last_lsn) + 1 - raw(log->first_lsn), "record"));
     if (::isatty(STDIN_FILENO) == 1 && ::isatty(STDERR_FILENO) == 1)
         return confirm(context, connection.cluster, {}, loss);
     print_note(context, "warning: this will " + loss);
@@ -243,8 +236,7 @@ Result<ExitCode> bench_append(const Context& context, const BenchAppendOptions& 
     breakdown.finish(stats.client_latency);
     Json json = bench_stats_to_json(stats, options);
     breakdown.add_to_json(json);
-    ExitCode exit =
-        print_bench_result(context, format_bench_stats(stats, options) + breakdown.to_text(), json);
+    ExitCode exit = print_bench_result(context, format_bench_stats(stats, options) + breakdown.to_text(), json);
     if (is_interrupted()) return ExitCode::interrupted;
     return stats.committed == 0 ? ExitCode::unavailable : exit;
 }
@@ -295,17 +287,15 @@ void add_bench(Command& raftctl) {
                               .examples = "raftctl bench append --in-flight 64\n"
                                           "raftctl bench append --rate 1000 --duration 60s"});
     BenchAppendOptions& options = append.set_handler(bench_append);
-    append.add_custom(
-        "--size SIZE", "record size, such as 64KiB; default 256", [&options](const std::string& text) {
-            const auto bytes = conf::parse_bytes(text);
-            if (!bytes || *bytes > UINT32_MAX)
-                return fmt::format("`{}` is not a valid size; expected a value such as 4096 or 64KiB", text);
-            options.record_bytes = static_cast<uint32_t>(*bytes);
-            return std::string();
-        });
+    append.add_custom("--size SIZE", "record size, such as 64KiB; default 256", [&options](const std::string& text) {
+        const auto bytes = conf::parse_bytes(text);
+        if (!bytes || *bytes > UINT32_MAX)
+            return fmt::format("`{}` is not a valid size; expected a value such as 4096 or 64KiB", text);
+        options.record_bytes = static_cast<uint32_t>(*bytes);
+        return std::string();
+    });
     append.add_number("--batch N", options.batch, "records per append; default 1", {1, 65536});
-    append.add_number("--in-flight N", options.in_flight, "number of concurrent appends; default 1",
-                      {1, 65536});
+    append.add_number("--in-flight N", options.in_flight, "number of concurrent appends; default 1", {1, 65536});
     append.add_number("--rate N", options.rate,
                       "appends per second (open loop); latency is measured from the scheduled send time",
                       {1, 10000000});
@@ -314,13 +304,11 @@ void add_bench(Command& raftctl) {
     append.add_flag("--no-producer", options.no_producer, "disable deduplication to measure its cost");
     append.add_flag("--yes", options.yes, "skip confirmation when the log is not empty");
 
-    Command& tail =
-        bench.add_subcommand({.name = "tail",
-                              .summary = "measure throughput by reading the whole log once",
-                              .examples = "raftctl bench tail\nraftctl bench tail --local --node n2"});
+    Command& tail = bench.add_subcommand({.name = "tail",
+                                          .summary = "measure throughput by reading the whole log once",
+                                          .examples = "raftctl bench tail\nraftctl bench tail --local --node n2"});
     BenchTailOptions& tail_options = tail.set_handler(bench_tail);
-    tail.add_flag("--local", tail_options.local,
-                  "read the member's local copy without contacting the leader");
+    tail.add_flag("--local", tail_options.local, "read the member's local copy without contacting the leader");
     tail.add_string("--node NAME", tail_options.node, "read from this member");
     add_bench_failover(bench);
 }

@@ -112,8 +112,8 @@ public:
             if (is_interrupted()) return error(Errc::failed, "interrupted");
             TRY(leader, wait_for_healthy_leader());
             // Let a new leader settle, then fail at a random point between two heartbeats.
-            load_.run_for(election_timeout_ + Duration{static_cast<int64_t>(random_.below(
-                                                  static_cast<uint64_t>(election_timeout_.ns)))});
+            load_.run_for(election_timeout_ +
+                          Duration{static_cast<int64_t>(random_.below(static_cast<uint64_t>(election_timeout_.ns)))});
             TRY(gap, mode == FailureMode::transfer ? measure_transfer(leader)
                                                    : measure_failure(leader, mode == FailureMode::killed));
             gaps.push_back(gap);
@@ -157,8 +157,7 @@ private:
         uint64_t first = load_.next_ticket();
         Instant failed_at = load_.now();
         ::kill(pid, should_kill ? SIGKILL : SIGSTOP);
-        bool is_acked =
-            load_.run_until(election_timeout_ * 30, [&] { return load_.last_committed_ticket >= first; });
+        bool is_acked = load_.run_until(election_timeout_ * 30, [&] { return load_.last_committed_ticket >= first; });
         Duration gap = load_.last_committed_at - failed_at;
         if (!should_kill) ::kill(pid, SIGCONT);
         if (should_kill) {
@@ -177,8 +176,7 @@ private:
         std::vector<uint64_t> others;
         for (uint64_t id : leader.status->voters())
             if (id != leader.id) others.push_back(id);
-        if (others.empty())
-            return error(Errc::bad_input, "the cluster has no other voter", "raftctl member add");
+        if (others.empty()) return error(Errc::bad_input, "the cluster has no other voter", "raftctl member add");
         pb::Request request;
         request.mutable_transfer_leader()->set_to(others[random_.below(others.size())]);
         Term old_term = load_.term;
@@ -189,8 +187,7 @@ private:
                          fmt::format("cannot transfer leadership from {}: {}", leader.name,
                                      reply.response ? reply.response->error().message() : reply.failure),
                          "raftctl why");
-        if (!load_.run_until(election_timeout_ * 30, [&] { return load_.term > old_term; }))
-            return no_ack_error();
+        if (!load_.run_until(election_timeout_ * 30, [&] { return load_.term > old_term; })) return no_ack_error();
         return load_.longest_gap();
     }
 
@@ -215,12 +212,10 @@ double in_election_timeouts(Duration value, Duration timeout) {
     return static_cast<double>(value.ns) / static_cast<double>(std::max<int64_t>(timeout.ns, 1));
 }
 
-std::vector<std::string> gap_table_row(const char* name, const std::vector<Duration>& gaps,
-                                       Duration timeout) {
+std::vector<std::string> gap_table_row(const char* name, const std::vector<Duration>& gaps, Duration timeout) {
     std::vector<std::string> row{name, std::to_string(gaps.size())};
     for (double fraction : {0.5, 0.9, 0.99, 1.0})
-        row.push_back(
-            fmt::format("{:.2f} T", in_election_timeouts(duration_quantile(gaps, fraction), timeout)));
+        row.push_back(fmt::format("{:.2f} T", in_election_timeouts(duration_quantile(gaps, fraction), timeout)));
     return row;
 }
 
@@ -241,9 +236,9 @@ Result<ExitCode> bench_failover(const Context& context, const BenchFailoverOptio
     session.window_batches = 1u << 16;
     session.window_bytes = 256u << 20;
     TRY(connection, connect(context, session));
-    const std::string loss = fmt::format(
-        "pause the leader {} times and kill it {} times, while permanently appending {} records per second",
-        options.silent, options.kills, options.rate);
+    const std::string loss =
+        fmt::format("pause the leader {} times and kill it {} times, while permanently appending {} records per second",
+                    options.silent, options.kills, options.rate);
     if (auto exit = confirm(context, connection.cluster, options.confirm, loss)) return *exit;
     FailoverBench bench(context, connection, options);
     TRY_VOID(bench.prepare());
@@ -258,10 +253,9 @@ Result<ExitCode> bench_failover(const Context& context, const BenchFailoverOptio
         uint32_t times;
         const char *name, *key;
     };
-    for (const Scenario& scenario :
-         {Scenario{FailureMode::silent, options.silent, "silent leader", "silent"},
-          Scenario{FailureMode::killed, options.kills, "killed leader", "killed"},
-          Scenario{FailureMode::transfer, options.transfers, "transfer", "transfer"}}) {
+    for (const Scenario& scenario : {Scenario{FailureMode::silent, options.silent, "silent leader", "silent"},
+                                     Scenario{FailureMode::killed, options.kills, "killed leader", "killed"},
+                                     Scenario{FailureMode::transfer, options.transfers, "transfer", "transfer"}}) {
         auto gaps = bench.measure(scenario.mode, scenario.times);
         if (is_interrupted()) return ExitCode::interrupted;
         if (!gaps) return fail_with_cluster(context, connection, gaps.error());
@@ -287,11 +281,10 @@ void add_bench_failover(Command& bench) {
                      "raftctl bench failover --silent 100 --kills 0 --transfers 0"});
     BenchFailoverOptions& options = command.set_handler(bench_failover);
     command.add_number("--silent N", options.silent, "number of times to pause the leader; default 20");
-    command.add_number("--kills N", options.kills,
-                       "number of times to kill and restart the leader; default 20");
+    command.add_number("--kills N", options.kills, "number of times to kill and restart the leader; default 20");
     command.add_number("--transfers N", options.transfers, "number of leadership transfers; default 20");
-    command.add_number("--rate N", options.rate,
-                       "appends per second; the records stay in the log; default 500", {1, 100000});
+    command.add_number("--rate N", options.rate, "appends per second; the records stay in the log; default 500",
+                       {1, 100000});
     command.add_confirm_flags(options.confirm);
 }
 

@@ -72,8 +72,7 @@ Result<UniqueFile> spool_stdin() {
         if (count != 0) continue;
         if (std::fflush(copy.get()) != 0) return copy_error();
         if (std::ftell(copy.get()) == 0)  // --trim would replace the records with an empty state
-            return error(Errc::bad_input,
-                         "standard input is empty: the program that writes the state may have failed",
+            return error(Errc::bad_input, "standard input is empty: the program that writes the state may have failed",
                          "to store an empty state, pass an empty file");
         std::rewind(copy.get());
         return copy;
@@ -152,8 +151,7 @@ Json checkpoint_to_json(const client::Checkpoint& checkpoint) {
 const client::Checkpoint* newest_checkpoint(const std::vector<client::Checkpoint>& checkpoints) {
     const client::Checkpoint* newest = nullptr;
     for (const client::Checkpoint& checkpoint : checkpoints)
-        if (checkpoint.is_complete && (newest == nullptr || checkpoint.upto > newest->upto))
-            newest = &checkpoint;
+        if (checkpoint.is_complete && (newest == nullptr || checkpoint.upto > newest->upto)) newest = &checkpoint;
     return newest;
 }
 
@@ -166,8 +164,7 @@ void report_transfer_progress(const Context& context, uint64_t& transferred, uin
 }
 
 /// Passes the stored bytes of a checkpoint to `write`, and fails if they do not match its SHA-256.
-Result<void> download_verified(const Context& context, client::Client& client,
-                               const client::Checkpoint& checkpoint,
+Result<void> download_verified(const Context& context, client::Client& client, const client::Checkpoint& checkpoint,
                                const std::function<Result<void>(ByteView)>& write) {
     snapshot::Sha256Hasher hasher;
     uint64_t fetched = 0;
@@ -187,8 +184,8 @@ Result<void> download_verified(const Context& context, client::Client& client,
 
 /// Downloads the checkpoint to `path`, or to standard output if `path` is `-`. A file is renamed into place
 /// only after it has been verified.
-Result<void> download_checkpoint(const Context& context, client::Client& client,
-                                 const client::Checkpoint& checkpoint, const std::string& path) {
+Result<void> download_checkpoint(const Context& context, client::Client& client, const client::Checkpoint& checkpoint,
+                                 const std::string& path) {
     std::optional<AtomicFileWriter> file;
     if (path != "-") {
         TRY_VOID(check_writable_dir(parent_dir(path), checkpoint.size));
@@ -209,23 +206,21 @@ Result<ExitCode> checkpoint_put(const Context& context, const CheckpointOptions&
     TRY(connection, connect(context));
     client::Client& client = connection.client;
     // Get confirmation before uploading anything.
-    auto loss =
-        options.trim ? preview_trim(client, {Lsn{options.upto + 1}, {}, Lsn{options.upto}}) : std::string();
+    auto loss = options.trim ? preview_trim(client, {Lsn{options.upto + 1}, {}, Lsn{options.upto}}) : std::string();
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     uint64_t sent = 0;
-    auto result = client.put_checkpoint(
-        Lsn{options.upto}, file->size(), file->sha256(), [&](MutableBytes buffer) -> Result<void> {
-            if (is_interrupted()) return interrupted_error();
-            report_transfer_progress(context, sent, buffer.size(), file->size());
-            return file->read(buffer);
-        });
+    auto result = client.put_checkpoint(Lsn{options.upto}, file->size(), file->sha256(),
+                                        [&](MutableBytes buffer) -> Result<void> {
+                                            if (is_interrupted()) return interrupted_error();
+                                            report_transfer_progress(context, sent, buffer.size(), file->size());
+                                            return file->read(buffer);
+                                        });
     if (!result && is_interrupted()) return ExitCode::interrupted;
     if (!result) return fail_with_cluster(context, connection, result.error());
     if (options.trim) {
         // The records cannot be brought back, so first read back the bytes that will replace them.
         auto verified = download_verified(context, client, *result, [](ByteView) { return Result<void>(); });
-        if (!verified)
-            return fail_with_cluster(context, connection, verified.error(), "nothing was trimmed: ");
+        if (!verified) return fail_with_cluster(context, connection, verified.error(), "nothing was trimmed: ");
         auto trimmed = client.trim(Lsn{options.upto + 1});
         if (!trimmed) return fail_with_cluster(context, connection, trimmed.error());
         if (trimmed->first_lsn <= Lsn{options.upto})
@@ -245,8 +240,7 @@ Result<ExitCode> checkpoint_get(const Context& context, const CheckpointOptions&
     if (options.file != "-")  // fail before downloading anything
         TRY_VOID(resolve_output_file(options.file));
     if (options.file != "-" && !options.force && std::filesystem::is_regular_file(options.file, ec))
-        return error(Errc::conflict, options.file + " already exists",
-                     command_line_with_flag(context, "--force"));
+        return error(Errc::conflict, options.file + " already exists", command_line_with_flag(context, "--force"));
     TRY(connection, connect(context));
     client::Client& client = connection.client;
     auto checkpoints = client.checkpoints();
@@ -258,8 +252,7 @@ Result<ExitCode> checkpoint_get(const Context& context, const CheckpointOptions&
         Error failure = error(Errc::not_found, "there is no checkpoint", "raftctl tail --from first");
         // Without a checkpoint, a new replica of the application cannot recover the trimmed records.
         if (retention->first_lsn > Lsn{1}) {
-            failure.message +=
-                fmt::format(", and the records before LSN {} were trimmed", retention->first_lsn);
+            failure.message += fmt::format(", and the records before LSN {} were trimmed", retention->first_lsn);
             failure.hint =
                 "run raftctl checkpoint put FILE --upto LSN from an application instance that has read the "
                 "trimmed records";
@@ -271,8 +264,8 @@ Result<ExitCode> checkpoint_get(const Context& context, const CheckpointOptions&
     if (!downloaded && downloaded.error().code == Errc::closed) return finish_output(ExitCode::success);
     if (!downloaded) return fail_with_cluster(context, connection, downloaded.error());
     if (context.output != Output::text) print_json(checkpoint_to_json(*newest));
-    print_note(context, fmt::format("checkpoint for LSN {}; continue with: raftctl tail --from {} -f",
-                                    newest->upto, raw(newest->upto) + 1));
+    print_note(context, fmt::format("checkpoint for LSN {}; continue with: raftctl tail --from {} -f", newest->upto,
+                                    raw(newest->upto) + 1));
     return finish_output(ExitCode::success);
 }
 
@@ -283,14 +276,12 @@ Result<ExitCode> checkpoint_list(const Context& context) {
     std::string text;
     if (context.output == Output::text) {
         for (const client::Checkpoint& checkpoint : *checkpoints)
-            text += fmt::format("LSN {}  {}{}\n", checkpoint.upto, format_bytes(checkpoint.size),
-                                checkpoint.is_complete
-                                    ? ""
-                                    : fmt::format("  ({} so far)", format_bytes(checkpoint.received_bytes)));
+            text += fmt::format(
+                "LSN {}  {}{}\n", checkpoint.upto, format_bytes(checkpoint.size),
+                checkpoint.is_complete ? "" : fmt::format("  ({} so far)", format_bytes(checkpoint.received_bytes)));
         if (checkpoints->empty()) print_note(context, "there are no checkpoints");
     } else if (context.output == Output::jsonl) {
-        for (const client::Checkpoint& checkpoint : *checkpoints)
-            text += checkpoint_to_json(checkpoint).to_line();
+        for (const client::Checkpoint& checkpoint : *checkpoints) text += checkpoint_to_json(checkpoint).to_line();
     } else {
         Json list = Json::array();
         for (const client::Checkpoint& checkpoint : *checkpoints) list.add(checkpoint_to_json(checkpoint));
@@ -310,22 +301,20 @@ void add_checkpoint(Command& raftctl) {
                                 .summary = "store application state to replace old records",
                                 .examples = "raftctl checkpoint put state.bin --upto 1042 --trim --yes\n"
                                             "raftctl checkpoint get state.bin"});
-    Command& put =
-        checkpoint.add_subcommand({.name = "put",
-                                   .summary = "store FILE as the application's state as of the given LSN",
-                                   .examples = "raftctl checkpoint put state.bin --upto 1042\n"
-                                               "raftctl checkpoint put state.bin --upto 1042 --trim --yes"});
+    Command& put = checkpoint.add_subcommand({.name = "put",
+                                              .summary = "store FILE as the application's state as of the given LSN",
+                                              .examples = "raftctl checkpoint put state.bin --upto 1042\n"
+                                                          "raftctl checkpoint put state.bin --upto 1042 --trim --yes"});
     CheckpointOptions& options = put.set_handler(checkpoint_put);
     put.add_string("FILE", options.file, "file containing the state, or `-` for standard input").required();
-    put.add_number("--upto LSN", options.upto, "LSN of the last record included in the state", {1})
-        .required();
+    put.add_number("--upto LSN", options.upto, "LSN of the last record included in the state", {1}).required();
     put.add_flag("--trim", options.trim,
                  "after confirmation, verify the stored checkpoint and delete the records up to LSN");
     put.add_confirm_flags(options.confirm);
-    Command& get = checkpoint.add_subcommand(
-        {.name = "get",
-         .summary = "download the newest checkpoint",
-         .examples = "raftctl checkpoint get state.bin\nraftctl checkpoint get > state.bin"});
+    Command& get =
+        checkpoint.add_subcommand({.name = "get",
+                                   .summary = "download the newest checkpoint",
+                                   .examples = "raftctl checkpoint get state.bin\nraftctl checkpoint get > state.bin"});
     CheckpointOptions& get_options = get.set_handler(checkpoint_get, {.file = "-"});
     get.add_string("FILE", get_options.file, "file to create; default or `-`: standard output");
     get.add_flag("--force", get_options.force, "replace FILE if it exists");

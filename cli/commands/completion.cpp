@@ -117,8 +117,7 @@ std::string find_candidates(const Context& context, std::vector<std::string> wor
     lines = subcommand_candidates(*command);
     for (const Command::Parameter& parameter : command->parameters())  // only the first argument is completed
         if (const std::string& name = parameter.spellings.front(); !name.starts_with('-'))
-            return lines +
-                   value_candidates(context, parameter.value_name.empty() ? name : parameter.value_name);
+            return lines + value_candidates(context, parameter.value_name.empty() ? name : parameter.value_name);
     return lines;
 }
 
@@ -141,12 +140,12 @@ ExitCode run_complete(const Context& context, std::vector<std::string> words) {
 }
 
 void add_completion(Command& raftctl) {
-    Command& command = raftctl.add_subcommand(
-        {.name = "completion",
-         .arguments = "bash|zsh|fish",
-         .group = "about",
-         .summary = "print a completion script for your shell",
-         .examples = "source <(raftctl completion bash)\nraftctl completion fish | source"});
+    Command& command =
+        raftctl.add_subcommand({.name = "completion",
+                                .arguments = "bash|zsh|fish",
+                                .group = "about",
+                                .summary = "print a completion script for your shell",
+                                .examples = "source <(raftctl completion bash)\nraftctl completion fish | source"});
     command
         .add_choice("SHELL", command.set_handler(run_completion).script,
                     {{"bash", kBashScript}, {"fish", kFishScript}, {"zsh", kZshScript}}, "your shell")

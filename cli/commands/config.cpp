@@ -20,17 +20,14 @@ struct ConfigOptions {
 };
 
 bool is_cluster_file(const std::string& path, const std::string& text) {
-    return std::filesystem::path(path).filename() == "cluster.toml" ||
-           text.find("[[member]]") != std::string::npos;
+    return std::filesystem::path(path).filename() == "cluster.toml" || text.find("[[member]]") != std::string::npos;
 }
 
 /// Also recognizes a file for `raftgate --settings`, which can have any name but has no tables.
 bool is_gateway_file(const std::string& path, const std::string& text) {
     const std::filesystem::path name = std::filesystem::path(path).filename();
     if (name == "gateway.toml") return true;
-    const auto has_line = [&](const char* start) {
-        return ("\n" + text).find(std::string("\n") + start) != text.npos;
-    };
+    const auto has_line = [&](const char* start) { return ("\n" + text).find(std::string("\n") + start) != text.npos; };
     const auto keys = {"hosts",           "origins", "certificate", "memory_bytes_max",
                        "connections_max", "caller_", "body_timeout"};
     return name != "raftd.toml" && !has_line("[") && std::ranges::any_of(keys, has_line);
@@ -73,8 +70,7 @@ Result<std::vector<std::string>> select_config_files(const Context& context, con
 
 /// Returns the errors in the configuration file at `path`. For a member's file, also checks that the member
 /// is in cluster.toml and owns the data directory. Adds valid but risky settings to `warnings`.
-Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
-                                                        std::vector<conf::Problem>& warnings) {
+Result<std::vector<conf::Problem>> find_config_problems(const std::string& path, std::vector<conf::Problem>& warnings) {
     TRY(text, conf::read_text_file(path));
     std::vector<conf::Problem> problems;
     if (is_gateway_file(path, text)) {
@@ -99,16 +95,13 @@ Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
     if (!spec)
         problems.push_back({path, "cluster: " + spec.error().message, spec.error().hint});
     else if (conf::find_member(*spec, settings.name) == nullptr)
-        problems.push_back({path,
-                            fmt::format("name: {} has no member named `{}`", cluster_file, settings.name),
+        problems.push_back({path, fmt::format("name: {} has no member named `{}`", cluster_file, settings.name),
                             "members cannot be renamed; correct the name in one of the two files"});
     else if (const auto identity_text = conf::read_text_file(settings.data_dir + "/identity.toml"))
         if (const auto identity = snapshot::parse_identity(*identity_text))
-            if (auto owner_check =
-                    snapshot::check_owner(*identity, settings.data_dir, spec->id, settings.name);
+            if (auto owner_check = snapshot::check_owner(*identity, settings.data_dir, spec->id, settings.name);
                 !owner_check)
-                problems.push_back(
-                    {path, "data_dir: " + owner_check.error().message, owner_check.error().hint});
+                problems.push_back({path, "data_dir: " + owner_check.error().message, owner_check.error().hint});
     return problems;
 }
 
@@ -130,9 +123,7 @@ void print_problems(const Context& context, const std::vector<conf::Problem>& pr
         }
         return;
     }
-    print_json(Json::object()
-                   .add("problems", problems_to_json(problems))
-                   .add("warnings", problems_to_json(warnings)));
+    print_json(Json::object().add("problems", problems_to_json(problems)).add("warnings", problems_to_json(warnings)));
 }
 
 /// Returns the limits that were fixed when the cluster was created. The result is empty if the data directory
@@ -165,10 +156,9 @@ Result<void> print_settings_file(const Context& context, const std::string& path
                      .add("value", value)
                      .add("default", default_value)
                      .add("origin", is_explicit ? path : std::string("default")));
-        rows.push_back({name + " = " + value,
-                        is_explicit
-                            ? "# " + path + (default_value.empty() ? "" : ", default " + default_value)
-                            : "# default"});
+        rows.push_back(
+            {name + " = " + value,
+             is_explicit ? "# " + path + (default_value.empty() ? "" : ", default " + default_value) : "# default"});
     }
     for (auto [name, value] : read_genesis_limits(conf::resolve_relative_to_file(path, settings.data_dir))) {
         list.add(Json::object()
@@ -178,9 +168,8 @@ Result<void> print_settings_file(const Context& context, const std::string& path
                      .add("origin", "init"));
         rows.push_back({fmt::format("{} = {}", name, value), "# set by init, cannot be changed"});
     }
-    write_stdout(context.output == Output::text
-                     ? format_table(rows, "ll")
-                     : Json::object().add("file", path).add("settings", list).to_line());
+    write_stdout(context.output == Output::text ? format_table(rows, "ll")
+                                                : Json::object().add("file", path).add("settings", list).to_line());
     return {};
 }
 
@@ -197,8 +186,7 @@ Result<ExitCode> config_check(const Context& context, const ConfigOptions& optio
             print_note(context, file + ": warning: " + warnings[i].message);
         all_problems.insert(all_problems.end(), problems->begin(), problems->end());
     }
-    if (!all_problems.empty() || context.output != Output::text)
-        print_problems(context, all_problems, warnings);
+    if (!all_problems.empty() || context.output != Output::text) print_problems(context, all_problems, warnings);
     return finish_output(all_problems.empty() ? ExitCode::success : ExitCode::usage);
 }
 
@@ -217,23 +205,20 @@ Result<ExitCode> config_show(const Context& context, const ConfigOptions& option
 }  // namespace
 
 void add_config(Command& raftctl) {
-    Command& command =
-        raftctl.add_subcommand({.name = "config",
-                                .arguments = "check|show [FILE...]",
-                                .group = "diagnostics",
-                                .summary = "check and show the configuration files",
-                                .examples = "raftctl config check\nraftctl config show n1/raftd.toml"});
-    Command& check =
-        command.add_subcommand({.name = "check",
-                                .summary = "report every problem with its file, line and column",
-                                .examples = "raftctl config check\nraftctl config check n1/raftd.toml"});
-    check.add_string(
-        "FILE", check.set_handler(config_check).files,
-        "files to check; default: cluster.toml and each raftd.toml and gateway.toml on this machine");
-    Command& show = command.add_subcommand(
-        {.name = "show",
-         .summary = "show every setting with its value, default and origin",
-         .examples = "raftctl config show\nraftctl config show n1/raftd.toml -o json"});
+    Command& command = raftctl.add_subcommand({.name = "config",
+                                               .arguments = "check|show [FILE...]",
+                                               .group = "diagnostics",
+                                               .summary = "check and show the configuration files",
+                                               .examples = "raftctl config check\nraftctl config show n1/raftd.toml"});
+    Command& check = command.add_subcommand({.name = "check",
+                                             .summary = "report every problem with its file, line and column",
+                                             .examples = "raftctl config check\nraftctl config check n1/raftd.toml"});
+    check.add_string("FILE", check.set_handler(config_check).files,
+                     "files to check; default: cluster.toml and each raftd.toml and gateway.toml on this machine");
+    Command& show =
+        command.add_subcommand({.name = "show",
+                                .summary = "show every setting with its value, default and origin",
+                                .examples = "raftctl config show\nraftctl config show n1/raftd.toml -o json"});
     show.add_string("FILE", show.set_handler(config_show).files,
                     "files to show; default: each raftd.toml on this machine");
 }

@@ -29,8 +29,7 @@ Json cursor_to_json(const client::Cursor& cursor) {
 
 /// Describes the records that the retention policy could trim immediately if the hold of cursor `name` moved
 /// to `lsn`, or were released (std::nullopt).
-Result<std::string> preview_hold_release(client::Client& client, const std::string& name,
-                                         std::optional<Lsn> lsn) {
+Result<std::string> preview_hold_release(client::Client& client, const std::string& name, std::optional<Lsn> lsn) {
     TRY(retention, client.retention());
     TRY(from, first_retained_lsn(client, retention.policy));
     return preview_trim(client, ProposedTrim{lsn ? std::min(*lsn, from) : from, name});
@@ -101,29 +100,26 @@ Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options
     }
     TRY(connection, connect(context));
     auto first_held = first_held_lsn(connection.client, cursor);
-    auto loss =
-        first_held ? preview_hold_release(connection.client, cursor.name, *first_held) : first_held.error();
+    auto loss = first_held ? preview_hold_release(connection.client, cursor.name, *first_held) : first_held.error();
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     const auto previous = connection.client.cursor(cursor.name);
     auto result = connection.client.set_cursor(cursor);
     if (result && previous && previous->hold && !cursor.hold)
-        print_note(context,
-                   fmt::format("{} no longer holds the records starting at LSN {}; use --hold to keep them",
-                               cursor.name, previous->lsn));
+        print_note(context, fmt::format("{} no longer holds the records starting at LSN {}; use --hold to keep them",
+                                        cursor.name, previous->lsn));
     if (!result && result.error().code == Errc::not_found)  // the LSN is trimmed or past the end
         if (const auto retention = connection.client.retention())
             return fail_with_cluster(
                 context, connection,
-                wrap_error(result.error(), Errc::not_found, result.error().message,
-                           "raftctl cursor set " + shell_quote(cursor.name) + " " +
-                               std::to_string(raw(
-                                   std::clamp(cursor.lsn, retention->first_lsn, retention->last_lsn + 1))) +
-                               (!options.hold_max.empty() ? " --hold-max " + shell_quote(options.hold_max)
-                                : options.hold            ? " --hold"
-                                                          : "")));
+                wrap_error(
+                    result.error(), Errc::not_found, result.error().message,
+                    "raftctl cursor set " + shell_quote(cursor.name) + " " +
+                        std::to_string(raw(std::clamp(cursor.lsn, retention->first_lsn, retention->last_lsn + 1))) +
+                        (!options.hold_max.empty() ? " --hold-max " + shell_quote(options.hold_max)
+                         : options.hold            ? " --hold"
+                                                   : "")));
     if (!result) return fail_with_cluster(context, connection, result.error());
-    if (context.output != Output::text)
-        print_json(Json::object().add("name", cursor.name).add("lsn", options.lsn));
+    if (context.output != Output::text) print_json(Json::object().add("name", cursor.name).add("lsn", options.lsn));
     return finish_output(ExitCode::success);
 }
 
@@ -133,29 +129,27 @@ Result<ExitCode> cursor_delete(const Context& context, const CursorOptions& opti
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     auto result = connection.client.delete_cursor(options.name);
     if (!result) return fail_with_cluster(context, connection, result.error());
-    if (context.output != Output::text)
-        print_json(Json::object().add("name", options.name).add("deleted", true));
+    if (context.output != Output::text) print_json(Json::object().add("name", options.name).add("deleted", true));
     return finish_output(ExitCode::success);
 }
 
 }  // namespace
 
 void add_cursor(Command& raftctl) {
-    Command& cursor = raftctl.add_subcommand(
-        {.name = "cursor",
-         .arguments = "list|get|set|delete",
-         .group = "retention",
-         .summary = "manage named consumer positions",
-         .examples = "raftctl cursor set audit 1 --hold\nraftctl tail --cursor audit --commit"});
+    Command& cursor =
+        raftctl.add_subcommand({.name = "cursor",
+                                .arguments = "list|get|set|delete",
+                                .group = "retention",
+                                .summary = "manage named consumer positions",
+                                .examples = "raftctl cursor set audit 1 --hold\nraftctl tail --cursor audit --commit"});
     cursor
         .add_subcommand({.name = "list",
                          .summary = "list all cursors",
                          .examples = "raftctl cursor list\nraftctl cursor list -o jsonl"})
         .set_handler(cursor_list);
-    Command& get =
-        cursor.add_subcommand({.name = "get",
-                               .summary = "print the next LSN to read",
-                               .examples = "raftctl cursor get audit\nraftctl cursor get audit -o json"});
+    Command& get = cursor.add_subcommand({.name = "get",
+                                          .summary = "print the next LSN to read",
+                                          .examples = "raftctl cursor get audit\nraftctl cursor get audit -o json"});
     get.add_string("CURSOR", get.set_handler(cursor_get).name, "name of the cursor").required();
     Command& set = cursor.add_subcommand({.name = "set",
                                           .summary = "create a cursor or move it to an LSN",

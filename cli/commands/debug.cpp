@@ -60,9 +60,8 @@ Result<ExitCode> debug_wal(const Context& context, const DebugWalOptions& option
         corruptions += dumped.corruption_count;
     }
     if (corruptions == 0) return finish_output(ExitCode::success);
-    return finish_output(fail(
-        context, error(Errc::damaged,
-                       fmt::format("{}: {} found", options.file, format_count(corruptions, "corruption")))));
+    return finish_output(fail(context, error(Errc::damaged, fmt::format("{}: {} found", options.file,
+                                                                        format_count(corruptions, "corruption")))));
 }
 
 Result<ExitCode> debug_dump(const Context& context, const DebugDumpOptions& options) {
@@ -74,8 +73,7 @@ Result<ExitCode> debug_dump(const Context& context, const DebugDumpOptions& opti
     if (is_interrupted()) return ExitCode::interrupted;
     if (!reply.response)
         return fail(context,
-                    denial_or(error(Errc::unreachable,
-                                    fmt::format("{} ({}): {}", options.node, address, reply.failure),
+                    denial_or(error(Errc::unreachable, fmt::format("{} ({}): {}", options.node, address, reply.failure),
                                     "raftctl status")),
                     {{address, reply.failure}});
     if (!reply.response->has_dump())
@@ -99,16 +97,14 @@ void add_debug(Command& raftctl) {
                                                .examples = "raftctl debug metrics\nraftctl debug bundle"});
     add_debug_metrics(command);
     add_debug_bundle(command);
-    Command& dump =
-        command.add_subcommand({.name = "dump",
-                                .summary = "print a running member's internal state",
-                                .examples = "raftctl debug dump n1\nraftctl debug dump n2 -o json"});
+    Command& dump = command.add_subcommand({.name = "dump",
+                                            .summary = "print a running member's internal state",
+                                            .examples = "raftctl debug dump n1\nraftctl debug dump n2 -o json"});
     dump.add_string("NODE", dump.set_handler(debug_dump).node, "member name").required();
-    Command& wal =
-        command.add_subcommand({.name = "wal",
-                                .summary = "list a log segment's groups and entries, and report corruption",
-                                .examples = "raftctl debug wal n1/data/wal/0000000000000001.wal\n"
-                                            "raftctl debug wal FILE -o jsonl"});
+    Command& wal = command.add_subcommand({.name = "wal",
+                                           .summary = "list a log segment's groups and entries, and report corruption",
+                                           .examples = "raftctl debug wal n1/data/wal/0000000000000001.wal\n"
+                                                       "raftctl debug wal FILE -o jsonl"});
     wal.add_string("FILE", wal.set_handler(debug_wal).file,
                    "a segment file, or a member name or data directory to list all of its segments")
         .required();

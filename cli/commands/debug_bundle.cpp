@@ -95,8 +95,7 @@ std::string collect_versions(const Context& context, const ClusterView& view) {
     for (const MemberView& member : view.members)
         text += member.name + " " + (member.status ? "raftd " + member.status->version() : "is down") + "\n";
     utsname system{};
-    if (::uname(&system) == 0)
-        text += fmt::format("{} {} {}\n", system.sysname, system.release, system.machine);
+    if (::uname(&system) == 0) text += fmt::format("{} {} {}\n", system.sysname, system.release, system.machine);
     return text;
 }
 
@@ -125,8 +124,7 @@ void add_dumps(const Context& context, const ClusterView& view, Bundle& bundle) 
         if (!reply.response || !reply.response->has_dump()) continue;
         for (const MemberView& member : view.members)
             if (member.client == reply.endpoint)
-                bundle.add((conf::is_valid_name(member.name) ? member.name : std::to_string(member.id)) +
-                               ".dump.txt",
+                bundle.add((conf::is_valid_name(member.name) ? member.name : std::to_string(member.id)) + ".dump.txt",
                            reply.response->dump().text());
     }
 }
@@ -142,12 +140,10 @@ void collect_bundle(const Context& context, const LocatedCluster& cluster, Bundl
     const auto members = local_members(cluster, {});
     if (!members) return;
     for (const LocalMember& member : *members) bundle.add_member_files(member);
-    for (const LocalMember& member : *members)
-        bundle.add_black_boxes(member);  // last, because they are large
+    for (const LocalMember& member : *members) bundle.add_black_boxes(member);  // last, because they are large
 }
 
-void print_bundle_summary(const Context& context, const std::string& path, uint64_t bytes,
-                          const Bundle& bundle) {
+void print_bundle_summary(const Context& context, const std::string& path, uint64_t bytes, const Bundle& bundle) {
     Json files = Json::array(), omitted = Json::array();
     std::vector<std::vector<std::string>> rows;
     for (const Bundle::Entry& entry : bundle.entries()) {
@@ -161,11 +157,7 @@ void print_bundle_summary(const Context& context, const std::string& path, uint6
         rows.push_back({name, "omitted"});
     }
     if (context.output != Output::text) {
-        print_json(Json::object()
-                       .add("file", path)
-                       .add("bytes", bytes)
-                       .add("files", files)
-                       .add("left_out", omitted));
+        print_json(Json::object().add("file", path).add("bytes", bytes).add("files", files).add("left_out", omitted));
         return;
     }
     write_summary(context, fmt::format("{}{}: {}, {}\n", format_table(rows, "lr"), path,
@@ -193,8 +185,8 @@ Result<ExitCode> debug_bundle(const Context& context, const DebugBundleOptions& 
         if (write_stdout(as_text(bytes))) return {};
         return error(Errc::closed, output_error_message());
     };
-    TRY_VOID(bundle.write(sink, file_mtime_s(file ? options.file.c_str() : "/dev/stdout"),
-                          bundle_dir_name(options.file)));
+    TRY_VOID(
+        bundle.write(sink, file_mtime_s(file ? options.file.c_str() : "/dev/stdout"), bundle_dir_name(options.file)));
     if (file) {
         file->commit();
         print_bundle_summary(context, options.file, file->bytes(), bundle);
@@ -205,10 +197,10 @@ Result<ExitCode> debug_bundle(const Context& context, const DebugBundleOptions& 
 }  // namespace
 
 void add_debug_bundle(Command& debug) {
-    Command& command = debug.add_subcommand(
-        {.name = "bundle",
-         .summary = "collect diagnostics for a bug report, without records or keys",
-         .examples = "raftctl debug bundle\nraftctl debug bundle report.tar --timeout 1s"});
+    Command& command =
+        debug.add_subcommand({.name = "bundle",
+                              .summary = "collect diagnostics for a bug report, without records or keys",
+                              .examples = "raftctl debug bundle\nraftctl debug bundle report.tar --timeout 1s"});
     command.add_string("FILE", command.set_handler(debug_bundle).file,
                        "tar file to create, or `-` for standard output; default: raftd-bundle.tar; unpacks "
                        "into a directory of the same name");

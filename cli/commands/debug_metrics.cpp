@@ -26,8 +26,7 @@ Result<ExitCode> debug_metrics(const Context& context, const DebugMetricsOptions
     if (is_interrupted()) return ExitCode::interrupted;
     if (view.members.empty())
         return fail(context,
-                    error(Errc::unreachable,
-                          "no endpoint responded, and there is no cluster.toml to list the members",
+                    error(Errc::unreachable, "no endpoint responded, and there is no cluster.toml to list the members",
                           "raftctl --cluster PATH debug metrics"),
                     view.failed_endpoints);
     if (!options.node.empty() && std::ranges::count(view.members, options.node, &MemberView::name) == 0)

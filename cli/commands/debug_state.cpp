@@ -28,8 +28,7 @@ Result<StoredState> load_stored_state(const std::string& data_dir) {
     }
     auto state = read_stored_state(**store);
     if (state) return state;
-    return wrap_error(state.error(), state.error().code, data_dir + "/state: " + state.error().message,
-                      rebuild_hint);
+    return wrap_error(state.error(), state.error().code, data_dir + "/state: " + state.error().message, rebuild_hint);
 }
 
 Json stored_state_to_json(const StoredState& state) {
@@ -83,10 +82,9 @@ Json stored_state_to_json(const StoredState& state) {
 std::string format_stored_state(const StoredState& state) {
     const LogPoint& applied = state.mark.applied;
     auto number = [](uint64_t value) { return std::to_string(value); };
-    std::string text = fmt::format("applied through entry {}, term {}, chain {}, next LSN {}\n",
-                                   applied.index, applied.term, to_hex(applied.chain), applied.lsn_next);
-    text += fmt::format("cluster {}, incarnation {}\n", to_hex(state.mark.cluster_id),
-                        to_hex(state.mark.incarnation));
+    std::string text = fmt::format("applied through entry {}, term {}, chain {}, next LSN {}\n", applied.index,
+                                   applied.term, to_hex(applied.chain), applied.lsn_next);
+    text += fmt::format("cluster {}, incarnation {}\n", to_hex(state.mark.cluster_id), to_hex(state.mark.incarnation));
     text += fmt::format("feature level {}\n", number(state.header.feature_level));
     text += "used member ids:";
     for (uint64_t id : state.used_ids) text += " " + number(id);
@@ -102,9 +100,8 @@ std::string format_stored_state(const StoredState& state) {
     std::vector<std::vector<std::string>> rows{{"ID", "EPOCH", "LAST", "RECORDS", "OPENED", "NAME"}};
     for (const StoredProducer& producer : state.producers) {
         const auto& record = producer.record;
-        rows.push_back({number(producer.id), number(record.epoch), number(record.last_sequence),
-                        number(record.records), number(record.opened_index),
-                        producer.name.empty() ? "-" : producer.name});
+        rows.push_back({number(producer.id), number(record.epoch), number(record.last_sequence), number(record.records),
+                        number(record.opened_index), producer.name.empty() ? "-" : producer.name});
     }
     return text + format_table(rows, "rrrrrl");
 }
@@ -115,20 +112,18 @@ Result<ExitCode> debug_state(const Context& context, const DebugStateOptions& op
                      "raftctl debug state DATA_DIR -o json");
     TRY(path, resolve_data_path(context, options.data_dir));
     TRY(state, load_stored_state(resolve_data_dir(path)));
-    write_stdout(context.output == Output::text ? format_stored_state(state)
-                                                : stored_state_to_json(state).to_line());
+    write_stdout(context.output == Output::text ? format_stored_state(state) : stored_state_to_json(state).to_line());
     return finish_output(ExitCode::success);
 }
 
 }  // namespace
 
 void add_debug_state(Command& debug) {
-    Command& command = debug.add_subcommand(
-        {.name = "state",
-         .summary = "print the replicated state from a stopped member's disk",
-         .examples = "raftctl debug state n1/data\nraftctl debug state n1/data -o json"});
-    command
-        .add_string("DATA_DIR", command.set_handler(debug_state).data_dir, "a member name or data directory")
+    Command& command =
+        debug.add_subcommand({.name = "state",
+                              .summary = "print the replicated state from a stopped member's disk",
+                              .examples = "raftctl debug state n1/data\nraftctl debug state n1/data -o json"});
+    command.add_string("DATA_DIR", command.set_handler(debug_state).data_dir, "a member name or data directory")
         .required();
 }
 

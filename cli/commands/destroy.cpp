@@ -24,8 +24,7 @@ Result<void> check_stopped(const std::vector<LocalMember>& members) {
         const pid_t pid = running_pid(member);
         TRY_VOID(check_process_matches(member, pid));
         if (pid != 0)
-            return error(Errc::conflict, member.spec.name + " is still running",
-                         "raftctl stop && raftctl destroy");
+            return error(Errc::conflict, member.spec.name + " is still running", "raftctl stop && raftctl destroy");
     }
     return {};
 }
@@ -51,8 +50,7 @@ Result<void> check_removable(const LocatedCluster& cluster, const std::vector<Lo
     std::error_code ec;
     for (const LocalMember& member : members) {
         if (fs::exists(member.config_file(), ec))
-            if (auto settings = conf::load_node_settings(member.config_file()); !settings)
-                return settings.error();
+            if (auto settings = conf::load_node_settings(member.config_file()); !settings) return settings.error();
         TRY_VOID(check_writable_dir(member.dir));
         for (const char* subdir : {"", "wal", "snapshot", "state"})
             if (const fs::path dir = fs::path(member.data_dir) / subdir; fs::exists(dir, ec))
@@ -76,8 +74,7 @@ std::vector<LocalMember> find_former_members(const LocatedCluster& cluster) {
 /// directory it refers to the original's data, and the two cases are indistinguishable.
 bool is_inside_dir(const fs::path& dir, const fs::path& path) {
     std::error_code ec;
-    const fs::path relative =
-        fs::weakly_canonical(path, ec).lexically_relative(fs::weakly_canonical(dir, ec));
+    const fs::path relative = fs::weakly_canonical(path, ec).lexically_relative(fs::weakly_canonical(dir, ec));
     return !relative.empty() && *relative.begin() != "..";
 }
 
@@ -101,8 +98,7 @@ std::string describe_destroy_loss(const LocatedCluster& cluster, const std::vect
         fmt::format("remove all data for {} of cluster {} in {} ({})", format_count(members.size(), "member"),
                     cluster.spec->name, cluster.dir, format_bytes(bytes));
     for (const LocalMember& local : former)
-        text += fmt::format("{}{} (the directory of a former member)",
-                            &local == &former.front() ? ", but keep " : ", ",
+        text += fmt::format("{}{} (the directory of a former member)", &local == &former.front() ? ", but keep " : ", ",
                             escape_unprintable(local.spec.data));
     return text;
 }
@@ -119,8 +115,8 @@ void remove_member(const LocalMember& member, bool with_data, OptionalLock& lock
     if (with_data) remove_file(member.data_dir);
     std::error_code ec;
     if (const fs::path link = fs::path(member.dir) / "data"; fs::is_symlink(link, ec)) remove_file(link);
-    for (const char* name : {"raftd.toml", "raftd.log", "raftd.log.1", "raftd.pid", "raftgate.log",
-                             "raftgate.log.1", "raftgate.pid", "gateway.toml", "LOCK"})
+    for (const char* name : {"raftd.toml", "raftd.log", "raftd.log.1", "raftd.pid", "raftgate.log", "raftgate.log.1",
+                             "raftgate.pid", "gateway.toml", "LOCK"})
         remove_file(fs::path(member.dir) / name);
     remove_file(member.dir);
 }
@@ -144,8 +140,7 @@ Result<void> check_explicit_target(const Context& context, const LocatedCluster&
         fs::equivalent(cluster.dir, fs::current_path(ec), ec))
         return {};
     return error(Errc::bad_input,
-                 "there is no cluster in this directory; the nearest cluster is in the parent directory " +
-                     cluster.dir,
+                 "there is no cluster in this directory; the nearest cluster is in the parent directory " + cluster.dir,
                  context.command_line + " --cluster " + shell_quote(cluster.dir));
 }
 
@@ -158,8 +153,8 @@ Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confi
     TRY_VOID(check_stopped(members));
     TRY_VOID(check_removable(cluster, members));
     const std::vector<LocalMember> former = find_former_members(cluster);
-    if (auto exit = confirm(context, cluster, confirm_options,
-                            describe_destroy_loss(cluster, members, former), cluster.spec->name))
+    if (auto exit = confirm(context, cluster, confirm_options, describe_destroy_loss(cluster, members, former),
+                            cluster.spec->name))
         return *exit;
     for (const LocalMember& member : members) print_disable_unit_hint(context, member);
     TRY(locks, lock_members(members));
@@ -167,30 +162,28 @@ Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confi
     std::error_code ec;
     // If members remain on other machines, keep the certificate authority, which signs their certificates.
     const bool is_whole_cluster = members.size() == cluster.spec->members.size();
-    for (const fs::path& dir : is_whole_cluster ? all_tls_dirs(cluster.dir, *cluster.spec)
-                                                : member_tls_dirs(cluster.dir, *cluster.spec))
+    for (const fs::path& dir :
+         is_whole_cluster ? all_tls_dirs(cluster.dir, *cluster.spec) : member_tls_dirs(cluster.dir, *cluster.spec))
         remove_certificates(dir);
     for (const LocalMember& member : members) {
         const bool is_inside = is_inside_dir(cluster.dir, member.data_dir);
         if (!is_inside)
             print_note(context,
-                       fmt::format(
-                           "kept {} because it is outside {}; remove it manually if no other cluster uses it",
-                           member.data_dir, cluster.dir));
+                       fmt::format("kept {} because it is outside {}; remove it manually if no other cluster uses it",
+                                   member.data_dir, cluster.dir));
         remove_member(member, is_inside, locks.at(static_cast<size_t>(&member - members.data())));
     }
     remove_file(cluster.file);
-    if (fs::exists(fs::symlink_status(cluster.file, ec)))
-        return error(Errc::io, "cannot remove " + cluster.file);
+    if (fs::exists(fs::symlink_status(cluster.file, ec))) return error(Errc::io, "cannot remove " + cluster.file);
     remove_file(cluster.dir);  // succeeds only if the directory is empty
     std::string leftovers = format_dir_entries(cluster.dir);
     if (context.output != Output::text)
         print_json(Json::object().add("destroyed", cluster.spec->name));
     else
-        print_note(context, fmt::format("destroyed {}{}", cluster.spec->name,
-                                        leftovers.empty() ? ""
-                                                          : fmt::format("; other files remain in {}:{}",
-                                                                        cluster.dir, leftovers)));
+        print_note(
+            context,
+            fmt::format("destroyed {}{}", cluster.spec->name,
+                        leftovers.empty() ? "" : fmt::format("; other files remain in {}:{}", cluster.dir, leftovers)));
     if (!former.empty()) {
         std::string remove_command = "rm -r";
         for (const LocalMember& local : former) remove_command += " " + shell_quote(local.dir);
@@ -203,11 +196,10 @@ Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confi
 }  // namespace
 
 void add_destroy(Command& raftctl) {
-    Command& command =
-        raftctl.add_subcommand({.name = "destroy",
-                                .group = "running",
-                                .summary = "remove a stopped cluster and all its data",
-                                .examples = "raftctl destroy\nraftctl stop && raftctl destroy --yes"});
+    Command& command = raftctl.add_subcommand({.name = "destroy",
+                                               .group = "running",
+                                               .summary = "remove a stopped cluster and all its data",
+                                               .examples = "raftctl destroy\nraftctl stop && raftctl destroy --yes"});
     command.add_confirm_flags(command.set_handler(run_destroy));
 }
 

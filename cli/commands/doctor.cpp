@@ -60,10 +60,8 @@ void report_sync_times(const LocalMember& member, const conf::NodeSettings& sett
     const Duration p50 = times.quantile(500), p99 = times.quantile(990), p999 = times.quantile(999),
                    worst = times.sorted.back();
     const Duration minimum = recommend_election_timeout(p999);
-    const bool is_timeout_tight = settings.raft.election_timeout < minimum,
-               is_too_fast = p50 < kPlausibleSyncMin;
-    DoctorFinding finding{
-        is_timeout_tight || is_too_fast ? Verdict::warning : Verdict::good, member.spec.name, {}, {}};
+    const bool is_timeout_tight = settings.raft.election_timeout < minimum, is_too_fast = p50 < kPlausibleSyncMin;
+    DoctorFinding finding{is_timeout_tight || is_too_fast ? Verdict::warning : Verdict::good, member.spec.name, {}, {}};
     finding.what = fmt::format(
         "sync latency p50 {}, p99 {}, max {} over {} syncs; election_timeout is {} (recommended minimum {})",
         format_duration(p50), format_duration(p99), format_duration(worst), times.sorted.size(),
@@ -92,9 +90,8 @@ void examine_sync(const LocalMember& member, const conf::NodeSettings& settings,
     if (times.is_hung)
         findings.push_back(
             {Verdict::bad, member.spec.name,
-             fmt::format(
-                 "the disk is not responding: a sync in {} timed out after {} ({} earlier syncs completed)",
-                 dir, format_duration(kSyncHangTimeout), times.sorted.size())});
+             fmt::format("the disk is not responding: a sync in {} timed out after {} ({} earlier syncs completed)",
+                         dir, format_duration(kSyncHangTimeout), times.sorted.size())});
     else if (times.sorted.empty() || !times.failure.empty())
         findings.push_back({Verdict::bad, member.spec.name,
                             fmt::format("cannot write and sync a file in {}: {}", dir,
@@ -108,8 +105,7 @@ void examine_disk(const LocalMember& member, const conf::NodeSettings& settings,
     struct statvfs fs_stat {};
     if (::statvfs(dir.c_str(), &fs_stat) == 0) {
         const uint64_t free_bytes = uint64_t{fs_stat.f_bavail} * fs_stat.f_frsize;
-        const std::string minimum =
-            fmt::format("log.disk_free_min ({})", format_bytes(settings.log.disk_free_min));
+        const std::string minimum = fmt::format("log.disk_free_min ({})", format_bytes(settings.log.disk_free_min));
         const bool is_full = free_bytes < settings.log.disk_free_min,
                    is_nearly_full = free_bytes < 2 * settings.log.disk_free_min;
         findings.push_back(
@@ -123,8 +119,8 @@ void examine_disk(const LocalMember& member, const conf::NodeSettings& settings,
                                    : ""),
              Json::object().add("free_bytes", free_bytes).add("disk_free_min", settings.log.disk_free_min)});
         if (fs_stat.f_files != 0 && fs_stat.f_favail < 100)
-            findings.push_back({Verdict::bad, member.spec.name,
-                                fmt::format("{} has only {} free inodes", dir, fs_stat.f_favail)});
+            findings.push_back(
+                {Verdict::bad, member.spec.name, fmt::format("{} has only {} free inodes", dir, fs_stat.f_favail)});
     }
     const std::optional<Mount> mount = find_mount(read_proc_file("/proc/self/mountinfo"), dir);
     if (!mount) return;
@@ -136,8 +132,7 @@ void examine_disk(const LocalMember& member, const conf::NodeSettings& settings,
 
 /// Checks the open file limit of the running member or, if it is stopped, the limit that it would inherit
 /// from this process.
-void examine_fd_limit(const LocalMember& member, const conf::NodeSettings& settings,
-                      DoctorFindings& findings) {
+void examine_fd_limit(const LocalMember& member, const conf::NodeSettings& settings, DoctorFindings& findings) {
     rlimit limit{};
     if (::getrlimit(RLIMIT_NOFILE, &limit) != 0) return;
     uint64_t allowed = limit.rlim_max;
@@ -147,9 +142,8 @@ void examine_fd_limit(const LocalMember& member, const conf::NodeSettings& setti
         // lint: allow message-text. The kernel defines this label.
         if (line.starts_with("Max open files")) allowed = std::strtoull(line.c_str() + 14, nullptr, 10);
     const uint64_t needed = settings.limits.connections_max + 256u;
-    const std::string text =
-        fmt::format("the open file limit is {}, but limits.connections_max requires {}",
-                    allowed == RLIM_INFINITY ? "unlimited" : std::to_string(allowed), needed);
+    const std::string text = fmt::format("the open file limit is {}, but limits.connections_max requires {}",
+                                         allowed == RLIM_INFINITY ? "unlimited" : std::to_string(allowed), needed);
     findings.push_back({allowed < needed ? Verdict::warning : Verdict::good, member.spec.name, text});
 }
 
@@ -162,9 +156,8 @@ void examine_ports(const LocalMember& member, const conf::NodeSettings& settings
     if (pid != 0)
         return findings.push_back(
             {Verdict::good, member.spec.name, pid > 0 ? fmt::format("running (pid {})", pid) : "running"});
-    for (const std::string& address :
-         {settings.listen_peer.empty() ? member.spec.peer : settings.listen_peer,
-          settings.listen_client.empty() ? member.spec.client : settings.listen_client}) {
+    for (const std::string& address : {settings.listen_peer.empty() ? member.spec.peer : settings.listen_peer,
+                                       settings.listen_client.empty() ? member.spec.client : settings.listen_client}) {
         if (!lookup_error(address, kDoctorLookupTimeout).empty()) continue;  // reported separately
         const int err = probe_listen_errno(address);
         if (err == EADDRNOTAVAIL) continue;
@@ -180,16 +173,14 @@ void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, D
     if (is_gateway_serving(cluster, member))
         return findings.push_back({Verdict::good, name, fmt::format("the gateway at {} is up", address)});
     if (const auto checked = check_gateway_address(cluster, member.spec, address); !checked)
-        return findings.push_back(
-            {Verdict::bad, name, checked.error().message + "; " + checked.error().hint});
+        return findings.push_back({Verdict::bad, name, checked.error().message + "; " + checked.error().hint});
     if (const auto program = find_program("raftgate"); !program)
         return findings.push_back({Verdict::bad, name, program.error().message});
     if (!cluster.tls_dir.empty() && !load_gateway_holder(member.dir + "/tls"))
-        return findings.push_back(
-            {Verdict::bad, name, "the gateway has no certificate; run raftctl tls gate " + name});
+        return findings.push_back({Verdict::bad, name, "the gateway has no certificate; run raftctl tls gate " + name});
     if (running_pid(member) != 0)
-        findings.push_back({Verdict::bad, name,
-                            fmt::format("the gateway at {} is down; run raftctl start {}", address, name)});
+        findings.push_back(
+            {Verdict::bad, name, fmt::format("the gateway at {} is down; run raftctl start {}", address, name)});
 }
 
 void examine_addresses(const LocatedCluster& cluster, const std::vector<LocalMember>& members,
@@ -198,8 +189,7 @@ void examine_addresses(const LocatedCluster& cluster, const std::vector<LocalMem
         findings.push_back({problem.is_harmless ? Verdict::warning : Verdict::bad, problem.member,
                             problem.message + "; " + problem.hint});
     for (const conf::MemberSpec& other : cluster.spec->members) {
-        if (std::ranges::any_of(members,
-                                [&](const LocalMember& local) { return local.spec.name == other.name; }))
+        if (std::ranges::any_of(members, [&](const LocalMember& local) { return local.spec.name == other.name; }))
             continue;
         if (const std::string reason = lookup_error(other.peer, kDoctorLookupTimeout); !reason.empty())
             findings.push_back(
@@ -211,14 +201,13 @@ void examine_addresses(const LocatedCluster& cluster, const std::vector<LocalMem
 void examine_clock(DoctorFindings& findings) {
     struct timex clock_state {};
     if (::adjtimex(&clock_state) < 0)
-        return findings.push_back(
-            {Verdict::warning, "clock", "cannot determine whether the clock is synchronized"});
+        return findings.push_back({Verdict::warning, "clock", "cannot determine whether the clock is synchronized"});
     bool is_synced = (clock_state.status & STA_UNSYNC) == 0;
-    findings.push_back({is_synced ? Verdict::good : Verdict::warning, "clock",
-                        is_synced ? "synchronized, with a maximum error of " +
-                                        format_duration(microseconds(clock_state.maxerror))
-                                  : "not synchronized; record timestamps and age limits depend on the clock "
-                                    "(run timedatectl set-ntp true)"});
+    findings.push_back(
+        {is_synced ? Verdict::good : Verdict::warning, "clock",
+         is_synced ? "synchronized, with a maximum error of " + format_duration(microseconds(clock_state.maxerror))
+                   : "not synchronized; record timestamps and age limits depend on the clock "
+                     "(run timedatectl set-ntp true)"});
 }
 
 void examine_member(const LocalMember& member, DoctorFindings& findings) {
@@ -226,8 +215,8 @@ void examine_member(const LocalMember& member, DoctorFindings& findings) {
     if (!settings) return findings.push_back({Verdict::bad, member.spec.name, settings.error().message});
     bool has_identity = ::access((member.data_dir + "/identity.toml").c_str(), R_OK) == 0;
     if (!has_identity)
-        findings.push_back({Verdict::bad, member.spec.name,
-                            "the data directory is missing or incomplete: " + member.data_dir});
+        findings.push_back(
+            {Verdict::bad, member.spec.name, "the data directory is missing or incomplete: " + member.data_dir});
     examine_ports(member, *settings, findings);
     examine_disk(member, *settings, findings);
     examine_sync(member, *settings, findings);
@@ -245,11 +234,10 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
                  fmt::format("the private key for {} is readable by other users; run chmod 600 {}.key",
                              certificate.file, certificate.file.substr(0, certificate.file.rfind('.')))});
         if (!certificate.info || !certificate.problem.empty()) {
-            findings.push_back(
-                {Verdict::bad, "tls",
-                 certificate.file + ": " +
-                     (certificate.info ? certificate.problem : certificate.info.error().message) + ": " +
-                     renewal_hint(certificate)});
+            findings.push_back({Verdict::bad, "tls",
+                                certificate.file + ": " +
+                                    (certificate.info ? certificate.problem : certificate.info.error().message) + ": " +
+                                    renewal_hint(certificate)});
             continue;
         }
         const std::string expiry = format_expiry(*certificate.info).substr(0, 10);
@@ -278,9 +266,8 @@ void print_doctor_findings(const Context& context, const DoctorFindings& finding
         rows.push_back({{verdict_name, kVerdictTones[static_cast<size_t>(finding.verdict)]},
                         finding.subject + ": " + finding.what});
     }
-    write_stdout(context.output == Output::text
-                     ? format_table(rows, "ll", is_color_enabled(context, STDOUT_FILENO))
-                     : Json::object().add("findings", list).to_line());
+    write_stdout(context.output == Output::text ? format_table(rows, "ll", is_color_enabled(context, STDOUT_FILENO))
+                                                : Json::object().add("findings", list).to_line());
 }
 
 Result<ExitCode> run_doctor(const Context& context) {
@@ -288,8 +275,7 @@ Result<ExitCode> run_doctor(const Context& context) {
     TRY(members, local_members(cluster, {}));
     DoctorFindings findings;
     auto daemon = find_daemon();
-    findings.push_back(
-        {daemon ? Verdict::good : Verdict::bad, "raftd", daemon ? *daemon : daemon.error().message});
+    findings.push_back({daemon ? Verdict::good : Verdict::bad, "raftd", daemon ? *daemon : daemon.error().message});
     examine_clock(findings);
     examine_certificates(cluster, findings);
     examine_addresses(cluster, members, findings);

@@ -45,8 +45,7 @@ std::string format_event_time(int64_t time_ms) {
 
 class EventReader {
 public:
-    EventReader(const LocatedCluster& cluster, const EventsOptions& options)
-        : cluster_(cluster), options_(options) {}
+    EventReader(const LocatedCluster& cluster, const EventsOptions& options) : cluster_(cluster), options_(options) {}
 
     /// Returns the events that are new since the previous call, in order for each member. Fails with
     /// Errc::unreachable if no member responds.
@@ -62,8 +61,8 @@ public:
     Result<void> check_names() const {
         for (const std::string& name : options_.nodes)
             if (!known_members_.empty() && !known_members_.contains(name))
-                return error(Errc::not_found, Reason::unknown_member,
-                             fmt::format("no member is named `{}`", name), "raftctl member list");
+                return error(Errc::not_found, Reason::unknown_member, fmt::format("no member is named `{}`", name),
+                             "raftctl member list");
         return {};
     }
 
@@ -111,17 +110,15 @@ private:
     std::map<std::string, std::string> known_members_;  // name to address
 };
 
-void sort_by_time(std::vector<EventEntry>& entries) {
-    std::ranges::stable_sort(entries, {}, &EventEntry::time_ms);
-}
+void sort_by_time(std::vector<EventEntry>& entries) { std::ranges::stable_sort(entries, {}, &EventEntry::time_ms); }
 
 bool print_events(const Context& context, const std::vector<EventEntry>& entries, size_t first) {
     std::string text;
     for (size_t i = first; i < entries.size(); ++i) {
         const EventEntry& entry = entries[i];
-        text += context.output == Output::text ? format_event_time(entry.time_ms) + "  " + entry.member +
-                                                     "  " + escape_unprintable(entry.line)
-                                               : to_json(entry).text();
+        text += context.output == Output::text
+                    ? format_event_time(entry.time_ms) + "  " + entry.member + "  " + escape_unprintable(entry.line)
+                    : to_json(entry).text();
         text += "\n";
     }
     return text.empty() || write_stdout(text);
@@ -183,8 +180,7 @@ Result<void> check_page_replaceable(const std::string& path) {
     std::error_code ec;
     if (path == "-" || !std::filesystem::is_regular_file(path, ec)) return {};
     std::string prefix(kHtmlPrefix.size(), '\0');
-    std::ifstream(path, std::ios::binary)
-        .read(prefix.data(), static_cast<std::streamsize>(kHtmlPrefix.size()));
+    std::ifstream(path, std::ios::binary).read(prefix.data(), static_cast<std::streamsize>(kHtmlPrefix.size()));
     if (prefix == kHtmlPrefix || std::filesystem::file_size(path, ec) == 0) return {};
     return error(Errc::conflict, path + " already exists and is not an HTML page",
                  "run raftctl events --html FILE with a different file name");
@@ -269,19 +265,18 @@ Result<ExitCode> run_events(const Context& context, const EventsOptions& options
 }  // namespace
 
 void add_events(Command& raftctl) {
-    Command& command = raftctl.add_subcommand(
-        {.name = "events",
-         .arguments = "[NODE...]",
-         .group = "diagnostics",
-         .summary = "show leadership, member, link and alarm events",
-         .examples = "raftctl events -f -o jsonl\nraftctl events --html incident.html"});
+    Command& command =
+        raftctl.add_subcommand({.name = "events",
+                                .arguments = "[NODE...]",
+                                .group = "diagnostics",
+                                .summary = "show leadership, member, link and alarm events",
+                                .examples = "raftctl events -f -o jsonl\nraftctl events --html incident.html"});
     EventsOptions& options = command.set_handler(run_events);
     command.add_string("NODE", options.nodes, "member names; default: all");
     const Flag follow = command.add_flag("-f,--follow", options.follow, "keep showing events as they arrive");
     command.add_number("-n,--lines N", options.lines,
                        "number of recent events to show; default 20, or 20000 with --html");
-    command
-        .add_string("--html FILE", options.html, "write an HTML timeline to FILE, or `-` for standard output")
+    command.add_string("--html FILE", options.html, "write an HTML timeline to FILE, or `-` for standard output")
         .excludes(follow);
 }
 

@@ -37,8 +37,7 @@ std::string format_fault(const std::string& node, const pb::ActiveFault& fault) 
     std::string text = node + ": " + fault_kind_name(fault.kind()) + (fault.outgoing() ? " to " : " from ") +
                        (fault.peer().empty() ? "all" : fault.peer());
     if (fault.per_million() != 0) text += fmt::format(" {:g} %", fault.per_million() / 1e4);
-    if (fault.delay_us() != 0)
-        text += " by " + format_duration(microseconds(static_cast<int64_t>(fault.delay_us())));
+    if (fault.delay_us() != 0) text += " by " + format_duration(microseconds(static_cast<int64_t>(fault.delay_us())));
     return text + ", " + format_duration(milliseconds(static_cast<int64_t>(fault.ends_in_ms()))) + " left\n";
 }
 
@@ -72,8 +71,7 @@ Result<pb::Request> make_fault_request(const FaultOptions& options) {
     fault.set_kind(options.action);
     for (const std::string& name : options.to) fault.add_to(name);
     for (const std::string& name : options.from) fault.add_from(name);
-    bool is_probabilistic =
-        options.action == pb::FaultRequest::DROP || options.action == pb::FaultRequest::DUPLICATE;
+    bool is_probabilistic = options.action == pb::FaultRequest::DROP || options.action == pb::FaultRequest::DUPLICATE;
     if (is_probabilistic && !(options.percent >= 1e-4 && options.percent <= 100))
         return error(Errc::bad_input, "PERCENT must be between 0.0001 and 100",
                      fmt::format("raftctl fault {} {} 20", fault_kind_name(fault.kind()), options.node));
@@ -91,8 +89,7 @@ Result<ExitCode> run_fault(const Context& context, const FaultOptions& options) 
     if (is_interrupted()) return ExitCode::interrupted;
     if (!reply.response)
         return fail(context,
-                    denial_or(error(Errc::unreachable,
-                                    fmt::format("{} ({}): {}", options.node, address, reply.failure),
+                    denial_or(error(Errc::unreachable, fmt::format("{} ({}): {}", options.node, address, reply.failure),
                                     "raftctl status")),
                     {{address, reply.failure}});
     if (!reply.response->has_faults()) return decode_error(reply.response->error());
@@ -112,8 +109,7 @@ struct FaultSubcommand {
         command.add_string("NODE", options.node, "the member whose links are affected").required();
     }
     void add_percent() {
-        command.add_double("PERCENT", options.percent, "percentage of messages to affect, chosen at random")
-            .required();
+        command.add_double("PERCENT", options.percent, "percentage of messages to affect, chosen at random").required();
     }
     void add_direction_flags() {
         command.add_list("--to NAME", options.to,
@@ -131,28 +127,26 @@ struct FaultSubcommand {
 }  // namespace
 
 void add_fault(Command& raftctl) {
-    Command& fault = raftctl.add_subcommand(
-        {.name = "fault",
-         .arguments = "disconnect|drop|...",
-         .group = "diagnostics",
-         .summary = "inject network faults; test clusters only",
-         .examples = "raftctl fault disconnect n2 --to n1 --for 10s\nraftctl fault clear n2"});
-    FaultSubcommand(
-        fault, pb::FaultRequest::DISCONNECT,
-        {.name = "disconnect",
-         .summary = "drop all of a member's messages and refuse new connections",
-         .examples = "raftctl fault disconnect n2\nraftctl fault disconnect n2 --to n1,n3 --for 10s"})
+    Command& fault =
+        raftctl.add_subcommand({.name = "fault",
+                                .arguments = "disconnect|drop|...",
+                                .group = "diagnostics",
+                                .summary = "inject network faults; test clusters only",
+                                .examples = "raftctl fault disconnect n2 --to n1 --for 10s\nraftctl fault clear n2"});
+    FaultSubcommand(fault, pb::FaultRequest::DISCONNECT,
+                    {.name = "disconnect",
+                     .summary = "drop all of a member's messages and refuse new connections",
+                     .examples = "raftctl fault disconnect n2\nraftctl fault disconnect n2 --to n1,n3 --for 10s"})
         .add_direction_and_duration();
     FaultSubcommand(fault, pb::FaultRequest::RECONNECT,
                     {.name = "reconnect",
                      .summary = "undo a disconnect",
                      .examples = "raftctl fault reconnect n2\nraftctl fault reconnect n2 --from n1"})
         .add_direction_flags();
-    FaultSubcommand drop(
-        fault, pb::FaultRequest::DROP,
-        {.name = "drop",
-         .summary = "drop a percentage of a member's messages",
-         .examples = "raftctl fault drop n2 20\nraftctl fault drop n2 100 --to n1 --for 5s"});
+    FaultSubcommand drop(fault, pb::FaultRequest::DROP,
+                         {.name = "drop",
+                          .summary = "drop a percentage of a member's messages",
+                          .examples = "raftctl fault drop n2 20\nraftctl fault drop n2 100 --to n1 --for 5s"});
     drop.add_percent();
     drop.add_direction_and_duration();
     FaultSubcommand delay(fault, pb::FaultRequest::DELAY,
@@ -161,11 +155,10 @@ void add_fault(Command& raftctl) {
                            .examples = "raftctl fault delay n2 200ms\nraftctl fault delay n2 1s --from n1"});
     delay.command.add_duration("DELAY", delay.options.delay, "delay in each direction; 1us to 1m").required();
     delay.add_direction_and_duration();
-    FaultSubcommand duplicate(
-        fault, pb::FaultRequest::DUPLICATE,
-        {.name = "duplicate",
-         .summary = "duplicate a percentage of a member's messages",
-         .examples = "raftctl fault duplicate n2 30\nraftctl fault duplicate n2 100 --for 5s"});
+    FaultSubcommand duplicate(fault, pb::FaultRequest::DUPLICATE,
+                              {.name = "duplicate",
+                               .summary = "duplicate a percentage of a member's messages",
+                               .examples = "raftctl fault duplicate n2 30\nraftctl fault duplicate n2 100 --for 5s"});
     duplicate.add_percent();
     duplicate.add_direction_and_duration();
     FaultSubcommand(fault, pb::FaultRequest::TIMEOUT,

@@ -13,8 +13,7 @@ struct FeatureOptions {
 };
 
 /// Sends `request` to the leader and returns the feature levels from its response.
-Result<pb::Features> query_features(const Context& context, const LocatedCluster& cluster,
-                                    const pb::Request& request) {
+Result<pb::Features> query_features(const Context& context, const LocatedCluster& cluster, const pb::Request& request) {
     TRY(response, query_leader(context, cluster, request));
     if (response.has_features()) return response.features();
     return decode_error(response.error());
@@ -27,8 +26,7 @@ std::string format_feature_level(const pb::Features& features) {
 /// Returns the highest level that all members support, but at least the current level.
 uint32_t highest_common_level(const pb::Features& features) {
     uint32_t highest = features.level_max();
-    for (const pb::MemberFeatures& member : features.members())
-        highest = std::min(highest, member.level_max());
+    for (const pb::MemberFeatures& member : features.members()) highest = std::min(highest, member.level_max());
     return std::max(highest, features.level());
 }
 
@@ -58,8 +56,7 @@ Result<ExitCode> feature_show(const Context& context) {
     std::string text = format_feature_level(features) + "\n";
     for (const pb::MemberFeatures& member : features.members())
         text += member.name() + "  " +
-                (member.level_max() == 0 ? "not connected" : "up to " + std::to_string(member.level_max())) +
-                "\n";
+                (member.level_max() == 0 ? "not connected" : "up to " + std::to_string(member.level_max())) + "\n";
     write_stdout(text);
     if (highest_common_level(features) > features.level()) print_hint(context, "raftctl feature raise");
     return finish_output(ExitCode::success);
@@ -75,8 +72,7 @@ Result<ExitCode> feature_raise(const Context& context, const FeatureOptions& opt
         print_json(features_to_json(features));
     else
         write_summary(context, format_feature_level(features) + "\n");
-    if (!features.raised() && context.output == Output::text)
-        print_note(context, "the feature level is unchanged");
+    if (!features.raised() && context.output == Output::text) print_note(context, "the feature level is unchanged");
     return finish_output(ExitCode::success);
 }
 
@@ -93,10 +89,9 @@ void add_feature(Command& raftctl) {
                          .summary = "show the feature levels of the cluster and its members",
                          .examples = "raftctl feature show\nraftctl feature show -o json"})
         .set_handler(feature_show);
-    Command& raise =
-        command.add_subcommand({.name = "raise",
-                                .summary = "enable new features after all members are upgraded",
-                                .examples = "raftctl feature raise\nraftctl feature raise --to 2"});
+    Command& raise = command.add_subcommand({.name = "raise",
+                                             .summary = "enable new features after all members are upgraded",
+                                             .examples = "raftctl feature raise\nraftctl feature raise --to 2"});
     raise.add_number("--to N", raise.set_handler(feature_raise).to,
                      "target level; default: the highest level that all members support", {1, 1000});
 }

@@ -38,8 +38,7 @@ Result<std::vector<io::asio::DirectoryLock>> lock_data_dirs(const std::vector<st
     std::vector<io::asio::DirectoryLock> locks;
     for (const std::string& dir : dirs) {
         TRY(lock,
-            lock_data_dir(
-                dir, "stop the member first, or use raftctl verify --deep to check it while it is running"));
+            lock_data_dir(dir, "stop the member first, or use raftctl verify --deep to check it while it is running"));
         locks.push_back(std::move(lock));
     }
     return locks;
@@ -104,8 +103,7 @@ void print_fsck_reports(const Context& context, const std::vector<FsckReport>& r
             continue;
         }
         for (const FsckFinding& finding : report.findings)
-            print_json(
-                Json::object().add("kind", "find").add("dir", report.dir).add("find", fsck_to_json(finding)));
+            print_json(Json::object().add("kind", "find").add("dir", report.dir).add("find", fsck_to_json(finding)));
         print_json(Json::object().add("kind", "directory").add("directory", fsck_to_json(report, false)));
     }
     if (context.output == Output::json) print_json(Json::object().add("directories", dirs));
@@ -124,19 +122,16 @@ void print_fsck_hints(const Context& context, const std::vector<FsckReport>& rep
             is_only_member |= finding.severity == Severity::damaged && report.is_only_member;
         }
     if (is_corrupt && is_only_member)
-        print_hint(
-            context,
-            fmt::format("{}; if only the end of the log is lost, run raftctl recover --force-new-cluster {} "
-                        "to keep the remaining records",
-                        view::format_alarm_hint(view::describe_alarm(AlarmKind::damaged), name, true), name));
+        print_hint(context,
+                   fmt::format("{}; if only the end of the log is lost, run raftctl recover --force-new-cluster {} "
+                               "to keep the remaining records",
+                               view::format_alarm_hint(view::describe_alarm(AlarmKind::damaged), name, true), name));
     else if (is_corrupt)
-        print_hint(context,
-                   fmt::format("only the other members have intact copies: run raftctl start {0} to fetch "
-                               "them; if that fails with exit code 21, run raftctl member replace {0}",
-                               name));
+        print_hint(context, fmt::format("only the other members have intact copies: run raftctl start {0} to fetch "
+                                        "them; if that fails with exit code 21, run raftctl member replace {0}",
+                                        name));
     if (is_repairable && !repair)
-        print_hint(context,
-                   "run raftctl fsck --repair to fix the problems that can be repaired from local data");
+        print_hint(context, "run raftctl fsck --repair to fix the problems that can be repaired from local data");
 }
 
 Result<ExitCode> run_fsck(const Context& context, const FsckOptions& options) {
@@ -151,8 +146,8 @@ Result<ExitCode> run_fsck(const Context& context, const FsckOptions& options) {
         const ScopedImpersonation as_owner{fs::path(dir)};
         std::error_code ec;
         snapshot::LevelDbFactory store(dir + "/state");
-        FsckContext fsck_context{files, fs::is_directory(dir + "/state", ec) ? &store : nullptr,
-                                 options.repair, [&](const std::string& path) {
+        FsckContext fsck_context{files, fs::is_directory(dir + "/state", ec) ? &store : nullptr, options.repair,
+                                 [&](const std::string& path) {
                                      if (is_progress_enabled(context)) print_note(context, "reading " + path);
                                      return !is_interrupted();
                                  }};
@@ -174,9 +169,8 @@ void add_fsck(Command& raftctl) {
                                                .summary = "check the files of stopped members",
                                                .examples = "raftctl fsck\nraftctl fsck n1/data --repair"});
     FsckOptions& options = command.set_handler(run_fsck);
-    command.add_string(
-        "DIR", options.dirs,
-        "member names or data directories, such as n1 or n1/data; default: all members on this machine");
+    command.add_string("DIR", options.dirs,
+                       "member names or data directories, such as n1 or n1/data; default: all members on this machine");
     command.add_flag("--repair", options.repair,
                      "rebuild footers, seals and the state store from local data, and remove files left by "
                      "crashes; all other repairs require data from other members");

@@ -24,8 +24,8 @@ ExitCode print_record(const Context& context, const GetOptions& options, const c
         bool is_terminal = ::isatty(STDOUT_FILENO) != 0;
         write_record(output, is_terminal ? Framing::lines : Framing::raw, record.data, is_terminal);
     } else {
-        output = fmt::format("{{\"schema\":1,\"lsn\":{},\"timestamp_ms\":{},{}}}\n", record.lsn,
-                             record.timestamp_ms, format_data_field(record.data, options.data));
+        output = fmt::format("{{\"schema\":1,\"lsn\":{},\"timestamp_ms\":{},{}}}\n", record.lsn, record.timestamp_ms,
+                             format_data_field(record.data, options.data));
     }
     write_stdout(output);
     return finish_output(ExitCode::success);
@@ -39,8 +39,7 @@ Error record_not_found_error(client::Client& client, const client::Tail& tail, b
         if (auto retention = client.retention()) log = *retention;
     const bool is_empty = nearest == 0 || (log && log->last_lsn < log->first_lsn);
     if (log && is_empty && nearest != 0)
-        failure.message =
-            fmt::format("all records were trimmed; the next record will get LSN {}", log->first_lsn);
+        failure.message = fmt::format("all records were trimmed; the next record will get LSN {}", log->first_lsn);
     failure.hint = nearest == 0 ? "raftctl append hello"
                    : is_empty   ? "raftctl retention show"
                                 : "raftctl get " + std::to_string(nearest);
@@ -87,12 +86,10 @@ void add_get(Command& raftctl) {
                                                .examples = "raftctl get 7\nraftctl get 7 -o json"});
     GetOptions& options = command.set_handler(run_get);
     command.add_string("LSN", options.lsn, "LSN of the record").required();
-    command.add_choice("--data", options.data, encoding_names(),
-                       "data encoding in JSON output: auto, text or base64");
+    command.add_choice("--data", options.data, encoding_names(), "data encoding in JSON output: auto, text or base64");
     command.add_flag("--local", options.local, "read the member's local copy without contacting the leader");
-    command.add_duration(
-        "--max-lag DUR", options.max_lag,
-        "with --local, exit with code 4 if the member may be lagging by more than this duration");
+    command.add_duration("--max-lag DUR", options.max_lag,
+                         "with --local, exit with code 4 if the member may be lagging by more than this duration");
     command.add_string("--node NAME", options.node, "read from this member");
 }
 

@@ -20,25 +20,21 @@ using CommandList = std::vector<std::unique_ptr<Command>>;
 std::vector<std::string> command_groups(const CommandList& commands) {
     std::vector<std::string> groups;
     for (const auto& command : commands)
-        if (std::ranges::find(groups, command->help().group) == groups.end())
-            groups.push_back(command->help().group);
+        if (std::ranges::find(groups, command->help().group) == groups.end()) groups.push_back(command->help().group);
     return groups;
 }
 
-std::string format_command_group(const CommandList& commands, const std::string& group,
-                                 bool with_subcommands) {
+std::string format_command_group(const CommandList& commands, const std::string& group, bool with_subcommands) {
     std::string text = group + "\n";
     for (const auto& command : commands) {
         const CommandHelp& help = command->help();
         if (help.group != group) continue;
         const std::string usage = "  " + help.name + (help.arguments.empty() ? "" : " " + help.arguments);
         text += pad_right(usage, kSummaryColumn) +
-                (usage.size() >= kSummaryColumn ? "\n" + std::string(kSummaryColumn, ' ') : "") +
-                help.summary + "\n";
+                (usage.size() >= kSummaryColumn ? "\n" + std::string(kSummaryColumn, ' ') : "") + help.summary + "\n";
         for (const auto& subcommand : command->subcommands())
             if (with_subcommands)
-                text += pad_right("    " + subcommand->help().name, kSummaryColumn) +
-                        subcommand->help().summary + "\n";
+                text += pad_right("    " + subcommand->help().name, kSummaryColumn) + subcommand->help().summary + "\n";
     }
     return wrap_help_text(text, kSummaryColumn);
 }
@@ -137,8 +133,7 @@ void add_help(Command& raftctl) {
                                                .group = "about",
                                                .summary = "show help",
                                                .examples = "raftctl help all\nraftctl help exit-codes"});
-    command.add_string("TOPIC", command.set_handler(run_help).topics,
-                       "a command name, `all` or `exit-codes`");
+    command.add_string("TOPIC", command.set_handler(run_help).topics, "a command name, `all` or `exit-codes`");
 }
 
 }  // namespace raftd::cli

@@ -48,8 +48,7 @@ Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& sp
         std::string name = text.substr(0, equals), address = text.substr(std::min(equals + 1, text.size()));
         auto peer = conf::parse_host_port(address);
         if (!conf::is_valid_name(name) || !peer || peer->port > 65535 - kClientPortOffset)
-            return error(Errc::bad_input,
-                         fmt::format("invalid value `{}` for --member: expected NAME=HOST:PORT", text),
+            return error(Errc::bad_input, fmt::format("invalid value `{}` for --member: expected NAME=HOST:PORT", text),
                          "raftctl init DIR --member n1=10.0.0.1:7101 --member n2=10.0.0.2:7101");
         conf::MemberSpec member;
         member.id = NodeId{spec.members.size() + 1};
@@ -60,9 +59,8 @@ Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& sp
         spec.members.push_back(std::move(member));
     }
     for (conf::MemberSpec& member : spec.members)
-        member.http = options.has_no_gateways
-                          ? conf::kHttpOff
-                          : default_http_address(member, spec.members, options.tls, false);
+        member.http =
+            options.has_no_gateways ? conf::kHttpOff : default_http_address(member, spec.members, options.tls, false);
     return {};
 }
 
@@ -86,9 +84,8 @@ Result<void> check_member_limits(const InitOptions& options, const conf::Cluster
     if (options.min_members > count)
         return error(
             Errc::bad_input,
-            fmt::format(
-                "--min-members is {}, but the cluster starts with {}, so it could never elect a leader",
-                options.min_members, format_count(count, "member")),
+            fmt::format("--min-members is {}, but the cluster starts with {}, so it could never elect a leader",
+                        options.min_members, format_count(count, "member")),
             "increase --nodes; members can be added only after a leader is elected");
     if (options.max_members != 0 && options.max_members < count)
         return error(Errc::bad_input, fmt::format("--max-members is {}, but the cluster starts with {}",
@@ -106,15 +103,13 @@ Result<void> check_dir_unused(const fs::path& dir, const conf::ClusterSpec& spec
         return error(
             Errc::conflict,
             fmt::format("{} already contains a cluster ({})", dir.string(), (dir / "cluster.toml").string()),
-            fmt::format(
-                "choose another directory, or inspect the existing cluster with raftctl --cluster {} status",
-                shell_quote(dir.string())));
+            fmt::format("choose another directory, or inspect the existing cluster with raftctl --cluster {} status",
+                        shell_quote(dir.string())));
     if (fs::exists(dir, ec) && !fs::is_directory(dir, ec))
         return error(Errc::conflict, dir.string() + " is not a directory");
     for (const conf::MemberSpec& member : spec.members)
         if (fs::exists(dir / member.data, ec))
-            return error(Errc::conflict,
-                         (dir / member.data).string() + " already exists, but there is no cluster.toml",
+            return error(Errc::conflict, (dir / member.data).string() + " already exists, but there is no cluster.toml",
                          "if an interrupted init left the directory behind, remove it and run init again");
     return {};
 }
@@ -137,8 +132,7 @@ std::string strip_brackets(const std::string& host) {
 }
 
 Result<conf::ClusterSpec> create_cluster(const InitOptions& options) {
-    if (options.dir.empty())
-        return error(Errc::bad_input, "DIR must not be an empty string", "raftctl init demo");
+    if (options.dir.empty()) return error(Errc::bad_input, "DIR must not be an empty string", "raftctl init demo");
     fs::path dir = options.dir;
     conf::ClusterSpec spec;
     spec.name = cluster_name_from_dir(dir);
@@ -174,8 +168,7 @@ Result<conf::ClusterSpec> create_cluster(const InitOptions& options) {
 
     snapshot::Genesis manifest = make_genesis(spec, options);
     for (const conf::MemberSpec& member : spec.members) {
-        TRY_VOID(create_member_dir(builder, dir, member, manifest,
-                                   snapshot::genesis_incarnation(spec.id, member.id)));
+        TRY_VOID(create_member_dir(builder, dir, member, manifest, snapshot::genesis_incarnation(spec.id, member.id)));
         if (is_interrupted()) return error(Errc::failed, "interrupted; no cluster was created");
     }
     if (options.tls) {
@@ -194,8 +187,7 @@ std::string format_port_ranges(const conf::ClusterSpec& spec, std::string conf::
     uint32_t first = 0, last = 0;
     auto flush = [&] {
         if (first == 0) return;
-        text += (text.empty() ? "" : ",") + std::to_string(first) +
-                (last > first ? "-" + std::to_string(last) : "");
+        text += (text.empty() ? "" : ",") + std::to_string(first) + (last > first ? "-" + std::to_string(last) : "");
     };
     for (const conf::MemberSpec& member : spec.members) {
         uint32_t port = conf::parse_host_port(member.*address)->port;
@@ -264,8 +256,7 @@ Result<ExitCode> run_init(const Context& context, const InitOptions& options) {
     warn_of_two_voters(context, *spec);
     if (!options.tls) print_exposure_hint(context, *spec);
     std::vector<conf::MemberSpec> remote_members = spec->members;
-    std::erase_if(remote_members,
-                  [](const auto& member) { return probe_listen_errno(member.peer) != EADDRNOTAVAIL; });
+    std::erase_if(remote_members, [](const auto& member) { return probe_listen_errno(member.peer) != EADDRNOTAVAIL; });
     if (remote_members.empty()) {
         print_hint(context, fmt::format("cd {} && raftctl start", shell_quote(options.dir)));
         return ExitCode::success;
@@ -288,12 +279,12 @@ Result<ExitCode> run_init(const Context& context, const InitOptions& options) {
 }  // namespace
 
 void add_init(Command& raftctl) {
-    Command& command = raftctl.add_subcommand(
-        {.name = "init",
-         .arguments = "DIR",
-         .group = "everyday",
-         .summary = "create cluster.toml and a directory for each member",
-         .examples = "raftctl init demo\nraftctl init demo --nodes 5 --base-port 9100"});
+    Command& command =
+        raftctl.add_subcommand({.name = "init",
+                                .arguments = "DIR",
+                                .group = "everyday",
+                                .summary = "create cluster.toml and a directory for each member",
+                                .examples = "raftctl init demo\nraftctl init demo --nodes 5 --base-port 9100"});
     InitOptions& options = command.set_handler(run_init);
     command.add_string("DIR", options.dir, "directory for the new cluster").required();
     Flag nodes = command.add_number("--nodes N", options.local.voters, "number of voters, 1 to 9; default 3");
@@ -308,11 +299,9 @@ void add_init(Command& raftctl) {
         .excludes(nodes);
     command.add_number("--min-members N", options.min_members,
                        "delay the first election until this many members are up", {1, 16});
-    command.add_number("--max-members N", options.max_members, "limit the cluster to this many members",
-                       {1, 16});
+    command.add_number("--max-members N", options.max_members, "limit the cluster to this many members", {1, 16});
     command.add_flag("--no-http", options.has_no_gateways, "disable the members' HTTP gateways");
-    command.add_flag("--tls", options.tls,
-                     "encrypt all connections and require certificates from members and clients");
+    command.add_flag("--tls", options.tls, "encrypt all connections and require certificates from members and clients");
 }
 
 }  // namespace raftd::cli

@@ -61,8 +61,7 @@ Result<ExitCode> member_list(const Context& context, const MemberListOptions& op
 ExitCode change_named_members(const Context& context, const std::vector<std::string>& names,
                               const ConfirmOptions& confirm_options,
                               const std::function<void(MemberEdit&, conf::MemberSpec)>& edit_member) {
-    const EditFactory make_edit = [&](const LocatedCluster&,
-                                      const pb::MemberList& list) -> Result<MemberEdit> {
+    const EditFactory make_edit = [&](const LocatedCluster&, const pb::MemberList& list) -> Result<MemberEdit> {
         MemberEdit edit;
         for (const std::string& name : names) {
             const pb::MemberInfo* member = find_by_name(list, name);
@@ -100,34 +99,30 @@ Result<void> check_address_flag(const char* flag, const std::string& address) {
 }
 
 /// Checks the value of --http for `member`, whose `data` is set if it runs on this machine.
-Result<void> check_http_flag(const LocatedCluster& cluster, const conf::MemberSpec& member,
-                             const std::string& http) {
+Result<void> check_http_flag(const LocatedCluster& cluster, const conf::MemberSpec& member, const std::string& http) {
     if (http.empty() || http == conf::kHttpOff) return {};
     TRY_VOID(check_address_flag("--http", http));
     return check_gateway_address(cluster, member, http);
 }
 
 Result<ExitCode> member_set(const Context& context, const MemberSetOptions& options) {
-    for (const auto& [flag, address] :
-         {std::pair{"--peer", options.peer}, std::pair{"--client", options.client}})
+    for (const auto& [flag, address] : {std::pair{"--peer", options.peer}, std::pair{"--client", options.client}})
         TRY_VOID(check_address_flag(flag, address));
     if (options.peer.empty() && options.client.empty() && options.http.empty() && options.priority < 0)
         return error(Errc::bad_input, "nothing to set: specify --peer, --client, --http or --priority",
                      fmt::format("raftctl member set {} --priority 5", options.name));
-    const EditFactory make_edit = [&](const LocatedCluster& cluster,
-                                      const pb::MemberList& list) -> Result<MemberEdit> {
+    const EditFactory make_edit = [&](const LocatedCluster& cluster, const pb::MemberList& list) -> Result<MemberEdit> {
         const pb::MemberInfo* current = find_by_name(list, options.name);
         if (current == nullptr) return no_such_member_error(list, options.name);
         conf::MemberSpec member = to_member_spec(*current);
         if (!options.http.empty()) {
             const conf::MemberSpec* listed = find_listed_member(cluster, options.name);
             if (listed == nullptr)
-                return error(
-                    Errc::bad_input,
-                    "the --http address is stored in cluster.toml, but no cluster.toml was found that "
-                    "lists " +
-                        options.name,
-                    "run the command in the cluster's directory after running raftctl member apply --rebase");
+                return error(Errc::bad_input,
+                             "the --http address is stored in cluster.toml, but no cluster.toml was found that "
+                             "lists " +
+                                 options.name,
+                             "run the command in the cluster's directory after running raftctl member apply --rebase");
             TRY_VOID(check_http_flag(cluster, *listed, options.http));
             member.http = options.http;
         }
@@ -154,11 +149,10 @@ Result<conf::MemberSpec> member_from_flags(const MemberAddOptions& options) {
     if (member.client.empty() && !member.peer.empty()) {
         member.client = conf::default_client_address(*conf::parse_host_port(member.peer));
         if (member.client.empty())
-            return error(
-                Errc::bad_input,
-                fmt::format("cannot derive a client port from --peer {}: adding {} to the port exceeds 65535",
-                            member.peer, conf::kClientPortOffset),
-                "specify the client address with --client HOST:PORT");
+            return error(Errc::bad_input,
+                         fmt::format("cannot derive a client port from --peer {}: adding {} to the port exceeds 65535",
+                                     member.peer, conf::kClientPortOffset),
+                         "specify the client address with --client HOST:PORT");
     }
     return member;
 }
@@ -167,36 +161,30 @@ bool needs_new_dir(const MemberAddOptions& options) { return options.local || !o
 
 Result<ExitCode> member_add(const Context& context, const MemberAddOptions& options) {
     if (!options.local && options.peer.empty())
-        return error(
-            Errc::bad_input, "no address was specified for " + options.name,
-            "use --local to run the member on this machine, or --peer HOST:PORT for another machine");
-    const EditFactory make_edit = [&](const LocatedCluster& cluster,
-                                      const pb::MemberList& list) -> Result<MemberEdit> {
+        return error(Errc::bad_input, "no address was specified for " + options.name,
+                     "use --local to run the member on this machine, or --peer HOST:PORT for another machine");
+    const EditFactory make_edit = [&](const LocatedCluster& cluster, const pb::MemberList& list) -> Result<MemberEdit> {
         TRY(member, member_from_flags(options));
         TRY_VOID(check_http_flag(cluster, member, options.http));
         const pb::MemberInfo* existing = find_by_name(list, options.name);
         if (existing == nullptr) return MemberEdit{{member}, {}};
         if (existing->promote()) {  // resume an interrupted `member add`
             member = to_member_spec(*existing);
-            if (const conf::MemberSpec* listed = find_listed_member(cluster, member.name))
-                member.http = listed->http;
+            if (const conf::MemberSpec* listed = find_listed_member(cluster, member.name)) member.http = listed->http;
             return MemberEdit{{member}, {}};
         }
         const bool promotable = !existing->voter() && !options.learner;
         return error(Errc::conflict, options.name + " is already a member",
-                     promotable
-                         ? "to make it a voter, run raftctl member promote " + options.name
-                         : "to replace it with a new member, run raftctl member replace " + options.name);
+                     promotable ? "to make it a voter, run raftctl member promote " + options.name
+                                : "to replace it with a new member, run raftctl member replace " + options.name);
     };
-    return run_change(context, make_edit,
-                      {.creates_dir = needs_new_dir(options), .make_folder = options.make_folder});
+    return run_change(context, make_edit, {.creates_dir = needs_new_dir(options), .make_folder = options.make_folder});
 }
 
 /// Replaces all members named `options.name` with one new member. By default, the new member runs in the same
 /// place as the old member.
 Result<ExitCode> member_replace(const Context& context, const MemberAddOptions& options) {
-    const EditFactory make_edit = [&](const LocatedCluster& cluster,
-                                      const pb::MemberList& list) -> Result<MemberEdit> {
+    const EditFactory make_edit = [&](const LocatedCluster& cluster, const pb::MemberList& list) -> Result<MemberEdit> {
         TRY(member, member_from_flags(options));
         const pb::MemberInfo* old = find_by_name(list, options.name);
         if (old == nullptr) return no_such_member_error(list, options.name);
@@ -216,25 +204,21 @@ Result<ExitCode> member_replace(const Context& context, const MemberAddOptions& 
         });
         return MemberEdit{{member}, {}};
     };
-    return run_change(context, make_edit,
-                      {.confirm = options.confirm,
-                       .creates_dir = needs_new_dir(options),
-                       .make_folder = options.make_folder});
+    return run_change(
+        context, make_edit,
+        {.confirm = options.confirm, .creates_dir = needs_new_dir(options), .make_folder = options.make_folder});
 }
 
 /// Adds the flags that `member add` and `member replace` share.
 void add_new_member_flags(Command& command, MemberAddOptions& options) {
     command.add_string("NAME", options.name, "name of the member").required();
     Flag local = command.add_flag("--local", options.local, "create and start the member on this machine");
-    command.add_string("--peer HOST:PORT", options.peer, "address for connections from other members")
-        .excludes(local);
+    command.add_string("--peer HOST:PORT", options.peer, "address for connections from other members").excludes(local);
     command.add_string("--client HOST:PORT", options.client,
                        "address for client connections; default: peer port + 100");
-    command.add_string("--http HOST:PORT", options.http,
-                       "gateway address, or `off`; default: client port + 100");
+    command.add_string("--http HOST:PORT", options.http, "gateway address, or `off`; default: client port + 100");
     command.add_flag("--learner", options.learner, "replicate the log to the member, but do not let it vote");
-    command.add_number("--priority N", options.priority, "leadership priority; higher values are preferred",
-                       {0, 255});
+    command.add_number("--priority N", options.priority, "leadership priority; higher values are preferred", {0, 255});
     command
         .add_string("--make-folder DIR", options.make_folder,
                     "only create the member's directory in DIR, for use on another machine")
@@ -244,47 +228,42 @@ void add_new_member_flags(Command& command, MemberAddOptions& options) {
 }  // namespace
 
 void add_member(Command& raftctl) {
-    Command& member =
-        raftctl.add_subcommand({.name = "member",
-                                .arguments = "list|add|remove|...",
-                                .group = "members",
-                                .summary = "list and change the cluster's members",
-                                .examples = "raftctl member list\nraftctl member add n4 --local"});
-    Command& list = member.add_subcommand(
-        {.name = "list",
-         .summary = "list the members as reported by the leader",
-         .examples = "raftctl member list\n"
-                     "raftctl --endpoint 10.0.0.1:7201 member list --toml >cluster.toml"});
+    Command& member = raftctl.add_subcommand({.name = "member",
+                                              .arguments = "list|add|remove|...",
+                                              .group = "members",
+                                              .summary = "list and change the cluster's members",
+                                              .examples = "raftctl member list\nraftctl member add n4 --local"});
+    Command& list =
+        member.add_subcommand({.name = "list",
+                               .summary = "list the members as reported by the leader",
+                               .examples = "raftctl member list\n"
+                                           "raftctl --endpoint 10.0.0.1:7201 member list --toml >cluster.toml"});
     list.add_flag("--toml", list.set_handler(member_list).toml, "print the members in cluster.toml format");
     Command& add = member.add_subcommand({.name = "add",
                                           .summary = "add a member, which becomes a voter after catching up",
                                           .examples = "raftctl member add n4 --local\n"
                                                       "raftctl member add n4 --peer 10.0.0.4:7101"});
     add_new_member_flags(add, add.set_handler(member_add));
-    Command& replace =
-        member.add_subcommand({.name = "replace",
-                               .summary = "replace a member that lost its disk, assigning a new ID",
-                               .examples = "raftctl member replace n2\n"
-                                           "raftctl member replace n2 --peer 10.0.0.4:7101"});
+    Command& replace = member.add_subcommand({.name = "replace",
+                                              .summary = "replace a member that lost its disk, assigning a new ID",
+                                              .examples = "raftctl member replace n2\n"
+                                                          "raftctl member replace n2 --peer 10.0.0.4:7101"});
     MemberAddOptions& replace_options = replace.set_handler(member_replace);
     add_new_member_flags(replace, replace_options);
     replace.add_confirm_flags(replace_options.confirm);
-    Command& remove =
-        member.add_subcommand({.name = "remove",
-                               .summary = "remove members, but keep their directories",
-                               .examples = "raftctl member remove n3\nraftctl member remove n4 n5"});
+    Command& remove = member.add_subcommand({.name = "remove",
+                                             .summary = "remove members, but keep their directories",
+                                             .examples = "raftctl member remove n3\nraftctl member remove n4 n5"});
     MemberNamesOptions& remove_options = remove.set_handler(member_remove);
     remove.add_string("NAME", remove_options.names, "members to remove").required();
     remove.add_confirm_flags(remove_options.confirm);
-    Command& promote =
-        member.add_subcommand({.name = "promote",
-                               .summary = "promote learners to voters after they catch up",
-                               .examples = "raftctl member promote n4\nraftctl member promote n4 n5"});
+    Command& promote = member.add_subcommand({.name = "promote",
+                                              .summary = "promote learners to voters after they catch up",
+                                              .examples = "raftctl member promote n4\nraftctl member promote n4 n5"});
     promote.add_string("NAME", promote.set_handler(member_promote).names, "learners to promote").required();
-    Command& demote =
-        member.add_subcommand({.name = "demote",
-                               .summary = "demote voters to learners",
-                               .examples = "raftctl member demote n3\nraftctl member demote n2 n3"});
+    Command& demote = member.add_subcommand({.name = "demote",
+                                             .summary = "demote voters to learners",
+                                             .examples = "raftctl member demote n3\nraftctl member demote n2 n3"});
     demote.add_string("NAME", demote.set_handler(member_demote).names, "voters to demote").required();
     Command& set = member.add_subcommand({.name = "set",
                                           .summary = "change a member's address or priority",
@@ -295,8 +274,7 @@ void add_member(Command& raftctl) {
     set.add_string("--peer HOST:PORT", options.peer, "address for connections from other members");
     set.add_string("--client HOST:PORT", options.client, "address for client connections");
     set.add_string("--http HOST:PORT", options.http, "gateway address, or `off`");
-    set.add_number("--priority N", options.priority, "leadership priority; higher values are preferred",
-                   {0, 255});
+    set.add_number("--priority N", options.priority, "leadership priority; higher values are preferred", {0, 255});
     add_member_apply(member);
 }
 

@@ -36,9 +36,7 @@ struct DesiredState {
 /// Compares the `http` of each current member in the file with the cluster's own cluster.toml and, if those
 /// agree, with the gateway that runs on this machine.
 void add_gateway_changes(DesiredState& desired) {
-    const auto http_of = [](const conf::MemberSpec& spec) {
-        return spec.http.empty() ? conf::kHttpOff : spec.http;
-    };
+    const auto http_of = [](const conf::MemberSpec& spec) { return spec.http.empty() ? conf::kHttpOff : spec.http; };
     for (const conf::MemberSpec& member : desired.spec.members) {
         const pb::MemberInfo* current = find_by_name(desired.list, member.name);
         const conf::MemberSpec* listed = conf::find_member(*desired.cluster.spec, member.name);
@@ -59,23 +57,22 @@ void add_gateway_changes(DesiredState& desired) {
     }
 }
 
-Result<DesiredState> load_desired_state(const Context& context, LocatedCluster located,
-                                        const std::string& file, bool rebase = false) {
+Result<DesiredState> load_desired_state(const Context& context, LocatedCluster located, const std::string& file,
+                                        bool rebase = false) {
     DesiredState desired;
     desired.cluster = std::move(located);
     LocatedCluster& cluster = desired.cluster;
     desired.path = file.empty() ? cluster.file : file;
     if (desired.path.empty())
-        return error(Errc::bad_input,
-                     fmt::format("FILE is required because {} specifies endpoints instead of a cluster.toml",
-                                 cluster.origin),
-                     context.command_line + " cluster.toml");
+        return error(
+            Errc::bad_input,
+            fmt::format("FILE is required because {} specifies endpoints instead of a cluster.toml", cluster.origin),
+            context.command_line + " cluster.toml");
     TRY(spec, conf::load_cluster_spec(desired.path));
     desired.spec = std::move(spec);
     if (cluster.spec && cluster.spec->id != desired.spec.id)
-        return error(Errc::conflict,
-                     fmt::format("{} belongs to cluster {}, but this is cluster {}", desired.path,
-                                 to_hex(desired.spec.id), to_hex(cluster.spec->id)));
+        return error(Errc::conflict, fmt::format("{} belongs to cluster {}, but this is cluster {}", desired.path,
+                                                 to_hex(desired.spec.id), to_hex(cluster.spec->id)));
     if (!cluster.spec) {  // only endpoints were given, so treat FILE as the cluster's own file
         cluster.file = desired.path;
         cluster.dir = std::filesystem::absolute(desired.path).parent_path().lexically_normal().string();
@@ -106,16 +103,14 @@ Result<void> check_file_not_stale(const Context& context, const DesiredState& de
     const auto& before = response.member_list().before();
     std::vector<std::string> reverted{
         "the cluster no longer has a record of the changes made since the file was last updated"};
-    if (!before.empty())
-        reverted = find_reverted_changes({before.begin(), before.end()}, desired.list, desired.spec);
+    if (!before.empty()) reverted = find_reverted_changes({before.begin(), before.end()}, desired.list, desired.spec);
     if (reverted.empty()) return {};
     std::string effects;
     for (const std::string& line : describe_edit(desired.list, desired.edit)) effects += "\n    " + line;
     return error(
         Errc::conflict,
-        fmt::format(
-            "{} is out of date: {}; nothing was changed. Applying the file would make these changes:{}",
-            desired.path, fmt::join(reverted, ", "), effects),
+        fmt::format("{} is out of date: {}; nothing was changed. Applying the file would make these changes:{}",
+                    desired.path, fmt::join(reverted, ", "), effects),
         "run raftctl member apply --rebase to update the file with the current members, then repeat your "
         "edit");
 }
@@ -154,8 +149,7 @@ Result<ExitCode> member_diff(const Context& context, const MemberFileOptions& op
     print_plan(context, *plan);
     if (!plan->steps.refused().empty())
         print_note(context, "warning: the file cannot be applied: " + plan->steps.refused());
-    if (auto checked = check_file_not_stale(context, *desired); !checked)
-        print_hint(context, checked.error().hint);
+    if (auto checked = check_file_not_stale(context, *desired); !checked) print_hint(context, checked.error().hint);
     const ExitCode exit = finish_output(ExitCode::success);
     return exit == ExitCode::success && !(desired->edit.empty() && desired->edit.gateway_changes.empty())
                ? ExitCode::damaged
@@ -192,8 +186,7 @@ void add_member_apply(Command& member) {
                                .examples = "raftctl member apply --dry-run\nraftctl member apply"});
     MemberFileOptions& options = apply.set_handler(member_apply);
     apply.add_string("FILE", options.file, "file to use instead of cluster.toml");
-    apply.add_flag("--dry-run", options.confirm.dry_run,
-                   "only show the steps or, with --rebase, the resulting file");
+    apply.add_flag("--dry-run", options.confirm.dry_run, "only show the steps or, with --rebase, the resulting file");
     apply.add_flag("--yes", options.confirm.yes, "do not ask for confirmation; required without a terminal");
     apply.add_flag("--rebase", options.rebase, "update the file to match the cluster instead");
 }

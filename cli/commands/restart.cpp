@@ -59,18 +59,16 @@ Result<std::vector<LocalMember>> check_restartable(const Context& context, const
 
 /// Waits until the other voters can commit appends without `member`. A healthy cluster is not enough, because
 /// the member that was restarted before may still be catching up.
-Result<void> wait_until_safe_to_stop(const Context& context, const LocatedCluster& cluster,
-                                     const LocalMember& member) {
+Result<void> wait_until_safe_to_stop(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
     for (const Deadline deadline(context.timeout);;) {
         const std::string obstacle =
             restart_obstacle(observe(cluster, kRestartQueryTimeout), raw(member.spec.id), true);
         if (obstacle.empty()) return {};
         if (!deadline.wait_to_poll(kRestartPollInterval))
-            return error(
-                Errc::degraded,
-                fmt::format("not restarting {} because appends would stop: {}", member.spec.name, obstacle),
-                "check the progress with raftctl status, and retry when all voters have "
-                "caught up");
+            return error(Errc::degraded,
+                         fmt::format("not restarting {} because appends would stop: {}", member.spec.name, obstacle),
+                         "check the progress with raftctl status, and retry when all voters have "
+                         "caught up");
     }
 }
 
@@ -80,12 +78,11 @@ ExitCode restart_member(const Context& context, const LocatedCluster& cluster, c
     const ClusterView before = observe(cluster, kHealthCheckTimeout);
     if (before.state != ClusterState::healthy) {
         const NextStep step = choose_next_step(before, cluster);
-        return fail(context,
-                    error(Errc::degraded,
-                          fmt::format("not restarting {}: {}", member.spec.name, format_summary(before)),
-                          before.count_up() == 0  ? "raftctl restart"
-                          : step.is_start_command ? step.hint + " && raftctl wait healthy"
-                                                  : step.hint));
+        return fail(context, error(Errc::degraded,
+                                   fmt::format("not restarting {}: {}", member.spec.name, format_summary(before)),
+                                   before.count_up() == 0  ? "raftctl restart"
+                                   : step.is_start_command ? step.hint + " && raftctl wait healthy"
+                                                           : step.hint));
     }
     if (auto ready = wait_until_safe_to_stop(context, cluster, member); !ready)
         return is_interrupted() ? ExitCode::interrupted : fail(context, ready.error());
@@ -109,9 +106,8 @@ ExitCode restart_member(const Context& context, const LocatedCluster& cluster, c
         if (deadline.wait_to_poll(kRestartPollInterval)) continue;
         if (is_interrupted()) return ExitCode::interrupted;
         const std::string problem = has_lost_gateway ? "its gateway is down" : format_summary(after);
-        return fail(context,
-                    error(Errc::degraded, fmt::format("{} was restarted, but {}", member.spec.name, problem),
-                          "raftctl why"));
+        return fail(context, error(Errc::degraded, fmt::format("{} was restarted, but {}", member.spec.name, problem),
+                                   "raftctl why"));
     }
 }
 

@@ -21,8 +21,7 @@ std::string format_limit_line(const char* name, uint64_t value, const std::strin
 
 /// Prints the retention policy. If `loss` is not empty, it describes the records that the policy is about to
 /// delete, and is printed instead of the amount currently retained.
-void print_retention(const Context& context, const client::RetentionInfo& retention,
-                     const std::string& loss = {}) {
+void print_retention(const Context& context, const client::RetentionInfo& retention, const std::string& loss = {}) {
     const client::RetentionPolicy& policy = retention.policy;
     const uint64_t records = raw(retention.last_lsn) + 1 - raw(retention.first_lsn);
     if (context.output != Output::text) {
@@ -50,8 +49,7 @@ Result<std::optional<uint64_t>> parse_size_limit(const char* flag, const std::st
     if (text == "off") return std::optional<uint64_t>(0);
     auto bytes = conf::parse_bytes(text);
     if (bytes && *bytes != 0) return bytes;
-    return error(Errc::bad_input,
-                 fmt::format("invalid value `{}` for {}: expected a size or `off`", text, flag),
+    return error(Errc::bad_input, fmt::format("invalid value `{}` for {}: expected a size or `off`", text, flag),
                  std::string(flag) + " 10GiB");
 }
 
@@ -64,23 +62,22 @@ Result<client::RetentionChange> parse_retention_change(const RetentionOptions& o
     } else if (!options.age.empty()) {
         auto age = conf::parse_duration(options.age);
         if (!age || age->ns < 1'000'000)
-            return error(
-                Errc::bad_input,
-                fmt::format("invalid value `{}` for --age: expected a duration or `off`", options.age),
-                "--age 7d");
+            return error(Errc::bad_input,
+                         fmt::format("invalid value `{}` for --age: expected a duration or `off`", options.age),
+                         "--age 7d");
         change.age_ms = static_cast<uint64_t>(age->ns / 1'000'000);
     }
     if (options.records == "off") {
         change.records = 0;
     } else if (!options.records.empty()) {
-        const bool is_numeric = options.records.size() < 19 &&
-                                options.records.find_first_not_of("0123456789") == std::string::npos;
+        const bool is_numeric =
+            options.records.size() < 19 && options.records.find_first_not_of("0123456789") == std::string::npos;
         change.records = is_numeric ? std::stoull(options.records) : 0;
         if (change.records == 0)
-            return error(Errc::bad_input,
-                         fmt::format("invalid value `{}` for --records: expected a positive number or `off`",
-                                     options.records),
-                         "--records 1000000");
+            return error(
+                Errc::bad_input,
+                fmt::format("invalid value `{}` for --records: expected a positive number or `off`", options.records),
+                "--records 1000000");
     }
     if (!change.bytes && !change.age_ms && !change.records)
         return error(Errc::bad_input, "nothing to set: specify --bytes, --age or --records",
@@ -95,9 +92,9 @@ Result<std::string> preview_retention_change(client::Client& client, const clien
     auto if_tighter = [](const std::optional<uint64_t>& requested, uint64_t limit) {
         return requested && (limit == 0 || *requested < limit) ? *requested : 0;
     };
-    TRY(from, first_retained_lsn(
-                  client, {if_tighter(change.bytes, current.bytes), if_tighter(change.age_ms, current.age_ms),
-                           if_tighter(change.records, current.records)}));
+    TRY(from,
+        first_retained_lsn(client, {if_tighter(change.bytes, current.bytes), if_tighter(change.age_ms, current.age_ms),
+                                    if_tighter(change.records, current.records)}));
     return preview_trim(client, ProposedTrim{from});
 }
 
@@ -139,15 +136,12 @@ void add_retention(Command& raftctl) {
         {.name = "set",
          .summary = "set retention limits; records are deleted as soon as any limit is exceeded. "
                     "Confirmation is required only if records would be deleted immediately",
-         .examples =
-             "raftctl retention set --bytes 10GiB --age 7d\nraftctl retention set --records 1000 --yes"});
+         .examples = "raftctl retention set --bytes 10GiB --age 7d\nraftctl retention set --records 1000 --yes"});
     RetentionOptions& options = set.set_handler(retention_set);
-    set.add_string(
-        "--bytes SIZE", options.bytes,
-        "delete the oldest records beyond this size, such as 10GiB or 10GB; `off` removes the limit");
-    set.add_string(
-        "--age DUR", options.age,
-        "delete records older than this, such as 12h, 7d, 1w or 1y; another limit may delete them sooner");
+    set.add_string("--bytes SIZE", options.bytes,
+                   "delete the oldest records beyond this size, such as 10GiB or 10GB; `off` removes the limit");
+    set.add_string("--age DUR", options.age,
+                   "delete records older than this, such as 12h, 7d, 1w or 1y; another limit may delete them sooner");
     set.add_string("--records N", options.records, "delete the oldest records beyond this count");
     set.add_confirm_flags(options.confirm);
 }

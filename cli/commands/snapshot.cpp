@@ -37,8 +37,7 @@ struct MemberSnapshots {
 };
 
 /// Returns the members listed in `names`, or all members if `names` is empty.
-Result<std::vector<MemberSnapshots>> select_snapshot_members(const Context& context,
-                                                             const LocatedCluster& cluster,
+Result<std::vector<MemberSnapshots>> select_snapshot_members(const Context& context, const LocatedCluster& cluster,
                                                              const std::vector<std::string>& names) {
     TRY(list, wait_for_stable_members(context, cluster));
     std::vector<MemberSnapshots> members;
@@ -47,8 +46,8 @@ Result<std::vector<MemberSnapshots>> select_snapshot_members(const Context& cont
             members.push_back({member.name(), member.client(), {}, {}, nullptr});
     for (const std::string& name : names)
         if (std::ranges::count(members, name, &MemberSnapshots::name) == 0)
-            return error(Errc::not_found, Reason::unknown_member,
-                         fmt::format("no member is named `{}`", name), "raftctl member list");
+            return error(Errc::not_found, Reason::unknown_member, fmt::format("no member is named `{}`", name),
+                         "raftctl member list");
     return members;
 }
 
@@ -87,15 +86,13 @@ Json snapshots_to_json(const MemberSnapshots& member) {
     Json json = Json::object();
     json.add("name", member.name);
     if (!member.snapshots)
-        return json.add_null("index").add_null("lsn").add_null("bytes").add_null("hash").add("error",
-                                                                                             member.failure);
+        return json.add_null("index").add_null("lsn").add_null("bytes").add_null("hash").add("error", member.failure);
     json.add("index", member.snapshots->index()).add("lsn", member.snapshots->lsn());
     if (member.archive == nullptr) return json.add_null("bytes").add_null("hash");
     return json.add("bytes", member.archive->bytes()).add("hash", member.archive->hash());
 }
 
-void print_snapshot_results(const Context& context, const std::vector<MemberSnapshots>& members,
-                            bool identical) {
+void print_snapshot_results(const Context& context, const std::vector<MemberSnapshots>& members, bool identical) {
     if (context.output != Output::text) {
         Json list = Json::array();
         for (const MemberSnapshots& member : members) list.add(snapshots_to_json(member));
@@ -104,8 +101,8 @@ void print_snapshot_results(const Context& context, const std::vector<MemberSnap
     }
     for (const MemberSnapshots& member : members) {
         if (!member.snapshots) continue;
-        std::string line = fmt::format("{}  index {}  LSN {}", member.name, member.snapshots->index(),
-                                       member.snapshots->lsn());
+        std::string line =
+            fmt::format("{}  index {}  LSN {}", member.name, member.snapshots->index(), member.snapshots->lsn());
         if (member.archive != nullptr)
             line += fmt::format("  {}  {}", format_bytes(member.archive->bytes()),
                                 member.archive->hash().substr(0, kListedHashDigits));
@@ -115,8 +112,7 @@ void print_snapshot_results(const Context& context, const std::vector<MemberSnap
 
 /// Compares the members' archives and prints the result. `is_subset` is true if the user named specific
 /// members.
-ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSnapshots>& members,
-                              bool is_subset) {
+ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSnapshots>& members, bool is_subset) {
     std::vector<pb::Snapshots> reports;
     for (const MemberSnapshots& member : members)
         if (member.snapshots) reports.push_back(*member.snapshots);
@@ -125,26 +121,22 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
         std::ranges::count_if(members, [](const MemberSnapshots& member) { return !member.snapshots; }));
     print_snapshot_results(context, members, differences.empty() && missing == 0);
     if (!differences.empty()) {
-        const Error failure =
-            error(Errc::damaged, "the members have different archives: " + differences.front(),
-                  "run raftctl snapshot verify on each machine to find the corrupt files");
+        const Error failure = error(Errc::damaged, "the members have different archives: " + differences.front(),
+                                    "run raftctl snapshot verify on each machine to find the corrupt files");
         return finish_output(context.output == Output::text ? fail(context, failure) : ExitCode::damaged);
     }
     if (missing == 0) {
         if (context.output == Output::text)
-            write_summary(context, members.size() == 1
-                                       ? fmt::format("snapshot taken on {}; nothing was compared\n",
-                                                     members.front().name)
-                                   : is_subset ? "identical on these members\n"
-                                               : "identical on all members\n");
+            write_summary(context, members.size() == 1 ? fmt::format("snapshot taken on {}; nothing was compared\n",
+                                                                     members.front().name)
+                                   : is_subset         ? "identical on these members\n"
+                                                       : "identical on all members\n");
         return finish_output(ExitCode::success);
     }
     for (const MemberSnapshots& member : members)
-        if (!member.snapshots)
-            print_note(context, fmt::format("warning: {}: {}", member.name, member.failure));
+        if (!member.snapshots) print_note(context, fmt::format("warning: {}: {}", member.name, member.failure));
     if (const size_t responded = members.size() - missing; responded > 1)
-        print_note(context,
-                   fmt::format("the snapshots are identical on the {} members that responded", responded));
+        print_note(context, fmt::format("the snapshots are identical on the {} members that responded", responded));
     else
         print_note(context, "nothing was compared");
     return finish_output(ExitCode::degraded);
@@ -252,21 +244,18 @@ Result<ExitCode> snapshot_list(const Context& context, const SnapshotListOptions
 }  // namespace
 
 void add_snapshot(Command& raftctl) {
-    Command& snapshot =
-        raftctl.add_subcommand({.name = "snapshot",
-                                .arguments = "take|list|save|restore|inspect|verify",
-                                .group = "running",
-                                .summary = "take, compare, save and restore snapshots",
-                                .examples = "raftctl snapshot take\nraftctl snapshot save backup.tar"});
-    Command& take =
-        snapshot.add_subcommand({.name = "take",
-                                 .summary = "take a snapshot on each member and compare the results",
-                                 .examples = "raftctl snapshot take\nraftctl snapshot take n2 -o json"});
+    Command& snapshot = raftctl.add_subcommand({.name = "snapshot",
+                                                .arguments = "take|list|save|restore|inspect|verify",
+                                                .group = "running",
+                                                .summary = "take, compare, save and restore snapshots",
+                                                .examples = "raftctl snapshot take\nraftctl snapshot save backup.tar"});
+    Command& take = snapshot.add_subcommand({.name = "take",
+                                             .summary = "take a snapshot on each member and compare the results",
+                                             .examples = "raftctl snapshot take\nraftctl snapshot take n2 -o json"});
     take.add_string("NODE", take.set_handler(snapshot_take).nodes, "wait only for these members");
-    Command& list =
-        snapshot.add_subcommand({.name = "list",
-                                 .summary = "list a member's archives",
-                                 .examples = "raftctl snapshot list\nraftctl snapshot list --node n2"});
+    Command& list = snapshot.add_subcommand({.name = "list",
+                                             .summary = "list a member's archives",
+                                             .examples = "raftctl snapshot list\nraftctl snapshot list --node n2"});
     list.add_string("--node NAME", list.set_handler(snapshot_list).node,
                     "member to query; default: the first to respond");
     add_snapshot_files(snapshot);

@@ -34,8 +34,8 @@ struct Inspection {
 /// archive.
 Inspection inspect_archive(io::Files& files, const std::string& path, bool verify_contents) {
     if (verify_contents)
-        return {path, snapshot::verify_archive(files, parent_dir(path),
-                                               std::filesystem::path(path).filename().string())};
+        return {path,
+                snapshot::verify_archive(files, parent_dir(path), std::filesystem::path(path).filename().string())};
     auto reader = snapshot::ArchiveReader::open(files, path);
     if (!reader) return {path, reader.error()};
     return {path, reader->info()};
@@ -57,14 +57,12 @@ std::vector<Inspection> inspect_backup(io::Files& files, const std::string& path
         current_archive = archive;
         return !is_interrupted();
     });
-    if (!result && inspections[current_archive + 1].info)
-        inspections[current_archive + 1].info = result.error();
+    if (!result && inspections[current_archive + 1].info) inspections[current_archive + 1].info = result.error();
     return inspections;
 }
 
 /// Inspects the files of the snapshot that CURRENT refers to, and checks each file against the manifest.
-std::vector<Inspection> inspect_data_dir(io::Files& files, const std::string& data_dir,
-                                         bool verify_contents) {
+std::vector<Inspection> inspect_data_dir(io::Files& files, const std::string& data_dir, bool verify_contents) {
     const std::string snapshot_dir = data_dir + "/snapshot";
     auto current = snapshot::read_current(files, snapshot_dir);
     if (!current) return {{snapshot_dir + "/CURRENT", current.error()}};
@@ -135,22 +133,19 @@ Json inspection_to_json(const Inspection& inspection) {
 
 std::string format_inspection(const Inspection& inspection) {
     if (inspection.backup)
-        return fmt::format("{}\n  cluster  {} ({})\n  up to    entry {}, LSN {}\n  archives {}\n",
-                           inspection.path, inspection.backup->cluster_name,
-                           to_hex(inspection.backup->cluster_id), inspection.backup->at.index,
-                           raw(inspection.backup->at.lsn_next) - 1, inspection.backup->archives.size());
+        return fmt::format("{}\n  cluster  {} ({})\n  up to    entry {}, LSN {}\n  archives {}\n", inspection.path,
+                           inspection.backup->cluster_name, to_hex(inspection.backup->cluster_id),
+                           inspection.backup->at.index, raw(inspection.backup->at.lsn_next) - 1,
+                           inspection.backup->archives.size());
     const ArchiveInfo& info = *inspection.info;
-    std::string text = fmt::format("{}\n  entries  {}-{}\n  records  {}", inspection.path, info.first(),
-                                   info.last(), info.record_count());
-    if (info.record_count() != 0)
-        text += fmt::format(" (LSN {}-{})", info.before.lsn_next, raw(info.end.lsn_next) - 1);
-    return text + fmt::format("\n  bytes    {}, {} on disk\n  sha256   {}\n",
-                              format_bytes(info.content_bytes), format_bytes(info.file_bytes),
-                              snapshot::to_hex(info.hash));
+    std::string text = fmt::format("{}\n  entries  {}-{}\n  records  {}", inspection.path, info.first(), info.last(),
+                                   info.record_count());
+    if (info.record_count() != 0) text += fmt::format(" (LSN {}-{})", info.before.lsn_next, raw(info.end.lsn_next) - 1);
+    return text + fmt::format("\n  bytes    {}, {} on disk\n  sha256   {}\n", format_bytes(info.content_bytes),
+                              format_bytes(info.file_bytes), snapshot::to_hex(info.hash));
 }
 
-ExitCode report_inspections(const Context& context, const std::vector<Inspection>& inspections,
-                            bool verify_contents) {
+ExitCode report_inspections(const Context& context, const std::vector<Inspection>& inspections, bool verify_contents) {
     const Inspection* first_bad = nullptr;
     Json list = Json::array();
     for (const Inspection& inspection : inspections) {
@@ -159,25 +154,21 @@ ExitCode report_inspections(const Context& context, const std::vector<Inspection
     }
     if (context.output != Output::text) {
         print_json(Json::object().add("good", first_bad == nullptr).add("files", list));
-        return finish_output(first_bad == nullptr
-                                 ? ExitCode::success
-                                 : to_exit_code(effective_error_code(first_bad->info.error())));
+        return finish_output(first_bad == nullptr ? ExitCode::success
+                                                  : to_exit_code(effective_error_code(first_bad->info.error())));
     }
     for (const Inspection& inspection : inspections)
-        if (inspection.info)
-            write_text(verify_contents ? inspection.path + "  good\n" : format_inspection(inspection));
+        if (inspection.info) write_text(verify_contents ? inspection.path + "  good\n" : format_inspection(inspection));
     if (first_bad != nullptr) return finish_output(fail(context, first_bad->info.error()));
     const auto archives = static_cast<uint64_t>(
         std::ranges::count_if(inspections, [](const Inspection& inspection) { return !inspection.backup; }));
     if (inspections.empty()) print_note(context, "no snapshot has been taken yet");
     if (inspections.empty() && verify_contents) return finish_output(ExitCode::degraded);
-    if (verify_contents && !inspections.empty())
-        print_note(context, format_count(archives, "archive") + " verified");
+    if (verify_contents && !inspections.empty()) print_note(context, format_count(archives, "archive") + " verified");
     return finish_output(ExitCode::success);
 }
 
-Result<ExitCode> run_inspection(const Context& context, const SnapshotFilesOptions& options,
-                                bool verify_contents) {
+Result<ExitCode> run_inspection(const Context& context, const SnapshotFilesOptions& options, bool verify_contents) {
     TRY(inspections, inspect_all(context, options, verify_contents));
     return report_inspections(context, inspections, verify_contents);
 }
@@ -200,10 +191,9 @@ void add_snapshot_files(Command& snapshot) {
          .summary = "show the metadata of archives and backups",
          .examples = "raftctl snapshot inspect\nraftctl snapshot inspect n1/data/snapshot/*.zst"});
     inspect.add_string("FILE", inspect.set_handler(snapshot_inspect).files, files);
-    Command& verify =
-        snapshot.add_subcommand({.name = "verify",
-                                 .summary = "read archives and verify every entry, chain and hash",
-                                 .examples = "raftctl snapshot verify\nraftctl snapshot verify n1/data"});
+    Command& verify = snapshot.add_subcommand({.name = "verify",
+                                               .summary = "read archives and verify every entry, chain and hash",
+                                               .examples = "raftctl snapshot verify\nraftctl snapshot verify n1/data"});
     verify.add_string("FILE", verify.set_handler(snapshot_verify).files, files);
 }
 

@@ -50,11 +50,8 @@ Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const Res
     spec.id = {random_number(), random_number()};  // random, so that two recoveries never share an ID
     if (options.is_single_member()) {
         const snapshot::MemberInfo& self = source.self();
-        spec.members.push_back({.id = NodeId{1},
-                                .name = self.name,
-                                .peer = self.peer,
-                                .client = self.client,
-                                .data = self.name});
+        spec.members.push_back(
+            {.id = NodeId{1}, .name = self.name, .peer = self.peer, .client = self.client, .data = self.name});
         return spec;
     }
     InitialMembers initial;
@@ -70,12 +67,11 @@ Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const Res
 }
 
 Error same_cluster_id_error(const RestoreSource& source, const std::string& config) {
-    return error(
-        Errc::conflict,
-        fmt::format("{} has the same ID as the original cluster ({}), so the same LSN could refer to "
-                    "different records",
-                    config, to_hex(source.dir.genesis.cluster_id)),
-        "set id under [cluster] to a new value of 32 hex digits, and use that value on all machines");
+    return error(Errc::conflict,
+                 fmt::format("{} has the same ID as the original cluster ({}), so the same LSN could refer to "
+                             "different records",
+                             config, to_hex(source.dir.genesis.cluster_id)),
+                 "set id under [cluster] to a new value of 32 hex digits, and use that value on all machines");
 }
 
 Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
@@ -145,8 +141,7 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
         TRY(spec, conf::load_cluster_spec(options.config));
         TRY(text, conf::read_text_file(options.config));
         cluster.spec = std::move(spec);
-        if (cluster.spec.id == source.dir.genesis.cluster_id)
-            return same_cluster_id_error(source, options.config);
+        if (cluster.spec.id == source.dir.genesis.cluster_id) return same_cluster_id_error(source, options.config);
         for (const conf::MemberSpec& member : cluster.spec.members)
             if (member.id == NodeId{})
                 return error(Errc::bad_input,
@@ -159,8 +154,8 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
     // With --config, all machines must choose the same addresses, regardless of which ports are free there.
     for (conf::MemberSpec& member : cluster.spec.members)
         if (member.http.empty())
-            member.http = default_http_address(member, cluster.spec.members,
-                                               !cluster.settings.tls.folder.empty(), options.config.empty());
+            member.http = default_http_address(member, cluster.spec.members, !cluster.settings.tls.folder.empty(),
+                                               options.config.empty());
     cluster.salt_seed = random_number();
     cluster.should_continue = [] { return !is_interrupted(); };
     TRY_VOID(check_restore_target(source, cluster));
@@ -169,8 +164,7 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
 
 Result<std::optional<RestoreTarget>> parse_restore_limit(const RestoreOptions& options) {
     if (options.to.empty()) return std::optional<RestoreTarget>();
-    constexpr const char* kUsageHint =
-        "raftctl snapshot restore FILE DIR --to 5000, or --to @2026-11-20T10:00";
+    constexpr const char* kUsageHint = "raftctl snapshot restore FILE DIR --to 5000, or --to @2026-11-20T10:00";
     const auto parsed = parse_position(options.to, 0);
     if (!parsed) return wrap_error(parsed.error(), parsed.error().code, parsed.error().message, kUsageHint);
     const LogPosition& position = *parsed;
@@ -178,16 +172,15 @@ Result<std::optional<RestoreTarget>> parse_restore_limit(const RestoreOptions& o
         return std::optional(RestoreTarget{RestoreTarget::By::lsn, position.value});
     // With --config, the restore also runs on other machines, and all of them must stop at the same record.
     if (position.is_local_time && !options.config.empty())
-        return error(Errc::bad_input,
-                     fmt::format("--to {} has no time zone, so other machines may interpret it differently",
-                                 options.to),
-                     fmt::format("use --to @{} to use this machine's time zone, or add a time zone, as in "
-                                 "@2026-11-20T10:00Z",
-                                 position.value / 1000));
+        return error(
+            Errc::bad_input,
+            fmt::format("--to {} has no time zone, so other machines may interpret it differently", options.to),
+            fmt::format("use --to @{} to use this machine's time zone, or add a time zone, as in "
+                        "@2026-11-20T10:00Z",
+                        position.value / 1000));
     if (position.kind == LogPosition::Kind::time && !position.is_relative)
         return std::optional(RestoreTarget{RestoreTarget::By::time_ms, position.value});
-    return error(Errc::bad_input,
-                 fmt::format("invalid value `{}` for --to: expected an LSN or @TIME", options.to),
+    return error(Errc::bad_input, fmt::format("invalid value `{}` for --to: expected an LSN or @TIME", options.to),
                  kUsageHint);
 }
 
@@ -203,29 +196,24 @@ std::string format_names_with_ids(const conf::ClusterSpec& spec) {
 Result<RestoreSource> open_restore_source(const RestoreOptions& options, io::Files& files,
                                           std::optional<io::asio::DirectoryLock>& lock) {
     if (options.from.empty() || (options.dir.empty() && !options.recover))
-        return error(Errc::bad_input, "a file or directory name is empty",
-                     "raftctl snapshot restore backup.tar fresh");
+        return error(Errc::bad_input, "a file or directory name is empty", "raftctl snapshot restore backup.tar fresh");
     std::error_code ec;
-    const fs::path path =
-        resolve_data_dir((fs::absolute(options.from).lexically_normal() / "").parent_path().string());
+    const fs::path path = resolve_data_dir((fs::absolute(options.from).lexically_normal() / "").parent_path().string());
     const fs::path real = fs::canonical(path, ec);  // symbolic links are allowed
-    const std::string command =
-        options.recover ? "raftctl recover --force-new-cluster " : "raftctl snapshot restore ";
+    const std::string command = options.recover ? "raftctl recover --force-new-cluster " : "raftctl snapshot restore ";
     const std::string dir_argument = options.recover ? "" : " DIR";
     // The restored files will belong to the directory's owner, so a symbolic link must not expose another
     // user's data.
     if (!ec && !can_redirect_to(path.parent_path(), real))
-        return error(
-            Errc::denied,
-            fmt::format("{} resolves to {}, which belongs to a different user", options.from, real.string()),
-            fmt::format("if you intended to use that path, run {}{}{}", command, shell_quote(real.string()),
-                        dir_argument));
+        return error(Errc::denied,
+                     fmt::format("{} resolves to {}, which belongs to a different user", options.from, real.string()),
+                     fmt::format("if you intended to use that path, run {}{}{}", command, shell_quote(real.string()),
+                                 dir_argument));
     if (!options.recover && !fs::is_directory(path, ec))
         return open_backup_source(files, real.empty() ? options.from : real.string());
     TRY(acquired,
-        lock_data_dir(
-            path.string(),
-            "the member is running, so the cluster may not need recovery; check with raftctl status"));
+        lock_data_dir(path.string(),
+                      "the member is running, so the cluster may not need recovery; check with raftctl status"));
     lock.emplace(std::move(acquired));
     return open_member_source(files, path.string());
 }
@@ -238,8 +226,7 @@ Result<void> check_cluster_is_lost(const Context& context, const RestoreSource& 
     for (const auto& [id, info] : member.config.infos) cluster.endpoints.push_back(info.client);
     const fs::path member_dir = fs::path(member.dir.path).parent_path(),
                    file = member_dir.parent_path() / "cluster.toml";
-    if (auto spec = conf::load_cluster_spec(file.string());
-        spec && spec->id == member.dir.identity.cluster_id)
+    if (auto spec = conf::load_cluster_spec(file.string()); spec && spec->id == member.dir.identity.cluster_id)
         for (const conf::MemberSpec& listed : spec->members) cluster.endpoints.push_back(listed.client);
     // Without credentials, members that require TLS do not respond, and this check cannot detect a live
     // cluster.
@@ -278,9 +265,9 @@ Json survivor_to_json(const RestoreSource& member) {
 
 std::string format_survivor(const RestoreSource& member) {
     const uint64_t first = raw(member.first_lsn), next = raw(member.last.lsn_next);
-    const std::string line = fmt::format("{} of {}: term {}, last entry {}, {}", member.dir.identity.name,
-                                         member.dir.identity.cluster_name, member.last.term,
-                                         member.last.index, format_record_range(first, next));
+    const std::string line =
+        fmt::format("{} of {}: term {}, last entry {}, {}", member.dir.identity.name, member.dir.identity.cluster_name,
+                    member.last.term, member.last.index, format_record_range(first, next));
     const auto committed = known_commit_index(member);
     if (!committed) return line + ", commit index unknown\n";
     return fmt::format("{}, committed at least up to entry {}\n", line, *committed);
@@ -296,10 +283,9 @@ std::optional<ExitCode> confirm_recovery(const Context& context, const RestoreSo
         if (context.output != Output::text) print_json(survivor_to_json(member).add_null("folder"));
         return finish_output(ExitCode::success);
     }
-    print_hint(
-        context,
-        "compare the surviving members with raftctl recover --force-new-cluster DATA_DIR --dry-run, "
-        "and choose the member with the highest term; if the terms are equal, choose the highest last entry");
+    print_hint(context,
+               "compare the surviving members with raftctl recover --force-new-cluster DATA_DIR --dry-run, "
+               "and choose the member with the highest term; if the terms are equal, choose the highest last entry");
     return confirm(context, LocatedCluster{}, {options.yes},
                    fmt::format("create a new cluster in {} from this member, losing any records that exist "
                                "only on other members",
@@ -327,10 +313,9 @@ void warn_about_tls(const Context& context, const RestoreSource& source) {
                    "warning: cannot determine whether the original cluster used TLS. TLS is disabled in the "
                    "new cluster; to enable it, run raftctl tls init in its directory before you start it");
     else if (*had_tls)
-        print_note(
-            context,
-            "warning: the original cluster used TLS, so the new cluster will not start until raftctl tls "
-            "init has created its certificates. Clients need new certificates and tokens too");
+        print_note(context,
+                   "warning: the original cluster used TLS, so the new cluster will not start until raftctl tls "
+                   "init has created its certificates. Clients need new certificates and tokens too");
 }
 
 void print_restore_result(const Context& context, const RestoreSource& source, const RestoredCluster& cluster,
@@ -348,31 +333,30 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
         print_json(json.add("folder", cluster.dir).add("genesis", genesis).add("members", members));
         return warn_about_tls(context, source);
     }
-    print_note(context, fmt::format("created {}: new cluster {} with members {} and {} from {} ({})",
-                                    cluster.dir, to_hex(cluster.spec.id), format_names_with_ids(cluster.spec),
+    print_note(context, fmt::format("created {}: new cluster {} with members {} and {} from {} ({})", cluster.dir,
+                                    to_hex(cluster.spec.id), format_names_with_ids(cluster.spec),
                                     format_record_range(raw(source.first_lsn), raw(source.last.lsn_next)),
                                     source.dir.genesis.cluster_name, to_hex(source.dir.genesis.cluster_id)));
     warn_about_tls(context, source);
     const auto enclosing = find_enclosing_cluster();
-    const bool needs_tls = !cluster.settings.tls.folder.empty() ||
-                           (enclosing && enclosing->spec->id == source.dir.genesis.cluster_id &&
-                            locate_ca(enclosing->dir, *enclosing->spec) != CaLocation::none);
-    std::string hint = "cd " + shell_quote(cluster.dir) +
-                       (needs_tls ? " && raftctl tls init && raftctl start" : " && raftctl start");
+    const bool needs_tls =
+        !cluster.settings.tls.folder.empty() || (enclosing && enclosing->spec->id == source.dir.genesis.cluster_id &&
+                                                 locate_ca(enclosing->dir, *enclosing->spec) != CaLocation::none);
+    std::string hint =
+        "cd " + shell_quote(cluster.dir) + (needs_tls ? " && raftctl tls init && raftctl start" : " && raftctl start");
     if (options.is_single_member()) hint += "; then run raftctl member add for each additional member";
     const auto& members = cluster.spec.members;
     if (std::ranges::any_of(members, [](const auto& member) { return member.data.empty(); }))
         hint +=
-            " --wait ready; repeat the restore on the other machines, and check that each prints genesis " +
-            genesis;
+            " --wait ready; repeat the restore on the other machines, and check that each prints genesis " + genesis;
     print_hint(context, hint);
 }
 
 Result<void> verify_with_progress(const Context& context, io::Files& files, const RestoreSource& source) {
     return verify_source(files, source, [&](size_t archive) {
         if (is_progress_enabled(context))
-            print_note(context, fmt::format("archive {} of {}", archive + 1,
-                                            source.backup->snapshot().archives.size()));
+            print_note(context,
+                       fmt::format("archive {} of {}", archive + 1, source.backup->snapshot().archives.size()));
         return !is_interrupted();
     });
 }
@@ -407,9 +391,8 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     if (!genesis && has_staging_dir) remove_tree(staging_dir_path(cluster.dir));
     if (!genesis) return genesis.error();
     if (!options.config.empty() && cluster.cluster_toml.empty())
-        print_note(context,
-                   fmt::format("renumbered the members in {}/cluster.toml to avoid previously used IDs: {}",
-                               cluster.dir, format_names_with_ids(cluster.spec)));
+        print_note(context, fmt::format("renumbered the members in {}/cluster.toml to avoid previously used IDs: {}",
+                                        cluster.dir, format_names_with_ids(cluster.spec)));
     print_restore_result(context, source, cluster, *genesis, options);
     return finish_output(ExitCode::success);
 }
@@ -431,9 +414,8 @@ void add_restore_flags(Command& command, RestoreOptions& options, const std::str
         .add_string("--config FILE", options.config,
                     "cluster.toml for the new cluster; must be identical on all machines")
         .excludes(nodes);
-    command.add_string(
-        "--to LSN|@TIME", options.to,
-        "restore only complete batches up to this point; drops a backup's producers and cursors");
+    command.add_string("--to LSN|@TIME", options.to,
+                       "restore only complete batches up to this point; drops a backup's producers and cursors");
     command.add_number("--base-port N", options.base_port, "first port to try for --nodes", {1});
     command.add_flag("--yes", options.yes, "do not ask for confirmation");
 }
@@ -441,20 +423,17 @@ void add_restore_flags(Command& command, RestoreOptions& options, const std::str
 }  // namespace
 
 void add_snapshot_restore(Command& snapshot) {
-    Command& restore = snapshot.add_subcommand(
-        {.name = "restore",
-         .summary = "create a new cluster from a backup or a stopped member",
-         .examples = "raftctl snapshot restore backup.tar fresh\n"
-                     "raftctl snapshot restore backup.tar fresh --config cluster.toml "
-                     "--to @2026-11-20T10:00Z"});
+    Command& restore =
+        snapshot.add_subcommand({.name = "restore",
+                                 .summary = "create a new cluster from a backup or a stopped member",
+                                 .examples = "raftctl snapshot restore backup.tar fresh\n"
+                                             "raftctl snapshot restore backup.tar fresh --config cluster.toml "
+                                             "--to @2026-11-20T10:00Z"});
     RestoreOptions& options = restore.set_handler(snapshot_restore);
-    restore
-        .add_string("FILE", options.from,
-                    "a backup from `snapshot save`, or a stopped member's data directory")
+    restore.add_string("FILE", options.from, "a backup from `snapshot save`, or a stopped member's data directory")
         .required();
     restore.add_string("DIR", options.dir, "new or empty directory for the cluster").required();
-    restore.add_flag("--dry-run", options.dry_run,
-                     "only verify FILE; for a stopped member, also summarize its log");
+    restore.add_flag("--dry-run", options.dry_run, "only verify FILE; for a stopped member, also summarize its log");
     add_restore_flags(restore, options, "the original number");
 }
 
@@ -467,15 +446,13 @@ void add_recover(Command& raftctl) {
                                 .examples = "raftctl recover --force-new-cluster n1/data --dry-run\n"
                                             "raftctl recover --force-new-cluster n1/data --nodes 3 --yes"});
     RestoreOptions& options = recover.set_handler(snapshot_restore, {.recover = true});
-    recover.add_string("DATA_DIR", options.from, "data directory of a stopped member, such as n1/data")
-        .required();
+    recover.add_string("DATA_DIR", options.from, "data directory of a stopped member, such as n1/data").required();
     recover
         .add_flag("--force-new-cluster", options.force_new_cluster,
                   "acknowledge that records may be lost and that clients must reconnect")
         .required();
-    recover.add_string(
-        "--into DIR", options.dir,
-        "directory for the new cluster; default: the old directory name with -recovered appended");
+    recover.add_string("--into DIR", options.dir,
+                       "directory for the new cluster; default: the old directory name with -recovered appended");
     recover.add_flag("--dry-run", options.dry_run,
                      "only show the term, last entry and commit index, to compare survivors");
     add_restore_flags(recover, options, "only this member, at its old addresses");

@@ -41,8 +41,8 @@ Result<std::vector<std::string>> backup_endpoints(const Context& context, const 
 
 /// Waits up to `timeout` for the member to have a snapshot at `index` or later, and pins that snapshot for
 /// download.
-Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberConnection& connection,
-                                       uint64_t index, const std::string& node, Duration timeout) {
+Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberConnection& connection, uint64_t index,
+                                       const std::string& node, Duration timeout) {
     pb::Request request;
     request.mutable_begin_backup()->set_index_min(index);
     const Deadline deadline(timeout);
@@ -52,8 +52,7 @@ Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberConn
         if (!response.has_error()) return error(Errc::too_new, "the member does not support backups");
         const bool is_retryable = static_cast<Errc>(response.error().code()) == Errc::unavailable;
         if (!is_retryable || deadline.has_expired()) return decode_error(response.error());
-        const auto unwritable =
-            node.empty() ? std::map<std::string, std::string>() : find_unwritable_members(cluster);
+        const auto unwritable = node.empty() ? std::map<std::string, std::string>() : find_unwritable_members(cluster);
         if (const auto match = unwritable.find(node); match != unwritable.end())
             return error(Errc::unavailable, response.error().message() + ": " + match->second,
                          "omit --node to save the backup from another member");
@@ -68,20 +67,18 @@ struct BackupSession {
 
 /// Starts a backup on the first member that is ready. A healthy member has the snapshot almost immediately,
 /// so the first pass uses a short timeout to skip unhealthy members.
-Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedCluster& cluster,
-                                          uint64_t index, const std::string& node) {
+Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedCluster& cluster, uint64_t index,
+                                          const std::string& node) {
     TRY(endpoints, backup_endpoints(context, cluster, node));
     const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
     Error last_error;
     for (const Duration timeout : {std::min(context.timeout, kFirstBackupTimeout), context.timeout})
         for (const std::string& endpoint : endpoints) {
             auto connection = connect_to_member(endpoint, cluster_id, timeout);
-            auto info =
-                connection ? begin_backup(cluster, *connection, index, node, timeout) : connection.error();
+            auto info = connection ? begin_backup(cluster, *connection, index, node, timeout) : connection.error();
             if (info) return BackupSession{std::move(*connection), std::move(*info)};
             last_error = info.error();
-            const bool is_retryable =
-                last_error.code == Errc::unavailable || last_error.code == Errc::unreachable;
+            const bool is_retryable = last_error.code == Errc::unavailable || last_error.code == Errc::unreachable;
             if (!is_retryable || is_interrupted()) return last_error;
         }
     return last_error;
@@ -97,8 +94,8 @@ Result<void> record_tls_usage(MemberConnection& connection, BackupFile& file) {
     return {};
 }
 
-Result<void> download_backup(const Context& context, MemberConnection& connection,
-                             client::BackupFetcher& fetch, uint64_t total_bytes) {
+Result<void> download_backup(const Context& context, MemberConnection& connection, client::BackupFetcher& fetch,
+                             uint64_t total_bytes) {
     TRY_VOID(fetch.start());
     uint64_t reported_bytes = 0;
     while (!fetch.is_done()) {
@@ -107,8 +104,7 @@ Result<void> download_backup(const Context& context, MemberConnection& connectio
         TRY_VOID(fetch.on_response(response));
         if (is_progress_enabled(context) && fetch.bytes_received() - reported_bytes > total_bytes / 100) {
             reported_bytes = fetch.bytes_received();
-            print_note(context,
-                       fmt::format("{} of {}", format_bytes(reported_bytes), format_bytes(total_bytes)));
+            print_note(context, fmt::format("{} of {}", format_bytes(reported_bytes), format_bytes(total_bytes)));
         }
     }
     pb::Request end;
@@ -129,9 +125,9 @@ void print_backup_result(const Context& context, const std::string& path, const 
         print_json(json);
         return;
     }
-    const std::string text = fmt::format(
-        "{}: {}, index {}, {}, {}, from {}", path, format_record_range(info.first_lsn(), info.lsn() + 1),
-        info.index(), format_count(archives, "archive"), format_bytes(file.bytes()), info.member());
+    const std::string text =
+        fmt::format("{}: {}, index {}, {}, {}, from {}", path, format_record_range(info.first_lsn(), info.lsn() + 1),
+                    info.index(), format_count(archives, "archive"), format_bytes(file.bytes()), info.member());
     for (const std::string& line : {text, "sha256 " + digest})
         if (path == "-")
             print_note(context, line);
@@ -155,8 +151,7 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
     std::error_code ec;
     if (!to_stdout && std::filesystem::exists(*path, ec)) {
         if (!options.force)
-            return error(Errc::conflict, options.file + " already exists",
-                         "use --force to replace an existing backup");
+            return error(Errc::conflict, options.file + " already exists", "use --force to replace an existing backup");
         if (!std::filesystem::is_empty(*path, ec) && !snapshot::looks_like_backup(files, path->string()))
             return error(Errc::conflict, options.file + " is not a backup, so --force will not replace it",
                          "choose a different file name");
@@ -169,8 +164,7 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
     if (auto reachable = find_responsive_endpoint(*endpoints, cluster_id, context.timeout); !reachable)
         return fail_interruptible(context, reachable.error());
     TRY(index, begin_snapshot(context, cluster));
-    if (index == 0)
-        return error(Errc::not_found, "cannot save a backup because the log is empty", "raftctl append");
+    if (index == 0) return error(Errc::not_found, "cannot save a backup because the log is empty", "raftctl append");
     auto session = begin_backup_on_any(context, cluster, index, options.node);
     if (!session) return fail_interruptible(context, session.error());
     const pb::BackupStarted& info = session->info;
@@ -179,9 +173,8 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
         if (write_stdout(as_text(bytes))) return {};
         return error(Errc::closed, output_error_message());
     };
-    auto file = to_stdout
-                    ? std::make_unique<BackupFile>(write_to_stdout, mtime_s)
-                    : std::make_unique<BackupFile>(files, path->string(), to_hex(random_number()), mtime_s);
+    auto file = to_stdout ? std::make_unique<BackupFile>(write_to_stdout, mtime_s)
+                          : std::make_unique<BackupFile>(files, path->string(), to_hex(random_number()), mtime_s);
     client::BackupFetcher fetcher(info, *file);
     auto result = file->open(options.force);
     if (result && !to_stdout) result = check_writable_dir(parent_dir(path->string()), info.bytes());
@@ -199,11 +192,11 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
 }  // namespace
 
 void add_snapshot_save(Command& snapshot) {
-    Command& info = snapshot.add_subcommand(
-        {.name = "save",
-         .summary = "back up a running cluster to a tar file",
-         .examples = "raftctl snapshot save backup.tar\n"
-                     "raftctl snapshot save - --node n2 | ssh vault 'cat > backup.tar'"});
+    Command& info =
+        snapshot.add_subcommand({.name = "save",
+                                 .summary = "back up a running cluster to a tar file",
+                                 .examples = "raftctl snapshot save backup.tar\n"
+                                             "raftctl snapshot save - --node n2 | ssh vault 'cat > backup.tar'"});
     SaveOptions& options = info.set_handler(snapshot_save);
     info.add_string("FILE", options.file, "file to create, or `-` for standard output").required();
     info.add_string("--node NAME", options.node, "member to download from; default: any up-to-date member");

@@ -37,7 +37,7 @@ struct StartPlan {
     std::string daemon;
     std::vector<LocalMember> stopped;                    // members to start
     std::vector<std::pair<LocalMember, pid_t>> running;  // members that are already running
-    std::optional<ClusterDirLock> lock;  // prevents concurrent commands from starting a member twice
+    std::optional<ClusterDirLock> lock;                  // prevents concurrent commands from starting a member twice
 };
 
 /// Returns the error for a member that cluster.toml does not list. The message depends on whether the cluster
@@ -51,11 +51,10 @@ Error unlisted_member_error(const LocatedCluster& cluster, const std::string& na
     for (const MemberView& member : view.members)
         if (member.name == name)
             return error(Errc::not_found,
-                         fmt::format("{} is a member of {} at {}, but is not listed in {}", name,
-                                     cluster_name, member.client, cluster.file),
-                         local_match == on_disk.end()
-                             ? "on the member's machine, run raftctl start " + name
-                             : "raftctl member apply --rebase && raftctl start " + name);
+                         fmt::format("{} is a member of {} at {}, but is not listed in {}", name, cluster_name,
+                                     member.client, cluster.file),
+                         local_match == on_disk.end() ? "on the member's machine, run raftctl start " + name
+                                                      : "raftctl member apply --rebase && raftctl start " + name);
     for (const LocalMember& former : on_disk)
         if (former.spec.name == name)
             return error(Errc::not_found,
@@ -63,8 +62,7 @@ Error unlisted_member_error(const LocatedCluster& cluster, const std::string& na
                                      cluster_name, former.dir),
                          "raftctl member list");
     std::string names;
-    for (const conf::MemberSpec& member : cluster.spec->members)
-        names += (names.empty() ? "" : ", ") + member.name;
+    for (const conf::MemberSpec& member : cluster.spec->members) names += (names.empty() ? "" : ", ") + member.name;
     return error(Errc::not_found,
                  fmt::format("{} has no member named `{}`; the members are {}", cluster_name, name, names),
                  conf::is_valid_name(name) ? "raftctl member add " + name + " --local" : "raftctl status");
@@ -78,8 +76,7 @@ Result<StartPlan> make_start_plan(const Context& context, const StartOptions& op
     TRY(lock, ClusterDirLock::acquire(plan.cluster.dir, context.timeout));
     plan.lock.emplace(std::move(lock));
     for (const std::string& name : options.nodes)
-        if (conf::find_member(*plan.cluster.spec, name) == nullptr)
-            return unlisted_member_error(plan.cluster, name);
+        if (conf::find_member(*plan.cluster.spec, name) == nullptr) return unlisted_member_error(plan.cluster, name);
     TRY_VOID(check_member_dirs(plan.cluster, options.nodes));
     TRY(members, local_members(plan.cluster, options.nodes));
     TRY_VOID(check_accessible(members));
@@ -92,9 +89,9 @@ Result<StartPlan> make_start_plan(const Context& context, const StartOptions& op
             plan.stopped.push_back(std::move(member));
     }
     // With --foreground, a supervisor may be starting the member before the network is up.
-    TRY(daemon, check_ready_to_start(
-                    plan.stopped, {},
-                    options.foreground ? AddressWait::unresolved_or_not_local : AddressWait::unresolved));
+    TRY(daemon,
+        check_ready_to_start(plan.stopped, {},
+                             options.foreground ? AddressWait::unresolved_or_not_local : AddressWait::unresolved));
     for (const AddressProblem& problem : find_address_problems(plan.cluster, plan.stopped)) {
         if (problem.is_harmless) continue;
         print_note(context, "warning: " + problem.message);
@@ -107,9 +104,9 @@ Result<StartPlan> make_start_plan(const Context& context, const StartOptions& op
 Error early_exit_error(const LaunchedProcess& launched) {
     constexpr int kBadConfiguration = 2;  // the only exit code that raftd and raftctl share
     std::vector<std::string> lines = read_log_since_launch(launched, kStartLogLines);
-    std::string text = fmt::format(
-        "{} exited during startup with exit code {}; last lines of {}:", launched.member.spec.name,
-        *launched.exit_code, log_location(launched.member));
+    std::string text =
+        fmt::format("{} exited during startup with exit code {}; last lines of {}:", launched.member.spec.name,
+                    *launched.exit_code, log_location(launched.member));
     for (const std::string& line : lines) text += "\n    " + escape_unprintable(line);
     std::string hint = find_exit_reason(lines).hint;
     return error(*launched.exit_code == kBadConfiguration ? Errc::bad_input : Errc::failed, text,
@@ -133,9 +130,8 @@ std::optional<Error> find_early_exits(std::vector<LaunchedProcess>& launched) {
 
 /// Returns true if the leader's configuration includes the daemon's member. Requires `view.leader`.
 bool is_in_configuration(const ClusterView& view, const LaunchedProcess& daemon) {
-    return std::ranges::any_of(view.leader->status->members(), [&](const pb::MemberInfo& member) {
-        return member.id() == raw(daemon.member.spec.id);
-    });
+    return std::ranges::any_of(view.leader->status->members(),
+                               [&](const pb::MemberInfo& member) { return member.id() == raw(daemon.member.spec.id); });
 }
 
 /// Returns the daemon's entry in `view`, or nullptr if the daemon did not respond. Matches by ID, because a
@@ -148,13 +144,11 @@ const MemberView* find_launched_member(const ClusterView& view, const LaunchedPr
 }
 
 /// Returns true if all launched daemons respond and, if `needs_leader` is set, have joined a leader.
-bool is_start_complete(const ClusterView& view, const std::vector<LaunchedProcess>& launched,
-                       bool needs_leader) {
+bool is_start_complete(const ClusterView& view, const std::vector<LaunchedProcess>& launched, bool needs_leader) {
     if (needs_leader && view.leader == nullptr) return false;
     return std::ranges::all_of(launched, [&](const LaunchedProcess& daemon) {
         const MemberView* member = find_launched_member(view, daemon);
-        return member != nullptr &&
-               (!needs_leader || (member->is_connected && is_in_configuration(view, daemon)));
+        return member != nullptr && (!needs_leader || (member->is_connected && is_in_configuration(view, daemon)));
     });
 }
 
@@ -191,9 +185,8 @@ Result<void> wait_until_responding(const Context& context, std::vector<LaunchedP
     while (true) {
         const auto exit_error = find_early_exits(launched);
         if (exit_error && !settling) settling.emplace(kSettleTime);
-        const bool is_settled = std::ranges::all_of(launched, [](const LaunchedProcess& daemon) {
-            return daemon.exit_code || is_responding(daemon.member);
-        });
+        const bool is_settled = std::ranges::all_of(
+            launched, [](const LaunchedProcess& daemon) { return daemon.exit_code || is_responding(daemon.member); });
         const bool is_done = is_settled || (settling && settling->has_expired());
         if (!is_done && deadline.wait_to_poll(kStartPollInterval)) continue;
         if (!is_done && is_interrupted())
@@ -205,31 +198,25 @@ Result<void> wait_until_responding(const Context& context, std::vector<LaunchedP
 
 /// Returns the reason why the other members reject the running daemon, or std::nullopt if they have not
 /// rejected it.
-std::optional<Error> find_join_refusal(const StartPlan& plan, const ClusterView& view,
-                                       const LaunchedProcess& daemon) {
+std::optional<Error> find_join_refusal(const StartPlan& plan, const ClusterView& view, const LaunchedProcess& daemon) {
     const std::string &name = daemon.member.spec.name, &cluster_name = plan.cluster.spec->name;
     if (view.leader != nullptr && !is_in_configuration(view, daemon)) {
         const MemberView* member = find_launched_member(view, daemon);
         for (const Finding& finding : diagnose(view, {}, 0))
-            if (finding.cause == "not_a_member" && finding.member == name && member != nullptr &&
-                !was_removed(*member))
+            if (finding.cause == "not_a_member" && finding.member == name && member != nullptr && !was_removed(*member))
                 return error(Errc::conflict, finding.message, finding.hint);
-        return error(Errc::conflict,
-                     fmt::format("{} is running, but was removed from {}", name, cluster_name),
+        return error(Errc::conflict, fmt::format("{} is running, but was removed from {}", name, cluster_name),
                      "raftctl stop " + name);
     }
     const ExitReason refusal = find_peer_refusal(read_log_since_launch(daemon, kRefusalLogLines));
     if (refusal.message.empty()) return std::nullopt;
     const auto settings = conf::load_node_settings(daemon.member.config_file());
-    if (settings && settings->tls.folder.empty() &&
-        locate_ca(plan.cluster.dir, *plan.cluster.spec) != CaLocation::none)
-        return error(
-            Errc::denied,
-            fmt::format("{} is running without a certificate, but the other members of {} require one", name,
-                        cluster_name),
-            "raftctl tls init && raftctl restart " + name);
-    return error(Errc::conflict,
-                 fmt::format("{} is running, but another member rejects it: {}", name, refusal.message),
+    if (settings && settings->tls.folder.empty() && locate_ca(plan.cluster.dir, *plan.cluster.spec) != CaLocation::none)
+        return error(Errc::denied,
+                     fmt::format("{} is running without a certificate, but the other members of {} require one", name,
+                                 cluster_name),
+                     "raftctl tls init && raftctl restart " + name);
+    return error(Errc::conflict, fmt::format("{} is running, but another member rejects it: {}", name, refusal.message),
                  refusal.hint);
 }
 
@@ -238,8 +225,7 @@ std::optional<Error> find_join_refusal(const StartPlan& plan, const ClusterView&
 std::optional<Error> find_permanent_failure(const StartPlan& plan, const ClusterView& view,
                                             const std::vector<LaunchedProcess>& launched) {
     // Keep waiting for members that do not use TLS yet, because they may be restarted one at a time.
-    if (Error denied = denial_or({});
-        denied.code == Errc::denied && denied.reason != Reason::tls_unsupported) {
+    if (Error denied = denial_or({}); denied.code == Errc::denied && denied.reason != Reason::tls_unsupported) {
         denied.message = "the members are running, but their status cannot be queried: " + denied.message;
         return denied;
     }
@@ -253,11 +239,10 @@ std::optional<Error> find_permanent_failure(const StartPlan& plan, const Cluster
     for (const auto& [member, process] : plan.running)
         for (const MemberView& observed : view.members)
             if (observed.name == member.spec.name && !observed.status && is_responding(member))
-                return error(
-                    Errc::conflict,
-                    fmt::format("{} is running, but does not match its current configuration files: {}: {}",
-                                observed.name, observed.client, observed.failure),
-                    observed.is_wrong_cluster ? kWrongClusterHint : "raftctl restart");
+                return error(Errc::conflict,
+                             fmt::format("{} is running, but does not match its current configuration files: {}: {}",
+                                         observed.name, observed.client, observed.failure),
+                             observed.is_wrong_cluster ? kWrongClusterHint : "raftctl restart");
     return std::nullopt;
 }
 
@@ -300,8 +285,7 @@ Result<ClusterView> wait_until_started(const Context& context, const StartPlan& 
         if (!cause && !missing.empty() && !has_announced && is_start_complete(view, launched, false)) {
             print_note(
                 context,
-                "waiting for a leader; the election requires votes from members that are not responding: " +
-                    missing);
+                "waiting for a leader; the election requires votes from members that are not responding: " + missing);
             has_announced = true;
         }
         if (deadline.wait_to_poll(kStartPollInterval)) continue;
@@ -310,33 +294,28 @@ Result<ClusterView> wait_until_started(const Context& context, const StartPlan& 
         return error(Errc::unavailable, error_reason(view),
                      fmt::format("{} within {}: {}", needs_leader ? "no leader" : "not ready",
                                  format_duration(context.timeout), format_summary(view)),
-                     has_announced && are_missing_members_remote(plan, view)
-                         ? "run raftctl start on the other machines"
-                         : "raftctl why");
+                     has_announced && are_missing_members_remote(plan, view) ? "run raftctl start on the other machines"
+                                                                             : "raftctl why");
     }
 }
 
-void print_started_note(const Context& context, const StartPlan& plan,
-                        const std::vector<LaunchedProcess>& launched) {
+void print_started_note(const Context& context, const StartPlan& plan, const std::vector<LaunchedProcess>& launched) {
     std::string line;
     for (const auto& [member, pid] : plan.running)
         line += fmt::format("{}{} is already running (pid {})", line.empty() ? "" : "  ", member.spec.name,
                             pid > 0 ? std::to_string(pid) : "unknown");
     for (const LaunchedProcess& daemon : launched)
         if (!daemon.exit_code)
-            line += fmt::format("{}{} started (pid {})", line.empty() ? "" : "  ", daemon.member.spec.name,
-                                daemon.pid);
+            line += fmt::format("{}{} started (pid {})", line.empty() ? "" : "  ", daemon.member.spec.name, daemon.pid);
     if (!line.empty()) print_note(context, line);
 }
 
-void print_started_json(const StartPlan& plan, const std::vector<LaunchedProcess>& launched,
-                        const ClusterView* view, const GatewayUrls& urls) {
+void print_started_json(const StartPlan& plan, const std::vector<LaunchedProcess>& launched, const ClusterView* view,
+                        const GatewayUrls& urls) {
     Json members = Json::array();
     for (const auto& [member, pid] : plan.running)
-        members.add(Json::object()
-                        .add("name", member.spec.name)
-                        .add("pid", static_cast<int>(pid))
-                        .add("state", "running"));
+        members.add(
+            Json::object().add("name", member.spec.name).add("pid", static_cast<int>(pid)).add("state", "running"));
     for (const LaunchedProcess& daemon : launched)
         members.add(Json::object()
                         .add("name", daemon.member.spec.name)
@@ -356,8 +335,7 @@ Result<ExitCode> run_in_foreground(const Context& context, const StartPlan& plan
                      "raftctl stop " + plan.running.front().first.spec.name);
     if (plan.stopped.size() != 1)
         return error(Errc::bad_input,
-                     fmt::format("--foreground requires exactly one member, but {} were selected",
-                                 plan.stopped.size()),
+                     fmt::format("--foreground requires exactly one member, but {} were selected", plan.stopped.size()),
                      "raftctl start " + plan.stopped.front().spec.name + " --foreground");
     supervise_gateway(context, plan.cluster, plan.stopped.front());
     return exec_daemon(plan.daemon, plan.stopped.front());
@@ -372,14 +350,12 @@ GatewayUrls start_planned_gateways(const Context& context, const StartPlan& plan
 
 /// Reports `failure`. If any member is running, first starts the gateways, so that the member is usable over
 /// HTTP.
-ExitCode fail_start(const Context& context, const StartPlan& plan,
-                    const std::vector<LaunchedProcess>& launched, const std::vector<std::string>& names,
-                    const Error& failure) {
+ExitCode fail_start(const Context& context, const StartPlan& plan, const std::vector<LaunchedProcess>& launched,
+                    const std::vector<std::string>& names, const Error& failure) {
     const bool is_any_running =
         !plan.running.empty() ||
         std::ranges::any_of(launched, [](const LaunchedProcess& daemon) { return !daemon.exit_code; });
-    if (is_any_running && !is_interrupted())
-        print_gateway_urls(context, start_planned_gateways(context, plan, names));
+    if (is_any_running && !is_interrupted()) print_gateway_urls(context, start_planned_gateways(context, plan, names));
     return fail_interruptible(context, failure);
 }
 
@@ -423,11 +399,9 @@ void add_start(Command& raftctl) {
     StartOptions& options = command.set_handler(run_start);
     command.add_string("NODE", options.nodes, "members to start; default: all on this machine");
     command.add_choice(
-        "--wait", options.wait,
-        {{"leader", StartWait::leader}, {"none", StartWait::none}, {"ready", StartWait::ready}},
+        "--wait", options.wait, {{"leader", StartWait::leader}, {"none", StartWait::none}, {"ready", StartWait::ready}},
         "wait until a leader is elected (default), the members are ready, or the processes have started");
-    command.add_flag("--foreground", options.foreground,
-                     "run one member in the foreground, together with its gateway");
+    command.add_flag("--foreground", options.foreground, "run one member in the foreground, together with its gateway");
 }
 
 }  // namespace raftd::cli

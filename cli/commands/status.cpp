@@ -39,8 +39,7 @@ StatusRow member_status_row(const MemberView& member) {
     std::string notes = member.failure;
     auto add = [&notes](const std::string& note) { notes += (notes.empty() ? "" : "  ") + note; };
     if (!member.status)
-        return {member.name,   "-",          {member_state_name(member), tone}, "-", "-", "-", "-",
-                member.client, {notes, tone}};
+        return {member.name, "-", {member_state_name(member), tone}, "-", "-", "-", "-", member.client, {notes, tone}};
     const pb::Status& status = *member.status;
     if (status.has_install()) add("snapshot: " + view::to_string(status.install()));
     for (const std::string& alarm : status.alarms()) add(alarm);
@@ -84,11 +83,10 @@ ExitCode print_status(const Context& context, const LocatedCluster& cluster, con
     if (is_interrupted()) return ExitCode::interrupted;
     if (view.members.empty())
         return fail(context,
-                    denial_or(error(
-                        Errc::unreachable,
-                        fmt::format("no endpoint responded: {}: {}", view.failed_endpoints.front().endpoint,
-                                    view.failed_endpoints.front().result),
-                        "use raftctl --cluster PATH status to query all members in a cluster.toml")),
+                    denial_or(error(Errc::unreachable,
+                                    fmt::format("no endpoint responded: {}: {}", view.failed_endpoints.front().endpoint,
+                                                view.failed_endpoints.front().result),
+                                    "use raftctl --cluster PATH status to query all members in a cluster.toml")),
                     view.failed_endpoints);
     if (context.output != Output::text) {
         print_json(to_json(view));
@@ -101,12 +99,9 @@ ExitCode print_status(const Context& context, const LocatedCluster& cluster, con
                                                       next_step_hint(view, cluster)));
     }
     const size_t width = terminal_columns();
-    write_stdout(
-        format_status(view, is_color_enabled(context, STDOUT_FILENO), width == 0 ? SIZE_MAX : width));
-    if (std::string hint = next_step_hint(view, cluster); !hint.empty() && !options.watch)
-        print_hint(context, hint);
-    if (std::string hint = cluster_file_hint(cluster, view); !hint.empty() && !options.watch)
-        print_hint(context, hint);
+    write_stdout(format_status(view, is_color_enabled(context, STDOUT_FILENO), width == 0 ? SIZE_MAX : width));
+    if (std::string hint = next_step_hint(view, cluster); !hint.empty() && !options.watch) print_hint(context, hint);
+    if (std::string hint = cluster_file_hint(cluster, view); !hint.empty() && !options.watch) print_hint(context, hint);
     return status_exit_code(view, options.check);
 }
 
@@ -126,15 +121,13 @@ Result<ExitCode> run_status(const Context& context, const StatusOptions& options
 }  // namespace
 
 void add_status(Command& raftctl) {
-    Command& command =
-        raftctl.add_subcommand({.name = "status",
-                                .group = "everyday",
-                                .summary = "show the leader and each member's state and progress",
-                                .examples = "raftctl status\n"
-                                            "raftctl status --check && echo all members are up"});
+    Command& command = raftctl.add_subcommand({.name = "status",
+                                               .group = "everyday",
+                                               .summary = "show the leader and each member's state and progress",
+                                               .examples = "raftctl status\n"
+                                                           "raftctl status --check && echo all members are up"});
     StatusOptions& options = command.set_handler(run_status);
-    command.add_flag("--watch", options.watch,
-                     "repeat every second; on a terminal, show the live view of `top`");
+    command.add_flag("--watch", options.watch, "repeat every second; on a terminal, show the live view of `top`");
     command.add_flag("--check", options.check,
                      "exit with code 10 if a member or gateway is down; with -q, print only problems");
 }

@@ -23,25 +23,23 @@ void warn_if_quorum_lost(const Context& context, const LocatedCluster& cluster) 
     const VoterCount up = view.count_voters_up();
     if (up.matching == 0) return;  // the whole cluster was stopped
     if (up.has_quorum()) {
-        if (view.count_voters(
-                    [](const MemberView& member) { return member.status && !find_write_alarm(member); })
+        if (view.count_voters([](const MemberView& member) { return member.status && !find_write_alarm(member); })
                 .has_quorum())
             return;
-        print_note(context, "warning: too few of the running voters can accept appends: " +
-                                describe_write_failures(view));
+        print_note(context,
+                   "warning: too few of the running voters can accept appends: " + describe_write_failures(view));
         return print_hint(context, "raftctl why");
     }
     const size_t needed = up.quorum() - up.matching;
-    print_note(context, fmt::format("{} of {} voters {} running; appends will block until {} more {} started",
-                                    up.matching, up.total, up.matching == 1 ? "is" : "are", needed,
-                                    needed == 1 ? "is" : "are"));
+    print_note(context,
+               fmt::format("{} of {} voters {} running; appends will block until {} more {} started", up.matching,
+                           up.total, up.matching == 1 ? "is" : "are", needed, needed == 1 ? "is" : "are"));
     if (const std::string step = next_step_hint(view, cluster); !step.empty()) print_hint(context, step);
 }
 
 /// Returns the local members selected by `names`. Also searches the member directories on disk, because a
 /// named member may have been removed from cluster.toml, or the file may list the wrong directory.
-Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster,
-                                                 std::vector<std::string> names) {
+Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster, std::vector<std::string> names) {
     const std::vector<LocalMember> on_disk = scan_member_dirs(cluster);
     const auto is_listed_correctly = [&](const std::string& name) {
         const conf::MemberSpec* listed = conf::find_member(*cluster.spec, name);
@@ -95,8 +93,7 @@ void add_stop(Command& raftctl) {
                                                .examples = "raftctl stop\nraftctl stop n2 --kill"});
     StopOptions& options = command.set_handler(run_stop);
     command.add_string("NODE", options.nodes, "members to stop; default: all on this machine");
-    command.add_flag("--kill", options.kill,
-                     "stop immediately, as in a crash; acknowledged records are safe");
+    command.add_flag("--kill", options.kill, "stop immediately, as in a crash; acknowledged records are safe");
 }
 
 }  // namespace raftd::cli

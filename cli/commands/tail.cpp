@@ -14,11 +14,11 @@ namespace raftd::cli {
 namespace {
 
 struct TailOptions {
-    std::string lines;                 // -n: a count or "all"; default 10, or all with --from or --to
-    bool follow = false;               // -f
-    std::string from, to;              // an LSN, `first`, `end`, `@TIME`, `-2h`; both ends included
-    uint64_t count = UINT64_MAX;       // --count: maximum number of records to print
-    Framing framing = Framing::lines;  // --format
+    std::string lines;                            // -n: a count or "all"; default 10, or all with --from or --to
+    bool follow = false;                          // -f
+    std::string from, to;                         // an LSN, `first`, `end`, `@TIME`, `-2h`; both ends included
+    uint64_t count = UINT64_MAX;                  // --count: maximum number of records to print
+    Framing framing = Framing::lines;             // --format
     DataEncoding data = DataEncoding::automatic;  // --data, for json and jsonl output
     bool with_lsn = false;
     bool local = false;   // --local: read from a member without contacting the leader
@@ -79,8 +79,7 @@ Result<void> check_output_flags(const Context& context, const TailOptions& optio
     if (context.output != Output::text && options.framing != Framing::lines)
         return error(Errc::bad_input, "--format cannot be used with JSON output", "omit --format or -o");
     if (context.output == Output::text && options.with_lsn && options.framing == Framing::length)
-        return error(Errc::bad_input, "--with-lsn cannot be used with --format length",
-                     "raftctl tail -o jsonl");
+        return error(Errc::bad_input, "--with-lsn cannot be used with --format length", "raftctl tail -o jsonl");
     return {};
 }
 
@@ -110,8 +109,7 @@ Result<TailRange> parse_tail_range(const Context& context, const TailOptions& op
         range.to_ms = to.value;
     else
         range.tail.to = Lsn{to.value};
-    if (range.tail.from == client::StartPosition::lsn && range.tail.to &&
-        raw(*range.tail.to) < range.tail.value)
+    if (range.tail.from == client::StartPosition::lsn && range.tail.to && raw(*range.tail.to) < range.tail.value)
         return error(Errc::bad_input, "--to must not be before --from");
     if (range.tail.from == client::StartPosition::time_ms && range.to_ms < range.tail.value)
         return error(Errc::bad_input, "--to must not be before --from");
@@ -156,8 +154,8 @@ Result<void> resolve_range_end(client::Client& client, TailRange& range, bool lo
 class TailCommand {
 public:
     /// `committer` manages the cursor given by --cursor, and is null if there is no cursor.
-    TailCommand(const Context& context, const TailOptions& options, ClusterConnection& connection,
-                TailRange range, CursorCommitter* committer)
+    TailCommand(const Context& context, const TailOptions& options, ClusterConnection& connection, TailRange range,
+                CursorCommitter* committer)
         : context_(context),
           options_(options),
           connection_(connection),
@@ -205,8 +203,8 @@ private:
         has_noted_wait_ = true;
         if (printed_ == 0 && range_.tail.from == client::StartPosition::lsn &&
             range_.tail.value > tail.commit_lsn() + 1)
-            print_note(context_, fmt::format("waiting for LSN {}; the last record is LSN {}",
-                                             range_.tail.value, tail.commit_lsn()));
+            print_note(context_, fmt::format("waiting for LSN {}; the last record is LSN {}", range_.tail.value,
+                                             tail.commit_lsn()));
     }
 
     void on_records(std::span<const client::Record> records) {
@@ -234,8 +232,7 @@ private:
         }
         if (context_.output == Output::json && printed_ > 0) output_ += ",";
         output_ += context_.output == Output::jsonl ? "{\"schema\":1,\"lsn\":" : "{\"lsn\":";
-        output_ += std::to_string(raw(record.lsn)) +
-                   ",\"timestamp_ms\":" + std::to_string(record.timestamp_ms) + ",";
+        output_ += std::to_string(raw(record.lsn)) + ",\"timestamp_ms\":" + std::to_string(record.timestamp_ms) + ",";
         output_ += format_data_field(record.data, options_.data) + "}";
         if (context_.output == Output::jsonl) output_ += "\n";
     }
@@ -243,8 +240,7 @@ private:
     bool flush() {
         // Hold back JSON output as long as possible, so that a failure can still be reported as a separate
         // document.
-        const bool is_deferred =
-            context_.output == Output::json && !is_done_ && output_.size() < kOutputBufferBytes;
+        const bool is_deferred = context_.output == Output::json && !is_done_ && output_.size() < kOutputBufferBytes;
         if (is_deferred || output_.empty()) return !output_closed_;
         has_written_ = true;
         if (!output_closed_ && !write_stdout(output_)) output_closed_ = true;
@@ -268,8 +264,7 @@ private:
     }
 
     ExitCode finish_cursor(ExitCode exit) {
-        while (committer_ != nullptr && committer_->has_unconsumed_output() &&
-               sleep_interruptibly(milliseconds(10))) {
+        while (committer_ != nullptr && committer_->has_unconsumed_output() && sleep_interruptibly(milliseconds(10))) {
         }
         auto committed = commit_cursor(true);
         return committed ? exit : fail_run(committed.error());
@@ -278,8 +273,7 @@ private:
     /// Reports `failure`. With -o json, the output must remain a single document: a partly written document
     /// is closed with an "error" field, and an error after a complete document is printed as text.
     ExitCode fail_run(const Error& failure) {
-        if (context_.output != Output::json || !has_written_)
-            return fail_with_cluster(context_, connection_, failure);
+        if (context_.output != Output::json || !has_written_) return fail_with_cluster(context_, connection_, failure);
         if (is_done_) {
             Context text_context = context_;
             text_context.output = Output::text;
@@ -301,11 +295,9 @@ private:
     /// record.
     bool is_at_end(const Error& failure, const client::Tail& tail) const {
         // All records up to the --to time have been trimmed.
-        if (range_.counts_back_from_to && range_.to_ms != UINT64_MAX && failure.code == Errc::not_found)
-            return true;
+        if (range_.counts_back_from_to && range_.to_ms != UINT64_MAX && failure.code == Errc::not_found) return true;
         return committer_ != nullptr && failure.code == Errc::not_found &&
-               range_.tail.from == client::StartPosition::lsn &&
-               raw(tail.nearest_lsn()) + 1 == range_.tail.value;
+               range_.tail.from == client::StartPosition::lsn && raw(tail.nearest_lsn()) + 1 == range_.tail.value;
     }
 
     /// If the start of the range was trimmed, moves the start to `first`, the oldest available LSN, and
@@ -354,8 +346,7 @@ Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
     TRY(range, parse_tail_range(context, options, client::make_asio_runner({})->clock().wall_ms()));
     client::ClientOptions session;
     session.should_cancel = [] { return false; };  // the cursor must still be committed after Ctrl-C
-    TRY(connection,
-        connect(context, session, range.tail.linearizable ? Requirement::leader : Requirement::member));
+    TRY(connection, connect(context, session, range.tail.linearizable ? Requirement::leader : Requirement::member));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
     if (range.counts_back_from_to || (options.follow && !options.to.empty())) {
         auto resolved = resolve_range_end(connection.client, range, options.local);
@@ -380,27 +371,24 @@ Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
 }  // namespace
 
 void add_tail(Command& raftctl) {
-    Command& command =
-        raftctl.add_subcommand({.name = "tail",
-                                .group = "everyday",
-                                .summary = "show the last records, or follow the log",
-                                .examples = "raftctl tail -f\nraftctl tail -n all --with-lsn"});
+    Command& command = raftctl.add_subcommand({.name = "tail",
+                                               .group = "everyday",
+                                               .summary = "show the last records, or follow the log",
+                                               .examples = "raftctl tail -f\nraftctl tail -n all --with-lsn"});
     TailOptions& options = command.set_handler(run_tail);
     command.add_string("-n,--lines N", options.lines, "number of records to show, or `all`; default 10");
     command.add_flag("-f,--follow", options.follow, "print new records as they arrive");
     command.add_string("--from P", options.from, "start position: an LSN, first, end, @TIME or -2h");
     command.add_string("--to P", options.to, "end position, inclusive");
     command.add_number("--count N", options.count, "stop after this many records");
-    command.add_choice("--format", options.framing, framing_names(),
-                       "record format, as for append; default lines");
+    command.add_choice("--format", options.framing, framing_names(), "record format, as for append; default lines");
     command.add_choice("--data", options.data, encoding_names(),
                        "data encoding for json and jsonl: auto, text or base64");
     command.add_flag("--with-lsn", options.with_lsn, "show the LSN before each record");
     command.add_flag("--local", options.local,
                      "read from a member without contacting the leader; results may be stale");
-    command.add_duration(
-        "--max-lag DUR", options.max_lag,
-        "with --local, exit with code 4 if the member may be lagging by more than this duration");
+    command.add_duration("--max-lag DUR", options.max_lag,
+                         "with --local, exit with code 4 if the member may be lagging by more than this duration");
     command.add_flag("--strict", options.strict, "fail if the start of the range was trimmed");
     Flag cursor = command.add_string("--cursor CURSOR", options.cursor, "start at this cursor");
     command

@@ -97,8 +97,7 @@ void report_tls_init(const Context& context, const LocatedCluster& cluster, cons
         print_note(context, "TLS is already set up; run raftctl tls show to list the certificates");
     if (!files.empty()) print_remote_members_note(context, remote);
     if (!needs_restart) return print_reload_hint(context, pids_to_reload(cluster, setup.written));
-    print_note(context,
-               "members with and without certificates cannot communicate, so restart all members together");
+    print_note(context, "members with and without certificates cannot communicate, so restart all members together");
     print_hint(context, "raftctl stop && raftctl start");
 }
 
@@ -106,8 +105,7 @@ void report_tls_init(const Context& context, const LocatedCluster& cluster, cons
 Result<WrittenPaths> renew_remote_member(const LocatedCluster& cluster, const ClusterCas& cas,
                                          const TlsOptions& options) {
     if (options.nodes.size() != 1)
-        return error(Errc::bad_input, "--into requires exactly one member",
-                     "raftctl tls renew n2 --into for-n2");
+        return error(Errc::bad_input, "--into requires exactly one member", "raftctl tls renew n2 --into for-n2");
     const conf::MemberSpec* member = conf::find_member(*cluster.spec, options.nodes.front());
     if (member == nullptr)
         return error(Errc::bad_input,
@@ -117,10 +115,9 @@ Result<WrittenPaths> renew_remote_member(const LocatedCluster& cluster, const Cl
     DirectoryBuilder builder;
     WrittenPaths written;
     const Principal principal{cluster.spec->id, member->id};
-    TRY_VOID(ensure_certificate(builder, cas, {options.into, principal, member->name}, {options.days, true},
-                                written));
-    TRY_VOID(ensure_gateway_certificate(builder, cas, options.into, *cluster.spec, *member,
-                                        {options.days, true}, written));
+    TRY_VOID(ensure_certificate(builder, cas, {options.into, principal, member->name}, {options.days, true}, written));
+    TRY_VOID(
+        ensure_gateway_certificate(builder, cas, options.into, *cluster.spec, *member, {options.days, true}, written));
     builder.commit();
     return written;
 }
@@ -140,11 +137,10 @@ Result<WrittenPaths> renew_local_members(const LocatedCluster& cluster, const Cl
     DirectoryBuilder builder;  // replaces files one by one; an error does not undo earlier renewals
     const IssueOptions issue_options{options.days, true};
     if (options.nodes.empty())
-        TRY_VOID(ensure_certificate(builder, cas, admin_holder(cluster.dir, *cluster.spec), issue_options,
-                                    written));
+        TRY_VOID(ensure_certificate(builder, cas, admin_holder(cluster.dir, *cluster.spec), issue_options, written));
     for (const LocalMember& member : members ? *members : std::vector<LocalMember>{}) {
-        TRY_VOID(ensure_certificate(builder, cas, member_holder(member.dir, *cluster.spec, member.spec),
-                                    issue_options, written));
+        TRY_VOID(ensure_certificate(builder, cas, member_holder(member.dir, *cluster.spec, member.spec), issue_options,
+                                    written));
         TRY_VOID(ensure_gateway_certificate(builder, cas, member.dir + "/tls", *cluster.spec, member.spec,
                                             issue_options, written));
     }
@@ -175,27 +171,26 @@ void print_certificates(const Context& context, const LocatedCluster& cluster,
     std::vector<std::vector<std::string>> rows{{"CERTIFICATE", "SUBJECT", "EXPIRES", "LEFT", "URI"}};
     for (const CertificateFile& certificate : certificates) {
         if (certificate.info && !certificate.problem.empty())
-            rows.push_back({relative_to_cluster(cluster, certificate.file), certificate.info->subject, "-",
-                            "-", certificate.problem});
+            rows.push_back({relative_to_cluster(cluster, certificate.file), certificate.info->subject, "-", "-",
+                            certificate.problem});
         else if (certificate.info)
             rows.push_back({relative_to_cluster(cluster, certificate.file), certificate.info->subject,
-                            format_expiry(*certificate.info).substr(0, 10),
-                            format_validity_left(*certificate.info),
+                            format_expiry(*certificate.info).substr(0, 10), format_validity_left(*certificate.info),
                             certificate.info->uri.empty() ? "certificate authority" : certificate.info->uri});
         else
-            rows.push_back({relative_to_cluster(cluster, certificate.file), "-", "-", "-",
-                            certificate.info.error().message});
+            rows.push_back(
+                {relative_to_cluster(cluster, certificate.file), "-", "-", "-", certificate.info.error().message});
     }
     write_stdout(format_table(rows, "lllrl"));
     std::vector<std::string> hints;
     for (const CertificateFile& certificate : certificates) {
         if (certificate.info && certificate.problem.empty() && !certificate.info->expires_soon()) continue;
-        print_note(context, "warning: " + relative_to_cluster(cluster, certificate.file) +
-                                (!certificate.info              ? ": " + certificate.info.error().message
-                                 : !certificate.problem.empty() ? ": " + certificate.problem
-                                 : certificate.info->remaining_s > 0
-                                     ? " expires in " + format_validity_left(*certificate.info)
-                                     : " has expired"));
+        print_note(context,
+                   "warning: " + relative_to_cluster(cluster, certificate.file) +
+                       (!certificate.info                   ? ": " + certificate.info.error().message
+                        : !certificate.problem.empty()      ? ": " + certificate.problem
+                        : certificate.info->remaining_s > 0 ? " expires in " + format_validity_left(*certificate.info)
+                                                            : " has expired"));
         if (std::string hint = renewal_hint(certificate); std::ranges::find(hints, hint) == hints.end())
             hints.push_back(std::move(hint));
     }
@@ -226,25 +221,20 @@ Result<ExitCode> tls_renew(const Context& context, const TlsOptions& options) {
                                "run raftctl tls renew NODE --into DIR on that machine, then move the files "
                                "from DIR to NODE/tls here"));
     const bool is_remote = !options.into.empty();
-    TRY(written,
-        is_remote ? renew_remote_member(cluster, cas, options) : renew_local_members(cluster, cas, options));
+    TRY(written, is_remote ? renew_remote_member(cluster, cas, options) : renew_local_members(cluster, cas, options));
     const std::vector<std::string> pids = pids_to_reload(cluster, written);
     if (context.output != Output::text) {
         std::vector<std::string> files;
-        for (const std::string& file : written)
-            files.push_back(is_remote ? file : relative_to_cluster(cluster, file));
-        print_json(Json::object()
-                       .add("written", Json::string_array(files))
-                       .add("to_be_told", Json::string_array(pids)));
+        for (const std::string& file : written) files.push_back(is_remote ? file : relative_to_cluster(cluster, file));
+        print_json(
+            Json::object().add("written", Json::string_array(files)).add("to_be_told", Json::string_array(pids)));
         return finish_output(ExitCode::success);
     }
     if (is_remote) {
-        print_note(
-            context,
-            fmt::format(
-                "created {}: move the files to tls/ in {}'s directory on its machine, and set folder = "
-                "\"tls\" under [tls] in its raftd.toml. They take effect at the next start or SIGHUP",
-                options.into, options.nodes.front()));
+        print_note(context,
+                   fmt::format("created {}: move the files to tls/ in {}'s directory on its machine, and set folder = "
+                               "\"tls\" under [tls] in its raftd.toml. They take effect at the next start or SIGHUP",
+                               options.into, options.nodes.front()));
         return ExitCode::success;
     }
     print_note(context, "renewed the certificates in " + format_written_dirs(cluster, written));
@@ -263,8 +253,7 @@ Result<ExitCode> tls_show(const Context& context) {
     TRY(cluster, load_cluster_file(context));
     const auto certificates = list_certificates(all_tls_dirs(cluster.dir, *cluster.spec));
     if (certificates.empty())
-        return error(Errc::not_found, cluster.spec->name + " has no certificates on this machine",
-                     "raftctl tls init");
+        return error(Errc::not_found, cluster.spec->name + " has no certificates on this machine", "raftctl tls init");
     const auto tokens = load_tokens(cluster.dir);
     if (context.output == Output::text) {
         print_certificates(context, cluster, certificates);
@@ -274,8 +263,7 @@ Result<ExitCode> tls_show(const Context& context) {
     }
     if (!tokens) return tokens.error();
     Json list = Json::array(), token_list = Json::array();
-    for (const CertificateFile& certificate : certificates)
-        list.add(certificate_to_json(cluster, certificate));
+    for (const CertificateFile& certificate : certificates) list.add(certificate_to_json(cluster, certificate));
     for (const conf::Token& token : *tokens)
         token_list.add(Json::object().add("name", token.name).add("rights", text_of(token.permissions)));
     print_json(Json::object().add("certificates", list).add("tokens", token_list));
@@ -283,32 +271,28 @@ Result<ExitCode> tls_show(const Context& context) {
 }
 
 void add_days_flag(Command& command, TlsOptions& options) {
-    command.add_number("--days N", options.days,
-                       "validity period of the new certificates, in days; default 365", {1, kCaValidityDays});
+    command.add_number("--days N", options.days, "validity period of the new certificates, in days; default 365",
+                       {1, kCaValidityDays});
 }
 
 }  // namespace
 
 void add_tls(Command& raftctl) {
-    Command& tls =
-        raftctl.add_subcommand({.name = "tls",
-                                .arguments = "init|renew|client|gate|token|show",
-                                .group = "running",
-                                .summary = "create and renew the cluster's certificates",
-                                .examples = "raftctl tls init\nraftctl tls client ingest --rights append"});
+    Command& tls = raftctl.add_subcommand({.name = "tls",
+                                           .arguments = "init|renew|client|gate|token|show",
+                                           .group = "running",
+                                           .summary = "create and renew the cluster's certificates",
+                                           .examples = "raftctl tls init\nraftctl tls client ingest --rights append"});
     Command& init = tls.add_subcommand({.name = "init",
                                         .summary = "create any missing CAs, certificates and TLS settings",
                                         .examples = "raftctl tls init\nraftctl tls init --days 90"});
     add_days_flag(init, init.set_handler(tls_init));
-    Command& renew =
-        tls.add_subcommand({.name = "renew",
-                            .summary = "issue new certificates to members and raftctl itself",
-                            .examples = "raftctl tls renew\nraftctl tls renew n2 --into for-n2"});
+    Command& renew = tls.add_subcommand({.name = "renew",
+                                         .summary = "issue new certificates to members and raftctl itself",
+                                         .examples = "raftctl tls renew\nraftctl tls renew n2 --into for-n2"});
     TlsOptions& renew_options = renew.set_handler(tls_renew);
-    renew.add_string("NODE", renew_options.nodes,
-                     "members to renew; default: all on this machine, and raftctl itself");
-    renew.add_string("--into DIR", renew_options.into,
-                     "write the files for one remote member to this directory");
+    renew.add_string("NODE", renew_options.nodes, "members to renew; default: all on this machine, and raftctl itself");
+    renew.add_string("--into DIR", renew_options.into, "write the files for one remote member to this directory");
     add_days_flag(renew, renew_options);
     add_tls_users(tls);
     tls.add_subcommand({.name = "show",

@@ -38,10 +38,10 @@ Result<ExitCode> tls_client(const Context& context, const TlsUserOptions& option
         print_json(Json::object().add("folder", dir).add("uri", uri));
         return finish_output(ExitCode::success);
     }
-    print_note(context, fmt::format("created {}: anyone with these files can act as {} (permissions: {})",
-                                    dir, options.user, text_of(options.rights)));
-    print_hint(context, "raftctl --credentials " + shell_quote(dir) +
-                            (options.rights.read ? " status" : " append RECORD"));
+    print_note(context, fmt::format("created {}: anyone with these files can act as {} (permissions: {})", dir,
+                                    options.user, text_of(options.rights)));
+    print_hint(context,
+               "raftctl --credentials " + shell_quote(dir) + (options.rights.read ? " status" : " append RECORD"));
     return ExitCode::success;
 }
 
@@ -56,9 +56,7 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
                                "run this command with --into DIR on that machine, then move the files from "
                                "DIR to NODE/tls here"));
     const auto member = options.into.empty() ? find_local_member(cluster, options.user) : std::nullopt;
-    const std::string dir = member                 ? member->dir + "/tls"
-                            : options.into.empty() ? options.user + "-tls"
-                                                   : options.into;
+    const std::string dir = member ? member->dir + "/tls" : options.into.empty() ? options.user + "-tls" : options.into;
     if (!member) TRY_VOID(check_new_tls_dir(dir));
     const conf::MemberSpec* listed = conf::find_member(*cluster.spec, options.user);
     CertificateHolder holder{dir, principal, options.user, options.hosts};
@@ -68,14 +66,12 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
         if (!has_permissions) holder.principal.permissions = current.principal.permissions;
     }
     if (holder.hosts.empty())
-        return error(Errc::bad_input,
-                     fmt::format("--host is required because {} is not a member", options.user),
+        return error(Errc::bad_input, fmt::format("--host is required because {} is not a member", options.user),
                      "raftctl tls gate " + options.user + " --host HOST");
     DirectoryBuilder builder;
     WrittenPaths written;
     auto issued = ensure_certificate(builder, cas, holder, {options.days, true}, written);
-    if (issued && listed != nullptr && !member)
-        issued = save_gateway_certificate(builder, cluster.dir, holder);
+    if (issued && listed != nullptr && !member) issued = save_gateway_certificate(builder, cluster.dir, holder);
     if (!issued) return fail(context, issued.error());
     builder.commit();
     if (context.output != Output::text) {
@@ -85,30 +81,25 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
     print_note(context, fmt::format("created a gateway certificate for {} in {} (permissions: {})",
                                     fmt::join(holder.hosts, ", "), member ? options.user + "/tls" : dir,
                                     text_of(holder.principal.permissions)));
-    if (member && (!conf::has_gateway(member->spec) ||
-                   (conf::is_loopback(member->spec.http) && !options.hosts.empty())))
+    if (member &&
+        (!conf::has_gateway(member->spec) || (conf::is_loopback(member->spec.http) && !options.hosts.empty())))
         print_hint(context, "raftctl member set " + options.user + " --http 0.0.0.0:7301");
     else if (member)
         print_note(context, "a running gateway will load the certificate within a few seconds");
     else if (listed != nullptr)
-        print_note(context,
-                   fmt::format("move the files to tls/ in {}'s directory on its machine", options.user));
+        print_note(context, fmt::format("move the files to tls/ in {}'s directory on its machine", options.user));
     else
-        print_hint(context,
-                   "raftgate --credentials " + shell_quote(dir) + " --cluster PATH --listen 0.0.0.0:7301");
+        print_hint(context, "raftgate --credentials " + shell_quote(dir) + " --cluster PATH --listen 0.0.0.0:7301");
     return ExitCode::success;
 }
 
 /// Generates a token, adds its hash to `tokens`, and returns the token. The token itself is never stored.
-Result<std::string> add_token(const LocatedCluster& cluster, conf::Tokens& tokens,
-                              const TlsUserOptions& options) {
+Result<std::string> add_token(const LocatedCluster& cluster, conf::Tokens& tokens, const TlsUserOptions& options) {
     if (options.rights == Permissions{})
-        return error(Errc::bad_input, "--rights is required",
-                     "raftctl tls token " + options.user + " --rights read");
+        return error(Errc::bad_input, "--rights is required", "raftctl tls token " + options.user + " --rights read");
     TRY_VOID(make_principal_uri({cluster.spec->id, {}, options.rights, options.user}));
     if (locate_ca(cluster.dir, *cluster.spec) == CaLocation::none)
-        return error(Errc::not_found,
-                     fmt::format("tokens require TLS, but {} has no certificates", cluster.spec->name),
+        return error(Errc::not_found, fmt::format("tokens require TLS, but {} has no certificates", cluster.spec->name),
                      "raftctl tls init");
     std::string token = "raftd_";
     for (int i = 0; i < 4; ++i) token += to_hex(random_number());
@@ -126,66 +117,57 @@ Result<ExitCode> tls_token(const Context& context, const TlsUserOptions& options
         return error(Errc::conflict, options.user + " already has a token",
                      fmt::format("revoke it first with raftctl tls token {} --revoke", options.user));
     if (!had_token && options.revoke)
-        return error(Errc::not_found, options.user + " has no token",
-                     "run raftctl tls show to list the tokens");
+        return error(Errc::not_found, options.user + " has no token", "run raftctl tls show to list the tokens");
     TRY(token, options.revoke ? std::string() : add_token(cluster, tokens, options));
     TRY_VOID(save_tokens(cluster.dir, tokens));
     if (options.revoke) {
-        print_note(
-            context,
-            fmt::format("revoked the token for {}; the gateways on this machine will close its open streams",
-                        options.user));
+        print_note(context,
+                   fmt::format("revoked the token for {}; the gateways on this machine will close its open streams",
+                               options.user));
         return ExitCode::success;
     }
     if (context.output != Output::text)
-        print_json(Json::object()
-                       .add("name", options.user)
-                       .add("rights", text_of(options.rights))
-                       .add("token", token));
+        print_json(Json::object().add("name", options.user).add("rights", text_of(options.rights)).add("token", token));
     else
         write_stdout(token + "\n");
-    print_note(
-        context,
-        fmt::format("this token will not be shown again; anyone who has it can act as {} (permissions: {})",
-                    options.user, text_of(options.rights)));
+    print_note(context,
+               fmt::format("this token will not be shown again; anyone who has it can act as {} (permissions: {})",
+                           options.user, text_of(options.rights)));
     return finish_output(ExitCode::success);
 }
 
 Flag add_rights_flag(Command& command, TlsUserOptions& options) {
-    return command.add_custom(
-        "--rights read|append|append+read|admin",
-        "permissions to grant; admin includes read and append, and allows cluster changes",
-        [&options](const std::string& text) {
-            const auto permissions = parse_permissions(text);
-            if (!permissions) return "`" + text + "` is not one of: read, append, append+read, admin";
-            options.rights = *permissions;
-            return std::string();
-        });
+    return command.add_custom("--rights read|append|append+read|admin",
+                              "permissions to grant; admin includes read and append, and allows cluster changes",
+                              [&options](const std::string& text) {
+                                  const auto permissions = parse_permissions(text);
+                                  if (!permissions)
+                                      return "`" + text + "` is not one of: read, append, append+read, admin";
+                                  options.rights = *permissions;
+                                  return std::string();
+                              });
 }
 
 }  // namespace
 
 void add_tls_users(Command& tls) {
-    Command& client =
-        tls.add_subcommand({.name = "client",
-                            .summary = "create a client certificate with the given permissions",
-                            .examples = "raftctl tls client ingest --rights append\n"
-                                        "raftctl tls client alice --rights append+read --days 90"});
+    Command& client = tls.add_subcommand({.name = "client",
+                                          .summary = "create a client certificate with the given permissions",
+                                          .examples = "raftctl tls client ingest --rights append\n"
+                                                      "raftctl tls client alice --rights append+read --days 90"});
     TlsUserOptions& options = client.set_handler(tls_client);
     client.add_string("USER", options.user, "user name (letters, digits, `-`, `_` and `.`)").required();
     add_rights_flag(client, options).required();
     client.add_string("--into DIR", options.into, "directory to create; default: USER-tls");
     client.add_number("--days N", options.days, kUserDaysHelp, {1, kCaValidityDays});
-    Command& gateway =
-        tls.add_subcommand({.name = "gate",
-                            .summary = "create an HTTPS certificate for a gateway",
-                            .examples = "raftctl tls gate n1 --host log.example.org --host 10.0.0.1\n"
-                                        "raftctl tls gate n1 --rights admin\n"
-                                        "raftctl tls gate n2 --host log2.example.org --into for-n2"});
+    Command& gateway = tls.add_subcommand({.name = "gate",
+                                           .summary = "create an HTTPS certificate for a gateway",
+                                           .examples = "raftctl tls gate n1 --host log.example.org --host 10.0.0.1\n"
+                                                       "raftctl tls gate n1 --rights admin\n"
+                                                       "raftctl tls gate n2 --host log2.example.org --into for-n2"});
     TlsUserOptions& gateway_options = gateway.set_handler(tls_gateway);
     gateway
-        .add_string("NAME", gateway_options.user,
-                    "name of the gateway's member, or any name for a standalone gateway")
+        .add_string("NAME", gateway_options.user, "name of the gateway's member, or any name for a standalone gateway")
         .required();
     gateway.add_string("--host HOST", gateway_options.hosts,
                        "host name or address; may be repeated; replaces the current hosts; if omitted, a "

@@ -12,8 +12,7 @@
 namespace raftd::cli {
 namespace {
 
-constexpr Duration kTopInterval = seconds(1), kTopQueryTimeout = milliseconds(500),
-                   kTopTimerMax = seconds(3600);
+constexpr Duration kTopInterval = seconds(1), kTopQueryTimeout = milliseconds(500), kTopTimerMax = seconds(3600);
 
 Result<ExitCode> run_top(const Context& context) {
     TRY(cluster, find_cluster(context));
@@ -29,8 +28,7 @@ Result<ExitCode> run_top(const Context& context) {
             ClusterView view = observe_with_gateways(cluster, kTopQueryTimeout);
             rates.sample(view, timer->elapsed());
             timer = std::make_unique<Deadline>(kTopTimerMax);
-            if (!is_interrupted())
-                write_stdout("\x1b[H\x1b[J" + format_top(view, rates, terminal_columns(), color));
+            if (!is_interrupted()) write_stdout("\x1b[H\x1b[J" + format_top(view, rates, terminal_columns(), color));
         } while (screen.sleep_until_quit(kTopInterval) && write_stdout(""));
     }
     return finish_output(is_interrupted() ? ExitCode::interrupted : ExitCode::success);

@@ -19,8 +19,7 @@ Error transfer_failed_error(const ClusterView& view, uint64_t to) {
     std::string reason = "the member has not caught up, or its disk is full or slow";
     for (const MemberView& member : view.members) {
         if (member.id != to) continue;
-        if (const AlarmInfo* alarm = find_write_alarm(member))
-            reason = member.name + " " + alarm->description;
+        if (const AlarmInfo* alarm = find_write_alarm(member)) reason = member.name + " " + alarm->description;
         if ((!member.status || !member.is_connected) && !member.failure.empty())
             reason = member.name + ": " + member.failure;
     }
@@ -35,8 +34,7 @@ Result<ExitCode> run_transfer_leader(const Context& context, const TransferOptio
     uint64_t from = view.leader == nullptr ? 0 : view.leader->id, to = 0;
     const auto is_eligible = [&](uint64_t id) {
         const auto member = std::ranges::find(view.members, id, &MemberView::id);
-        return member != view.members.end() && member->status && member->is_connected &&
-               !find_write_alarm(*member);
+        return member != view.members.end() && member->status && member->is_connected && !find_write_alarm(*member);
     };
     if (!options.to.empty()) {
         const pb::MemberInfo* target = find_by_name(*list, options.to);
@@ -47,8 +45,7 @@ Result<ExitCode> run_transfer_leader(const Context& context, const TransferOptio
         for (const auto& follower : view.leader->status->followers())
             for (const pb::MemberInfo& member : list->members())
                 if (member.id() == follower.id() && member.voter() && follower.connected())
-                    if (const std::pair rank(is_eligible(member.id()), follower.match_index());
-                        rank >= best) {
+                    if (const std::pair rank(is_eligible(member.id()), follower.match_index()); rank >= best) {
                         to = follower.id();
                         best = rank;
                     }
@@ -88,12 +85,11 @@ Result<ExitCode> run_transfer_leader(const Context& context, const TransferOptio
 }  // namespace
 
 void add_transfer_leader(Command& raftctl) {
-    Command& command =
-        raftctl.add_subcommand({.name = "transfer-leader",
-                                .arguments = "[NODE]",
-                                .group = "members",
-                                .summary = "transfer leadership to another member",
-                                .examples = "raftctl transfer-leader\nraftctl transfer-leader n2"});
+    Command& command = raftctl.add_subcommand({.name = "transfer-leader",
+                                               .arguments = "[NODE]",
+                                               .group = "members",
+                                               .summary = "transfer leadership to another member",
+                                               .examples = "raftctl transfer-leader\nraftctl transfer-leader n2"});
     command.add_string("NODE", command.set_handler(run_transfer_leader).to,
                        "the new leader; default: the most up-to-date voter");
 }

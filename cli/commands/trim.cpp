@@ -28,12 +28,11 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
     if (result->held_at && raw(*result->held_at) < options.before)
         return fail_with_cluster(
             context, connection,
-            error(
-                Errc::conflict,
-                fmt::format("trimmed only the records before LSN {}: cursor {} holds the rest",
-                            result->first_lsn, result->held_by),
-                fmt::format("move the cursor with raftctl cursor set {} LSN; omit --hold to release its hold",
-                            shell_quote(result->held_by))));
+            error(Errc::conflict,
+                  fmt::format("trimmed only the records before LSN {}: cursor {} holds the rest", result->first_lsn,
+                              result->held_by),
+                  fmt::format("move the cursor with raftctl cursor set {} LSN; omit --hold to release its hold",
+                              shell_quote(result->held_by))));
     if (context.output == Output::text)
         write_summary(context, fmt::format("the first record is LSN {}\n", result->first_lsn));
     else

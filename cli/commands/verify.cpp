@@ -71,8 +71,7 @@ public:
                           return response.has_snapshots();
                       });
         for (const MemberReport& member : members_)
-            if (!member.failure.empty())
-                comparison_.not_compared.push_back({member.name, "log", member.failure});
+            if (!member.failure.empty()) comparison_.not_compared.push_back({member.name, "log", member.failure});
         compare_chains(
             members_, options_.from,
             [this](const MemberReport& source, const pb::ChainRequest& chain_request) {
@@ -156,8 +155,7 @@ private:
         std::vector<std::string> endpoints;
         std::vector<MemberReport*> pending;
         for (MemberReport& member : members_)
-            if (member.chain && !(member.read_back && member.read_back->done()) &&
-                !refused_.contains(member.name)) {
+            if (member.chain && !(member.read_back && member.read_back->done()) && !refused_.contains(member.name)) {
                 endpoints.push_back(member.client);
                 pending.push_back(&member);
             }
@@ -174,8 +172,7 @@ private:
             if (replies[i].response && replies[i].response->has_error() &&
                 static_cast<Errc>(replies[i].response->error().code()) == Errc::denied)
                 refused_.insert(pending[i]->name);
-            all_done &= refused_.contains(pending[i]->name) ||
-                        (pending[i]->read_back && pending[i]->read_back->done());
+            all_done &= refused_.contains(pending[i]->name) || (pending[i]->read_back && pending[i]->read_back->done());
         }
         for (const MemberReport& member : members_)
             if (member.read_back) {
@@ -209,8 +206,7 @@ Json verification_to_json(const MemberReport& member) {
     else
         json.add_null("first_index").add_null("commit_index").add_null("commit_lsn");
     if (member.snapshots)
-        json.add("archives", member.snapshots->archives_size())
-            .add("snapshot_index", member.snapshots->index());
+        json.add("archives", member.snapshots->archives_size()).add("snapshot_index", member.snapshots->index());
     else
         json.add_null("archives").add_null("snapshot_index");
     const bool is_read_back = member.read_back && member.read_back->done();
@@ -233,11 +229,9 @@ Json verification_to_json(const Verification& verification, bool deep) {
     const Comparison& comparison = verification.comparison();
     Json members = Json::array(), differences = Json::array(), missing = Json::array();
     for (const MemberReport& member : verification.members()) members.add(verification_to_json(member));
-    for (const Difference& difference : comparison.differences)
-        differences.add(verification_to_json(difference));
+    for (const Difference& difference : comparison.differences) differences.add(verification_to_json(difference));
     for (const NotCompared& skipped : comparison.not_compared)
-        missing.add(
-            Json::object().add("member", skipped.member).add("what", skipped.what).add("why", skipped.why));
+        missing.add(Json::object().add("member", skipped.member).add("what", skipped.what).add("why", skipped.why));
     return Json::object()
         .add("identical", comparison.differences.empty() && verification.is_complete())
         .add("deep", deep)
@@ -259,9 +253,8 @@ std::string difference_location(const Difference& difference) {
 void print_verification(const Context& context, const Verification& verification, bool deep) {
     for (const MemberReport& member : verification.members()) {
         if (!member.chain) continue;
-        std::string line =
-            fmt::format("{}  entries {}-{}  LSN up to {}", member.name, member.chain->base_index() + 1,
-                        member.chain->commit_index(), member.chain->commit_lsn());
+        std::string line = fmt::format("{}  entries {}-{}  LSN up to {}", member.name, member.chain->base_index() + 1,
+                                       member.chain->commit_index(), member.chain->commit_lsn());
         if (member.snapshots)
             line += "  " + format_count(static_cast<uint64_t>(member.snapshots->archives_size()), "archive");
         if (deep && member.read_back) line += "  " + format_bytes(member.read_back->bytes()) + " read back";
@@ -269,25 +262,23 @@ void print_verification(const Context& context, const Verification& verification
     }
     const auto& differences = verification.comparison().differences;
     for (size_t i = 0; i < std::min(differences.size(), kDifferencesShown); ++i)
-        write_text(fmt::format("{}  {}: {}\n", differences[i].kind, difference_location(differences[i]),
-                               differences[i].what));
+        write_text(
+            fmt::format("{}  {}: {}\n", differences[i].kind, difference_location(differences[i]), differences[i].what));
     if (differences.size() > kDifferencesShown)
         write_stdout(fmt::format("and {} more\n", differences.size() - kDifferencesShown));
     for (const NotCompared& skipped : verification.comparison().not_compared)
-        print_note(context,
-                   fmt::format("not compared: {}, {}: {}", skipped.member, skipped.what, skipped.why));
+        print_note(context, fmt::format("not compared: {}, {}: {}", skipped.member, skipped.what, skipped.why));
 }
 
 Error difference_error(const Difference& first, bool is_single_member) {
     const bool is_corruption = std::string(first.kind) == "damage";
-    return error(
-        Errc::damaged,
-        fmt::format("{} {}: {}", is_corruption ? "corruption in" : "data first diverges across members at",
-                    difference_location(first), first.what),
-        is_corruption ? format_alarm_hint(describe_alarm(AlarmKind::damaged), first.member, is_single_member)
-                      : "trimming is suspended while data is inconsistent across members; compare the data "
-                        "directories before "
-                        "making any changes");
+    return error(Errc::damaged,
+                 fmt::format("{} {}: {}", is_corruption ? "corruption in" : "data first diverges across members at",
+                             difference_location(first), first.what),
+                 is_corruption ? format_alarm_hint(describe_alarm(AlarmKind::damaged), first.member, is_single_member)
+                               : "trimming is suspended while data is inconsistent across members; compare the data "
+                                 "directories before "
+                                 "making any changes");
 }
 
 ExitCode report_verification(const Context& context, const Verification& verification, bool deep) {
@@ -305,8 +296,7 @@ ExitCode report_verification(const Context& context, const Verification& verific
     const std::string upto = fmt::format("up to entry {}, LSN {}", comparison.index, comparison.lsn);
     if (verification.is_single_member())
         write_text(fmt::format(
-            "the cluster has only one member, so there is nothing to compare; its log has entries {}\n",
-            upto));
+            "the cluster has only one member, so there is nothing to compare; its log has entries {}\n", upto));
     else if (comparison.compared_nothing())
         write_text("nothing was compared\n");
     else if (comparison.target_index == 0)
@@ -324,16 +314,13 @@ Result<ExitCode> run_verify(const Context& context, const VerifyOptions& options
         return denial_or(error(Errc::unreachable, "no member of the cluster responded", "raftctl start"));
     verification.compare();
     if (is_interrupted()) return ExitCode::interrupted;
-    const bool has_response = std::ranges::any_of(
-        verification.members(), [](const MemberReport& member) { return member.chain.has_value(); });
+    const bool has_response = std::ranges::any_of(verification.members(),
+                                                  [](const MemberReport& member) { return member.chain.has_value(); });
     if (!has_response) {
         std::vector<EndpointAttempt> tried;
-        for (const MemberReport& member : verification.members())
-            tried.push_back({member.client, member.failure});
-        return fail(
-            context,
-            denial_or(error(Errc::unreachable, "no member of the cluster responded", "raftctl start")),
-            tried);
+        for (const MemberReport& member : verification.members()) tried.push_back({member.client, member.failure});
+        return fail(context, denial_or(error(Errc::unreachable, "no member of the cluster responded", "raftctl start")),
+                    tried);
     }
     if (const uint64_t last = verification.last_lsn(); last != 0 && options.from > last)
         return error(Errc::not_found, fmt::format("nothing was compared: the last record is LSN {}", last),
@@ -353,8 +340,7 @@ void add_verify(Command& raftctl) {
                                                .examples = "raftctl verify\nraftctl verify --deep -o json"});
     VerifyOptions& options = command.set_handler(run_verify);
     command.add_number("--from LSN", options.from, "skip the records before this LSN", {1});
-    command.add_flag("--deep", options.deep,
-                     "also read every member's files, at 64 MiB/s, and compare the states");
+    command.add_flag("--deep", options.deep, "also read every member's files, at 64 MiB/s, and compare the states");
 }
 
 }  // namespace raftd::cli

@@ -25,8 +25,7 @@ bool is_condition_met(const ClusterView& view, const WaitOptions& options) {
         case WaitCondition::healthy: return view.state == ClusterState::healthy;
         case WaitCondition::caught_up:
         case WaitCondition::members_stable: break;  // handled by wait_for_members()
-        case WaitCondition::lsn:
-            return view.leader != nullptr && view.leader->status->commit_lsn() >= options.lsn;
+        case WaitCondition::lsn: return view.leader != nullptr && view.leader->status->commit_lsn() >= options.lsn;
     }
     return false;
 }
@@ -34,13 +33,11 @@ bool is_condition_met(const ClusterView& view, const WaitOptions& options) {
 /// Waits for the `caught-up` and `members-stable` conditions, which depend on the leader's member list. The
 /// timeout restarts when there is progress. Retries while there is no leader, because a script may call this
 /// right after starting the cluster.
-Result<void> wait_for_members(const Context& context, const LocatedCluster& cluster,
-                              const WaitOptions& options) {
+Result<void> wait_for_members(const Context& context, const LocatedCluster& cluster, const WaitOptions& options) {
     const Deadline deadline(context.timeout);
     auto settled = wait_for_stable_members(context, cluster);
     auto is_retryable = [&settled] {
-        return !settled &&
-               (settled.error().code == Errc::unavailable || settled.error().code == Errc::unreachable);
+        return !settled && (settled.error().code == Errc::unavailable || settled.error().code == Errc::unreachable);
     };
     while (is_retryable() && deadline.wait_to_poll(kWaitPollInterval))
         settled = wait_for_stable_members(context, cluster);
@@ -75,15 +72,14 @@ Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
         }
         if (deadline.has_expired()) {
             const Errc cluster_code = cluster_error_code(view);
-            const Errc code = view.leader != nullptr && options.condition != WaitCondition::healthy
-                                  ? Errc::unavailable
-                                  : cluster_code;
-            return fail(context,
-                        error(code, error_reason(view),
-                              fmt::format("timed out after {}: {}", format_duration(context.timeout),
-                                          format_summary(view)),
-                              next_step_hint(view, cluster)),
-                        view.failed_endpoints);
+            const Errc code = view.leader != nullptr && options.condition != WaitCondition::healthy ? Errc::unavailable
+                                                                                                    : cluster_code;
+            return fail(
+                context,
+                error(code, error_reason(view),
+                      fmt::format("timed out after {}: {}", format_duration(context.timeout), format_summary(view)),
+                      next_step_hint(view, cluster)),
+                view.failed_endpoints);
         }
         if (!sleep_while_following(kWaitPollInterval))
             return is_interrupted() ? ExitCode::interrupted : ExitCode::failed;
@@ -93,12 +89,11 @@ Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
 }  // namespace
 
 void add_wait(Command& raftctl) {
-    Command& command =
-        raftctl.add_subcommand({.name = "wait",
-                                .arguments = "leader|healthy|lsn N|...",
-                                .group = "running",
-                                .summary = "wait until the cluster meets a condition",
-                                .examples = "raftctl wait leader --timeout 30s\nraftctl wait lsn 1000"});
+    Command& command = raftctl.add_subcommand({.name = "wait",
+                                               .arguments = "leader|healthy|lsn N|...",
+                                               .group = "running",
+                                               .summary = "wait until the cluster meets a condition",
+                                               .examples = "raftctl wait leader --timeout 30s\nraftctl wait lsn 1000"});
     command
         .add_subcommand({.name = "leader",
                          .summary = "wait until there is a leader",
@@ -109,17 +104,16 @@ void add_wait(Command& raftctl) {
                          .summary = "wait until appends are accepted and all members and gateways are up",
                          .examples = "raftctl wait healthy\nraftctl wait healthy --timeout 1m"})
         .set_handler(run_wait, {.condition = WaitCondition::healthy});
-    Command& lsn =
-        command.add_subcommand({.name = "lsn",
-                                .summary = "wait until the record with this LSN is committed",
-                                .examples = "raftctl wait lsn 1000\nraftctl wait lsn 1000 --timeout 5m"});
+    Command& lsn = command.add_subcommand({.name = "lsn",
+                                           .summary = "wait until the record with this LSN is committed",
+                                           .examples = "raftctl wait lsn 1000\nraftctl wait lsn 1000 --timeout 5m"});
     lsn.add_number("N", lsn.set_handler(run_wait, {.condition = WaitCondition::lsn}).lsn,
                    "log sequence number (LSN) to wait for", {1})
         .required();
-    Command& caught_up = command.add_subcommand(
-        {.name = "caught-up",
-         .summary = "wait until the member has caught up with the leader",
-         .examples = "raftctl wait caught-up n3\nraftctl wait caught-up n3 --timeout 5m"});
+    Command& caught_up =
+        command.add_subcommand({.name = "caught-up",
+                                .summary = "wait until the member has caught up with the leader",
+                                .examples = "raftctl wait caught-up n3\nraftctl wait caught-up n3 --timeout 5m"});
     caught_up
         .add_string("NODE", caught_up.set_handler(run_wait, {.condition = WaitCondition::caught_up}).member,
                     "member to wait for")

@@ -42,8 +42,7 @@ bool is_possibly_present(const std::string& path) {
     return std::filesystem::exists(path, ec) || ec;
 }
 
-std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster& cluster,
-                                                            const ClusterView& view) {
+std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster& cluster, const ClusterView& view) {
     std::map<std::string, LocalProcessInfo> states;
     if (!cluster.spec) return states;
     for (const conf::MemberSpec& member : cluster.spec->members)
@@ -70,8 +69,7 @@ std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster
 
 /// Puts problems with the listen addresses of local members first, in place of the findings and hints that
 /// would blame a slow startup or suggest a restart.
-void add_address_findings(const LocatedCluster& cluster, const ClusterView& view,
-                          std::vector<Finding>& findings) {
+void add_address_findings(const LocatedCluster& cluster, const ClusterView& view, std::vector<Finding>& findings) {
     if (!cluster.spec || view.state == ClusterState::healthy) return;
     const auto local = local_members(cluster, {});
     if (!local) return;
@@ -90,8 +88,8 @@ void add_address_findings(const LocatedCluster& cluster, const ClusterView& view
                 finding.hint = problem.hint;
             }
         }
-        causes.push_back({is_loopback ? "listens_on_loopback" : "address_unavailable", problem.member,
-                          problem.message, problem.hint});
+        causes.push_back({is_loopback ? "listens_on_loopback" : "address_unavailable", problem.member, problem.message,
+                          problem.hint});
     }
     findings.insert(findings.begin(), causes.begin(), causes.end());
 }
@@ -134,12 +132,11 @@ Result<ExitCode> run_why(const Context& context, const WhyOptions& options) {
 }  // namespace
 
 void add_why(Command& raftctl) {
-    Command& command =
-        raftctl.add_subcommand({.name = "why",
-                                .arguments = "[LSN]",
-                                .group = "diagnostics",
-                                .summary = "explain why appends are not committing and suggest a fix",
-                                .examples = "raftctl why\nraftctl why 1042"});
+    Command& command = raftctl.add_subcommand({.name = "why",
+                                               .arguments = "[LSN]",
+                                               .group = "diagnostics",
+                                               .summary = "explain why appends are not committing and suggest a fix",
+                                               .examples = "raftctl why\nraftctl why 1042"});
     command.add_number("LSN", command.set_handler(run_why).lsn, "diagnose this specific record", {1});
 }
 

@@ -94,8 +94,7 @@ bool set_common_fields(X509* certificate, EVP_PKEY* key, const std::string& subj
 /// Adds extensions whose values use the syntax of OpenSSL's configuration files. The subject key identifier
 /// must precede the authority key identifier, because a self-signed certificate copies the latter from the
 /// former.
-bool add_extensions(X509* certificate, X509* issuer,
-                    std::initializer_list<std::pair<int, std::string>> extensions) {
+bool add_extensions(X509* certificate, X509* issuer, std::initializer_list<std::pair<int, std::string>> extensions) {
     X509V3_CTX context{};
     X509V3_set_ctx(&context, issuer, certificate, nullptr, nullptr, 0);
     for (const auto& [nid, value] : extensions) {
@@ -107,19 +106,16 @@ bool add_extensions(X509* certificate, X509* issuer,
 
 bool limit_expiry_to_issuer(X509* certificate, const X509* issuer) {
     const ASN1_TIME* end = X509_get0_notAfter(issuer);
-    return ASN1_TIME_compare(X509_get0_notAfter(certificate), end) <= 0 ||
-           X509_set1_notAfter(certificate, end) == 1;
+    return ASN1_TIME_compare(X509_get0_notAfter(certificate), end) <= 0 || X509_set1_notAfter(certificate, end) == 1;
 }
 
 bool is_ip_address(const std::string& host) {
     in6_addr bytes{};
-    return ::inet_pton(AF_INET, host.c_str(), &bytes) == 1 ||
-           ::inet_pton(AF_INET6, host.c_str(), &bytes) == 1;
+    return ::inet_pton(AF_INET, host.c_str(), &bytes) == 1 || ::inet_pton(AF_INET6, host.c_str(), &bytes) == 1;
 }
 
 std::string openssl_to_string(const ASN1_STRING* text) {
-    return {reinterpret_cast<const char*>(ASN1_STRING_get0_data(text)),
-            static_cast<size_t>(ASN1_STRING_length(text))};
+    return {reinterpret_cast<const char*>(ASN1_STRING_get0_data(text)), static_cast<size_t>(ASN1_STRING_length(text))};
 }
 
 /// Reads the subject alternative names into `info`. Leaves the URI empty unless there is exactly one.
@@ -136,8 +132,8 @@ void read_alt_names(const X509* certificate, CertificateInfo& info) {
         } else if (name->type == GEN_IPADD) {
             char text[INET6_ADDRSTRLEN] = {};
             const ASN1_STRING* bytes = name->d.iPAddress;
-            ::inet_ntop(ASN1_STRING_length(bytes) == 4 ? AF_INET : AF_INET6, ASN1_STRING_get0_data(bytes),
-                        text, sizeof text);
+            ::inet_ntop(ASN1_STRING_length(bytes) == 4 ? AF_INET : AF_INET6, ASN1_STRING_get0_data(bytes), text,
+                        sizeof text);
             info.hosts.emplace_back(text);
         }
     }
@@ -188,21 +184,18 @@ Result<void> check_hosts(const std::vector<std::string>& hosts) {
     return {};
 }
 
-Result<KeyPair> issue_certificate(const KeyPair& ca, const Principal& principal, const std::string& subject,
-                                  int days, const std::vector<std::string>& hosts,
-                                  const std::string& old_key) {
+Result<KeyPair> issue_certificate(const KeyPair& ca, const Principal& principal, const std::string& subject, int days,
+                                  const std::vector<std::string>& hosts, const std::string& old_key) {
     TRY(uri, make_principal_uri(principal));
     TRY_VOID(check_hosts(hosts));
     std::string names = "URI:" + uri;
     for (const std::string& host : hosts) names += (is_ip_address(host) ? ",IP:" : ",DNS:") + host;
     const OpensslPtr<X509> issuer = parse_pem_certificate(ca.certificate);
     const OpensslPtr<EVP_PKEY> signing_key = parse_pem_key(ca.key);
-    if (issuer == nullptr || signing_key == nullptr ||
-        X509_check_private_key(issuer.get(), signing_key.get()) != 1)
+    if (issuer == nullptr || signing_key == nullptr || X509_check_private_key(issuer.get(), signing_key.get()) != 1)
         return error(Errc::bad_input, "the CA certificate and key are unreadable or do not match");
     OpensslPtr<X509> certificate(X509_new());
-    OpensslPtr<EVP_PKEY> key(old_key.empty() ? OpensslPtr<EVP_PKEY>(EVP_EC_gen("P-256"))
-                                             : parse_pem_key(old_key));
+    OpensslPtr<EVP_PKEY> key(old_key.empty() ? OpensslPtr<EVP_PKEY>(EVP_EC_gen("P-256")) : parse_pem_key(old_key));
     const bool is_server = principal.member != NodeId{} || !hosts.empty();
     const bool ok = key != nullptr && set_common_fields(certificate.get(), key.get(), subject, days) &&
                     limit_expiry_to_issuer(certificate.get(), issuer.get()) &&
@@ -231,8 +224,7 @@ Result<void> check_key_pair(const KeyPair& pair) {
 
 Result<void> verify_certificate(const KeyPair& pair, const std::string& ca, const Principal& principal) {
     TRY_VOID(check_key_pair(pair));
-    const OpensslPtr<X509> certificate = parse_pem_certificate(pair.certificate),
-                           issuer = parse_pem_certificate(ca);
+    const OpensslPtr<X509> certificate = parse_pem_certificate(pair.certificate), issuer = parse_pem_certificate(ca);
     if (issuer == nullptr) return error(Errc::bad_input, "cannot read the CA certificate");
     CertificateInfo info;
     read_alt_names(certificate.get(), info);
@@ -245,8 +237,8 @@ Result<void> verify_certificate(const KeyPair& pair, const std::string& ca, cons
     if (X509_STORE_add_cert(trusted.get(), issuer.get()) != 1 ||
         X509_STORE_CTX_init(chain.get(), trusted.get(), certificate.get(), nullptr) != 1)
         return openssl_error("verify a certificate");
-    X509_STORE_CTX_set_purpose(
-        chain.get(), principal.member != NodeId{} ? X509_PURPOSE_SSL_SERVER : X509_PURPOSE_SSL_CLIENT);
+    X509_STORE_CTX_set_purpose(chain.get(),
+                               principal.member != NodeId{} ? X509_PURPOSE_SSL_SERVER : X509_PURPOSE_SSL_CLIENT);
     if (X509_verify_cert(chain.get()) != 1)
         return error(Errc::bad_input, X509_verify_cert_error_string(X509_STORE_CTX_get_error(chain.get())));
     return {};
@@ -257,8 +249,8 @@ Result<CertificateInfo> parse_certificate_info(const std::string& certificate) {
     if (x509 == nullptr) return error(Errc::bad_input, "not a valid certificate: " + openssl_reason());
     CertificateInfo info;
     std::string subject(256, '\0');
-    const int length = X509_NAME_get_text_by_NID(X509_get_subject_name(x509.get()), NID_commonName,
-                                                 subject.data(), static_cast<int>(subject.size()));
+    const int length = X509_NAME_get_text_by_NID(X509_get_subject_name(x509.get()), NID_commonName, subject.data(),
+                                                 static_cast<int>(subject.size()));
     info.subject = subject.substr(0, static_cast<size_t>(std::max(length, 0)));
     read_alt_names(x509.get(), info);
     const OpensslPtr<ASN1_TIME> epoch(ASN1_TIME_set(nullptr, 0));

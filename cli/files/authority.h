@@ -41,9 +41,8 @@ Result<KeyPair> create_ca(const std::string& subject, int days = kCaValidityDays
 /// private key to reuse; if it is empty, a new key is generated.
 ///
 /// Errors: bad_input if the principal, a host or the CA is invalid; failed if OpenSSL reports an error.
-Result<KeyPair> issue_certificate(const KeyPair& ca, const Principal& principal, const std::string& subject,
-                                  int days, const std::vector<std::string>& hosts = {},
-                                  const std::string& old_key = {});
+Result<KeyPair> issue_certificate(const KeyPair& ca, const Principal& principal, const std::string& subject, int days,
+                                  const std::vector<std::string>& hosts = {}, const std::string& old_key = {});
 
 /// Fails with bad_input if the certificate or the key cannot be parsed, or if they do not match. A crash
 /// between writing the two files can cause a mismatch.

@@ -50,8 +50,8 @@ Result<void> BackupFile::open(bool force) {
 
 Result<void> BackupFile::begin_file(std::string_view name, uint64_t bytes) {
     if (bytes > snapshot::backup_file_bytes_max(name))
-        return error(Errc::damaged, fmt::format("the member sent an unexpected or oversized backup file: {}",
-                                                name.substr(0, 100)));
+        return error(Errc::damaged,
+                     fmt::format("the member sent an unexpected or oversized backup file: {}", name.substr(0, 100)));
     return tar_.begin_file(name, bytes);
 }
 

@@ -44,9 +44,9 @@ Result<PinnedDirectory> PinnedDirectory::open(const fs::path& parent, const char
             return directory_error("create directory", path);
         return PinnedDirectory(path, -1);
     }
-    const Error wrong_owner = error(
-        Errc::denied, fmt::format("{} is not a directory owned by root or {}", path.string(), user->name),
-        "check who created the directory before you issue any certificates");
+    const Error wrong_owner =
+        error(Errc::denied, fmt::format("{} is not a directory owned by root or {}", path.string(), user->name),
+              "check who created the directory before you issue any certificates");
     int parent_fd = -1;
     {
         const ScopedImpersonation as_owner(parent);

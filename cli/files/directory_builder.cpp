@@ -35,10 +35,10 @@ Result<void> check_cluster_id_unused(const std::string& cluster_file, const conf
         const fs::path data = fs::absolute(cluster_file).parent_path() / member.data / "data";
         auto identity = conf::read_text_file((data / "identity.toml").string());
         if (!identity || identity->find(to_hex(spec.id)) == std::string::npos) continue;
-        return error(Errc::conflict,
-                     fmt::format("{} describes an existing cluster: {} has the same cluster ID", cluster_file,
-                                 data.string()),
-                     "cluster IDs must be unique: set a different [cluster] id in the new cluster.toml");
+        return error(
+            Errc::conflict,
+            fmt::format("{} describes an existing cluster: {} has the same cluster ID", cluster_file, data.string()),
+            "cluster IDs must be unique: set a different [cluster] id in the new cluster.toml");
     }
     return {};
 }
@@ -67,8 +67,7 @@ Result<fs::path> DirectoryBuilder::create_pinned_dir(const fs::path& parent, con
     return pinned_.back().path();
 }
 
-Result<void> DirectoryBuilder::write_file(const fs::path& dir, const std::string& name,
-                                          const std::string& content) {
+Result<void> DirectoryBuilder::write_file(const fs::path& dir, const std::string& name, const std::string& content) {
     std::error_code ec;
     if (!fs::exists(dir / name, ec)) created_.push_back({dir / name});
     return replace_file(dir / name, content);
@@ -91,8 +90,7 @@ Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, c
     const fs::path data = exists ? final_dir : member_dir / "data.unfinished";
     if (!exists) remove_tree(data);
     if (!exists) builder.track_tree(data);
-    snapshot::Identity identity{manifest.cluster_id, manifest.cluster_name, member.id, member.name,
-                                incarnation};
+    snapshot::Identity identity{manifest.cluster_id, manifest.cluster_name, member.id, member.name, incarnation};
     TRY_VOID(snapshot::create_data_dir(builder.files(), data.string(), manifest, identity));
     wal::Options options;
     options.dir = (data / "wal").string();

@@ -31,8 +31,7 @@ public:
     /// current user. Returns a path to the directory that is valid for the lifetime of this builder.
     Result<std::filesystem::path> create_pinned_dir(const std::filesystem::path& parent, const char* name);
     /// Atomically writes the file `name` in `dir`. Overwriting an existing file is never rolled back.
-    Result<void> write_file(const std::filesystem::path& dir, const std::string& name,
-                            const std::string& content);
+    Result<void> write_file(const std::filesystem::path& dir, const std::string& name, const std::string& content);
     /// Registers `dir` to be removed recursively on rollback. The caller must be the creator of `dir`.
     void track_tree(const std::filesystem::path& dir) { created_.push_back({dir, true}); }
 

@@ -41,8 +41,7 @@ void run_sync_probe(const std::string& path, size_t count_max, Duration time_max
     for (size_t i = 0; i < count_max && total_timer.elapsed() < time_max; ++i) {
         Deadline sync_timer(seconds(3600));
         const auto offset = static_cast<off_t>(i % kProbeBlocks * kProbeBlockBytes);
-        if (::pwrite(file, zeros.data(), kProbeBlockBytes, offset) !=
-                static_cast<ssize_t>(kProbeBlockBytes) ||
+        if (::pwrite(file, zeros.data(), kProbeBlockBytes, offset) != static_cast<ssize_t>(kProbeBlockBytes) ||
             ::fdatasync(file) != 0)
             return report(-errno);
         report(std::max<int64_t>(sync_timer.elapsed().ns, 1));
@@ -54,8 +53,7 @@ std::string unescape_mount_field(const std::string& field) {
     std::string text;
     for (size_t i = 0; i < field.size(); ++i) {
         if (field[i] == '\\' && i + 3 < field.size()) {
-            text +=
-                static_cast<char>((field[i + 1] - '0') * 64 + (field[i + 2] - '0') * 8 + field[i + 3] - '0');
+            text += static_cast<char>((field[i + 1] - '0') * 64 + (field[i + 2] - '0') * 8 + field[i + 3] - '0');
             i += 3;
         } else {
             text += field[i];
@@ -126,9 +124,9 @@ std::optional<Mount> find_mount(std::string_view mountinfo, std::string_view rea
         if (!(fields >> type >> source)) continue;
         fields >> super_options;
         point = unescape_mount_field(point);
-        const bool contains_path = real_path == point || point == "/" ||
-                                   (real_path.starts_with(point) && real_path.size() > point.size() &&
-                                    real_path[point.size()] == '/');
+        const bool contains_path =
+            real_path == point || point == "/" ||
+            (real_path.starts_with(point) && real_path.size() > point.size() && real_path[point.size()] == '/');
         // The last mount on a mount point hides the earlier ones.
         if (contains_path && (!best || point.size() >= best->point.size()))
             best = Mount{point, type, options + (super_options.empty() ? "" : "," + super_options)};
@@ -172,8 +170,7 @@ std::optional<std::string> durability_risk(const Mount& mount) {
 }
 
 Duration recommend_election_timeout(Duration p999) {
-    constexpr int64_t kSteps[] = {50,  100,  150,  200,  250,  300,  400, 500,
-                                  750, 1000, 1500, 2000, 3000, 4000, 5000};
+    constexpr int64_t kSteps[] = {50, 100, 150, 200, 250, 300, 400, 500, 750, 1000, 1500, 2000, 3000, 4000, 5000};
     for (int64_t step : kSteps)
         if (p999 * 10 <= milliseconds(step)) return milliseconds(step);
     return seconds((p999.ns * 10 + 4'999'999'999) / 5'000'000'000 * 5);

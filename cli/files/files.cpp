@@ -27,11 +27,10 @@ fs::path absolute_parent(const fs::path& path) {
 
 Error file_access_error(const char* verb, const fs::path& path, int err) {
     const bool denied = err == EACCES || err == EPERM;
-    return error(
-        denied ? Errc::denied : Errc::io, reason_of_errno(err),
-        fmt::format("cannot {} {}: {}", verb, path.string(),
-                    err == ELOOP ? "it is a symbolic link" : std::strerror(err)),
-        denied && impersonation_hint().empty() ? "run the command as a user with write permission" : "");
+    return error(denied ? Errc::denied : Errc::io, reason_of_errno(err),
+                 fmt::format("cannot {} {}: {}", verb, path.string(),
+                             err == ELOOP ? "it is a symbolic link" : std::strerror(err)),
+                 denied && impersonation_hint().empty() ? "run the command as a user with write permission" : "");
 }
 
 /// Returns true if the symlink `from`, whose status is `link`, is trusted to redirect a write to `to`.
@@ -113,10 +112,10 @@ Result<fs::path> resolve_output_file(const fs::path& path) {
         if (ec) return file_access_error("read", current, ec.value());
         const fs::path next = target.is_absolute() ? target : absolute_parent(current) / target;
         if (!can_follow_symlink(st, current, next))
-            return error(Errc::denied,
-                         fmt::format("{} is a symbolic link to {} that another user created",
-                                     current.string(), next.string()),
-                         "if you trust the link, specify its target directly");
+            return error(
+                Errc::denied,
+                fmt::format("{} is a symbolic link to {} that another user created", current.string(), next.string()),
+                "if you trust the link, specify its target directly");
         current = next;
     }
     return file_access_error("follow", path, ELOOP);
@@ -136,8 +135,7 @@ Result<AtomicFileWriter> AtomicFileWriter::open(const fs::path& path) {
     }
     if (fd < 0) return file_access_error("write", path, err);
     // Use the descriptor, because the name may refer to a different file by now.
-    if (exists)
-        copy_owner_and_mode(fd, old_stat, file.extension() == ".key" ? kKeyFileModeMask : kFileModeMask);
+    if (exists) copy_owner_and_mode(fd, old_stat, file.extension() == ".key" ? kKeyFileModeMask : kFileModeMask);
     return AtomicFileWriter(std::move(file), std::move(temp_path), fd);
 }
 
@@ -173,12 +171,10 @@ Result<int> open_for_writing(const fs::path& path, WriteMode mode) {
     const ScopedImpersonation as_owner(absolute_parent(path));
     const int flags = O_WRONLY | O_CREAT | (mode == WriteMode::append ? O_APPEND : 0);
     int err = 0;
-    const int fd =
-        posix::open_file(path.string(), flags, err);  // fails with ENXIO on a FIFO that has no reader
+    const int fd = posix::open_file(path.string(), flags, err);  // fails with ENXIO on a FIFO that has no reader
     if (fd < 0) return file_access_error("write", path, err);
     struct stat st {};
-    if (::fstat(fd, &st) == 0 && S_ISREG(st.st_mode) &&
-        (mode == WriteMode::append || ::ftruncate(fd, 0) == 0))
+    if (::fstat(fd, &st) == 0 && S_ISREG(st.st_mode) && (mode == WriteMode::append || ::ftruncate(fd, 0) == 0))
         return fd;
     ::close(fd);
     return error(Errc::io, fmt::format("cannot write {}: not a regular file", path.string()));
@@ -217,8 +213,7 @@ Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir, const
     std::error_code ec;
     auto has = [&](const char* name) { return fs::exists(data_dir + name, ec) || ec; };
     if (!has("/identity.toml") && !has("/wal") && !has("/snapshot"))
-        return error(Errc::not_found,
-                     data_dir + " is not a data directory: it has no identity.toml, wal or snapshot",
+        return error(Errc::not_found, data_dir + " is not a data directory: it has no identity.toml, wal or snapshot",
                      "specify a member's data directory, such as n1/data");
     auto lock = acquire_dir_lock(data_dir);
     if (!lock && lock.error().code == Errc::conflict)

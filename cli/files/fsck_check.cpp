@@ -25,12 +25,10 @@ template <class T>
 std::optional<T> parse_small_file(FsckRun& run, const char* part, const std::string& name,
                                   Result<T> (*parse)(std::string_view)) {
     std::string content;
-    const io::FileResult result =
-        io::read_file(run.context.files, run.path(name), kSmallFileBytesMax, content);
+    const io::FileResult result = io::read_file(run.context.files, run.path(name), kSmallFileBytesMax, content);
     if (result.error != 0) {
-        run.add_finding(
-            Severity::damaged, part, name,
-            result.error == ENOENT ? std::string("is missing") : std::string(std::strerror(result.error)));
+        run.add_finding(Severity::damaged, part, name,
+                        result.error == ENOENT ? std::string("is missing") : std::string(std::strerror(result.error)));
         return std::nullopt;
     }
     Result<T> parsed = parse(content);
@@ -39,9 +37,7 @@ std::optional<T> parse_small_file(FsckRun& run, const char* part, const std::str
     return std::nullopt;
 }
 
-Result<snapshot::BootsFile> parse_boots_text(std::string_view text) {
-    return snapshot::parse_boots(as_bytes(text));
-}
+Result<snapshot::BootsFile> parse_boots_text(std::string_view text) { return snapshot::parse_boots(as_bytes(text)); }
 
 void fsck_unknown_files(FsckRun& run) {
     int err = 0;
@@ -51,8 +47,7 @@ void fsck_unknown_files(FsckRun& run) {
         if (name.ends_with(".tmp"))
             run.add_removable("files", name, "temporary file left by an interrupted write");
         else
-            run.add_finding(Severity::leftover, "files", name,
-                            "does not belong in a data directory; ignored");
+            run.add_finding(Severity::leftover, "files", name, "does not belong in a data directory; ignored");
     }
     run.remove_leftovers(first, run.report.dir);
 }
@@ -76,14 +71,13 @@ uint64_t FsckReport::count_corruptions() const {
 }
 
 uint64_t FsckReport::repaired() const {
-    return static_cast<uint64_t>(std::ranges::count_if(
-        findings, [](const FsckFinding& finding) { return !finding.repair_action.empty(); }));
+    return static_cast<uint64_t>(
+        std::ranges::count_if(findings, [](const FsckFinding& finding) { return !finding.repair_action.empty(); }));
 }
 
 FsckFinding& FsckRun::add_finding(Severity severity, const char* part, std::string file, std::string message,
                                   std::optional<uint64_t> offset) {
-    return report.findings.emplace_back(
-        FsckFinding{severity, part, std::move(file), offset, std::move(message), {}});
+    return report.findings.emplace_back(FsckFinding{severity, part, std::move(file), offset, std::move(message), {}});
 }
 
 FsckFinding& FsckRun::add_finding(Severity severity, const char* part, const Error& error) {
@@ -119,14 +113,12 @@ void FsckRun::remove_leftovers(size_t first_finding, const std::string& dir) {
 
 void fsck_identity(FsckRun& run) {
     FsckReport& report = run.report;
-    run.identity =
-        parse_small_file<snapshot::Identity>(run, "identity", "identity.toml", snapshot::parse_identity);
+    run.identity = parse_small_file<snapshot::Identity>(run, "identity", "identity.toml", snapshot::parse_identity);
     if (run.identity) {
         report.name = run.identity->name;
         report.cluster = run.identity->cluster_name;
-        report.facts.emplace_back("identity",
-                                  fmt::format("{} of {}, id {}, cluster {}", report.name, report.cluster,
-                                              run.identity->id, to_hex(run.identity->cluster_id)));
+        report.facts.emplace_back("identity", fmt::format("{} of {}, id {}, cluster {}", report.name, report.cluster,
+                                                          run.identity->id, to_hex(run.identity->cluster_id)));
     }
     if (auto boots = parse_small_file<snapshot::BootsFile>(run, "boots", "boots", parse_boots_text)) {
         report.facts.emplace_back("boots", format_count(boots->boots.own.number, "start"));
@@ -149,8 +141,7 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
     if (current && !run.current->corrected_line.empty())
         run.add_finding(Severity::repairable, "snapshot", "snapshot/CURRENT",
                         "one byte is corrupt but can be recovered from the manifest");
-    const bool is_corrupt =
-        std::ranges::count(report.findings, Severity::damaged, &FsckFinding::severity) != 0;
+    const bool is_corrupt = std::ranges::count(report.findings, Severity::damaged, &FsckFinding::severity) != 0;
     if (!is_corrupt) {
         auto inspected = snapshot::inspect_data_dir(context.files, dir);
         run.is_metadata_valid = inspected.has_value();

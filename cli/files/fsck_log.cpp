@@ -35,8 +35,7 @@ std::vector<ScannedSegment> scan_segments(FsckRun& run) {
     for (const std::string& name : names) {
         const std::string file = "wal/" + name;
         const auto id = wal::parse_segment_name(name);
-        if (!id &&
-            (name.ends_with(".tmp") || name.ends_with(".repair") || name.ends_with(io::kUnfinishedSuffix)))
+        if (!id && (name.ends_with(".tmp") || name.ends_with(".repair") || name.ends_with(io::kUnfinishedSuffix)))
             run.add_removable("log", file, "temporary file left by an interrupted write");
         else if (!id)
             run.add_finding(Severity::leftover, "log", file, "is not a segment; ignored");
@@ -89,8 +88,8 @@ std::optional<AssembledLog> assemble_log(FsckRun& run, const std::vector<Scanned
         return log;
     }
     if (log.recovered.stats.finished_reset) {
-        run.report.facts.emplace_back(
-            "log", "a snapshot installation was interrupted; the next start will complete it");
+        run.report.facts.emplace_back("log",
+                                      "a snapshot installation was interrupted; the next start will complete it");
         return std::nullopt;
     }
     // Do not report corruption that the scan of an individual segment has already found.
@@ -98,8 +97,7 @@ std::optional<AssembledLog> assemble_log(FsckRun& run, const std::vector<Scanned
     run.report.findings.pop_back();
     for (const ScannedSegment& scanned : segments)
         for (const wal::Corruption& corruption : scanned.dumped.corruptions)
-            if (scanned.file == finding.file && corruption.part != wal::SegmentPart::footer)
-                return std::nullopt;
+            if (scanned.file == finding.file && corruption.part != wal::SegmentPart::footer) return std::nullopt;
     run.report.findings.push_back(std::move(finding));
     return std::nullopt;
 }
@@ -116,8 +114,7 @@ Severity classify_corruption(const ScannedSegment& scanned, const wal::Corruptio
     }
     const wal::Segment* segment = log ? log->find_segment(scanned.id) : nullptr;
     // Entries that a later segment has superseded are never read again.
-    const bool is_superseded = segment != nullptr && corruption.part == wal::SegmentPart::group &&
-                               segment->is_sealed &&
+    const bool is_superseded = segment != nullptr && corruption.part == wal::SegmentPart::group && segment->is_sealed &&
                                corruption.last_valid_index >= segment->logical_end.index;
     return is_superseded ? Severity::harmless : Severity::damaged;
 }
@@ -127,27 +124,24 @@ void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
     for (const ScannedSegment& scanned : segments) {
         if (log && log->is_torn(run.path(scanned.file))) {
             if (scanned.id > log->files.segments.front().key.id) {
-                run.add_finding(Severity::leftover, "log", scanned.file,
-                                "incomplete segment left by a crash");
+                run.add_finding(Severity::leftover, "log", scanned.file, "incomplete segment left by a crash");
                 continue;
             }
             // The snapshot replaces this segment, so removing the file repairs its corruption.
             for (const wal::Corruption& corruption : scanned.dumped.corruptions)
-                run.add_finding(Severity::repairable, "log", scanned.file, corruption.message,
-                                corruption.offset);
+                run.add_finding(Severity::repairable, "log", scanned.file, corruption.message, corruption.offset);
             continue;
         }
         if (log && !scanned.dumped.is_unused && log->find_segment(scanned.id) == nullptr) {
-            run.add_finding(Severity::leftover, "log", scanned.file,
-                            "obsolete segment that a snapshot has replaced");
+            run.add_finding(Severity::leftover, "log", scanned.file, "obsolete segment that a snapshot has replaced");
             continue;
         }
         for (const wal::Corruption& corruption : scanned.dumped.corruptions)
-            run.add_finding(classify_corruption(scanned, corruption, log), "log", scanned.file,
-                            corruption.message, corruption.offset);
+            run.add_finding(classify_corruption(scanned, corruption, log), "log", scanned.file, corruption.message,
+                            corruption.offset);
         // If the seal is unreadable, the trailing bytes are a footer and not a torn write.
-        const bool has_corrupt_seal = std::ranges::count(scanned.dumped.corruptions, wal::SegmentPart::seal,
-                                                         &wal::Corruption::part) != 0;
+        const bool has_corrupt_seal =
+            std::ranges::count(scanned.dumped.corruptions, wal::SegmentPart::seal, &wal::Corruption::part) != 0;
         if (scanned.dumped.torn_offset && !has_corrupt_seal)
             run.add_finding(Severity::leftover, "log", scanned.file,
                             "the last write is incomplete; the next start will truncate it",
@@ -156,11 +150,10 @@ void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
     if (!log) return;
     const wal::RecoveryResult& recovered = log->recovered;
     run.report.facts.emplace_back(
-        "log",
-        fmt::format("{}, entries {}-{}, term {}, vote {}{}",
-                    format_count(log->files.segments.size(), "segment"), raw(recovered.base.index) + 1,
-                    recovered.last.index, recovered.hard_state.term, recovered.hard_state.vote,
-                    log->files.holes.empty() ? "" : ", " + format_count(log->files.holes.size(), "hole")));
+        "log", fmt::format("{}, entries {}-{}, term {}, vote {}{}", format_count(log->files.segments.size(), "segment"),
+                           raw(recovered.base.index) + 1, recovered.last.index, recovered.hard_state.term,
+                           recovered.hard_state.vote,
+                           log->files.holes.empty() ? "" : ", " + format_count(log->files.holes.size(), "hole")));
 }
 
 /// Rereads the segment `file` and returns true if it is unreadable or `part` is still corrupt.
@@ -180,12 +173,10 @@ bool run_wal_recovery(FsckRun& run, const AssembledLog& log) {
     return result.has_value();
 }
 
-void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments,
-                const std::optional<AssembledLog>& log) {
+void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments, const std::optional<AssembledLog>& log) {
     if (!run.can_repair()) return;
     const bool is_recovered = log && run_wal_recovery(run, *log);
-    std::set<std::string>
-        not_rebuilt;  // these may read back intact from the page cache without being durable
+    std::set<std::string> not_rebuilt;  // these may read back intact from the page cache without being durable
     for (const ScannedSegment& scanned : segments)
         for (const wal::Corruption& corruption : scanned.dumped.corruptions)
             if (corruption.part == wal::SegmentPart::footer &&
@@ -195,14 +186,13 @@ void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments,
     int err = 0;
     const std::vector<std::string> remaining = run.context.files.list(run.path("wal"), err);
     for (FsckFinding& finding : run.report.findings) {
-        if (finding.part != "log" || !finding.repair_action.empty() || !finding.file.starts_with("wal/"))
-            continue;
+        if (finding.part != "log" || !finding.repair_action.empty() || !finding.file.starts_with("wal/")) continue;
         const bool is_seal = finding.offset == wal::kSealOffset;
         if (finding.severity == Severity::repairable &&
             (is_seal ? is_recovered : !not_rebuilt.contains(finding.file)) &&
             !is_still_corrupt(run, finding.file, is_seal ? wal::SegmentPart::seal : wal::SegmentPart::footer))
-            finding.repair_action = is_seal ? "rewritten from the next segment's header"
-                                            : "rebuilt from the segment's entry groups";
+            finding.repair_action =
+                is_seal ? "rewritten from the next segment's header" : "rebuilt from the segment's entry groups";
         const bool is_removed = std::ranges::find(remaining, finding.file.substr(4)) == remaining.end();
         if (finding.severity != Severity::damaged && is_removed) finding.repair_action = "removed";
         if (finding.severity == Severity::leftover && is_recovered && finding.offset)
@@ -232,11 +222,9 @@ std::optional<std::string> compare_with_log(FsckRun& run, const snapshot::Applie
     if (applied < first.index)
         return fmt::format("the state store is at entry {}, which is before the start of the log", applied);
     if (applied > last.index)
-        run.add_finding(
-            Severity::damaged, "log", "wal",
-            fmt::format("the log ends at entry {}, but state/ has applied entry {}", last.index, applied));
-    else if (const std::optional<LogPoint> point = log_point_at(run, applied);
-             point && *point != mark.applied)
+        run.add_finding(Severity::damaged, "log", "wal",
+                        fmt::format("the log ends at entry {}, but state/ has applied entry {}", last.index, applied));
+    else if (const std::optional<LogPoint> point = log_point_at(run, applied); point && *point != mark.applied)
         run.add_finding(Severity::damaged, "log", "wal",
                         fmt::format("entry {} differs from the entry that state/ has applied", applied));
     return std::nullopt;
@@ -262,23 +250,21 @@ void fsck_state(FsckRun& run) {
         if (!store) {
             reason = store.error().message;
         } else if (auto state = read_stored_state(**store); state) {
-            auto walk = run.log_options
-                            ? wal::OfflineReader::open(run.context.files, *run.log_options)
-                            : Result<wal::OfflineReader>(error(Errc::damaged, "the log is corrupt"));
+            auto walk = run.log_options ? wal::OfflineReader::open(run.context.files, *run.log_options)
+                                        : Result<wal::OfflineReader>(error(Errc::damaged, "the log is corrupt"));
             if (walk)
-                reason = compare_with_log(run, state->mark, walk->recovery_result().base,
-                                          walk->recovery_result().last);
+                reason = compare_with_log(run, state->mark, walk->recovery_result().base, walk->recovery_result().last);
             if (!reason)
-                run.report.facts.emplace_back(
-                    "state", fmt::format("applied up to entry {}", state->mark.applied.index));
+                run.report.facts.emplace_back("state",
+                                              fmt::format("applied up to entry {}", state->mark.applied.index));
         } else if (state.error().code != Errc::not_found) {
             reason = state.error().message;
         }
     }
     if (!reason) return;
-    FsckFinding& finding = run.add_finding(
-        Severity::repairable, "state", "state",
-        *reason + "; the next start will rebuild the state store from the snapshot and the log");
+    FsckFinding& finding =
+        run.add_finding(Severity::repairable, "state", "state",
+                        *reason + "; the next start will rebuild the state store from the snapshot and the log");
     if (!run.can_repair()) return;
     auto removed = run.context.store->remove();
     if (removed)

@@ -64,8 +64,8 @@ void fsck_snapshot(FsckRun& run) {
         run.report.is_only_member = manifest->configs.back().infos.size() == 1;
         for (const ArchiveInfo& archive : manifest->archives) check_archive(run, dir, archive);
         check_state_file(run, dir);
-        summary = fmt::format("at entry {}, {}", manifest->at.index,
-                              format_count(manifest->archives.size(), "archive"));
+        summary =
+            fmt::format("at entry {}, {}", manifest->at.index, format_count(manifest->archives.size(), "archive"));
     }
     run.report.facts.emplace_back("snapshot", summary);
     check_leftovers(run, dir);

@@ -17,12 +17,10 @@ constexpr uint32_t kVotersMax = 9, kMembersMax = 16;
 Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec& spec) {
     uint32_t count = options.voters + options.learners;
     if (options.voters == 0 || options.voters > kVotersMax)
-        return error(Errc::bad_input,
-                     fmt::format("--nodes {}: a cluster must have 1 to 9 voters", options.voters),
+        return error(Errc::bad_input, fmt::format("--nodes {}: a cluster must have 1 to 9 voters", options.voters),
                      "three voters tolerate one failure, and five tolerate two");
     if (count > kMembersMax)
-        return error(Errc::bad_input,
-                     fmt::format("cannot create {} members: a cluster has at most 16", count));
+        return error(Errc::bad_input, fmt::format("cannot create {} members: a cluster has at most 16", count));
     PortAllocator ports(options.host, options.parent_directory, options.replaced_cluster);
     PortAllocator other_host_ports(options.http_host, options.parent_directory, options.replaced_cluster);
     PortAllocator& http_ports = options.http_host == options.host ? ports : other_host_ports;

@@ -165,8 +165,7 @@ bool can_redirect_to(const fs::path& dir, const fs::path& path) {
     const fs::path real = fs::weakly_canonical(path, ec);
     const std::optional<User> target_owner = find_path_owner(real);
     const fs::path relative = real.lexically_relative(fs::weakly_canonical(dir, ec));
-    return target_owner &&
-           (target_owner->id == dir_owner->id || (!relative.empty() && *relative.begin() != ".."));
+    return target_owner && (target_owner->id == dir_owner->id || (!relative.empty() && *relative.begin() != ".."));
 }
 
 ScopedImpersonation::ScopedImpersonation(const fs::path& path) {

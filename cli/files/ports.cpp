@@ -43,8 +43,7 @@ io::asio::SocketAddress parse_proc_address(const std::string& hex) {
 
 /// Returns the sockets that listen on `port` in the network namespace of `process` (a process ID or "self").
 /// Port 0 matches all ports. The keys are the targets of the links in /proc/PROCESS/fd.
-std::map<std::string, io::asio::SocketAddress> list_listening_sockets(const std::string& process,
-                                                                      uint16_t port) {
+std::map<std::string, io::asio::SocketAddress> list_listening_sockets(const std::string& process, uint16_t port) {
     std::map<std::string, io::asio::SocketAddress> sockets;
     for (const char* list : {"/net/tcp", "/net/tcp6"}) {
         std::ifstream file("/proc/" + process + list);
@@ -52,12 +51,10 @@ std::map<std::string, io::asio::SocketAddress> list_listening_sockets(const std:
         for (std::string line; std::getline(file, line);) {
             std::istringstream fields(line);
             std::string slot, local, remote, state, queues, timer, retries, user, timeout, inode;
-            fields >> slot >> local >> remote >> state >> queues >> timer >> retries >> user >> timeout >>
-                inode;
+            fields >> slot >> local >> remote >> state >> queues >> timer >> retries >> user >> timeout >> inode;
             constexpr const char* kListenState = "0A";
             if (state != kListenState) continue;
-            const auto bound =
-                static_cast<uint16_t>(std::stoul(local.substr(local.rfind(':') + 1), nullptr, 16));
+            const auto bound = static_cast<uint16_t>(std::stoul(local.substr(local.rfind(':') + 1), nullptr, 16));
             if (port != 0 && bound != port) continue;
             io::asio::SocketAddress address = parse_proc_address(local.substr(0, local.rfind(':')));
             io::asio::set_port(address, bound);
@@ -71,8 +68,7 @@ std::optional<io::asio::SocketAddress> find_listening_socket(pid_t pid, uint16_t
     const auto sockets = list_listening_sockets(std::to_string(pid), port);
     std::error_code ec;
     for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(pid) + "/fd", ec))
-        if (const auto match = sockets.find(fs::read_symlink(entry.path(), ec).string());
-            match != sockets.end())
+        if (const auto match = sockets.find(fs::read_symlink(entry.path(), ec).string()); match != sockets.end())
             return match->second;
     return std::nullopt;
 }
@@ -82,8 +78,8 @@ std::optional<io::asio::SocketAddress> find_listening_socket(pid_t pid, uint16_t
 int probe_listen_errno(const std::string& address) {
     auto parsed = conf::parse_host_port(address);
     if (!parsed) return EINVAL;
-    const auto resolution = io::asio::resolve_blocking({false, parsed->host, std::to_string(parsed->port)},
-                                                       io::asio::kBlockingLookupWait);
+    const auto resolution =
+        io::asio::resolve_blocking({false, parsed->host, std::to_string(parsed->port)}, io::asio::kBlockingLookupWait);
     const auto local_address = std::ranges::find_if(resolution.addresses, io::asio::is_own_address);
     if (local_address == resolution.addresses.end()) return EADDRNOTAVAIL;
     int probe = ::socket(local_address->storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);

@@ -60,8 +60,7 @@ Result<RestoreSource> read_member_log(io::Files& files, snapshot::DataDir dir) {
     member.first_lsn = member.dir.base.lsn_next;
     const auto warn_of_loss = [&](const std::string& loss) {
         if (!loss.empty())
-            member.warnings.push_back(
-                loss + "; the new cluster will lack any later records and will reuse their LSNs");
+            member.warnings.push_back(loss + "; the new cluster will lack any later records and will reuse their LSNs");
     };
     const auto walk = open_member_log(files, member.dir);
     if (!walk && walk.error().code == Errc::not_found) {  // only the snapshot is left
@@ -104,8 +103,7 @@ Result<RestoreSource> open_backup_source(io::Files& files, const std::string& pa
 Result<RestoreSource> open_member_source(io::Files& files, const std::string& data_dir) {
     TRY(dir, snapshot::inspect_data_dir(files, data_dir));
     if (dir.genesis.is_restored() && !dir.current.snapshot)
-        return error(Errc::conflict,
-                     data_dir + ": the member never received the restored data, so it has no log",
+        return error(Errc::conflict, data_dir + ": the member never received the restored data, so it has no log",
                      "use the data directory of a member that had caught up");
     TRY(member, read_member_log(files, std::move(dir)));
     TRY_VOID(check_still_member(member));
@@ -160,12 +158,11 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
         // Checking the first record is not enough, because an archive may have been kept only for a
         // checkpoint.
         if (source.backup->has_trimmed_archives())
-            return error(
-                Errc::conflict,
-                source.dir.path +
-                    ": cannot restore to an earlier point because archives have been trimmed since the last "
-                    "snapshot",
-                "restore the full log, start the new cluster, back it up, and restore that backup with --to");
+            return error(Errc::conflict,
+                         source.dir.path +
+                             ": cannot restore to an earlier point because archives have been trimmed since the last "
+                             "snapshot",
+                         "restore the full log, start the new cluster, back it up, and restore that backup with --to");
     }
     std::optional<LogPoint> last_kept;
     TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {
@@ -174,8 +171,7 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
             if (snapshot::is_batch_within_target(upto, *header)) last_kept = point_after(*header);
         return Result<void>();
     }));
-    const bool is_past_end =
-        upto.by == snapshot::RestoreTarget::By::lsn && upto.value >= raw(source.last.lsn_next);
+    const bool is_past_end = upto.by == snapshot::RestoreTarget::By::lsn && upto.value >= raw(source.last.lsn_next);
     if (last_kept && !is_past_end) {
         source.last = *last_kept;
         return {};

@@ -24,9 +24,8 @@ Result<void> check_restore_dirs(const RestoredCluster& cluster) {
         if (!conf::is_valid_name(member.data))
             return error(
                 Errc::bad_input,
-                fmt::format(
-                    "member {}: data = \"{}\" is not a plain directory name, so it cannot be created in {}",
-                    member.name, member.data, cluster.dir));
+                fmt::format("member {}: data = \"{}\" is not a plain directory name, so it cannot be created in {}",
+                            member.name, member.data, cluster.dir));
     }
     if (has_local_member) return {};
     return error(Errc::bad_input,
@@ -46,16 +45,15 @@ snapshot::RestorePlan make_restore_plan(const RestoreSource& source, const Resto
     const ClusterId id{cluster.spec.id.high, cluster.spec.id.low ^ source.last.chain};
     for (const conf::MemberSpec& member : cluster.spec.members)
         plan.members.push_back({member.id, member.name, member.peer, member.client,
-                                snapshot::genesis_incarnation(id, member.id), member.learner,
-                                member.priority});
+                                snapshot::genesis_incarnation(id, member.id), member.learner, member.priority});
     std::ranges::sort(plan.members, {}, [](const auto& member) { return member.id; });
     return plan;
 }
 
 /// Creates the data directory without its log, and returns the genesis at which the log must begin.
 Result<snapshot::Genesis> create_restored_data_dir(io::Files& files, const std::string& data_dir,
-                                                   const RestoreSource& source,
-                                                   const snapshot::RestorePlan& plan, NodeId self) {
+                                                   const RestoreSource& source, const snapshot::RestorePlan& plan,
+                                                   NodeId self) {
     if (source.backup) {
         TRY(restored, snapshot::restore_data_dir(files, data_dir, *source.backup, plan, self));
         return std::move(restored.genesis);
@@ -87,10 +85,8 @@ std::vector<std::byte> make_configuration_entry(const snapshot::Genesis& genesis
 
 /// Copies the source's log entries into `data_dir` and returns the index of the active configuration.
 Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, const RestoreSource& source,
-                                 const snapshot::Genesis& genesis, const RestoredCluster& cluster,
-                                 NodeId self) {
-    auto member =
-        std::ranges::find_if(genesis.members, [self](const auto& candidate) { return candidate.id == self; });
+                                 const snapshot::Genesis& genesis, const RestoredCluster& cluster, NodeId self) {
+    auto member = std::ranges::find_if(genesis.members, [self](const auto& candidate) { return candidate.id == self; });
     wal::Options options;
     options.dir = data_dir + "/wal";
     options.cluster_id = genesis.cluster_id;
@@ -138,11 +134,9 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
     std::vector<std::string> dirs;
     for (const conf::MemberSpec& member : spec.members) {
         if (member.data.empty()) continue;
-        const std::string member_dir = dirs.emplace_back(staging + "/" + member.data),
-                          data = member_dir + "/data";
+        const std::string member_dir = dirs.emplace_back(staging + "/" + member.data), data = member_dir + "/data";
         TRY_VOID(create_dir(files, member_dir));
-        TRY_VOID(write_text_file(files, member_dir, "raftd.toml",
-                                 render_member_settings(member, cluster.settings)));
+        TRY_VOID(write_text_file(files, member_dir, "raftd.toml", render_member_settings(member, cluster.settings)));
         TRY(member_genesis, create_restored_data_dir(files, data, source, plan, member.id));
         TRY(config_index, write_restored_log(files, data, source, member_genesis, cluster, member.id));
         genesis = std::move(member_genesis);

@@ -24,8 +24,7 @@ Result<void> create_dir(io::Files& files, const std::string& path) {
     return {};
 }
 
-Result<void> write_text_file(io::Files& files, const std::string& dir, const char* name,
-                             const std::string& text) {
+Result<void> write_text_file(io::Files& files, const std::string& dir, const char* name, const std::string& text) {
     io::FileResult result = io::write_file_atomically(files, dir, name, as_bytes(text));
     if (result.error != 0) return file_error("write", dir + "/" + name, result.error);
     return {};
@@ -35,22 +34,21 @@ Result<void> create_staging_dir(io::Files& files, const std::string& dir, const 
                                 const std::string& hint) {
     int err = 0;
     const std::vector<std::string> entries = files.list(dir, err);
-    if (err != ENOENT && (err != 0 || !entries.empty()))
-        return error(Errc::conflict, dir + " already exists", hint);
+    if (err != ENOENT && (err != 0 || !entries.empty())) return error(Errc::conflict, dir + " already exists", hint);
     const std::string staging = staging_dir_path(dir);
     // Creating the directory is also the existence check. A separate check would race with other processes.
     err = files.create_dir(staging).error;
     if (err == EEXIST)
-        return error(Errc::conflict,
-                     fmt::format("{} exists: another {} is writing it, or an interrupted run left it behind",
-                                 staging, command),
-                     fmt::format("if no other {} is running: rm -r {}", command, shell_quote(staging)));
+        return error(
+            Errc::conflict,
+            fmt::format("{} exists: another {} is writing it, or an interrupted run left it behind", staging, command),
+            fmt::format("if no other {} is running: rm -r {}", command, shell_quote(staging)));
     if (err != 0) return file_error("create", staging, err);
     return {};
 }
 
-Result<void> commit_staging_dir(io::Files& files, const std::string& dir,
-                                const std::vector<std::string>& dirs_to_sync, const std::string& hint) {
+Result<void> commit_staging_dir(io::Files& files, const std::string& dir, const std::vector<std::string>& dirs_to_sync,
+                                const std::string& hint) {
     const std::string staging = staging_dir_path(dir);
     for (const std::string& path : dirs_to_sync)
         if (int err = files.sync_dir(path).error; err != 0) return file_error("sync", path, err);
@@ -60,8 +58,7 @@ Result<void> commit_staging_dir(io::Files& files, const std::string& dir,
     if (rename_err == ENOTEMPTY || rename_err == EEXIST || rename_err == ENOTDIR)
         return error(Errc::conflict, dir + " already exists", hint);
     if (rename_err != 0) return file_error("rename", staging, rename_err);
-    if (int err = files.sync_dir(parent_dir(dir)).error; err != 0)
-        return file_error("sync", parent_dir(dir), err);
+    if (int err = files.sync_dir(parent_dir(dir)).error; err != 0) return file_error("sync", parent_dir(dir), err);
     return {};
 }
 

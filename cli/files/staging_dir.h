@@ -22,14 +22,13 @@ Result<void> create_staging_dir(io::Files& files, const std::string& dir, const 
                                 const std::string& hint);
 /// Syncs `dirs_to_sync` and the staging directory, and then durably renames the staging directory to `dir`.
 /// Errors: conflict (with `hint`) if `dir` is no longer empty; io.
-Result<void> commit_staging_dir(io::Files& files, const std::string& dir,
-                                const std::vector<std::string>& dirs_to_sync, const std::string& hint);
+Result<void> commit_staging_dir(io::Files& files, const std::string& dir, const std::vector<std::string>& dirs_to_sync,
+                                const std::string& hint);
 
 /// Creates the directory `path` without syncing its parent. Fails with io, including if `path` exists.
 Result<void> create_dir(io::Files& files, const std::string& path);
 /// Atomically writes `text` to the file `name` in `dir`. Errors: io.
-Result<void> write_text_file(io::Files& files, const std::string& dir, const char* name,
-                             const std::string& text);
+Result<void> write_text_file(io::Files& files, const std::string& dir, const char* name, const std::string& text);
 /// Returns the parent of `path`, or "." for a bare name. `path` must not end with a slash.
 std::string parent_dir(const std::string& path);
 

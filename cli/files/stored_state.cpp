@@ -54,8 +54,7 @@ Result<StoredState> read_stored_state(const snapshot::Store& store) {
         if (bad_key.empty() && !decode_state_entry(state, key, value)) bad_key = key;
     }));
     if (!bad_key.empty())
-        return error(Errc::damaged,
-                     fmt::format("cannot decode the key {} or its value", escape_unprintable(bad_key)));
+        return error(Errc::damaged, fmt::format("cannot decode the key {} or its value", escape_unprintable(bad_key)));
     return state;
 }
 

@@ -58,15 +58,13 @@ Result<KeyPair> load_ca(const CaDirectory& ca_dir, const std::string& name) {
     const std::string file = (ca_dir.path / name).string();
     for (const auto& [text, suffix] : {std::pair{&pair.certificate, ".pem"}, std::pair{&pair.key, ".key"}})
         if (::access((ca_dir.pinned_path / (name + suffix)).c_str(), R_OK) != 0 && errno == EACCES)
-            return error(
-                Errc::denied,
-                fmt::format("cannot sign certificates: {}{} is not readable by this user", file, suffix),
-                "run the command as the owner of " + ca_dir.path.string());
+            return error(Errc::denied,
+                         fmt::format("cannot sign certificates: {}{} is not readable by this user", file, suffix),
+                         "run the command as the owner of " + ca_dir.path.string());
         else if (text->empty())
-            return error(Errc::not_found,
-                         fmt::format("cannot sign certificates: {}{} is missing or unreadable", file, suffix),
-                         fmt::format("restore the file; if it is lost: rm -f {}.* && raftctl tls init",
-                                     shell_quote(file)));
+            return error(
+                Errc::not_found, fmt::format("cannot sign certificates: {}{} is missing or unreadable", file, suffix),
+                fmt::format("restore the file; if it is lost: rm -f {}.* && raftctl tls init", shell_quote(file)));
     TRY(info, parse_certificate_info(pair.certificate));
     if (!info.has_started)
         return error(Errc::failed, fmt::format("cannot sign certificates: {}.pem is not valid yet", file),
@@ -78,9 +76,8 @@ Result<KeyPair> load_ca(const CaDirectory& ca_dir, const std::string& name) {
 }
 
 /// Creates the CA unless its certificate exists. A CA whose key is kept elsewhere is thus never replaced.
-Result<void> create_ca_if_missing(DirectoryBuilder& builder, const CaDirectory& ca_dir,
-                                  const std::string& name, const std::string& subject,
-                                  WrittenPaths& written) {
+Result<void> create_ca_if_missing(DirectoryBuilder& builder, const CaDirectory& ca_dir, const std::string& name,
+                                  const std::string& subject, WrittenPaths& written) {
     std::error_code ec;
     if (fs::exists(ca_dir.pinned_path / (name + ".pem"), ec)) return {};
     TRY(ca, create_ca(subject));
@@ -92,8 +89,8 @@ Result<void> create_ca_if_missing(DirectoryBuilder& builder, const CaDirectory& 
 
 /// Writes a copy of the CA certificate unless the file already contains it. The file may also contain other
 /// CAs that an operator added during a rotation.
-Result<void> write_ca_copy(DirectoryBuilder& builder, const fs::path& dir, const std::string& name,
-                           const KeyPair& ca, WrittenPaths& written) {
+Result<void> write_ca_copy(DirectoryBuilder& builder, const fs::path& dir, const std::string& name, const KeyPair& ca,
+                           WrittenPaths& written) {
     const std::string file = name + ".pem";
     if (read_text_or_empty(dir / file).find(ca.certificate) != std::string::npos) return {};
     TRY_VOID(builder.write_file(dir, file, ca.certificate));
@@ -123,8 +120,7 @@ std::vector<std::pair<conf::MemberSpec, fs::path>> local_member_dirs(const fs::p
     std::vector<std::pair<conf::MemberSpec, fs::path>> members;
     std::error_code ec;
     for (const conf::MemberSpec& member : spec.members)
-        if (member.id != NodeId{} && !member.data.empty() &&
-            fs::is_directory(cluster_dir / member.data, ec) &&
+        if (member.id != NodeId{} && !member.data.empty() && fs::is_directory(cluster_dir / member.data, ec) &&
             can_redirect_to(cluster_dir, cluster_dir / member.data))
             members.emplace_back(member, (cluster_dir / member.data).lexically_normal());
     return members;
@@ -143,8 +139,8 @@ std::optional<CertificateHolder> load_gateway_holder(const fs::path& dir) {
     return CertificateHolder{dir, *principal, principal->name, info->hosts};
 }
 
-CertificateHolder gateway_holder(const fs::path& cluster_dir, const fs::path& dir,
-                                 const conf::ClusterSpec& spec, const conf::MemberSpec& member) {
+CertificateHolder gateway_holder(const fs::path& cluster_dir, const fs::path& dir, const conf::ClusterSpec& spec,
+                                 const conf::MemberSpec& member) {
     std::optional<CertificateHolder> previous = load_gateway_holder(dir);
     if (!previous) previous = load_gateway_holder(gateway_copy_dir(cluster_dir, member.name));
     CertificateHolder gateway{dir,
@@ -179,8 +175,8 @@ Result<conf::Tokens> load_tokens(const fs::path& cluster_dir) {
     if (!text) return text.error();
     auto tokens = conf::parse_tokens(*text);
     if (!tokens)
-        return wrap_error(tokens.error(), Errc::bad_input,
-                          fmt::format("{}: {}", file, tokens.error().message), "correct or remove that line");
+        return wrap_error(tokens.error(), Errc::bad_input, fmt::format("{}: {}", file, tokens.error().message),
+                          "correct or remove that line");
     return tokens;
 }
 
@@ -238,10 +234,9 @@ CertificateHolder member_holder(const fs::path& member_dir, const conf::ClusterS
     const fs::path data = settings ? fs::path(settings->data_dir) : member_dir / "data";
     const auto identity = snapshot::parse_identity(read_text_or_empty(data / "identity.toml"));
     // Another user may control identity.toml and must not be able to claim a different member's ID.
-    const bool is_id_free =
-        identity && std::ranges::none_of(spec.members, [&](const conf::MemberSpec& other) {
-            return other.id == identity->id && other.name != member.name;
-        });
+    const bool is_id_free = identity && std::ranges::none_of(spec.members, [&](const conf::MemberSpec& other) {
+                                return other.id == identity->id && other.name != member.name;
+                            });
     if (is_id_free && identity->cluster_id == spec.id && identity->name == member.name)
         holder.principal.member = identity->id;
     return holder;
@@ -254,9 +249,8 @@ Result<void> check_new_tls_dir(const std::string& dir) {
     return check_writable_dir((fs::absolute(dir).lexically_normal() / "").parent_path().parent_path());
 }
 
-Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas,
-                                const CertificateHolder& holder, const IssueOptions& issue_options,
-                                WrittenPaths& written) {
+Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas, const CertificateHolder& holder,
+                                const IssueOptions& issue_options, WrittenPaths& written) {
     const bool is_member = holder.principal.member != NodeId{};
     const std::string name = is_member ? kMemberStem : holder.hosts.empty() ? kClientStem : kGatewayStem;
     TRY_VOID(builder.create_dir(holder.dir));
@@ -266,8 +260,7 @@ Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas
     const KeyPair& signer = is_member ? cas.members : cas.clients;
     const KeyPair old = read_key_pair(holder.dir, name);
     const bool is_trusted = verify_certificate(old, signer.certificate, holder.principal).has_value();
-    const std::string secret =
-        name == kGatewayStem ? conf::make_signing_secret_line(cas.clients.key) : std::string();
+    const std::string secret = name == kGatewayStem ? conf::make_signing_secret_line(cas.clients.key) : std::string();
     if (!issue_options.replace && is_trusted && old.key.ends_with(secret)) return {};
     // Renewal keeps the key, so the two files always match, even for a concurrent reader or after a crash. A
     // stolen key can be revoked only by replacing the CA, and then new keys are generated.
@@ -299,30 +292,26 @@ Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& c
     TRY_VOID(builder.create_dir(tls));
     TRY(pinned, builder.create_pinned_dir(tls, kCaDir));
     const CaDirectory ca_dir{tls / kCaDir, pinned};
-    for (const auto& [name, role] :
-         {std::pair{kMembersCaStem, "members"}, std::pair{kClientsCaStem, "clients"}})
-        TRY_VOID(create_ca_if_missing(builder, ca_dir, name, make_subject(spec.name, role, kCaDir),
-                                      setup.written));
+    for (const auto& [name, role] : {std::pair{kMembersCaStem, "members"}, std::pair{kClientsCaStem, "clients"}})
+        TRY_VOID(create_ca_if_missing(builder, ca_dir, name, make_subject(spec.name, role, kCaDir), setup.written));
     TRY(cas, load_cas(cluster_dir, spec.name));
     // If members already use TLS, the steps below irreversibly overwrite their copies of the old CA. A new CA
     // must therefore survive a later failure.
     if (setup.settings.size() < members.size()) builder.commit();
     TRY_VOID(ensure_certificate(builder, cas, admin_holder(cluster_dir, spec), issue_options, setup.written));
     for (const auto& [member, member_dir] : members) {
-        const std::string trusted =
-            read_text_or_empty(member_dir / kTlsDir / (std::string(kMembersCaStem) + ".pem"));
+        const std::string trusted = read_text_or_empty(member_dir / kTlsDir / (std::string(kMembersCaStem) + ".pem"));
         setup.has_new_ca |= !trusted.empty() && trusted.find(cas.members.certificate) == std::string::npos;
-        TRY_VOID(ensure_certificate(builder, cas, member_holder(member_dir, spec, member), issue_options,
-                                    setup.written));
-        TRY_VOID(ensure_gateway_certificate(builder, cas, member_dir / kTlsDir, spec, member, issue_options,
-                                            setup.written));
+        TRY_VOID(
+            ensure_certificate(builder, cas, member_holder(member_dir, spec, member), issue_options, setup.written));
+        TRY_VOID(
+            ensure_gateway_certificate(builder, cas, member_dir / kTlsDir, spec, member, issue_options, setup.written));
     }
     return setup;
 }
 
 Result<void> write_tls_settings(DirectoryBuilder& builder, const TlsSetup& setup) {
-    for (const auto& [member_dir, text] : setup.settings)
-        TRY_VOID(builder.write_file(member_dir, "raftd.toml", text));
+    for (const auto& [member_dir, text] : setup.settings) TRY_VOID(builder.write_file(member_dir, "raftd.toml", text));
     return {};
 }
 
@@ -338,8 +327,7 @@ Result<void> set_up_member_tls(DirectoryBuilder& builder, const ClusterCas& cas,
 
 std::vector<fs::path> member_tls_dirs(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
     std::vector<fs::path> dirs;
-    for (const auto& [member, member_dir] : local_member_dirs(cluster_dir, spec))
-        dirs.push_back(member_dir / kTlsDir);
+    for (const auto& [member, member_dir] : local_member_dirs(cluster_dir, spec)) dirs.push_back(member_dir / kTlsDir);
     return dirs;
 }
 
@@ -385,15 +373,13 @@ std::vector<CertificateFile> list_certificates(const std::vector<fs::path>& dirs
         // A gateway that runs as its own user reads its key through the group.
         const mode_t forbidden = name == kGatewayStem ? 037 : 077;
         const bool is_exposed = ::stat(key.c_str(), &key_stat) == 0 && (key_stat.st_mode & forbidden) != 0;
-        certificates.push_back(
-            {file.string(), text ? parse_certificate_info(*text) : text.error(), is_exposed});
+        certificates.push_back({file.string(), text ? parse_certificate_info(*text) : text.error(), is_exposed});
         if (const KeyPair pair = read_key_pair(dir, name); certificates.back().info && !pair.key.empty())
             certificates.back().problem = find_problem(pair, *certificates.back().info);
     };
     for (const fs::path& dir : dirs) {
         const bool is_ca_dir = dir.filename() == kCaDir;  // CA files in other directories are copies
-        for (const char* name :
-             {is_ca_dir ? kMembersCaStem : kClientStem, is_ca_dir ? kClientsCaStem : kMemberStem})
+        for (const char* name : {is_ca_dir ? kMembersCaStem : kClientStem, is_ca_dir ? kClientsCaStem : kMemberStem})
             add_certificate(dir, name);
         add_certificate(dir, kGatewayStem);
     }
@@ -403,16 +389,15 @@ std::vector<CertificateFile> list_certificates(const std::vector<fs::path>& dirs
 std::string renewal_hint(const CertificateFile& certificate) {
     const fs::path dir = fs::path(certificate.file).parent_path();
     const auto principal = certificate.info ? parse_principal(certificate.info->uri) : std::nullopt;
-    if (principal && !certificate.info->hosts.empty() &&
-        dir.filename().string().ends_with(kUserTlsDirSuffix)) {
+    if (principal && !certificate.info->hosts.empty() && dir.filename().string().ends_with(kUserTlsDirSuffix)) {
         std::string hosts;
         for (const std::string& host : certificate.info->hosts) hosts += " --host " + host;
         return fmt::format("rm -r {0} && raftctl tls gate {1}{2} --into {0}", shell_quote(dir.string()),
                            principal->name, hosts);
     }
     if (principal && dir.filename().string().ends_with(kUserTlsDirSuffix))
-        return fmt::format("rm -r {} && raftctl tls client {} --rights {}", shell_quote(dir.string()),
-                           principal->name, text_of(principal->permissions));
+        return fmt::format("rm -r {} && raftctl tls client {} --rights {}", shell_quote(dir.string()), principal->name,
+                           text_of(principal->permissions));
     if (dir.filename() != kCaDir) return "raftctl tls renew";
     return fmt::format("rm {}.* && raftctl tls init",
                        shell_quote(certificate.file.substr(0, certificate.file.rfind('.'))));
@@ -422,8 +407,7 @@ void remove_certificates(const fs::path& dir) {
     const auto pinned = PinnedDirectory::open(dir.parent_path(), dir.filename().c_str(), false);
     if (!pinned) return;
     for (const char* name : {kMembersCaStem, kClientsCaStem, kClientStem, kMemberStem, kGatewayStem})
-        for (const char* suffix : {".pem", ".key"})
-            remove_file(pinned->path() / (std::string(name) + suffix));
+        for (const char* suffix : {".pem", ".key"}) remove_file(pinned->path() / (std::string(name) + suffix));
     remove_file(pinned->path() / kTokensFile);
     remove_tree(dir / kGatewayCopiesDir);
     remove_file(dir);

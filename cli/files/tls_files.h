@@ -76,9 +76,8 @@ using WrittenPaths = std::vector<std::string>;
 
 /// Creates or repairs the certificate, the key and the copies of the CA certificates in `holder.dir`. Appends
 /// the paths of the files that changed to `written`.
-Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas,
-                                const CertificateHolder& holder, const IssueOptions& issue_options,
-                                WrittenPaths& written);
+Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas, const CertificateHolder& holder,
+                                const IssueOptions& issue_options, WrittenPaths& written);
 
 /// Describes the certificate that the gateway of `member` should have in `dir`. The permissions and hosts
 /// of an earlier certificate are kept, and the host of the member's `http` is added.

@@ -87,8 +87,7 @@ namespace {
 std::string add_cluster_flag(const Context& context, const std::string& hint) {
     // lint: allow message-text. Only shell syntax is matched.
     constexpr std::string_view kProgram = "raftctl ";
-    if (context.cluster.empty() || hint.find("--cluster") != std::string::npos ||
-        hint.find("cd ") != std::string::npos)
+    if (context.cluster.empty() || hint.find("--cluster") != std::string::npos || hint.find("cd ") != std::string::npos)
         return hint;
     std::string result;
     for (size_t pos = 0; pos < hint.size();) {

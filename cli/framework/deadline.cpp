@@ -11,8 +11,7 @@
 
 namespace raftd::cli {
 
-Deadline::Deadline(Duration duration)
-    : duration_(duration), timer_fd_(::timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC)) {
+Deadline::Deadline(Duration duration) : duration_(duration), timer_fd_(::timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC)) {
     CHECK(timer_fd_ >= 0);
     if (duration.ns <= 0) duration_.ns = 1;  // 0 would disarm the timer
     start();
@@ -38,9 +37,7 @@ int Deadline::remaining_ms() const {
     return ms > 3'600'000 ? 3'600'000 : static_cast<int>(ms);
 }
 
-bool Deadline::wait_to_poll(Duration interval) const {
-    return !has_expired() && sleep_interruptibly(interval);
-}
+bool Deadline::wait_to_poll(Duration interval) const { return !has_expired() && sleep_interruptibly(interval); }
 
 void Deadline::restart_on_progress(uint64_t progress) {
     if (std::exchange(progress_, progress) != progress) start();
@@ -49,8 +46,7 @@ void Deadline::restart_on_progress(uint64_t progress) {
 static bool sleep_and_watch(Duration duration, int output_fd) {
     pollfd fds[] = {{interrupt_fd(), POLLIN, 0}, {output_fd, stdout_hangup_events(), 0}};
     Deadline deadline(duration);
-    while (!is_interrupted() && fds[1].revents == 0 && !deadline.has_expired())
-        ::poll(fds, 2, deadline.remaining_ms());
+    while (!is_interrupted() && fds[1].revents == 0 && !deadline.has_expired()) ::poll(fds, 2, deadline.remaining_ms());
     return !is_interrupted() && fds[1].revents == 0;
 }
 

@@ -80,8 +80,8 @@ std::vector<std::string> to_parser_arguments(const std::vector<std::string>& arg
 CLI::Option* add_cli_option(CLI::App& app, const std::string& name, const std::string& description,
                             Command::ValueParser parser) {
     const size_t end = std::min(name.find(' '), name.size());
-    CLI::Option* option = app.add_option(
-        name.substr(0, end), CLI::callback_t([](const CLI::results_t&) { return true; }), description);
+    CLI::Option* option =
+        app.add_option(name.substr(0, end), CLI::callback_t([](const CLI::results_t&) { return true; }), description);
     return option->check(std::move(parser))->type_name(name.substr(std::min(end + 1, name.size())));
 }
 
@@ -106,14 +106,13 @@ std::string closest_match(const std::string& word, const std::vector<std::string
 
 /// Returns CLI11's error message, reworded for users.
 std::string describe_parse_error(const CLI::ParseError& e) {
-    static constexpr std::string_view kNoValue = ": 1 required ", kMissing = " missing",
-                                      kExcludes = " excludes ", kConversionPrefix = "Could not convert: ";
+    static constexpr std::string_view kNoValue = ": 1 required ", kMissing = " missing", kExcludes = " excludes ",
+                                      kConversionPrefix = "Could not convert: ";
     // lint: allow message-text. These are CLI11's messages, and its exceptions have no fields.
     std::string message = e.what();
     if (message.starts_with(kConversionPrefix))
-        return fmt::format(
-            "{} does not take a value",
-            message.substr(kConversionPrefix.size(), message.find(" = ") - kConversionPrefix.size()));
+        return fmt::format("{} does not take a value",
+                           message.substr(kConversionPrefix.size(), message.find(" = ") - kConversionPrefix.size()));
     if (const size_t repeat_pos = message.find(": At Most 1 required"); repeat_pos != std::string::npos)
         return message.substr(0, repeat_pos) + " was specified more than once";
     if (const size_t excludes_pos = message.find(kExcludes); excludes_pos != std::string::npos)
@@ -140,8 +139,7 @@ Command::Command(const std::string& program) : app_(std::make_shared<CLI::App>("
 }
 
 Command::Command(CLI::App& parent, const CommandHelp& help)
-    : help_(help),
-      app_(std::shared_ptr<void>(), parent.add_subcommand(help.name, format_description(help))) {}
+    : help_(help), app_(std::shared_ptr<void>(), parent.add_subcommand(help.name, format_description(help))) {}
 
 Command& Command::add_subcommand(const CommandHelp& help) {
     if (app_->get_parent() != nullptr) app_->require_subcommand(1);
@@ -154,9 +152,9 @@ Flag Command::add_flag(const std::string& name, bool& target, const std::string&
 }
 
 Flag Command::add_custom(const std::string& name, const std::string& description, ValueParser parser) {
-    return Flag(add_cli_option(
-        *app_, name, description,
-        [parser = std::move(parser)](const std::string& word) { return parser(strip_data_mark(word)); }));
+    return Flag(add_cli_option(*app_, name, description, [parser = std::move(parser)](const std::string& word) {
+        return parser(strip_data_mark(word));
+    }));
 }
 
 Flag Command::add_string(const std::string& name, std::string& target, const std::string& description) {
@@ -167,8 +165,7 @@ Flag Command::add_string(const std::string& name, std::string& target, const std
     });
 }
 
-Flag Command::add_string(const std::string& name, std::vector<std::string>& target,
-                         const std::string& description) {
+Flag Command::add_string(const std::string& name, std::vector<std::string>& target, const std::string& description) {
     CLI::Option* option = add_cli_option(*app_, name, description, make_appender(target));
     option->expected(CLI::detail::expected_max_vector_size);
     return Flag(name.starts_with('-') ? option->allow_extra_args(false) : option);
@@ -176,23 +173,20 @@ Flag Command::add_string(const std::string& name, std::vector<std::string>& targ
 
 Flag Command::add_data(const std::string& name, std::vector<std::string>& target, bool& use_stdin,
                        const std::string& description) {
-    CLI::Option* option =
-        add_cli_option(*app_, name, description, [&target, &use_stdin](const std::string& word) {
-            use_stdin |= word == "-";
-            return make_appender(target)(word);
-        });
+    CLI::Option* option = add_cli_option(*app_, name, description, [&target, &use_stdin](const std::string& word) {
+        use_stdin |= word == "-";
+        return make_appender(target)(word);
+    });
     return Flag(option->expected(CLI::detail::expected_max_vector_size));
 }
 
-Flag Command::add_list(const std::string& name, std::vector<std::string>& target,
-                       const std::string& description) {
+Flag Command::add_list(const std::string& name, std::vector<std::string>& target, const std::string& description) {
     const auto parser = [&target](const std::string& text) {
         const size_t before = target.size();
         std::istringstream args(strip_data_mark(text));
         for (std::string word; std::getline(args, word, ',');)
             if (!word.empty()) target.push_back(word);
-        return target.size() == before ? fmt::format("`{}` is an empty list", strip_data_mark(text))
-                                       : std::string();
+        return target.size() == before ? fmt::format("`{}` is an empty list", strip_data_mark(text)) : std::string();
     };
     return Flag(add_cli_option(*app_, name, description, parser)
                     ->expected(CLI::detail::expected_max_vector_size)
@@ -204,8 +198,7 @@ Flag Command::add_duration(const std::string& name, Duration& target, const std:
     return add_custom(name, description, [&target, minimum](const std::string& text) {
         auto duration = conf::parse_duration(text);
         if (!duration)
-            return fmt::format("`{}` is not a valid duration; expected a value such as 150ms, 2s or 5m",
-                               text);
+            return fmt::format("`{}` is not a valid duration; expected a value such as 150ms, 2s or 5m", text);
         if (*duration < minimum)
             return fmt::format("`{}` is too short: the minimum is {}", text, format_duration(minimum));
         target = *duration;
@@ -221,8 +214,8 @@ Flag Command::add_double(const std::string& name, double& target, const std::str
     });
 }
 
-Flag Command::add_integer(const std::string& name, const std::string& description, Bounds bounds,
-                          uint64_t type_max, std::function<void(uint64_t)> store) {
+Flag Command::add_integer(const std::string& name, const std::string& description, Bounds bounds, uint64_t type_max,
+                          std::function<void(uint64_t)> store) {
     const uint64_t high = std::min(bounds.high, type_max);
     return add_custom(name, description, [=, store = std::move(store)](const std::string& text) {
         uint64_t value = 0;
@@ -230,26 +223,23 @@ Flag Command::add_integer(const std::string& name, const std::string& descriptio
         auto [parsed_end, ec] = std::from_chars(text.data(), end, value);
         if (ec != std::errc() || parsed_end != end || value < bounds.low || value > high)
             // The maximum of a large type is of no interest to the user, so the message omits it.
-            return high >= INT32_MAX
-                       ? fmt::format("`{}` is not a number greater than or equal to {}", text, bounds.low)
-                       : fmt::format("`{}` is not a number between {} and {}", text, bounds.low, high);
+            return high >= INT32_MAX ? fmt::format("`{}` is not a number greater than or equal to {}", text, bounds.low)
+                                     : fmt::format("`{}` is not a number between {} and {}", text, bounds.low, high);
         store(value);
         return std::string();
     });
 }
 
-Flag Command::add_enum(const std::string& name, const std::string& description,
-                       const std::vector<std::string>& choices, std::function<void(size_t)> store) {
+Flag Command::add_enum(const std::string& name, const std::string& description, const std::vector<std::string>& choices,
+                       std::function<void(size_t)> store) {
     std::string value;
     for (const std::string& word : choices) value += (value.empty() ? " " : "|") + word;
-    return this->add_custom(
-        name + value, description, [choices, store = std::move(store)](const std::string& text) {
-            const auto match = std::ranges::find(choices, text);
-            if (match == choices.end())
-                return fmt::format("`{}` is not one of: {}", text, fmt::join(choices, ", "));
-            store(static_cast<size_t>(match - choices.begin()));
-            return std::string();
-        });
+    return this->add_custom(name + value, description, [choices, store = std::move(store)](const std::string& text) {
+        const auto match = std::ranges::find(choices, text);
+        if (match == choices.end()) return fmt::format("`{}` is not one of: {}", text, fmt::join(choices, ", "));
+        store(static_cast<size_t>(match - choices.begin()));
+        return std::string();
+    });
 }
 
 void Command::add_version_flag() { app_->set_version_flag("-V,--version", "", "print the version"); }
@@ -288,8 +278,7 @@ std::vector<Command::Parameter> Command::parameters() const {
     std::vector<Parameter> result;
     for (const CLI::Option* option : std::as_const(*app_).get_options()) {
         if (option == app_->get_version_ptr()) continue;  // acts as a command, not as a flag
-        Parameter word{
-            {}, option->get_items_expected_max() > 0, option->get_type_name(), option->get_description()};
+        Parameter word{{}, option->get_items_expected_max() > 0, option->get_type_name(), option->get_description()};
         for (const std::string& name : option->get_snames()) word.spellings.push_back("-" + name);
         for (const std::string& name : option->get_lnames()) word.spellings.push_back("--" + name);
         if (word.spellings.empty()) word.spellings.push_back(option->get_name());
@@ -348,14 +337,13 @@ Error Command::unknown_argument_error(const std::vector<std::string>& args, cons
     const auto position = match == line.end() ? match : line.erase(match);
     std::istringstream split(suggestion);
     for (std::string token; split >> token;) replacement.push_back(token);
-    const bool is_data =
-        suggestion.empty() && is_flag && name.find_first_not_of(kFlagCharacters) != std::string::npos;
+    const bool is_data = suggestion.empty() && is_flag && name.find_first_not_of(kFlagCharacters) != std::string::npos;
     if (is_data)
         replacement = {"--", word};
     else if (name.size() < word.size())
         replacement.push_back(word.substr(name.size() + 1));  // --since=@TIME
-    const auto next = line.insert(position, replacement.begin(), replacement.end()) +
-                      static_cast<ptrdiff_t>(replacement.size());
+    const auto next =
+        line.insert(position, replacement.begin(), replacement.end()) + static_cast<ptrdiff_t>(replacement.size());
     if (suggestion.ends_with(':') && next != line.end()) {
         next[-1] += *next;
         line.erase(next);

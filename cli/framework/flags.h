@@ -82,8 +82,7 @@ public:
     /// fail(). Returns the options object to which the command's parameters must be bound. The object is
     /// reset to `initial` for each run.
     template <class Options>
-    Options& set_handler(Result<ExitCode> (*handler)(const Context&, const Options&),
-                         const Options& initial = {}) {
+    Options& set_handler(Result<ExitCode> (*handler)(const Context&, const Options&), const Options& initial = {}) {
         auto options = std::make_shared<Options>(initial);
         handler_ = [handler, options, initial](const Context& context) {
             const Options parsed = std::exchange(*options, initial);
@@ -99,8 +98,7 @@ public:
     /// Declares a flag or positional argument whose value is a non-empty string.
     Flag add_string(const std::string& name, std::string& target, const std::string& description);
     /// Declares a repeatable flag, or any number of positional arguments. Appends each value to `target`.
-    Flag add_string(const std::string& name, std::vector<std::string>& target,
-                    const std::string& description);
+    Flag add_string(const std::string& name, std::vector<std::string>& target, const std::string& description);
     /// Declares any number of positional arguments that hold arbitrary data. Appends each to `target`. Also
     /// sets `use_stdin` if an argument before `--` is exactly `-`.
     Flag add_data(const std::string& name, std::vector<std::string>& target, bool& use_stdin,
@@ -108,15 +106,13 @@ public:
     /// Declares a repeatable flag whose value is a comma-separated list. Appends each item to `target`.
     Flag add_list(const std::string& name, std::vector<std::string>& target, const std::string& description);
     /// Declares a parameter whose value is a duration, such as `150ms`, of at least `minimum`.
-    Flag add_duration(const std::string& name, Duration& target, const std::string& description,
-                      Duration minimum = {});
+    Flag add_duration(const std::string& name, Duration& target, const std::string& description, Duration minimum = {});
     /// Declares a parameter whose value is a floating-point number.
     Flag add_double(const std::string& name, double& target, const std::string& description);
     /// Declares a parameter whose value is a non-negative integer that is within `bounds` and fits in
     /// `Number`.
     template <class Number>
-    Flag add_number(const std::string& name, Number& target, const std::string& description,
-                    Bounds bounds = {}) {
+    Flag add_number(const std::string& name, Number& target, const std::string& description, Bounds bounds = {}) {
         return add_integer(name, description, bounds, std::numeric_limits<Number>::max(),
                            [&target](uint64_t value) { target = static_cast<Number>(value); });
     }
@@ -128,8 +124,7 @@ public:
                     const std::string& description) {
         std::vector<std::string> names;
         for (const auto& [word, value] : choices) names.push_back(word);
-        return add_enum(name, description, names,
-                        [&target, choices](size_t index) { target = choices[index].second; });
+        return add_enum(name, description, names, [&target, choices](size_t index) { target = choices[index].second; });
     }
     /// Parses and stores the value `text`. Returns an error message, or an empty string on success.
     using ValueParser = std::function<std::string(const std::string& text)>;
@@ -166,10 +161,10 @@ public:
 
 private:
     Command(CLI::App& parent, const CommandHelp& help);
-    Flag add_integer(const std::string& name, const std::string& description, Bounds bounds,
-                     uint64_t type_max, std::function<void(uint64_t)> store);
-    Flag add_enum(const std::string& name, const std::string& description,
-                  const std::vector<std::string>& choices, std::function<void(size_t)> store);
+    Flag add_integer(const std::string& name, const std::string& description, Bounds bounds, uint64_t type_max,
+                     std::function<void(uint64_t)> store);
+    Flag add_enum(const std::string& name, const std::string& description, const std::vector<std::string>& choices,
+                  std::function<void(size_t)> store);
     /// Calls the handler and returns its exit code. Reports an error with fail().
     ExitCode run_handler(const Context& context) const;
     /// Returns the innermost command named by the most recently parsed command line.

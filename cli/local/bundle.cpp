@@ -47,8 +47,7 @@ std::string list_file_sizes(const std::string& dir) {
             it.disable_recursion_pending();
         } else if (it->is_regular_file(entry_ec)) {
             const uintmax_t bytes = it->file_size(entry_ec);
-            if (!entry_ec)
-                lines.push_back(it->path().lexically_relative(dir).string() + "  " + std::to_string(bytes));
+            if (!entry_ec) lines.push_back(it->path().lexically_relative(dir).string() + "  " + std::to_string(bytes));
         }
     }
     std::ranges::sort(lines);
@@ -120,13 +119,11 @@ std::string bundle_dir_name(const std::string& file) {
     constexpr size_t kDirNameBytesMax = 100;
     const fs::path path(file);
     const std::string name = path.stem().string();
-    if (name.find_first_not_of(".-") == std::string::npos || name.size() > kDirNameBytesMax)
-        return "raftd-bundle";
+    if (name.find_first_not_of(".-") == std::string::npos || name.size() > kDirNameBytesMax) return "raftd-bundle";
     return path.has_extension() ? name : name + "-files";  // must differ from the tar file's own name
 }
 
-Result<void> Bundle::write(const snapshot::TarWriter::Sink& sink, uint64_t mtime_s,
-                           const std::string& dir) const {
+Result<void> Bundle::write(const snapshot::TarWriter::Sink& sink, uint64_t mtime_s, const std::string& dir) const {
     snapshot::TarWriter writer(sink, mtime_s, dir);
     for (const Entry& entry : entries_) {
         TRY_VOID(writer.begin_file(entry.name, entry.text.size()));

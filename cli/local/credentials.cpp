@@ -41,8 +41,8 @@ Result<std::string> load_credentials(const Context& context, const std::string& 
         return failure;
     }
     loaded_tls_keys = std::move(*loaded);
-    print_verbose(context, fmt::format("certificate found via {}: {}", source.origin,
-                                       uri_of(loaded_tls_keys->principal())));
+    print_verbose(context,
+                  fmt::format("certificate found via {}: {}", source.origin, uri_of(loaded_tls_keys->principal())));
     return source.dir;
 }
 

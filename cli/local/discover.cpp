@@ -18,15 +18,13 @@ namespace {
 
 constexpr const char* kClusterFileName = "cluster.toml";
 
-Result<LocatedCluster> cluster_from_endpoints(const std::vector<std::string>& endpoints,
-                                              const std::string& origin) {
+Result<LocatedCluster> cluster_from_endpoints(const std::vector<std::string>& endpoints, const std::string& origin) {
     LocatedCluster cluster;
     cluster.origin = origin;
     for (const std::string& endpoint : endpoints) {
         bool is_unix_socket = endpoint.starts_with("unix:") && endpoint.size() > 5;
         if (!is_unix_socket && !conf::parse_host_port(endpoint))
-            return error(Errc::bad_input,
-                         fmt::format("{}: `{}` is not HOST:PORT or unix:PATH", origin, endpoint),
+            return error(Errc::bad_input, fmt::format("{}: `{}` is not HOST:PORT or unix:PATH", origin, endpoint),
                          "raftctl --endpoint 127.0.0.1:7201 status");
         cluster.endpoints.push_back(endpoint);
     }
@@ -86,8 +84,7 @@ Result<ClusterPath> search_parent_dirs() {
                             "run the command as the owner of that directory or as root");
         if (dir == dir.parent_path()) break;
     }
-    return error(Errc::not_found,
-                 "no cluster found: there is no cluster.toml in this directory or its parents",
+    return error(Errc::not_found, "no cluster found: there is no cluster.toml in this directory or its parents",
                  "create a cluster with raftctl init DIR, or select an existing one with --cluster PATH or "
                  "--endpoint HOST:PORT");
 }
@@ -100,8 +97,7 @@ Result<ClusterPath> find_cluster_path(const Context& context) {
 }
 
 Result<LocatedCluster> search_cluster(const Context& context, bool local_only) {
-    if (!context.endpoints.empty() && !local_only)
-        return cluster_from_endpoints(context.endpoints, "--endpoint");
+    if (!context.endpoints.empty() && !local_only) return cluster_from_endpoints(context.endpoints, "--endpoint");
     const char* value = context.cluster.empty() && !local_only ? nonempty_env("RAFTCTL_ENDPOINTS") : nullptr;
     if (value != nullptr) return cluster_from_endpoints(split_at_commas(value), "$RAFTCTL_ENDPOINTS");
     TRY(location, find_cluster_path(context));

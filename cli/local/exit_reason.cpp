@@ -23,8 +23,7 @@ ExitReason find_exit_reason(const std::vector<std::string>& lines) {
     for (auto line = lines.rbegin(); line != lines.rend(); ++line) {
         const LogRecord record = LogRecord::parse(*line);
         const std::string_view name = record.event;
-        if (name == "fatal" || name == "start_failed" || name == "check_failed")
-            return to_exit_reason(record);
+        if (name == "fatal" || name == "start_failed" || name == "check_failed") return to_exit_reason(record);
         // Either the member stopped on request, or the preceding lines belong to an earlier run.
         if (name == "stopped" || name == "recovered") return {};
     }

@@ -29,15 +29,13 @@ Error launch_errno_error(const std::string& action) { return os_error(Errc::io, 
 
 /// Describes a failed exec. Root runs a daemon as `user`, the owner of the member's directory, because that
 /// user controls raftd.toml and needs access to the daemon's files.
-Error exec_error(const std::string& daemon, const LocalMember& member, const std::optional<User>& user,
-                 int err) {
+Error exec_error(const std::string& daemon, const LocalMember& member, const std::optional<User>& user, int err) {
     const std::string message = "cannot run " + daemon;
     if (!user) return os_error(Errc::io, message, err);
     return os_error(Errc::io, fmt::format("{} as {}, who owns {}", message, user->name, member.dir), err,
-                    user->can_reach_root
-                        ? fmt::format("install the program where {} can execute it", user->name)
-                        : fmt::format("{} cannot access {}: move the directory or chown it to root",
-                                      user->name, user->owned_root.string()));
+                    user->can_reach_root ? fmt::format("install the program where {} can execute it", user->name)
+                                         : fmt::format("{} cannot access {}: move the directory or chown it to root",
+                                                       user->name, user->owned_root.string()));
 }
 
 /// The arguments and environment for execve(). Another user could read the environment, so a program that
@@ -52,8 +50,7 @@ public:
             const auto has_prefix = [&](std::string_view name) { return text.starts_with(name); };
             static constexpr std::string_view kInheritedPrefixes[] = {
                 "PATH=", "LANG=", "LC_", "TZ=", "RAFTD_", "NOTIFY_SOCKET=", "WATCHDOG_", "INVOCATION_ID="};
-            if (!is_other_user || std::ranges::any_of(kInheritedPrefixes, has_prefix))
-                envp_.push_back(*variable);
+            if (!is_other_user || std::ranges::any_of(kInheritedPrefixes, has_prefix)) envp_.push_back(*variable);
         }
         envp_.push_back(nullptr);
     }
@@ -75,8 +72,7 @@ private:
 
 /// Runs between fork and exec, so it makes only async-signal-safe calls. On failure, writes errno to the pipe
 /// `report`.
-[[noreturn]] void exec_in_child(const ExecArgs& exec_args, const char* dir, const User* user, int log_fd,
-                                int report) {
+[[noreturn]] void exec_in_child(const ExecArgs& exec_args, const char* dir, const User* user, int log_fd, int report) {
     ::setsid();
     int null = ::open("/dev/null", O_RDONLY);
     ::dup2(null, STDIN_FILENO);
@@ -108,8 +104,7 @@ Result<LaunchedProcess> spawn_detached(std::vector<std::string> args, const Loca
     std::string log_file = member.log_file();
     const std::optional<User> user = find_path_owner(member.dir);
     TRY(log_fd, open_for_writing(log_file, WriteMode::append));
-    LaunchedProcess launched{
-        member, 0, {}, static_cast<uint64_t>(std::max<off_t>(::lseek(log_fd, 0, SEEK_END), 0))};
+    LaunchedProcess launched{member, 0, {}, static_cast<uint64_t>(std::max<off_t>(::lseek(log_fd, 0, SEEK_END), 0))};
     int report[2];
     if (::pipe2(report, O_CLOEXEC) != 0) {
         ::close(log_fd);
@@ -118,14 +113,12 @@ Result<LaunchedProcess> spawn_detached(std::vector<std::string> args, const Loca
     ExecArgs exec_args(std::move(args), user.has_value());
     exec_args.hide_service_manager();
     launched.pid = ::fork();
-    if (launched.pid == 0)
-        exec_in_child(exec_args, member.dir.c_str(), user ? &*user : nullptr, log_fd, report[1]);
+    if (launched.pid == 0) exec_in_child(exec_args, member.dir.c_str(), user ? &*user : nullptr, log_fd, report[1]);
     int err = launched.pid < 0 ? errno : 0;
     ::close(log_fd);
     ::close(report[1]);
     int child_errno = 0;
-    if (err == 0 && ::read(report[0], &child_errno, sizeof child_errno) == sizeof child_errno)
-        err = child_errno;
+    if (err == 0 && ::read(report[0], &child_errno, sizeof child_errno) == sizeof child_errno) err = child_errno;
     ::close(report[0]);
     if (err != 0) return exec_error(program, member, user, err);
     // The PID file is only informational. The lock on the data directory is authoritative.
@@ -139,9 +132,7 @@ Result<LaunchedProcess> spawn_detached(std::vector<std::string> args, const Loca
 int exit_code_of(int status) { return WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status); }
 
 /// Arranges for SIGTERM when `parent` exits. Returns false if it has already exited.
-bool stop_with_parent(pid_t parent) {
-    return ::prctl(PR_SET_PDEATHSIG, SIGTERM) == 0 && ::getppid() == parent;
-}
+bool stop_with_parent(pid_t parent) { return ::prctl(PR_SET_PDEATHSIG, SIGTERM) == 0 && ::getppid() == parent; }
 
 /// Runs in a forked child, so it makes only async-signal-safe calls.
 [[noreturn]] void supervise(const ExecArgs& exec_args, const User* user, pid_t parent) {
@@ -168,8 +159,7 @@ Result<LaunchedProcess> launch(const Context& context, const std::string& daemon
     return launch(context, daemon_command_line(daemon, member), member);
 }
 
-Result<LaunchedProcess> launch(const Context& context, std::vector<std::string> args,
-                               const LocalMember& member) {
+Result<LaunchedProcess> launch(const Context& context, std::vector<std::string> args, const LocalMember& member) {
     TRY(unit, find_unit(member));
     if (!unit) return spawn_detached(std::move(args), member);
     LaunchedProcess launched{member, 0, {}, file_size_or_zero(unit->log_file), unit};
@@ -190,16 +180,14 @@ void poll_exit(LaunchedProcess& launched) {
         launched.pid = state.pid;
         launched.exit_code = state.exit_code;
     }
-    if (launched.unit || launched.exit_code || ::waitpid(launched.pid, &status, WNOHANG) != launched.pid)
-        return;
+    if (launched.unit || launched.exit_code || ::waitpid(launched.pid, &status, WNOHANG) != launched.pid) return;
     launched.exit_code = exit_code_of(status);
     remove_file(launched.member.pid_file());
 }
 
 std::vector<std::string> read_log_since_launch(const LaunchedProcess& launched, size_t count) {
     if (launched.unit && launched.unit->log_file.empty()) return read_log_tail(launched.member, count);
-    std::ifstream file(launched.unit ? launched.unit->log_file : launched.member.log_file(),
-                       std::ios::binary);
+    std::ifstream file(launched.unit ? launched.unit->log_file : launched.member.log_file(), std::ios::binary);
     file.seekg(static_cast<std::streamoff>(launched.log_offset));
     std::deque<std::string> last;
     for (std::string line; std::getline(file, line);) {
@@ -239,8 +227,7 @@ Result<ProcessOutput> run_program(std::vector<std::string> args, Duration timeou
     bool is_eof = child < 0;
     while (!is_eof && !deadline.has_expired() && !is_interrupted()) {
         pollfd events[] = {{output[0], POLLIN, 0}, {interrupt_fd(), POLLIN, 0}};
-        if (::poll(events, std::size(events), deadline.remaining_ms()) <= 0 || events[0].revents == 0)
-            continue;
+        if (::poll(events, std::size(events), deadline.remaining_ms()) <= 0 || events[0].revents == 0) continue;
         char bytes[4096];
         const ssize_t count = ::read(output[0], bytes, sizeof bytes);
         is_eof = count <= 0;
@@ -253,9 +240,9 @@ Result<ProcessOutput> run_program(std::vector<std::string> args, Duration timeou
     ::waitpid(child, &status, 0);
     result.exit_code = exit_code_of(status);
     if (is_eof) return result;
-    return error(Errc::unavailable,
-                 is_interrupted() ? program + " was interrupted"
-                                  : fmt::format("{} timed out after {}", program, format_duration(timeout)));
+    return error(Errc::unavailable, is_interrupted()
+                                        ? program + " was interrupted"
+                                        : fmt::format("{} timed out after {}", program, format_duration(timeout)));
 }
 
 }  // namespace raftd::cli

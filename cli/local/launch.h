@@ -24,8 +24,7 @@ struct LaunchedProcess {
 Result<LaunchedProcess> launch(const Context& context, const std::string& daemon, const LocalMember& member);
 /// Starts a background program for `member`, such as its gateway, through its systemd unit or as a detached
 /// process. `args` holds the executable's path and arguments. Errors: io; any error of start_unit().
-Result<LaunchedProcess> launch(const Context& context, std::vector<std::string> args,
-                               const LocalMember& member);
+Result<LaunchedProcess> launch(const Context& context, std::vector<std::string> args, const LocalMember& member);
 /// Starts a joining member as a detached process, passing its addresses on the command line. A systemd unit
 /// cannot run the member yet, because cluster.toml does not list these addresses. Errors: io.
 Result<LaunchedProcess> launch_joining_member(const std::string& daemon, const LocalMember& member);

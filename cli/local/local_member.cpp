@@ -31,8 +31,7 @@ bool has_file_open(pid_t pid, const struct stat& target) {
     std::error_code ec;
     for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(pid) + "/fd", ec)) {
         struct stat st {};
-        if (::stat(entry.path().c_str(), &st) == 0 && st.st_ino == target.st_ino &&
-            st.st_dev == target.st_dev)
+        if (::stat(entry.path().c_str(), &st) == 0 && st.st_ino == target.st_ino && st.st_dev == target.st_dev)
             return true;
     }
     return false;
@@ -118,11 +117,9 @@ char process_state(pid_t pid) {
 /// stopping, starting or removing another cluster.
 Error foreign_owner_error(const std::string& file, const std::string& dir) {
     return error(
-        Errc::denied,
-        fmt::format("{} points to {}, which belongs to another user; nothing was changed", file, dir),
-        fmt::format(
-            "check who edited {}; if the path is correct, give the file and the directory the same owner",
-            file));
+        Errc::denied, fmt::format("{} points to {}, which belongs to another user; nothing was changed", file, dir),
+        fmt::format("check who edited {}; if the path is correct, give the file and the directory the same owner",
+                    file));
 }
 
 std::string missing_dir_message(const conf::MemberSpec& member) {
@@ -139,20 +136,17 @@ void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster)
     for (const conf::MemberSpec& member : cluster.spec->members)
         if (!member.data.empty() && member.id != NodeId{} &&
             !fs::exists(conf::resolve_relative_to_file(cluster.file, member.data), ec))
-            print_note(context,
-                       fmt::format("warning: {}: {}", missing_dir_message(member), missing_dir_hint(member)));
+            print_note(context, fmt::format("warning: {}: {}", missing_dir_message(member), missing_dir_hint(member)));
 }
 
-Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
-                                               const std::vector<std::string>& names) {
+Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster, const std::vector<std::string>& names) {
     std::vector<std::string_view> known;
     for (const conf::MemberSpec& member : cluster.spec->members) known.push_back(member.name);
     for (const std::string& name : names)
         if (std::ranges::find(known, name) == known.end()) {
             auto closest = conf::closest_match(name, known);
-            return error(
-                Errc::not_found, fmt::format("{} has no member named `{}`", cluster.spec->name, name),
-                closest ? fmt::format("did you mean {}?", *closest) : "raftctl status lists the members");
+            return error(Errc::not_found, fmt::format("{} has no member named `{}`", cluster.spec->name, name),
+                         closest ? fmt::format("did you mean {}?", *closest) : "raftctl status lists the members");
         }
     std::vector<LocalMember> members;
     std::error_code ec;
@@ -162,8 +156,7 @@ Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
         LocalMember member{spec, conf::resolve_relative_to_file(cluster.file, spec.data), {}};
         if (spec.data.empty() || !fs::is_directory(member.dir, ec)) {
             if (!is_named) continue;
-            if (!spec.data.empty())
-                return error(Errc::not_found, missing_dir_message(spec), missing_dir_hint(spec));
+            if (!spec.data.empty()) return error(Errc::not_found, missing_dir_message(spec), missing_dir_hint(spec));
             return error(Errc::not_found, spec.name + " is not on this machine",
                          "run this command on the machine that hosts " + spec.peer);
         }
@@ -229,12 +222,10 @@ Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<
     if (!cluster.spec) return {};
     const std::vector<LocalMember> on_disk = scan_member_dirs(cluster);
     const auto make_error = [&](std::string message) {
-        return error(Errc::bad_input, std::move(message) + "; nothing was changed",
-                     "correct it in " + cluster.file);
+        return error(Errc::bad_input, std::move(message) + "; nothing was changed", "correct it in " + cluster.file);
     };
     for (const conf::MemberSpec& member : cluster.spec->members) {
-        if (member.data.empty() || (!names.empty() && std::ranges::find(names, member.name) == names.end()))
-            continue;
+        if (member.data.empty() || (!names.empty() && std::ranges::find(names, member.name) == names.end())) continue;
         const std::string data = fmt::format("data = \"{}\" for {}", member.data, member.name);
         // IDs only increase. A higher ID on disk comes from an interrupted replacement, which repeating the
         // command completes.
@@ -245,11 +236,11 @@ Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<
             std::ranges::find(on_disk, member.data, [](const LocalMember& local) { return local.spec.data; });
         if (in_dir == on_disk.end()) {
             if (const auto other = std::ranges::find_if(on_disk, is_same_member); other != on_disk.end())
-                return make_error(fmt::format("{} is wrong: the data directory for {} is {}", data,
-                                              member.name, other->spec.data));
+                return make_error(
+                    fmt::format("{} is wrong: the data directory for {} is {}", data, member.name, other->spec.data));
         } else if (in_dir->spec.name != member.name) {
-            return make_error(fmt::format("{} is the data directory for {}, and members cannot be renamed",
-                                          data, in_dir->spec.name));
+            return make_error(
+                fmt::format("{} is the data directory for {}, and members cannot be renamed", data, in_dir->spec.name));
         } else if (!is_same_member(*in_dir)) {
             return make_error(fmt::format("{} has ID {}, not {}", member.name, in_dir->spec.id, member.id));
         }
@@ -269,17 +260,15 @@ pid_t running_pid(const LocalMember& member) {
     pid_t recorded_pid = read_pid_file(member.pid_file());
     pid_t pid = find_lock_holder(member.data_dir + "/LOCK", recorded_pid);
     // If the data directory was removed or replaced while the daemon ran, the daemon locks an unlinked file.
-    if (pid == 0 && recorded_pid > 0 && uses_config_file(recorded_pid, member.config_file()))
-        pid = recorded_pid;
+    if (pid == 0 && recorded_pid > 0 && uses_config_file(recorded_pid, member.config_file())) pid = recorded_pid;
     // The directory's owner could link to the lock file of another user's daemon to make root kill it.
     if (pid <= 0) return pid;
     const std::optional<User> owner = find_path_owner(member.dir);
     if (!owner || is_run_by_user(pid, owner->id)) return pid;
     // A gateway may have its own user. Unlike a file, the directory that it names cannot be a hard link.
     std::error_code ignored;
-    const bool is_own_gateway =
-        member.program == "raftgate" &&
-        fs::equivalent(fs::path(process_config_file(pid)).parent_path(), member.dir, ignored);
+    const bool is_own_gateway = member.program == "raftgate" &&
+                                fs::equivalent(fs::path(process_config_file(pid)).parent_path(), member.dir, ignored);
     return is_own_gateway ? pid : -1;
 }
 
@@ -296,9 +285,8 @@ Result<void> check_process_matches(const LocalMember& member, pid_t pid) {
         Errc::conflict,
         fmt::format("{} is in use by a member that was started with {}, which belongs to another cluster",
                     member.data_dir, config),
-        fmt::format(
-            "raftctl --cluster {} status; a copied cluster directory still refers to the original's data",
-            shell_quote(fs::path(config).parent_path().parent_path().string())));
+        fmt::format("raftctl --cluster {} status; a copied cluster directory still refers to the original's data",
+                    shell_quote(fs::path(config).parent_path().parent_path().string())));
 }
 
 std::string process_config_file(pid_t pid) {

@@ -28,8 +28,7 @@ struct LocalMember {
 /// Returns the local members with the given names, or all local members if `names` is empty, in the order of
 /// cluster.toml. Errors: not_found if a name is unknown or not local, or if no member is local; denied if a
 /// path leads to another user's directory.
-Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
-                                               const std::vector<std::string>& names);
+Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster, const std::vector<std::string>& names);
 
 /// Resolves a command-line argument that is a path or a member's name. Returns the member's data directory
 /// for a name, and otherwise the path. A path that does not exist is also looked up in the cluster's

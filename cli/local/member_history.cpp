@@ -54,8 +54,7 @@ int64_t black_box_time_ms(const std::string& path, const std::vector<EventEntry>
 MemberHistory read_member_history(const LocalMember& member, const EventEntry* first_reported) {
     MemberHistory history;
     const std::string rotated = log_location(member) + ".1";  // does not exist for a journal
-    for (const auto& lines :
-         {read_last_lines(rotated, kHistoryLinesMax), read_log_tail(member, kHistoryLinesMax)})
+    for (const auto& lines : {read_last_lines(rotated, kHistoryLinesMax), read_log_tail(member, kHistoryLinesMax)})
         for (const std::string& line : lines)
             if (auto event = parse_event_entry(member.spec.name, line);
                 event && is_timeline_event(*event) &&
@@ -75,8 +74,7 @@ std::map<std::string, MemberHistory> read_member_histories(const LocatedCluster&
     std::vector<LocalMember> members = scan_member_dirs(cluster);
     if (const auto listed = local_members(cluster, {}))  // include members whose data is lost
         for (const LocalMember& member : *listed)
-            if (std::ranges::find(members, member.dir, &LocalMember::dir) == members.end())
-                members.push_back(member);
+            if (std::ranges::find(members, member.dir, &LocalMember::dir) == members.end()) members.push_back(member);
     // A replaced member has the same name as its successor but a lower ID, so its history comes first.
     std::ranges::sort(members, {}, [](const LocalMember& member) { return member.spec.id; });
     for (const LocalMember& member : members) {

@@ -64,8 +64,7 @@ Result<void> check_data_dir(const LocalMember& member, const conf::NodeSettings&
     if (!identity) return {};  // the daemon reports a malformed identity file
     for (const std::string& name : {settings.name, member.spec.name})
         if (auto checked = snapshot::check_owner(*identity, settings.data_dir, cluster_id, name); !checked)
-            return wrap_error(checked.error(), Errc::bad_input, checked.error().message,
-                              checked.error().hint);
+            return wrap_error(checked.error(), Errc::bad_input, checked.error().message, checked.error().hint);
     return {};
 }
 
@@ -83,12 +82,11 @@ Result<void> check_no_copy_running(const LocalMember& member, const conf::NodeSe
         const auto other_identity = read_identity(other_settings->data_dir);
         if (other_identity && other_identity->cluster_id == identity->cluster_id &&
             other_identity->name == identity->name && other_identity->incarnation == identity->incarnation)
-            return error(
-                Errc::conflict,
-                fmt::format("{} is a copy: member {} of {} is already running from {}", settings.data_dir,
-                            identity->name, identity->cluster_name, other_settings->data_dir),
-                "to clone the cluster: raftctl snapshot save FILE, then raftctl snapshot restore FILE DIR; "
-                "to move a member, stop it before copying its directory");
+            return error(Errc::conflict,
+                         fmt::format("{} is a copy: member {} of {} is already running from {}", settings.data_dir,
+                                     identity->name, identity->cluster_name, other_settings->data_dir),
+                         "to clone the cluster: raftctl snapshot save FILE, then raftctl snapshot restore FILE DIR; "
+                         "to move a member, stop it before copying its directory");
     }
     return {};
 }
@@ -98,16 +96,14 @@ struct ListenAddress {
     bool is_overridden;        // set in raftd.toml, not in cluster.toml
 };
 
-Result<void> check_can_listen(const LocalMember& member, const std::string& cluster_file,
-                              const ListenAddress& listener, const std::vector<pid_t>& running,
-                              AddressWait wait) {
+Result<void> check_can_listen(const LocalMember& member, const std::string& cluster_file, const ListenAddress& listener,
+                              const std::vector<pid_t>& running, AddressWait wait) {
     const Duration timeout = wait == AddressWait::none ? io::asio::kBlockingLookupWait : seconds(1);
     if (const std::string reason = lookup_error(listener.address, timeout); !reason.empty()) {
         if (wait != AddressWait::none) return {};
-        return error(
-            Errc::conflict,
-            fmt::format("{} cannot start: cannot resolve {}: {}", member.spec.name, listener.address, reason),
-            "check the name, the name server and /etc/hosts");
+        return error(Errc::conflict,
+                     fmt::format("{} cannot start: cannot resolve {}: {}", member.spec.name, listener.address, reason),
+                     "check the name, the name server and /etc/hosts");
     }
     const int err = probe_listen_errno(listener.address);
     if (err == EADDRNOTAVAIL && wait == AddressWait::unresolved_or_not_local) return {};
@@ -116,11 +112,9 @@ Result<void> check_can_listen(const LocalMember& member, const std::string& clus
     return error(
         Errc::conflict, fmt::format("{} cannot start: {}", member.spec.name, reason),
         listener.is_overridden
-            ? fmt::format("set a different {} address under [listen] in {}", listener.key,
-                          member.config_file())
-            : fmt::format(
-                  "set a different {} address for {} in {}, then: raftctl start && raftctl member apply",
-                  listener.key, member.spec.name, cluster_file));
+            ? fmt::format("set a different {} address under [listen] in {}", listener.key, member.config_file())
+            : fmt::format("set a different {} address for {} in {}, then: raftctl start && raftctl member apply",
+                          listener.key, member.spec.name, cluster_file));
 }
 
 }  // namespace
@@ -133,13 +127,12 @@ std::string describe_listen_error(const std::string& address, int err) {
     return fmt::format("{} is in use by {}", address, pid == 0 ? "another process" : describe_process(pid));
 }
 
-Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members,
-                                         const std::vector<pid_t>& running, AddressWait wait) {
+Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members, const std::vector<pid_t>& running,
+                                         AddressWait wait) {
     TRY(daemon, find_daemon());
     for (const LocalMember& member : members) {
         TRY(settings, conf::load_node_settings(member.config_file()));
-        const std::string cluster_file =
-            conf::resolve_relative_to_file(member.config_file(), settings.cluster);
+        const std::string cluster_file = conf::resolve_relative_to_file(member.config_file(), settings.cluster);
         std::error_code ec;
         std::optional<ClusterId> cluster_id;
         if (fs::exists(cluster_file, ec)) {

@@ -14,7 +14,6 @@ enum class AddressWait : uint8_t { none, unresolved, unresolved_or_not_local };
 /// `running` lists the processes that are about to be restarted, whose ports count as available. Returns the
 /// path of the raftd executable, or the first problem found.
 Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members,
-                                         const std::vector<pid_t>& running = {},
-                                         AddressWait wait = AddressWait::none);
+                                         const std::vector<pid_t>& running = {}, AddressWait wait = AddressWait::none);
 
 }  // namespace raftd::cli

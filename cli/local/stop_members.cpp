@@ -25,16 +25,14 @@ Result<std::vector<StopTarget>> find_stop_targets(const std::vector<LocalMember>
     for (const LocalMember& member : members) {
         pid_t pid = running_pid(member);
         if (pid < 0)
-            return error(Errc::denied,
-                         member.spec.name + " is running, but its process is not visible from here",
+            return error(Errc::denied, member.spec.name + " is running, but its process is not visible from here",
                          "run the command as the user or in the container that runs the process");
         TRY_VOID(check_process_matches(member, pid));
         TRY(unit, find_unit(member));
         if (!unit && pid > 0 && ::kill(pid, 0) != 0 && errno == EPERM)  // fail before stopping any member
-            return os_error(Errc::denied, fmt::format("cannot signal {} (pid {})", member.spec.name, pid),
-                            EPERM, "run the command as the user that owns the process");
-        const bool will_restart =
-            unit && unit->is_restarting;  // systemd is about to restart it after a crash
+            return os_error(Errc::denied, fmt::format("cannot signal {} (pid {})", member.spec.name, pid), EPERM,
+                            "run the command as the user that owns the process");
+        const bool will_restart = unit && unit->is_restarting;  // systemd is about to restart it after a crash
         if (pid > 0 || will_restart) targets.push_back({member, pid, unit});
     }
     return targets;
@@ -56,8 +54,7 @@ Result<void> signal_all(const Context& context, std::vector<StopTarget>& targets
             continue;
         }
         if (::kill(target.pid, signal_number) != 0 && errno != ESRCH)
-            return os_error(Errc::denied,
-                            fmt::format("cannot signal {} (pid {})", target.member.spec.name, target.pid),
+            return os_error(Errc::denied, fmt::format("cannot signal {} (pid {})", target.member.spec.name, target.pid),
                             errno);
         ::kill(target.pid, SIGCONT);  // a suspended process cannot handle SIGTERM
     }

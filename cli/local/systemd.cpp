@@ -39,8 +39,8 @@ std::string argument_after(const std::string& line, const std::string& marker) {
 /// Returns the services that systemd has loaded, which include running, failed and enabled units. Finds no
 /// services if systemd is not available.
 Result<std::vector<SystemdUnit>> list_loaded_units(bool is_user_unit) {
-    auto output = run_systemctl(is_user_unit,
-                                {"show", "--all", "--property=Id,MainPID,SubState,ExecStart", "*.service"});
+    auto output =
+        run_systemctl(is_user_unit, {"show", "--all", "--property=Id,MainPID,SubState,ExecStart", "*.service"});
     if (!output && output.error().code == Errc::not_found) return std::vector<SystemdUnit>();
     if (!output) return output.error();
     std::vector<SystemdUnit> units(1);
@@ -65,8 +65,7 @@ Result<std::vector<SystemdUnit>> list_loaded_units(bool is_user_unit) {
 bool can_be_systemd_child(pid_t pid) {
     std::ifstream file("/proc/" + std::to_string(pid) + "/environ", std::ios::binary);
     const std::string variables{std::istreambuf_iterator<char>(file), {}};
-    return variables.empty() ||
-           ('\0' + variables).find(std::string("\0INVOCATION_ID=", 15)) != std::string::npos;
+    return variables.empty() || ('\0' + variables).find(std::string("\0INVOCATION_ID=", 15)) != std::string::npos;
 }
 
 /// Returns the file to which the process's standard error is redirected, or an empty string if there is none.
@@ -98,14 +97,12 @@ std::string escape_unit_name(const std::string& path) {
 Error systemctl_error(const Context& context, const SystemdUnit& unit, const ProcessOutput& output) {
     const std::string reason = escape_unprintable(output.text.substr(0, output.text.find('\n')));
     const bool lacks_permission = ::geteuid() != 0 && !unit.is_user_unit;
-    return error(
-        lacks_permission ? Errc::denied : Errc::failed, "systemctl: " + reason,
-        lacks_permission ? "sudo " + context.command_line : "systemctl status " + shell_quote(unit.name));
+    return error(lacks_permission ? Errc::denied : Errc::failed, "systemctl: " + reason,
+                 lacks_permission ? "sudo " + context.command_line : "systemctl status " + shell_quote(unit.name));
 }
 
 Result<void> send_unit_command(const Context& context, const SystemdUnit& unit, const std::string& verb) {
-    print_note(context,
-               fmt::format("systemctl {}{} {}", unit.is_user_unit ? "--user " : "", verb, unit.name));
+    print_note(context, fmt::format("systemctl {}{} {}", unit.is_user_unit ? "--user " : "", verb, unit.name));
     TRY(output, run_systemctl(unit.is_user_unit, {"--no-block", verb, unit.name}));
     if (output.exit_code != 0) return systemctl_error(context, unit, output);
     return {};
@@ -119,9 +116,7 @@ Result<std::optional<SystemdUnit>> find_unit(const LocalMember& member) {
     static bool has_queried[2] = {};
     const pid_t pid = running_pid(member);
     if (pid < 0 || (pid > 0 && !can_be_systemd_child(pid))) return std::optional<SystemdUnit>();
-    const auto matches = [&](const SystemdUnit& unit) {
-        return pid > 0 ? unit.pid == pid : is_unit_for(unit, member);
-    };
+    const auto matches = [&](const SystemdUnit& unit) { return pid > 0 ? unit.pid == pid : is_unit_for(unit, member); };
     if (pid == 0) {
         if (const auto it = std::ranges::find_if(known_units, matches); it != known_units.end()) {
             it->pid = 0;
@@ -169,8 +164,7 @@ void print_disable_unit_hint(const Context& context, const LocalMember& member) 
                                         shell_quote((*unit)->name)));
 }
 
-void print_enable_unit_hint(const Context& context, const LocalMember& member,
-                            const std::vector<LocalMember>& others,
+void print_enable_unit_hint(const Context& context, const LocalMember& member, const std::vector<LocalMember>& others,
                             const std::optional<SystemdUnit>& previous_unit) {
     // Derive the unit name from another member: if raftd@demo-n1 runs demo/n1, raftd@demo-n4 runs demo/n4.
     std::string enable_command;
@@ -180,9 +174,9 @@ void print_enable_unit_hint(const Context& context, const LocalMember& member,
         const std::string suffix = "-" + escape_unit_name(other.spec.data) + ".service";
         if (!unit || !*unit || !(*unit)->name.ends_with(suffix)) continue;
         const std::string& name = (*unit)->name;
-        enable_command = fmt::format("systemctl {}enable {} && ", (*unit)->is_user_unit ? "--user " : "",
-                                     shell_quote(name.substr(0, name.size() - suffix.size()) + "-" +
-                                                 escape_unit_name(member.spec.data)));
+        enable_command = fmt::format(
+            "systemctl {}enable {} && ", (*unit)->is_user_unit ? "--user " : "",
+            shell_quote(name.substr(0, name.size() - suffix.size()) + "-" + escape_unit_name(member.spec.data)));
         break;
     }
     if (!previous_unit && enable_command.empty()) return;
@@ -192,9 +186,9 @@ void print_enable_unit_hint(const Context& context, const LocalMember& member,
 
 UnitState query_unit_state(const SystemdUnit& unit) {
     UnitState state;
-    const auto output = run_systemctl(
-        unit.is_user_unit,
-        {"show", "--property=MainPID,Job,ActiveState,SubState,ExecMainCode,ExecMainStatus", unit.name});
+    const auto output =
+        run_systemctl(unit.is_user_unit,
+                      {"show", "--property=MainPID,Job,ActiveState,SubState,ExecMainCode,ExecMainStatus", unit.name});
     if (!output || output->exit_code != 0) return state;
     const std::string text = "\n" + output->text;
     const auto contains = [&](const char* line) { return text.find(line) != std::string::npos; };
@@ -207,21 +201,18 @@ UnitState query_unit_state(const SystemdUnit& unit) {
     const bool is_down = contains("\nActiveState=failed\n") || contains("\nSubState=auto-restart\n");
     constexpr int kExited = 1;  // CLD_EXITED; other codes mean a signal
     if (is_down && read_number("\nJob=") == 0)
-        state.exit_code =
-            read_number("\nExecMainStatus=") + (read_number("\nExecMainCode=") == kExited ? 0 : 128);
+        state.exit_code = read_number("\nExecMainStatus=") + (read_number("\nExecMainCode=") == kExited ? 0 : 128);
     return state;
 }
 
 Result<std::vector<std::string>> JournalReader::read(size_t count) {
     TRY(program, find_program("journalctl"));
-    TRY(output,
-        run_program({program, "--quiet", "--no-pager", "--output=cat", "--show-cursor",
-                     cursor_.empty() ? "--lines=" + std::to_string(count) : "--after-cursor=" + cursor_,
-                     (unit_.is_user_unit ? "_SYSTEMD_USER_UNIT=" : "_SYSTEMD_UNIT=") + unit_.name},
-                    kSystemctlTimeout));
+    TRY(output, run_program({program, "--quiet", "--no-pager", "--output=cat", "--show-cursor",
+                             cursor_.empty() ? "--lines=" + std::to_string(count) : "--after-cursor=" + cursor_,
+                             (unit_.is_user_unit ? "_SYSTEMD_USER_UNIT=" : "_SYSTEMD_UNIT=") + unit_.name},
+                            kSystemctlTimeout));
     if (output.exit_code != 0)
-        return error(Errc::denied,
-                     "journalctl: " + escape_unprintable(output.text.substr(0, output.text.find('\n'))));
+        return error(Errc::denied, "journalctl: " + escape_unprintable(output.text.substr(0, output.text.find('\n'))));
     constexpr std::string_view kCursor = "-- cursor: ";
     std::vector<std::string> result;
     std::istringstream lines(output.text);

@@ -39,8 +39,7 @@ Result<void> stop_unit(const Context& context, const SystemdUnit& unit, bool kil
 void print_disable_unit_hint(const Context& context, const LocalMember& member);
 /// Prints the commands that move a newly added member under systemd, if `others` or the member's predecessor
 /// run as services. `previous_unit` is the unit that previously ran the member's directory, if any.
-void print_enable_unit_hint(const Context& context, const LocalMember& member,
-                            const std::vector<LocalMember>& others,
+void print_enable_unit_hint(const Context& context, const LocalMember& member, const std::vector<LocalMember>& others,
                             const std::optional<SystemdUnit>& previous_unit);
 
 /// The state of a unit after a start was requested.

@@ -23,8 +23,8 @@ constexpr size_t kJoinLogLines = 20;
 
 class MembershipChange {
 public:
-    MembershipChange(const Context& context, LockedCluster& locked, const pb::MemberList& list,
-                     MemberEdit edit, const ChangeOptions& options)
+    MembershipChange(const Context& context, LockedCluster& locked, const pb::MemberList& list, MemberEdit edit,
+                     const ChangeOptions& options)
         : context_(context),
           cluster_(locked.cluster),
           lock_(locked.lock),
@@ -39,8 +39,7 @@ public:
     }
 
     ExitCode run() {
-        if (auto completed = complete_edit(); !completed)
-            return fail_interruptible(context_, completed.error());
+        if (auto completed = complete_edit(); !completed) return fail_interruptible(context_, completed.error());
         std::optional<MemberPlan> plan;
         if (options_.show_plan) {
             auto requested = request_plan(context_, cluster_, list_, edit_);
@@ -50,8 +49,7 @@ public:
                 print_plan(context_, *plan);
             if (auto refusal = plan_refusal(*plan, true)) return fail(context_, *refusal);
             if (options_.confirm.dry_run) return finish_output(ExitCode::success);
-            if (auto confirmed =
-                    options_.is_own_file ? mark_cluster_file_current(cluster_, list_) : Result<void>();
+            if (auto confirmed = options_.is_own_file ? mark_cluster_file_current(cluster_, list_) : Result<void>();
                 !confirmed)
                 return fail(context_, confirmed.error());
         }
@@ -71,8 +69,7 @@ private:
     std::optional<Error> early_refusal() const {
         const auto plan = request_plan(context_, cluster_, list_, edit_);
         if (!plan) return plan.error().code == Errc::denied ? std::optional(plan.error()) : std::nullopt;
-        return edit_.upserts.empty() && plan->steps.missing_size() != 0 ? plan_refusal(*plan, false)
-                                                                        : std::nullopt;
+        return edit_.upserts.empty() && plan->steps.missing_size() != 0 ? plan_refusal(*plan, false) : std::nullopt;
     }
 
     /// Fills impaired_ if the edit can reduce the number of voters.
@@ -115,13 +112,11 @@ private:
         if (max != 0 && names.size() > max && names.size() > static_cast<size_t>(list_.members_size()))
             return error(
                 Errc::conflict,
-                fmt::format(
-                    "cannot grow to {}: the cluster was created with --max-members {}; nothing was changed",
-                    format_count(names.size(), "member"), max),
+                fmt::format("cannot grow to {}: the cluster was created with --max-members {}; nothing was changed",
+                            format_count(names.size(), "member"), max),
                 "remove a member first: raftctl member remove NAME");
         if (!is_resumed_)
-            for (const conf::MemberSpec& member : edit_.upserts)
-                TRY_VOID(check_new_addresses(cluster_, list_, member));
+            for (const conf::MemberSpec& member : edit_.upserts) TRY_VOID(check_new_addresses(cluster_, list_, member));
         return check_editable(cluster_, list_, edit_);
     }
 
@@ -169,10 +164,10 @@ private:
             }
             TRY(known_id, std::move(id));
             if (!options_.make_folder.empty() && find_by_id(list_, known_id) != nullptr)
-                return error(Errc::conflict,
-                             fmt::format("{} is already running at {}, so no directory was created",
-                                         member.name, member.client),
-                             "to replace that member, stop it and then run the same command again");
+                return error(
+                    Errc::conflict,
+                    fmt::format("{} is already running at {}, so no directory was created", member.name, member.client),
+                    "to replace that member, stop it and then run the same command again");
             member.id = known_id;
         }
         if (remote_result) return *remote_result;
@@ -193,8 +188,7 @@ private:
             if (id) return {};
             if (id.error().code != Errc::unreachable || deadline.has_expired()) return id.error();
             for (const LocalMember& local : scan_member_dirs(cluster_))
-                if (local.spec.id == member.id && running_pid(local) == 0)
-                    return explain_exit(local, id.error());
+                if (local.spec.id == member.id && running_pid(local) == 0) return explain_exit(local, id.error());
         }
     }
 
@@ -204,8 +198,8 @@ private:
         const ExitReason exit_reason = find_exit_reason(read_log_tail(member, kJoinLogLines));
         if (exit_reason.message.empty()) return failure;
         return error(Errc::failed,
-                     fmt::format("{} exited immediately: {}; the membership was not changed",
-                                 member.spec.name, exit_reason.message),
+                     fmt::format("{} exited immediately: {}; the membership was not changed", member.spec.name,
+                                 exit_reason.message),
                      exit_reason.hint.empty() ? "see " + log_location(member) : exit_reason.hint);
     }
 
@@ -223,15 +217,13 @@ private:
         // An existing directory is updated too, because the addresses may have changed.
         TRY_VOID(create_remote_member_dir(context_, cluster_, list_, member, dir));
         if (!exists) {
-            print_note(context_,
-                       fmt::format("created {} and {}: move both into one directory on {}",
-                                   (dir / member.name).string(), (dir / "cluster.toml").string(), host));
+            print_note(context_, fmt::format("created {} and {}: move both into one directory on {}",
+                                             (dir / member.name).string(), (dir / "cluster.toml").string(), host));
             if (cluster_.spec && !is_requested && conf::is_loopback(member.peer))
                 print_note(
                     context_,
-                    fmt::format(
-                        "or, to run {0} on this machine, add data = \"{0}\" to its [[member]] section in {1}",
-                        member.name, cluster_.file));
+                    fmt::format("or, to run {0} on this machine, add data = \"{0}\" to its [[member]] section in {1}",
+                                member.name, cluster_.file));
         }
         const std::string next =
             "on that machine: raftctl start --wait ready; then rerun the same command on this machine";
@@ -249,8 +241,7 @@ private:
         lock_.reset();  // the rest can be slow and must not block commands that start or stop members
         defer_readdressing();
         TRY_VOID(readdress_members(false));
-        if (std::ranges::any_of(edit_.upserts,
-                                [&](const conf::MemberSpec& member) { return is_joining(member); })) {
+        if (std::ranges::any_of(edit_.upserts, [&](const conf::MemberSpec& member) { return is_joining(member); })) {
             auto join_step = [&](const pb::MemberList& current) -> Result<TargetMembers> {
                 TRY(rebased, rebase_edit(base_, current, edit_));
                 return members_after_joins(current, rebased);
@@ -292,8 +283,7 @@ private:
                 if (info.id() == raw(member.id)) info.set_voter(!member.learner);
         if (auto updated = update_cluster_file(cluster_, list_, for_file, edit_.upserts); !updated) {
             print_note(context_, "warning: the membership changed, but " + updated.error().message);
-            print_hint(context_,
-                       "to update cluster.toml to match the cluster, run raftctl member apply --rebase");
+            print_hint(context_, "to update cluster.toml to match the cluster, run raftctl member apply --rebase");
         }
         list_ = current;
     }
@@ -303,8 +293,7 @@ private:
     void defer_readdressing() {
         for (conf::MemberSpec& member : edit_.upserts) {
             const pb::MemberInfo* current = find_by_id(list_, member.id);
-            if (current == nullptr || (current->peer() == member.peer && current->client() == member.client))
-                continue;
+            if (current == nullptr || (current->peer() == member.peer && current->client() == member.client)) continue;
             readdressed_.push_back(member);
             member.peer = current->peer();
             member.client = current->client();
@@ -317,9 +306,8 @@ private:
         for (auto member = readdressed_.begin(); member != readdressed_.end();) {
             const bool is_local = find_local_member(cluster_, member->name).has_value();
             if (!is_at_new_address(cluster_, *member)) {
-                TRY(moved, is_local
-                               ? restart_at_new_address(context_, cluster_, list_, *member, is_last_attempt)
-                               : Result<bool>(false));
+                TRY(moved, is_local ? restart_at_new_address(context_, cluster_, list_, *member, is_last_attempt)
+                                    : Result<bool>(false));
                 if (!moved && is_last_attempt) return not_readdressed_error(*member);
                 if (!moved) {
                     ++member;
@@ -327,16 +315,16 @@ private:
                 }
             }
             cluster_.endpoints.push_back(member->client);
-            TRY(changed, change_members(context_, cluster_,
-                                        [&](const pb::MemberList& current) -> Result<TargetMembers> {
-                                            TargetMembers target = copy_members(current);
-                                            for (pb::MemberInfo& info : target)
-                                                if (info.id() == raw(member->id)) {
-                                                    info.set_peer(member->peer);
-                                                    info.set_client(member->client);
-                                                }
-                                            return target;
-                                        }));
+            TRY(changed,
+                change_members(context_, cluster_, [&](const pb::MemberList& current) -> Result<TargetMembers> {
+                    TargetMembers target = copy_members(current);
+                    for (pb::MemberInfo& info : target)
+                        if (info.id() == raw(member->id)) {
+                            info.set_peer(member->peer);
+                            info.set_client(member->client);
+                        }
+                    return target;
+                }));
             for (conf::MemberSpec& staged : edit_.upserts)
                 if (staged.id == member->id) {
                     staged.peer = member->peer;
@@ -351,8 +339,7 @@ private:
     static Error not_readdressed_error(const conf::MemberSpec& member) {
         return error(
             Errc::unavailable,
-            fmt::format("{} is not listening at {} yet, so it keeps its old address", member.name,
-                        member.client),
+            fmt::format("{} is not listening at {} yet, so it keeps its old address", member.name, member.client),
             fmt::format("on its machine: raftctl member apply --rebase; set its address in cluster.toml; "
                         "raftctl restart {}; then rerun the same command on this machine",
                         member.name));
@@ -422,8 +409,8 @@ Result<LockedCluster> begin_change(const Context& context) {
     return LockedCluster{std::move(reloaded), std::move(lock)};
 }
 
-ExitCode run_change(const Context& context, LockedCluster& locked, const pb::MemberList& list,
-                    MemberEdit edit, const ChangeOptions& options) {
+ExitCode run_change(const Context& context, LockedCluster& locked, const pb::MemberList& list, MemberEdit edit,
+                    const ChangeOptions& options) {
     return MembershipChange(context, locked, list, std::move(edit), options).run();
 }
 
@@ -431,8 +418,7 @@ ExitCode run_change(const Context& context, const EditFactory& make_edit, const 
     auto locked = begin_change(context);
     if (!locked) return fail_interruptible(context, locked.error());
     if (options.creates_dir)
-        if (auto can_sign = check_can_sign(locked->cluster); !can_sign)
-            return fail(context, can_sign.error());
+        if (auto can_sign = check_can_sign(locked->cluster); !can_sign) return fail(context, can_sign.error());
     auto list = wait_for_stable_members(context, locked->cluster);
     if (!list) return fail_interruptible(context, list.error());
     auto edit = make_edit(locked->cluster, *list);

@@ -15,8 +15,8 @@ namespace {
 constexpr Duration kFileLockTimeout = seconds(10);
 
 bool is_same_spec(const conf::MemberSpec& a, const conf::MemberSpec& b) {
-    return a.id == b.id && a.name == b.name && a.peer == b.peer && a.client == b.client &&
-           a.learner == b.learner && a.priority == b.priority;
+    return a.id == b.id && a.name == b.name && a.peer == b.peer && a.client == b.client && a.learner == b.learner &&
+           a.priority == b.priority;
 }
 
 /// Converts `list` to cluster.toml entries. During a replacement, two members have the same name. The file
@@ -88,16 +88,14 @@ Result<void> write_cluster_file(const std::string& path, const ClusterFile& befo
 }
 
 /// Returns what the file should contain after the membership changed from `before` to `after`.
-conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile& file,
-                               const pb::MemberList& before, const pb::MemberList& after,
-                               const std::vector<conf::MemberSpec>& edited_members) {
+conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile& file, const pb::MemberList& before,
+                               const pb::MemberList& after, const std::vector<conf::MemberSpec>& edited_members) {
     // Concurrent commands may write in a different order than their changes were committed. The index is at
     // least 1, because the file that `init` writes describes the first configuration.
     const uint64_t index = std::max<uint64_t>(after.config_index(), 1);
     if (index < file.spec.config_index) return file.spec;
     const bool is_in_sync = file.spec.config_index >= before.config_index();
-    const std::vector<conf::MemberSpec> old_specs = to_member_specs(before),
-                                        new_specs = to_member_specs(after);
+    const std::vector<conf::MemberSpec> old_specs = to_member_specs(before), new_specs = to_member_specs(after);
     conf::ClusterSpec spec = file.spec;
     spec.config_index = index;
     spec.members.clear();
@@ -114,8 +112,8 @@ conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile&
             if (unchanged->learner == member.learner) member.learner = old->learner;
             if (unchanged->priority == member.priority) member.priority = old->priority;
         }
-        member.data = old != nullptr && !old->data.empty() ? old->data
-                                                           : find_member_dir(cluster, member, edited_members);
+        member.data =
+            old != nullptr && !old->data.empty() ? old->data : find_member_dir(cluster, member, edited_members);
         spec.members.push_back(member);
     }
     for (conf::MemberSpec& member : spec.members)
@@ -156,16 +154,14 @@ Result<void> write_new_members(LocatedCluster& cluster, const pb::MemberList& li
 }
 
 Result<void> update_cluster_file(const LocatedCluster& cluster, const pb::MemberList& before,
-                                 const pb::MemberList& after,
-                                 const std::vector<conf::MemberSpec>& edited_members) {
+                                 const pb::MemberList& after, const std::vector<conf::MemberSpec>& edited_members) {
     if (!cluster.spec) return {};
     TRY(lock, ClusterDirLock::acquire(cluster.dir, kFileLockTimeout));
     TRY(file, read_cluster_file(cluster.file));
     return write_cluster_file(cluster.file, file, merge_change(cluster, file, before, after, edited_members));
 }
 
-Result<void> check_editable(const LocatedCluster& cluster, const pb::MemberList& list,
-                            const MemberEdit& edit) {
+Result<void> check_editable(const LocatedCluster& cluster, const pb::MemberList& list, const MemberEdit& edit) {
     if (!cluster.spec || edit.empty()) return {};
     TRY(file, read_cluster_file(cluster.file));
     conf::ClusterSpec spec = file.spec;
@@ -187,14 +183,13 @@ Result<void> mark_cluster_file_current(const LocatedCluster& cluster, const pb::
 }
 
 Result<void> rebase_cluster_file(const LocatedCluster& cluster, const pb::MemberList& list) {
-    return update_cluster_file(cluster, make_newest_list(), list,
-                               discover_gateways(cluster, to_member_specs(list)));
+    return update_cluster_file(cluster, make_newest_list(), list, discover_gateways(cluster, to_member_specs(list)));
 }
 
 Result<std::string> render_rebased_file(const LocatedCluster& cluster, const pb::MemberList& list) {
     TRY(file, read_cluster_file(cluster.file));
-    return render_edit(file, merge_change(cluster, file, make_newest_list(), list,
-                                          discover_gateways(cluster, to_member_specs(list))));
+    return render_edit(
+        file, merge_change(cluster, file, make_newest_list(), list, discover_gateways(cluster, to_member_specs(list))));
 }
 
 std::string cluster_file_hint(const LocatedCluster& cluster, const ClusterView& view) {
@@ -204,9 +199,8 @@ std::string cluster_file_hint(const LocatedCluster& cluster, const ClusterView& 
     const auto edit = diff_members(current, *cluster.spec);
     if (edit && edit->empty()) return {};
     const bool is_stale = cluster.spec->config_index < view.leader->status->config_index();
-    return is_stale
-               ? cluster.file + " is out of date; to update it, run raftctl member apply --rebase"
-               : cluster.file + " has unapplied changes; to see them, run raftctl member apply --dry-run";
+    return is_stale ? cluster.file + " is out of date; to update it, run raftctl member apply --rebase"
+                    : cluster.file + " has unapplied changes; to see them, run raftctl member apply --dry-run";
 }
 
 Result<std::string> render_cluster_file(const Context& context, const LocatedCluster& cluster,

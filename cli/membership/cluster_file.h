@@ -19,13 +19,11 @@ Result<void> write_new_members(LocatedCluster& cluster, const pb::MemberList& li
 /// Does nothing if there is no cluster.toml or the file is newer than `after`. Errors: io, denied, bad_input
 /// (the file is invalid or cannot be edited), conflict (another command holds the lock).
 Result<void> update_cluster_file(const LocatedCluster& cluster, const pb::MemberList& before,
-                                 const pb::MemberList& after,
-                                 const std::vector<conf::MemberSpec>& edited_members = {});
+                                 const pb::MemberList& after, const std::vector<conf::MemberSpec>& edited_members = {});
 
 /// Checks that `edit` can be written to cluster.toml, without changing the file. Returns a `bad_input` error
 /// if the file uses a TOML form that cannot be edited as text.
-Result<void> check_editable(const LocatedCluster& cluster, const pb::MemberList& list,
-                            const MemberEdit& edit);
+Result<void> check_editable(const LocatedCluster& cluster, const pb::MemberList& list, const MemberEdit& edit);
 /// Raises the configuration index in cluster.toml to that of `list`. Call this function before applying the
 /// file's edits, when they are its only differences from `list`.
 Result<void> mark_cluster_file_current(const LocatedCluster& cluster, const pb::MemberList& list);

@@ -60,20 +60,20 @@ Result<MemberEdit> diff_members(const pb::MemberList& list, const conf::ClusterS
             member.id == NodeId{} ? find_by_name(list, member.name) : find_by_id(list, member.id);
         const pb::MemberInfo* same_name = find_by_name(list, member.name);
         if (current == nullptr && member.id != NodeId{} && same_name != nullptr)
-            return error(Errc::bad_input,
-                         fmt::format("{} has id {}, not {}; nothing was changed", member.name,
-                                     same_name->id(), member.id),
-                         fmt::format("correct the id in cluster.toml; after a disk loss, raftctl member "
-                                     "replace {} assigns a new id automatically",
-                                     member.name));
+            return error(
+                Errc::bad_input,
+                fmt::format("{} has id {}, not {}; nothing was changed", member.name, same_name->id(), member.id),
+                fmt::format("correct the id in cluster.toml; after a disk loss, raftctl member "
+                            "replace {} assigns a new id automatically",
+                            member.name));
         if (current == nullptr) {
             edit.upserts.push_back(member);
             continue;
         }
         if (current->name() != member.name)
             return error(Errc::bad_input,
-                         fmt::format("member {} is named {}, not {}: members cannot be renamed",
-                                     current->id(), current->name(), member.name),
+                         fmt::format("member {} is named {}, not {}: members cannot be renamed", current->id(),
+                                     current->name(), member.name),
                          fmt::format("omit the id for {} if it is a new member", member.name));
         member.id = NodeId{current->id()};
         edit.removals.erase(member.id);
@@ -85,14 +85,12 @@ Result<MemberEdit> diff_members(const pb::MemberList& list, const conf::ClusterS
     return edit;
 }
 
-std::vector<std::string> find_reverted_changes(const TargetMembers& before,
-                                               const pb::MemberList& current_list,
+std::vector<std::string> find_reverted_changes(const TargetMembers& before, const pb::MemberList& current_list,
                                                const conf::ClusterSpec& file) {
     std::vector<std::string> reverted;
     auto find_in_file = [&](const pb::MemberInfo& member) -> const conf::MemberSpec* {
         for (const conf::MemberSpec& listed : file.members)
-            if (listed.id == NodeId{} ? listed.name == member.name() : raw(listed.id) == member.id())
-                return &listed;
+            if (listed.id == NodeId{} ? listed.name == member.name() : raw(listed.id) == member.id()) return &listed;
         return nullptr;
     };
     for (const pb::MemberInfo& member : current_list.members()) {
@@ -108,11 +106,10 @@ std::vector<std::string> find_reverted_changes(const TargetMembers& before,
             changed(old.client, current_spec.client, desired->client))
             reverted.push_back(fmt::format("{} moved to {}", current_spec.name, current_spec.peer));
         if (changed(old.learner, current_spec.learner, desired->learner))
-            reverted.push_back(
-                fmt::format("{} became a {}", current_spec.name, role_name(current_spec.learner)));
+            reverted.push_back(fmt::format("{} became a {}", current_spec.name, role_name(current_spec.learner)));
         if (changed(old.priority, current_spec.priority, desired->priority))
-            reverted.push_back(fmt::format("{}'s priority changed to {}", current_spec.name,
-                                           unsigned{current_spec.priority}));
+            reverted.push_back(
+                fmt::format("{}'s priority changed to {}", current_spec.name, unsigned{current_spec.priority}));
     }
     for (const pb::MemberInfo& previous : before)
         if (find_by_id(current_list, NodeId{previous.id()}) == nullptr && find_in_file(previous) != nullptr)
@@ -125,14 +122,12 @@ std::vector<std::string> describe_edit(const pb::MemberList& list, const MemberE
     for (const conf::MemberSpec& member : edit.upserts) {
         const pb::MemberInfo* current = find_by_id(list, member.id);
         if (current == nullptr) {
-            lines.push_back(
-                fmt::format("+ {} ({}, peer {})", member.name, role_name(member.learner), member.peer));
+            lines.push_back(fmt::format("+ {} ({}, peer {})", member.name, role_name(member.learner), member.peer));
             continue;
         }
         const conf::MemberSpec current_spec = to_member_spec(*current);
         auto compare = [&](const char* field, const std::string& from, const std::string& to) {
-            if (from != to)
-                lines.push_back(fmt::format("~ {}: {} {} -> {}", current_spec.name, field, from, to));
+            if (from != to) lines.push_back(fmt::format("~ {}: {} {} -> {}", current_spec.name, field, from, to));
         };
         compare("peer", current_spec.peer, member.peer);
         compare("client", current_spec.client, member.client);
@@ -141,14 +136,12 @@ std::vector<std::string> describe_edit(const pb::MemberList& list, const MemberE
     }
     for (const pb::MemberInfo& member : list.members())
         if (edit.removals.contains(NodeId{member.id()}))
-            lines.push_back(
-                fmt::format("- {} (id {}, {})", member.name(), member.id(), role_name(!member.voter())));
+            lines.push_back(fmt::format("- {} (id {}, {})", member.name(), member.id(), role_name(!member.voter())));
     lines.insert(lines.end(), edit.gateway_changes.begin(), edit.gateway_changes.end());
     return lines;
 }
 
-std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& after,
-                              const Impairments& impaired) {
+std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& after, const Impairments& impaired) {
     constexpr size_t kVotersToSurviveOne = 3;
     size_t voters_before = 0, able_before = 0, voters = 0, able = 0;
     for (const pb::MemberInfo& member : list.members()) {
@@ -168,12 +161,11 @@ std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& a
     const bool loses_spare = able < able_before && able <= voters / 2 + 1;
     if (voters_before < kVotersToSurviveOne || !(is_too_small || loses_spare)) return {};
     if (!causes.empty()) causes = fmt::format(", of which {} can accept appends{})", able, causes);
-    return fmt::format("{}{}: the cluster can no longer tolerate a voter failure",
-                       view::format_count(voters, "voter"), causes);
+    return fmt::format("{}{}: the cluster can no longer tolerate a voter failure", view::format_count(voters, "voter"),
+                       causes);
 }
 
-std::string describe_tolerance_loss(const pb::MemberList& list, const MemberEdit& edit,
-                                    const Impairments& impaired) {
+std::string describe_tolerance_loss(const pb::MemberList& list, const MemberEdit& edit, const Impairments& impaired) {
     TargetMembers after = members_after_edit(list, edit);
     for (pb::MemberInfo& member : after)
         if (const pb::MemberInfo* current = find_by_id(list, NodeId{member.id()});
@@ -183,17 +175,15 @@ std::string describe_tolerance_loss(const pb::MemberList& list, const MemberEdit
     return warning.empty() ? warning : "leave " + warning;
 }
 
-Result<MemberEdit> rebase_edit(const pb::MemberList& base, const pb::MemberList& current_list,
-                               const MemberEdit& edit) {
+Result<MemberEdit> rebase_edit(const pb::MemberList& base, const pb::MemberList& current_list, const MemberEdit& edit) {
     MemberEdit rebased = edit;
     for (conf::MemberSpec& member : rebased.upserts) {
-        const pb::MemberInfo *before = find_by_id(base, member.id),
-                             *current = find_by_id(current_list, member.id);
+        const pb::MemberInfo *before = find_by_id(base, member.id), *current = find_by_id(current_list, member.id);
         if (current == nullptr) continue;
         if (current->name() != member.name)
             return error(Errc::conflict,
-                         fmt::format("member ID {}, chosen for {}, was assigned to {} in the meantime",
-                                     member.id, member.name, current->name()),
+                         fmt::format("member ID {}, chosen for {}, was assigned to {} in the meantime", member.id,
+                                     member.name, current->name()),
                          fmt::format("raftctl stop {}, then run the same command again", member.name));
         if (before == nullptr) continue;
         const conf::MemberSpec previous = to_member_spec(*before), current_spec = to_member_spec(*current);
@@ -213,9 +203,8 @@ TargetMembers members_after_joins(const pb::MemberList& list, const MemberEdit& 
         if (existing == target.end()) {
             // Remove learners with the same name. Such a learner is either being replaced or was left over by
             // an earlier run.
-            std::erase_if(target, [&](const pb::MemberInfo& other) {
-                return other.name() == member.name && !other.voter();
-            });
+            std::erase_if(target,
+                          [&](const pb::MemberInfo& other) { return other.name() == member.name && !other.voter(); });
             existing = target.insert(target.end(), pb::MemberInfo());
         }
         copy_member_fields(*existing, member);
@@ -226,8 +215,7 @@ TargetMembers members_after_joins(const pb::MemberList& list, const MemberEdit& 
 
 TargetMembers members_after_edit(const pb::MemberList& list, const MemberEdit& edit) {
     TargetMembers target = members_after_joins(list, edit);
-    std::erase_if(target,
-                  [&](const pb::MemberInfo& member) { return edit.removals.contains(NodeId{member.id()}); });
+    std::erase_if(target, [&](const pb::MemberInfo& member) { return edit.removals.contains(NodeId{member.id()}); });
     for (pb::MemberInfo& member : target)
         for (const conf::MemberSpec& desired : edit.upserts)
             if (member.id() == raw(desired.id) && !member.promote()) member.set_voter(!desired.learner);

@@ -40,8 +40,7 @@ Result<MemberEdit> diff_members(const pb::MemberList& list, const conf::ClusterS
 /// Returns a description, such as "n4 joined", of each change between `before` and `current_list` that
 /// applying `file` would undo. `before` is the membership when the file was last updated. Changes that agree
 /// with the file, such as the steps of an interrupted apply, are not reported.
-std::vector<std::string> find_reverted_changes(const TargetMembers& before,
-                                               const pb::MemberList& current_list,
+std::vector<std::string> find_reverted_changes(const TargetMembers& before, const pb::MemberList& current_list,
                                                const conf::ClusterSpec& file);
 /// Returns one line for each change that `edit` makes to `list`, such as "~ n2: peer 127.0.0.1:7102 ->
 /// 10.0.0.2:7102".
@@ -52,8 +51,7 @@ using Impairments = std::map<NodeId, std::string>;
 /// voters of `list` to those of `after` leaves fewer than three voters, or reduces the unimpaired voters to a
 /// bare majority or less. Returns an empty string otherwise, and also if `list` already has fewer than three
 /// voters.
-std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& after,
-                              const Impairments& impaired);
+std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& after, const Impairments& impaired);
 /// Returns the text for the confirmation prompt ("leave 2 voters: ...") if the cluster would no longer
 /// survive the loss of a voter after the removals in `edit` (see tolerance_warning()). Otherwise returns an
 /// empty string. Demotions are reversible and do not count.
@@ -63,8 +61,7 @@ std::string describe_tolerance_loss(const pb::MemberList& list, const MemberEdit
 /// Adapts `edit`, which was computed from `base`, to `current_list`, so that concurrent changes to fields
 /// that the edit does not modify are preserved. Returns a `conflict` error if the ID of a new member has
 /// since been assigned to another member.
-Result<MemberEdit> rebase_edit(const pb::MemberList& base, const pb::MemberList& current_list,
-                               const MemberEdit& edit);
+Result<MemberEdit> rebase_edit(const pb::MemberList& base, const pb::MemberList& current_list, const MemberEdit& edit);
 
 /// Returns the membership after the first step of `edit`, which changes addresses and priorities and adds the
 /// new members as learners. If exactly one voter joins and no member leaves, that learner is marked for

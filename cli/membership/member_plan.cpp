@@ -10,8 +10,8 @@ namespace {
 // A plan with missing members is retried, because connections take a moment after a start or an election.
 constexpr Duration kPlanRetryTimeout = seconds(3), kPlanPollInterval = milliseconds(100);
 
-Result<pb::MemberPlan> query_plan(const Context& context, const LocatedCluster& cluster,
-                                  const pb::MemberList& list, const TargetMembers& target) {
+Result<pb::MemberPlan> query_plan(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
+                                  const TargetMembers& target) {
     pb::Request request;
     pb::ChangeMembers& change = *request.mutable_change_members();
     change.set_expected_config_index(list.config_index());
@@ -33,8 +33,8 @@ std::string format_plan_step(const pb::MemberPlanStep& step) {
 
 }  // namespace
 
-Result<MemberPlan> request_plan(const Context& context, const LocatedCluster& cluster,
-                                const pb::MemberList& list, const MemberEdit& edit) {
+Result<MemberPlan> request_plan(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
+                                const MemberEdit& edit) {
     MemberPlan plan{describe_edit(list, edit), {}};
     plan.steps.set_config_index(list.config_index());
     if (edit.empty()) return plan;

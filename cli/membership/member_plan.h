@@ -14,8 +14,8 @@ struct MemberPlan {
 
 /// Asks the leader for the steps that `edit` would take, without changing anything. The plan assumes that the
 /// new members are running. Returns the errors of query_leader() and any error in the leader's response.
-Result<MemberPlan> request_plan(const Context& context, const LocatedCluster& cluster,
-                                const pb::MemberList& list, const MemberEdit& edit);
+Result<MemberPlan> request_plan(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
+                                const MemberEdit& edit);
 /// Prints `plan` to standard output as text or JSON.
 void print_plan(const Context& context, const MemberPlan& plan);
 /// Returns why the last step of `plan` cannot be performed, or std::nullopt if all steps can. If `is_printed`

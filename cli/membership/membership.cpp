@@ -64,8 +64,7 @@ Result<pb::MemberList> query_member_list(const ClusterAccess& access) {
     request.mutable_list_members();
     TRY(response, access.query(request));
     if (!response.has_member_list())
-        return denial_or(error(Errc::failed,
-                               "the leader does not support this request: " + response.error().message(),
+        return denial_or(error(Errc::failed, "the leader does not support this request: " + response.error().message(),
                                "compare the versions: raftctl version, raftctl status -o json"));
     return response.member_list();
 }
@@ -98,15 +97,13 @@ Result<pb::MemberList> wait_for_stable_members(const Context& context, const Loc
     return poll_until_stable(context, make_cluster_access(context, cluster));
 }
 
-Result<pb::MemberList> change_members(
-    const Context& context, const LocatedCluster& cluster,
-    const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target) {
+Result<pb::MemberList> change_members(const Context& context, const LocatedCluster& cluster,
+                                      const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target) {
     return change_members(context, make_cluster_access(context, cluster), make_target);
 }
 
-Result<pb::MemberList> change_members(
-    const Context& context, const ClusterAccess& access,
-    const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target) {
+Result<pb::MemberList> change_members(const Context& context, const ClusterAccess& access,
+                                      const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target) {
     Deadline stall(context.timeout);
     std::string last_line;
     std::optional<std::pair<uint64_t, Error>> conflict;  // the configuration index and the error

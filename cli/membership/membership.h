@@ -24,9 +24,8 @@ Result<pb::MemberList> wait_for_stable_members(const Context& context, const Loc
 ///
 /// Returns any error from `make_target` or the leader, or `unavailable` after `context.timeout` without
 /// progress.
-Result<pb::MemberList> change_members(
-    const Context& context, const LocatedCluster& cluster,
-    const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target);
+Result<pb::MemberList> change_members(const Context& context, const LocatedCluster& cluster,
+                                      const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target);
 /// The operations that a membership change performs on the cluster. Callers can substitute or wrap them.
 struct ClusterAccess {
     std::function<Result<pb::Response>(const pb::Request&)> query;  // sends a request to the leader
@@ -36,9 +35,8 @@ struct ClusterAccess {
 ClusterAccess make_cluster_access(const Context& context, const LocatedCluster& cluster);
 /// Changes the membership to the target that `make_target` computes, and returns the resulting list. Behaves
 /// like the overload for a LocatedCluster, but reaches the cluster through `access`.
-Result<pb::MemberList> change_members(
-    const Context& context, const ClusterAccess& access,
-    const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target);
+Result<pb::MemberList> change_members(const Context& context, const ClusterAccess& access,
+                                      const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target);
 /// Waits until member `id` is caught up and has every entry that was committed when the wait began. `name` is
 /// used in messages. Returns an `unavailable` error after `context.timeout` without progress.
 Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluster, uint64_t id,

@@ -35,9 +35,9 @@ std::string format_member_summary(const pb::MemberList& list) {
 void print_members(const Context& context, const pb::MemberList& list) {
     if (context.output == Output::text) {
         for (const pb::MemberInfo& member : list.members())
-            write_text(fmt::format("{}  {}  {}  peer {}  client {}  priority {}{}\n", member.id(),
-                                   member.name(), member_role_text(member), member.peer(), member.client(),
-                                   member.priority(), member.id() == list.leader() ? "  leader" : ""));
+            write_text(fmt::format("{}  {}  {}  peer {}  client {}  priority {}{}\n", member.id(), member.name(),
+                                   member_role_text(member), member.peer(), member.client(), member.priority(),
+                                   member.id() == list.leader() ? "  leader" : ""));
         return;
     }
     Json members = Json::array();
@@ -62,52 +62,46 @@ Error no_such_member_error(const pb::MemberList& list, const std::string& name) 
     std::vector<std::string_view> known;
     for (const pb::MemberInfo& member : list.members()) known.push_back(member.name());
     auto closest = conf::closest_match(name, known);
-    return error(
-        Errc::not_found, Reason::unknown_member, fmt::format("no member is named `{}`", name),
-        closest ? fmt::format("did you mean {}?", *closest) : "raftctl member list shows the members");
+    return error(Errc::not_found, Reason::unknown_member, fmt::format("no member is named `{}`", name),
+                 closest ? fmt::format("did you mean {}?", *closest) : "raftctl member list shows the members");
 }
 
 namespace {
 
 /// Stops the gateways in the directories of members that were removed or replaced, even if their data is
 /// lost.
-Result<void> stop_former_gateways(const Context& context, const LocatedCluster& cluster,
-                                  const pb::MemberList& list) {
+Result<void> stop_former_gateways(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list) {
     const auto spec = conf::load_cluster_spec(cluster.file);  // the change has updated the file
     std::error_code ignored;
     for (const auto& entry : std::filesystem::directory_iterator(cluster.dir, ignored)) {
         LocalMember member{{}, entry.path().string(), {}};
         const auto settings = conf::load_node_settings(member.config_file());
         if (!spec || !settings || !can_redirect_to(cluster.dir, member.dir) ||
-            !std::filesystem::equivalent(
-                conf::resolve_relative_to_file(member.config_file(), settings->cluster), cluster.file,
-                ignored))
+            !std::filesystem::equivalent(conf::resolve_relative_to_file(member.config_file(), settings->cluster),
+                                         cluster.file, ignored))
             continue;
         member.spec.name = settings->name;
         const conf::MemberSpec* listed = conf::find_member(*spec, settings->name);
         const bool is_current =
-            listed == nullptr
-                ? find_by_name(list, settings->name) != nullptr
-                : std::filesystem::equivalent(conf::resolve_relative_to_file(cluster.file, listed->data),
-                                              member.dir, ignored);
-        if (!is_current && running_pid(gateway_process_of(member)) > 0)
-            TRY_VOID(stop_gateways(context, {member}));
+            listed == nullptr ? find_by_name(list, settings->name) != nullptr
+                              : std::filesystem::equivalent(conf::resolve_relative_to_file(cluster.file, listed->data),
+                                                            member.dir, ignored);
+        if (!is_current && running_pid(gateway_process_of(member)) > 0) TRY_VOID(stop_gateways(context, {member}));
     }
     return {};
 }
 
 /// Stops the local daemons of removed members, which cluster.toml no longer lists. A daemon whose ID has not
 /// been assigned yet is about to join and keeps running.
-Result<void> stop_former_members(const Context& context, const LocatedCluster& cluster,
-                                 const pb::MemberList& list) {
+Result<void> stop_former_members(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list) {
     if (!cluster.spec) return {};
     for (const LocalMember& member : scan_member_dirs(cluster)) {
         if (raw(member.spec.id) >= list.next_id() || find_by_id(list, member.spec.id) != nullptr) continue;
         TRY(stopped, stop_members(context, {member}));
         TRY_VOID(stop_gateways(context, {member}));
         if (!stopped.empty())
-            print_note(context, fmt::format("stopped the former {}; its directory {} was kept",
-                                            member.spec.name, member.dir));
+            print_note(context,
+                       fmt::format("stopped the former {}; its directory {} was kept", member.spec.name, member.dir));
         print_disable_unit_hint(context, member);
     }
     return stop_former_gateways(context, cluster, list);

@@ -29,8 +29,7 @@ std::optional<LocalMember> find_unfinished_member(const LocatedCluster& cluster,
     if (!cluster.spec) return std::nullopt;
     const conf::MemberSpec* listed = conf::find_member(*cluster.spec, name);
     for (LocalMember& local : scan_member_dirs(cluster))
-        if (local.spec.name == name &&
-            is_unfinished_join(list, local.spec, listed == nullptr ? NodeId{} : listed->id))
+        if (local.spec.name == name && is_unfinished_join(list, local.spec, listed == nullptr ? NodeId{} : listed->id))
             return local;
     return std::nullopt;
 }
@@ -52,16 +51,14 @@ NodeId next_free_id(const LocatedCluster& cluster, const pb::MemberList& list) {
 /// Checks that the member's directory does not contain the cluster directory and does not overlap another
 /// member's directory.
 Result<void> check_dir_exclusive(const LocatedCluster& cluster, conf::MemberSpec& member) {
-    const fs::path member_dir =
-        fs::path(conf::resolve_relative_to_file(cluster.file, member.data)).lexically_normal();
+    const fs::path member_dir = fs::path(conf::resolve_relative_to_file(cluster.file, member.data)).lexically_normal();
     auto is_inside = [](const fs::path& inner, const fs::path& outer) {
         return std::mismatch(outer.begin(), outer.end(), inner.begin(), inner.end()).first == outer.end();
     };
     std::vector<fs::path> used_dirs{cluster.dir};
     for (const conf::MemberSpec& other : cluster.spec->members)
         if (other.name != member.name && !other.data.empty())
-            used_dirs.push_back(
-                fs::path(conf::resolve_relative_to_file(cluster.file, other.data)).lexically_normal());
+            used_dirs.push_back(fs::path(conf::resolve_relative_to_file(cluster.file, other.data)).lexically_normal());
     for (const fs::path& dir : used_dirs)
         if (is_inside(dir, member_dir) || (dir != used_dirs.front() && is_inside(member_dir, dir)) ||
             member.data.ends_with('/'))
@@ -91,17 +88,13 @@ Result<void> choose_ports(const LocatedCluster& cluster, conf::MemberSpec& membe
 
 /// Returns `http` for a new member that specifies none. A replacement in the same place keeps the address of
 /// its predecessor, and a cluster in which all gateways are turned off stays that way.
-std::string choose_http(const LocatedCluster& cluster, const conf::MemberSpec& member,
-                        const MemberEdit& edit) {
-    std::vector<conf::MemberSpec> others =
-        cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>();
+std::string choose_http(const LocatedCluster& cluster, const conf::MemberSpec& member, const MemberEdit& edit) {
+    std::vector<conf::MemberSpec> others = cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>();
     if (const conf::MemberSpec* old = find_listed_member(cluster, member.name)) {
-        const bool is_same_location =
-            old->peer == member.peer || (!old->data.empty() && !member.data.empty());
+        const bool is_same_location = old->peer == member.peer || (!old->data.empty() && !member.data.empty());
         if (old->http == conf::kHttpOff || (is_same_location && !old->http.empty())) return old->http;
     }
-    std::erase_if(others,
-                  [&](const conf::MemberSpec& other) { return other.id == NodeId{} && other.http.empty(); });
+    std::erase_if(others, [&](const conf::MemberSpec& other) { return other.id == NodeId{} && other.http.empty(); });
     const auto is_off = [](const conf::MemberSpec& other) { return other.http == conf::kHttpOff; };
     if (!others.empty() && std::ranges::all_of(others, is_off)) return conf::kHttpOff;
     others.insert(others.end(), edit.upserts.begin(), edit.upserts.end());
@@ -113,8 +106,7 @@ Result<snapshot::Genesis> query_genesis(const Context& context, const LocatedClu
     request.mutable_genesis();
     TRY(response, query_leader(context, cluster, request));
     if (!response.has_genesis())
-        return error(Errc::failed,
-                     "the leader did not send the genesis manifest: " + response.error().message());
+        return error(Errc::failed, "the leader did not send the genesis manifest: " + response.error().message());
     return snapshot::parse_genesis(response.genesis().manifest());
 }
 
@@ -124,8 +116,8 @@ Result<void> create_joining_member_dir(const fs::path& dir, const conf::MemberSp
 }
 
 /// Issues the member's certificate, unless it already exists or the certificate authority is not local.
-Result<void> set_up_tls_if_enabled(const LocatedCluster& cluster, const fs::path& dir,
-                                   const conf::MemberSpec& member, DirectoryBuilder& builder) {
+Result<void> set_up_tls_if_enabled(const LocatedCluster& cluster, const fs::path& dir, const conf::MemberSpec& member,
+                                   DirectoryBuilder& builder) {
     if (!cluster.spec || locate_ca(cluster.dir, *cluster.spec) != CaLocation::local) return {};
     TRY(cas, load_cas(cluster.dir, cluster.spec->name));
     return set_up_member_tls(builder, cas, dir / member.data, *cluster.spec, member);
@@ -133,8 +125,7 @@ Result<void> set_up_tls_if_enabled(const LocatedCluster& cluster, const fs::path
 
 /// Stops the daemon of member `name` if its data was deleted while it was running, so that the replacement
 /// can reuse its directory.
-Result<void> stop_if_data_lost(const Context& context, const LocatedCluster& cluster,
-                               const std::string& name) {
+Result<void> stop_if_data_lost(const Context& context, const LocatedCluster& cluster, const std::string& name) {
     const std::optional<LocalMember> old = find_local_member(cluster, name);
     std::error_code ec;
     if (!old || fs::exists(fs::path(old->data_dir) / "identity.toml", ec)) return {};
@@ -144,23 +135,19 @@ Result<void> stop_if_data_lost(const Context& context, const LocatedCluster& clu
 
 /// Fails if `dir` already contains a cluster.toml, unless an earlier run created that file for the same
 /// member.
-Result<void> check_no_other_cluster_file(const LocatedCluster& cluster, ClusterId cluster_id,
-                                         const fs::path& dir, const std::string& name) {
+Result<void> check_no_other_cluster_file(const LocatedCluster& cluster, ClusterId cluster_id, const fs::path& dir,
+                                         const std::string& name) {
     const std::string file = (dir / "cluster.toml").string();
     std::error_code ec;
     if (!fs::exists(fs::symlink_status(file, ec))) return {};
     const auto existing = conf::load_cluster_spec(file);
     const conf::MemberSpec* listed = existing ? conf::find_member(*existing, name) : nullptr;
     const bool is_ours = listed != nullptr && listed->data == name;
-    auto is_other_local = [&](const conf::MemberSpec& member) {
-        return member.name != name && !member.data.empty();
-    };
+    auto is_other_local = [&](const conf::MemberSpec& member) { return member.name != name && !member.data.empty(); };
     const bool is_own_dir = !cluster.dir.empty() && fs::equivalent(dir, cluster.dir, ec);
-    if (is_ours && existing->id == cluster_id && !is_own_dir &&
-        std::ranges::none_of(existing->members, is_other_local))
+    if (is_ours && existing->id == cluster_id && !is_own_dir && std::ranges::none_of(existing->members, is_other_local))
         return {};
-    return error(Errc::conflict,
-                 dir.string() + " already contains a cluster.toml, and the new member needs its own",
+    return error(Errc::conflict, dir.string() + " already contains a cluster.toml, and the new member needs its own",
                  "specify a new directory: --make-folder " + shell_quote(name));
 }
 
@@ -173,17 +160,15 @@ Result<void> check_can_sign(const LocatedCluster& cluster) {
                            "and then move DIR to this machine");
 }
 
-Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::MemberList& list,
-                                  MemberEdit& edit) {
+Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::MemberList& list, MemberEdit& edit) {
     NodeId next_id = next_free_id(cluster, list);
     bool is_resumed = false;
     for (conf::MemberSpec& member : edit.upserts) {
         if (find_by_id(list, member.id) != nullptr) continue;
         if (!conf::is_valid_name(member.name))
-            return error(
-                Errc::bad_input,
-                fmt::format("invalid member name {}: expected only letters, digits, `.`, `_` and `-`",
-                            conf::toml_quote(member.name)));
+            return error(Errc::bad_input,
+                         fmt::format("invalid member name {}: expected only letters, digits, `.`, `_` and `-`",
+                                     conf::toml_quote(member.name)));
         const bool is_local = !member.data.empty();
         if (is_local && !cluster.spec)
             return error(Errc::bad_input, "cannot add a local member: no cluster.toml was found",
@@ -199,11 +184,10 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
         }
         if (is_local) TRY_VOID(check_dir_exclusive(cluster, member));
         if (raw(member.id) >= list.next_id() + kIdGapMax)
-            return error(
-                Errc::bad_input,
-                fmt::format("{}: id {} is too far above the next available id ({}); nothing was changed",
-                            member.name, member.id, list.next_id()),
-                "omit the id to have one assigned automatically");
+            return error(Errc::bad_input,
+                         fmt::format("{}: id {} is too far above the next available id ({}); nothing was changed",
+                                     member.name, member.id, list.next_id()),
+                         "omit the id to have one assigned automatically");
         if (member.id == NodeId{}) member.id = next_id;
         next_id = std::max(next_id, member.id + 1);
         // A replacement reuses the addresses of its predecessor if they are free.
@@ -219,8 +203,8 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
     return is_resumed;
 }
 
-Result<void> create_local_member(const Context& context, const LocatedCluster& cluster,
-                                 const pb::MemberList& list, conf::MemberSpec& member) {
+Result<void> create_local_member(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
+                                 conf::MemberSpec& member) {
     std::optional<LocalMember> local = find_unfinished_member(cluster, list, member.name);
     if (!local) {
         TRY_VOID(check_can_sign(cluster));
@@ -231,10 +215,8 @@ Result<void> create_local_member(const Context& context, const LocatedCluster& c
         for (int suffix = 2; fs::exists(fs::path(cluster.dir) / member.data / "data", ec); ++suffix)
             member.data = requested_dir + "-" + std::to_string(suffix);
         if (member.data != requested_dir)
-            print_note(
-                context,
-                fmt::format("the directory {} contains the data of a former member; {} uses {} instead",
-                            requested_dir, member.name, member.data));
+            print_note(context, fmt::format("the directory {} contains the data of a former member; {} uses {} instead",
+                                            requested_dir, member.name, member.data));
         TRY(genesis, query_genesis(context, cluster));
         DirectoryBuilder builder;
         TRY_VOID(create_joining_member_dir(cluster.dir, member, genesis, builder));
@@ -242,8 +224,8 @@ Result<void> create_local_member(const Context& context, const LocatedCluster& c
         builder.commit();
         local = find_unfinished_member(cluster, list, member.name);
         if (!local)
-            return error(Errc::failed, fmt::format("the directory {}/{} was modified concurrently",
-                                                   cluster.dir, member.data));
+            return error(Errc::failed,
+                         fmt::format("the directory {}/{} was modified concurrently", cluster.dir, member.data));
     }
     DirectoryBuilder tls_builder;
     // An earlier run may have exited before it issued the certificate.
@@ -262,9 +244,8 @@ Result<void> create_local_member(const Context& context, const LocatedCluster& c
     return {};
 }
 
-Result<void> create_remote_member_dir(const Context& context, const LocatedCluster& cluster,
-                                      const pb::MemberList& list, const conf::MemberSpec& member,
-                                      const fs::path& dir) {
+Result<void> create_remote_member_dir(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
+                                      const conf::MemberSpec& member, const fs::path& dir) {
     TRY_VOID(check_can_sign(cluster));
     conf::MemberSpec remote = member;
     remote.data = member.name;
@@ -304,30 +285,27 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
     for (const pb::MemberInfo& info : list.members())  // omit the member that is being replaced
         if (info.name() != member.name) spec.members.push_back(to_member_spec(info));
     for (conf::MemberSpec& other : spec.members)
-        if (const conf::MemberSpec* listed = find_listed_member(cluster, other.name))
-            other.http = listed->http;
+        if (const conf::MemberSpec* listed = find_listed_member(cluster, other.name)) other.http = listed->http;
     spec.members.push_back(remote);
     TRY_VOID(builder.write_file(dir, "cluster.toml", conf::render_cluster_toml(spec)));
     builder.commit();
     return {};
 }
 
-Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedCluster& cluster,
-                              Duration timeout) {
+Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedCluster& cluster, Duration timeout) {
     Deadline deadline(timeout);
     for (;;) {
-        const MemberResponse reply =
-            query_status(member.client, kJoinQueryTimeout, known_cluster_id(cluster));
+        const MemberResponse reply = query_status(member.client, kJoinQueryTimeout, known_cluster_id(cluster));
         if (reply.has_status()) {
             if (reply.response->status().name() == member.name) return NodeId{reply.node_id};
-            return error(Errc::conflict,
-                         fmt::format("{} is member {}, not {}", member.client,
-                                     reply.response->status().name(), member.name),
-                         "check the addresses");
+            return error(
+                Errc::conflict,
+                fmt::format("{} is member {}, not {}", member.client, reply.response->status().name(), member.name),
+                "check the addresses");
         }
         if (deadline.has_expired() || is_interrupted())
-            return error(Errc::unreachable, fmt::format("{} at {}: {}; the membership was not changed",
-                                                        member.name, member.client, reply.failure));
+            return error(Errc::unreachable, fmt::format("{} at {}: {}; the membership was not changed", member.name,
+                                                        member.client, reply.failure));
         if (!sleep_interruptibly(kJoinPollInterval))
             return error(Errc::failed, "interrupted; run the same command again to resume");
     }

@@ -13,8 +13,7 @@ namespace raftd::cli {
 /// Fills in the missing fields of the new members in `edit`: an unused ID, a gateway address and, for a local
 /// member, free ports. Returns true if an earlier run already created a local directory for one of the
 /// members; that directory is reused. Errors: bad_input, conflict.
-Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::MemberList& list,
-                                  MemberEdit& edit);
+Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::MemberList& list, MemberEdit& edit);
 
 /// Returns a `conflict` error if the cluster's certificate authority is on another machine. A new member
 /// cannot join without a certificate, so its directory must be created on that machine.
@@ -23,20 +22,18 @@ Result<void> check_can_sign(const LocatedCluster& cluster);
 /// Creates the directory of a new local member if necessary, issues its certificate if the cluster uses TLS,
 /// and starts its daemon. `member.data` must be set, and gets a numeric suffix if that directory holds a
 /// former member's data. Errors: conflict, io and the errors of query_leader().
-Result<void> create_local_member(const Context& context, const LocatedCluster& cluster,
-                                 const pb::MemberList& list, conf::MemberSpec& member);
+Result<void> create_local_member(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
+                                 conf::MemberSpec& member);
 
 /// Creates `dir`/NAME and `dir`/cluster.toml for a new member on another machine, for the user to move there.
 /// Reuses the result of an earlier run for the same member. Returns a `conflict` error if `dir` belongs to
 /// another cluster or member.
-Result<void> create_remote_member_dir(const Context& context, const LocatedCluster& cluster,
-                                      const pb::MemberList& list, const conf::MemberSpec& member,
-                                      const std::filesystem::path& dir);
+Result<void> create_remote_member_dir(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
+                                      const conf::MemberSpec& member, const std::filesystem::path& dir);
 
 /// Returns the member ID of the daemon at `member.client`, retrying for up to `timeout`. Errors: unreachable,
 /// conflict (the daemon has a different name), failed (interrupted).
-Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedCluster& cluster,
-                              Duration timeout);
+Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedCluster& cluster, Duration timeout);
 
 /// Stops the local daemons called `name` that run in a directory other than the one in cluster.toml. An
 /// unfinished replacement leaves such daemons behind, and `raftctl stop` would not find them. Does nothing if

@@ -21,8 +21,8 @@ constexpr Duration kReconnectTimeout = seconds(10), kReconnectPollInterval = mil
 
 /// Checks that a local member could listen on `address`, given the TLS and exposure settings in its
 /// raftd.toml. `local` is null for a new member.
-Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember* local,
-                               const conf::MemberSpec& member, const std::string& address) {
+Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember* local, const conf::MemberSpec& member,
+                               const std::string& address) {
     const bool is_exposed = cluster.tls_dir.empty() && !conf::is_loopback(address);
     conf::NodeSettings settings;
     if (local != nullptr) {
@@ -39,8 +39,7 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
                      "create certificates with raftctl tls init; or, on a trusted network, set exposure = "
                      "\"unencrypted\" in the [listen] section of the member's raftd.toml");
     if (const std::string reason = lookup_error(address, io::asio::kBlockingLookupWait); !reason.empty())
-        return error(Errc::conflict,
-                     fmt::format("cannot resolve {}: {}; nothing was changed", address, reason),
+        return error(Errc::conflict, fmt::format("cannot resolve {}: {}; nothing was changed", address, reason),
                      "check the name, the name server and /etc/hosts");
     const int err = probe_listen_errno(address);
     if (err == EADDRNOTAVAIL)
@@ -48,9 +47,8 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
             Errc::conflict,
             fmt::format("{} is not an address of this machine, where {} runs; nothing was changed", address,
                         member.name),
-            fmt::format(
-                "to move the member to another machine, run raftctl member replace {} --peer HOST:PORT",
-                member.name));
+            fmt::format("to move the member to another machine, run raftctl member replace {} --peer HOST:PORT",
+                        member.name));
     if (err == 0 || is_at_new_address(cluster, member)) return {};
     // The member itself may be listening there under another name, such as `localhost` for 127.0.0.1.
     const pid_t own_pid = local == nullptr ? 0 : running_pid(*local);
@@ -66,8 +64,7 @@ bool is_at_new_address(const LocatedCluster& cluster, const conf::MemberSpec& me
     const std::string endpoint = local ? local->admin_endpoint() : member.client;
     const MemberResponse reply = query_status(endpoint, kReaddressQueryTimeout, known_cluster_id(cluster));
     if (!reply.has_status() || reply.response->status().node_id() != raw(member.id)) return false;
-    return reply.response->status().peer() == member.peer &&
-           reply.response->status().client() == member.client;
+    return reply.response->status().peer() == member.peer && reply.response->status().client() == member.client;
 }
 
 Result<void> check_new_addresses(const LocatedCluster& cluster, const pb::MemberList& list,
@@ -83,9 +80,8 @@ Result<void> check_new_addresses(const LocatedCluster& cluster, const pb::Member
     return {};
 }
 
-Result<bool> restart_at_new_address(const Context& context, const LocatedCluster& cluster,
-                                    const pb::MemberList& list, const conf::MemberSpec& member,
-                                    bool is_last_attempt) {
+Result<bool> restart_at_new_address(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
+                                    const conf::MemberSpec& member, bool is_last_attempt) {
     const std::optional<LocalMember> local = find_local_member(cluster, member.name);
     const bool is_running = running_pid(*local) != 0;
     // The previous member was just restarted and may not have reconnected yet.
@@ -118,10 +114,8 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
     quiet_context.quiet = true;
     quiet_context.cluster = cluster.file;
     quiet_context.endpoints.clear();
-    if (quiet_context.raftctl->run(quiet_context, {"start", member.name, "--wait", "ready"}) !=
-        ExitCode::success)
-        return error(Errc::failed,
-                     fmt::format("cannot start {} at {} and {}", member.name, member.peer, member.client),
+    if (quiet_context.raftctl->run(quiet_context, {"start", member.name, "--wait", "ready"}) != ExitCode::success)
+        return error(Errc::failed, fmt::format("cannot start {} at {} and {}", member.name, member.peer, member.client),
                      "raftctl start " + member.name);
     if (!is_at_new_address(cluster, member))
         return error(Errc::failed, member.name + " was restarted but is still listening at its old address",

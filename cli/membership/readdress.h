@@ -21,8 +21,7 @@ bool is_at_new_address(const LocatedCluster& cluster, const conf::MemberSpec& me
 /// that case, returns false, or an `unavailable` error that names the cause if `is_last_attempt` is true. On
 /// the last attempt, a healthy cluster of one or two voters is allowed to pause. Also returns errors from
 /// stopping and starting the member.
-Result<bool> restart_at_new_address(const Context& context, const LocatedCluster& cluster,
-                                    const pb::MemberList& list, const conf::MemberSpec& member,
-                                    bool is_last_attempt);
+Result<bool> restart_at_new_address(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
+                                    const conf::MemberSpec& member, bool is_last_attempt);
 
 }  // namespace raftd::cli

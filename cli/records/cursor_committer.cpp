@@ -61,8 +61,7 @@ Result<Lsn> CursorCommitter::load_position() {
 
 Result<void> CursorCommitter::commit(bool force) {
     advance_consumed();
-    if (!should_commit_ || next_ == committed_ ||
-        (!force && client_.now() < committed_at_ + kCursorCommitInterval))
+    if (!should_commit_ || next_ == committed_ || (!force && client_.now() < committed_at_ + kCursorCommitInterval))
         return {};
     // Ignore `not_found`: the position may have been trimmed since it was read. No record was missed, and a
     // later commit moves the cursor past the trimmed range.

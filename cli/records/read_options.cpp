@@ -10,8 +10,7 @@ Result<void> check_data_flag(const Context& context, DataEncoding data, const st
 Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool local, bool follow) {
     if (max_lag == Duration{}) return 0;
     if (follow)
-        return error(Errc::bad_input, "--max-lag cannot be used with --follow",
-                     "raftctl tail --local --max-lag 500ms");
+        return error(Errc::bad_input, "--max-lag cannot be used with --follow", "raftctl tail --local --max-lag 500ms");
     if (!local)
         return error(Errc::bad_input, "--max-lag requires --local; other reads are always up to date",
                      "raftctl tail --local --max-lag 500ms");

@@ -25,10 +25,9 @@ Result<void> ResumeSkipper::skip(ByteView record) {
     for (const std::string& text : partial_batch_) views.push_back(as_bytes(text));
     if (client::Batch::encode(views).body_checksum() != expected.body_checksum) {
         if (expected.count == 1)
-            return error(
-                Errc::bad_input,
-                fmt::format("record {} of the input differs from the record previously appended at LSN {}",
-                            skipped_, expected.first_lsn));
+            return error(Errc::bad_input,
+                         fmt::format("record {} of the input differs from the record previously appended at LSN {}",
+                                     skipped_, expected.first_lsn));
         return error(Errc::bad_input, fmt::format("records {} to {} of the input differ from the records "
                                                   "previously appended starting at LSN {}",
                                                   compared_ + 1, skipped_, expected.first_lsn));

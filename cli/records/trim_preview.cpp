@@ -28,8 +28,7 @@ Result<Lsn> first_retained_lsn(client::Client& client, const client::RetentionPo
     const Lsn end = retention.last_lsn + 1;
     Lsn from = retention.first_lsn;
     if (policy.bytes != 0) from = std::max(from, retention.keep_from);
-    if (policy.records != 0 && raw(end) > policy.records)
-        from = std::max(from, Lsn{raw(end) - policy.records});
+    if (policy.records != 0 && raw(end) > policy.records) from = std::max(from, Lsn{raw(end) - policy.records});
     if (policy.age_ms != 0 && policy.age_ms < retention.time_ms) {
         TRY(first_recent, first_lsn_since(client, retention.time_ms - policy.age_ms, end));
         from = std::max(from, first_recent);
@@ -59,15 +58,13 @@ Result<std::string> preview_trim(client::Client& client, const ProposedTrim& tri
         TRY(kept, client.retention(from));
         bytes -= std::min(bytes, kept.trimmable_bytes);
     }
-    std::string loss =
-        fmt::format("remove about {}, LSN {} to {}", format_bytes(bytes), from, raw(before) - 1);
+    std::string loss = fmt::format("remove about {}, LSN {} to {}", format_bytes(bytes), from, raw(before) - 1);
     TRY(checkpoints, client.checkpoints());
     Lsn newest = trim.checkpoint;
     for (const client::Checkpoint& checkpoint : checkpoints)
         if (checkpoint.is_complete) newest = std::max(newest, checkpoint.upto);
     // The checkpoint becomes useless if the records that directly follow it are trimmed.
-    if (newest != Lsn{} && newest + 1 < before)
-        loss += fmt::format(", and the newest checkpoint, for LSN {}", newest);
+    if (newest != Lsn{} && newest + 1 < before) loss += fmt::format(", and the newest checkpoint, for LSN {}", newest);
     return loss;
 }
 

@@ -49,8 +49,7 @@ bool AppendService::on_frame(ClientConn& conn, const io::Frame& frame) {
     return true;
 }
 
-std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest& append,
-                                                      uint64_t body_bytes) const {
+std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest& append, uint64_t body_bytes) const {
     const auto& settings = context_.options.settings;
     const EntryHeader& draft = append.draft;
     bool sequenced = draft.producer != 0;
@@ -67,8 +66,7 @@ std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest
     return std::nullopt;
 }
 
-std::optional<AppendCode> AppendService::check_leadership(const ClientConn& conn,
-                                                          const proto::AppendRequest& append) {
+std::optional<AppendCode> AppendService::check_leadership(const ClientConn& conn, const proto::AppendRequest& append) {
     if (replica_.core().role() != raft::Role::leader) return AppendCode::not_leader;
     if (conn.pipeline_broken && (append.flags & proto::kAppendResume) == 0) return AppendCode::retry;
     if (context_.stopping || !replica_.core().accepts_proposals()) return AppendCode::retry;
@@ -81,8 +79,7 @@ std::optional<AppendCode> AppendService::check_leadership(const ClientConn& conn
 /// unchanged.
 AppendCode AppendService::unknown_if_pending(AppendCode code, const EntryHeader& draft) {
     const bool is_malformed = code == AppendCode::bad_batch || code == AppendCode::too_large;
-    if (is_malformed || draft.producer == 0 || replica_.core().role() != raft::Role::leader ||
-        !producers_.catch_up())
+    if (is_malformed || draft.producer == 0 || replica_.core().role() != raft::Role::leader || !producers_.catch_up())
         return code;
     return producers_.look_up(draft).kind == DedupResult::Kind::pending ? AppendCode::unknown : code;
 }
@@ -104,8 +101,7 @@ bool AppendService::is_out_of_space() const {
 std::optional<AppendCode> AppendService::check_capacity(const ClientConn& conn, uint64_t body_bytes) const {
     if (is_queue_full(conn, body_bytes)) return AppendCode::busy;
     if (is_out_of_space()) return AppendCode::disk_full;
-    if (std::min(compaction_.write_budget(), quorum_write_budget_) <= context_.admitted_bytes)
-        return AppendCode::busy;
+    if (std::min(compaction_.write_budget(), quorum_write_budget_) <= context_.admitted_bytes) return AppendCode::busy;
     return std::nullopt;
 }
 
@@ -120,15 +116,13 @@ std::string_view AppendService::refusal_reason() const {
 
 /// Checks for a duplicate, for capacity and for the expected LSN (H12), in that order, and then proposes the
 /// batch. Requires a valid body and leadership.
-void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append,
-                          ByteView body) {
+void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body) {
     bool sequenced = append.draft.producer != 0;
     if (sequenced && deduplicate(conn, frame, append.draft)) return;
     if (auto code = check_capacity(conn, body.size())) return refuse(conn, frame.stream, *code, sequenced);
     uint64_t next = raw(replica_.buffer().end().lsn_next);
     if (append.expect_lsn != 0 && append.expect_lsn != next)
-        return defer_refusal(conn, frame.stream, AppendCode::condition_failed, next,
-                             replica_.buffer().last());
+        return defer_refusal(conn, frame.stream, AppendCode::condition_failed, next, replica_.buffer().last());
     propose(conn, frame, append, body);
 }
 
@@ -173,8 +167,7 @@ void AppendService::defer_refusal(ClientConn& conn, uint32_t stream, AppendCode 
     ++context_.counters.appends_refused;
     conn.pipeline_broken = true;  // immediately, so that no pipelined batch is appended after this one
     const Quota quota{conn.deferred_refusals, refusals_.size(), DeferredRefusals::kWaitingMax};
-    if (!has_capacity(quota, conn.is_admin_socket))
-        return queue_response(conn, {stream, AppendCode::retry, 0, 0, 0});
+    if (!has_capacity(quota, conn.is_admin_socket)) return queue_response(conn, {stream, AppendCode::retry, 0, 0, 0});
     ++conn.deferred_refusals;
     refusals_.add({conn.id, {stream, code, value, 0, 0}, depends_on});
 }
@@ -192,11 +185,10 @@ void AppendService::queue_ready_refusals() {
 /// Recomputes the free space and write budget of a quorum from the members' latest responses. Every append
 /// needs these values, so they are cached once per turn.
 void AppendService::update_quorum_capacity() {
-    quorum_capacity_ =
-        raft::quorum_value(replica_.config_history().active().membership, [this](NodeId id) -> uint64_t {
-            const auto& trailer = peers_.trailer(id);
-            return trailer ? trailer->disk_available_bytes : kCapacityUnknown;
-        });
+    quorum_capacity_ = raft::quorum_value(replica_.config_history().active().membership, [this](NodeId id) -> uint64_t {
+        const auto& trailer = peers_.trailer(id);
+        return trailer ? trailer->disk_available_bytes : kCapacityUnknown;
+    });
     quorum_write_budget_ = quorum_write_budget();
 }
 
@@ -211,8 +203,7 @@ uint64_t AppendService::quorum_write_budget() const {
         if ((flags & proto::kTrailerArchiveLag) == 0) return kCapacityUnknown;
         any_behind = true;
         // Allow only one batch, so that the follower's next response arrives before the budget is overrun.
-        return (flags & proto::kTrailerPauseAppends) != 0 ? 0
-                                                          : context_.options.settings.raft.batch_bytes_max;
+        return (flags & proto::kTrailerPauseAppends) != 0 ? 0 : context_.options.settings.raft.batch_bytes_max;
     });
     return any_behind ? budget : kCapacityUnknown;
 }
@@ -242,9 +233,8 @@ void AppendService::propose(ClientConn& conn, const io::Frame& frame, const prot
     if (!first_proposed_at_) first_proposed_at_ = context_.now;
     ++context_.counters.appends;
     context_.counters.append_bytes += encoded_bytes(header);
-    add_pending(conn,
-                {Index{header.index}, conn.id, frame.stream, static_cast<uint32_t>(encoded_bytes(header)),
-                 header.lsn_first, header.term, header.timestamp_ms, false});
+    add_pending(conn, {Index{header.index}, conn.id, frame.stream, static_cast<uint32_t>(encoded_bytes(header)),
+                       header.lsn_first, header.term, header.timestamp_ms, false});
 }
 
 void AppendService::add_pending(ClientConn& conn, const PendingAppend& pending) {
@@ -281,8 +271,8 @@ void AppendService::finish(const PendingAppend& pending, AppendCode code) {
     if (conn->append_responses.empty() && code == AppendCode::committed)
         conn->first_commit_latency = context_.now - pending.admitted_at;
     if (code == AppendCode::committed)
-        queue_response(*conn, {pending.stream, pending.is_duplicate ? AppendCode::repeated : code,
-                               pending.lsn_first, pending.term, pending.timestamp_ms});
+        queue_response(*conn, {pending.stream, pending.is_duplicate ? AppendCode::repeated : code, pending.lsn_first,
+                               pending.term, pending.timestamp_ms});
     else
         queue_response(*conn, {pending.stream, code, 0, pending.term, 0});
 }
@@ -292,8 +282,7 @@ void AppendService::on_committed(Index upto) {
     while (!pending_.empty() && pending_.front().index <= upto) {
         CHECK_EQ(raw(replica_.core().term_at(pending_.front().index)),
                  pending_.front().term);  // not replaced
-        if (!pending_.front().is_duplicate)
-            latencies_.commits.add(context_.now - pending_.front().admitted_at);
+        if (!pending_.front().is_duplicate) latencies_.commits.add(context_.now - pending_.front().admitted_at);
         finish(pending_.front(), AppendCode::committed);
         pending_.pop_front();
     }
@@ -325,8 +314,7 @@ void AppendService::flush(NodeId leader) {
         Slice frame = Chunk::allocate(proto::kFrameHeaderBytes + size);
         std::byte* payload = frame.data() + proto::kFrameHeaderBytes;
         const auto held_ns = static_cast<uint64_t>(std::exchange(conn->first_commit_latency, {}).ns);
-        proto::AppendResponse fixed{size, static_cast<uint32_t>(conn->append_responses.size()), raw(leader),
-                                    held_ns};
+        proto::AppendResponse fixed{size, static_cast<uint32_t>(conn->append_responses.size()), raw(leader), held_ns};
         std::memcpy(payload, &fixed, sizeof fixed);
         std::memcpy(payload + sizeof fixed, conn->append_responses.data(), items);
         auto header = proto::make_header(proto::FrameType::append_response, 0, {payload, size}, size);

@@ -26,8 +26,8 @@ namespace raftd::daemon {
 /// Proposes clients' batches on the leader and reports the outcome of each batch.
 class AppendService final : public LogListener {
 public:
-    AppendService(Context& context, Replica& replica, wal::Wal& wal, const Compaction& compaction,
-                  Peers& peers, Clients& clients, ProducerService& producers);
+    AppendService(Context& context, Replica& replica, wal::Wal& wal, const Compaction& compaction, Peers& peers,
+                  Clients& clients, ProducerService& producers);
 
     /// Handles an append frame. Returns false if the frame is malformed, in which case the caller closes the
     /// connection.
@@ -70,10 +70,8 @@ private:
         Instant admitted_at{};
     };
 
-    std::optional<proto::AppendCode> check_format(const proto::AppendRequest& append,
-                                                  uint64_t body_bytes) const;
-    std::optional<proto::AppendCode> check_leadership(const ClientConn& conn,
-                                                      const proto::AppendRequest& append);
+    std::optional<proto::AppendCode> check_format(const proto::AppendRequest& append, uint64_t body_bytes) const;
+    std::optional<proto::AppendCode> check_leadership(const ClientConn& conn, const proto::AppendRequest& append);
     proto::AppendCode unknown_if_pending(proto::AppendCode code, const EntryHeader& draft);
     bool is_queue_full(const ClientConn& conn, uint64_t more_bytes) const;
     bool is_out_of_space() const;
@@ -81,8 +79,7 @@ private:
     void admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body);
     bool deduplicate(ClientConn& conn, const io::Frame& frame, const EntryHeader& draft);
     void wait_for_original(ClientConn& conn, const io::Frame& frame, Index index);
-    void defer_refusal(ClientConn& conn, uint32_t stream, proto::AppendCode code, uint64_t value,
-                       Index depends_on);
+    void defer_refusal(ClientConn& conn, uint32_t stream, proto::AppendCode code, uint64_t value, Index depends_on);
     void add_pending(ClientConn& conn, const PendingAppend& pending);
     void update_quorum_capacity();
     uint64_t quorum_write_budget() const;

@@ -13,8 +13,7 @@ namespace raftd::daemon {
 namespace {
 
 Error backup_ended_error() {
-    return error(Errc::not_found,
-                 "the backup is no longer active: it was idle for too long or exceeded its time limit",
+    return error(Errc::not_found, "the backup is no longer active: it was idle for too long or exceeded its time limit",
                  "run raftctl snapshot save again");
 }
 
@@ -53,8 +52,7 @@ struct BackupRequests::Job {
         if (error || !checker) return;
         constexpr uint64_t kTag = 1;  // a pinned file does not change
         const uint64_t end = read.offset + buffer.size();
-        if (auto checked = checker->verify(files, {kTag, file_bytes, read.offset, end, buffer.view()});
-            !checked)
+        if (auto checked = checker->verify(files, {kTag, file_bytes, read.offset, end, buffer.view()}); !checked)
             error = checked.error();
     }
 };
@@ -84,16 +82,15 @@ void BackupRequests::begin(const ClientConn& conn, uint32_t stream, Index index_
     };
     const auto& newest = compaction_.current();
     if (!newest || newest->at.index < index_min)
-        return reject(fmt::format("this member has no snapshot at entry {} yet", index_min),
-                      compaction_.last_error().empty() ? "the snapshot is still in progress"
-                                                       : compaction_.last_error());
+        return reject(
+            fmt::format("this member has no snapshot at entry {} yet", index_min),
+            compaction_.last_error().empty() ? "the snapshot is still in progress" : compaction_.last_error());
     if (compaction_.is_pruned())
         return send_error(clients_, {conn.id, stream},
                           error(Errc::conflict, "the log has been trimmed since the snapshot was taken",
                                 "run raftctl snapshot save again"),
                           {});
-    if (!has_capacity({clients_.count_owned_by(conn, backups_), backups_.size(), kBackupsMax},
-                      conn.is_admin_socket))
+    if (!has_capacity({clients_.count_owned_by(conn, backups_), backups_.size(), kBackupsMax}, conn.is_admin_socket))
         return reject("too many backups are in progress", "try another member, or try again later");
     const uint64_t id = ++last_id_;
     auto snapshot = compaction_.pin(id);
@@ -157,12 +154,10 @@ BackupRequests::Backup* BackupRequests::find(uint64_t id, io::ConnId conn) {
 void BackupRequests::enqueue(uint64_t id, const ClientConn& conn, const FileRead& read) {
     Backup* backup = find(id, conn.id);
     if (backup == nullptr) return send_error(clients_, {conn.id, read.stream}, backup_ended_error());
-    const bool valid =
-        read.file < file_count(*backup) &&
-        (read.is_listing || (read.offset < file_of(*backup, read.file).bytes && read.bytes_max != 0));
+    const bool valid = read.file < file_count(*backup) &&
+                       (read.is_listing || (read.offset < file_of(*backup, read.file).bytes && read.bytes_max != 0));
     if (!valid || backup->reads.size() >= kQueuedReadsMax) {
-        send_error(clients_, {conn.id, read.stream}, error(Errc::bad_input, "invalid backup read request"),
-                   {});
+        send_error(clients_, {conn.id, read.stream}, error(Errc::bad_input, "invalid backup read request"), {});
         return end(id, "invalid request");
     }
     backup->reads.push_back(read);
@@ -180,8 +175,7 @@ void BackupRequests::read_next(uint64_t id, Backup& backup) {
         if (read.is_listing)
             send_file_list(backup, read);
         else if (read.file == 0)
-            send_chunk(backup, read.stream,
-                       as_bytes(std::string_view(backup.manifest).substr(read.offset, length)));
+            send_chunk(backup, read.stream, as_bytes(std::string_view(backup.manifest).substr(read.offset, length)));
         else
             break;
     }
@@ -212,14 +206,13 @@ void BackupRequests::submit(std::unique_ptr<Job> job) {
 
 void BackupRequests::on_job_done(Job& job) {
     auto found = backups_.find(job.id);
-    if (found == backups_.end())
-        return send_error(clients_, {job.conn, job.read.stream}, backup_ended_error());
+    if (found == backups_.end()) return send_error(clients_, {job.conn, job.read.stream}, backup_ended_error());
     Backup& backup = found->second;
     backup.reading = false;
     if (job.snapshot) return on_manifest_encoded(backup, job);
     if (backup.repair_count != compaction_.repair_count())
-        job.error = error(Errc::conflict, "an archive was repaired during the backup",
-                          "run raftctl snapshot save again");
+        job.error =
+            error(Errc::conflict, "an archive was repaired during the backup", "run raftctl snapshot save again");
     backup.checker = std::move(job.checker);
     if (job.error && job.error->code == Errc::damaged)  // triggers a repair from other members
         reader_.corrupt_files().insert(file_of(backup, job.read.file).name);
@@ -272,8 +265,7 @@ void BackupRequests::end(uint64_t id, std::string_view reason) {
     auto node = backups_.extract(id);
     const Backup& backup = node.mapped();
     if (ClientConn* conn = clients_.find(backup.conn)) --conn->backups;
-    for (const FileRead& read : backup.reads)
-        send_error(clients_, {backup.conn, read.stream}, backup_ended_error());
+    for (const FileRead& read : backup.reads) send_error(clients_, {backup.conn, read.stream}, backup_ended_error());
     context_.log(LogLevel::info, "save_ended")("why", reason);
 }
 

@@ -30,8 +30,7 @@ public:
     /// A backup is aborted after this time plus one second per MiB of its size.
     static constexpr Duration kBaseTimeout = seconds(600);
 
-    BackupRequests(Context& context, Clients& clients, const State& state, Compaction& compaction,
-                   LogReader& reader)
+    BackupRequests(Context& context, Clients& clients, const State& state, Compaction& compaction, LogReader& reader)
         : Component(context), clients_(clients), state_(state), compaction_(compaction), reader_(reader) {}
 
     /// Handles a request to begin a backup, list its files, read a chunk or end the backup.
@@ -61,8 +60,8 @@ private:
         std::deque<FileRead> reads;
         bool reading = false;
         std::unique_ptr<snapshot::ChunkVerifier> checker{};  // carried over from the previous chunk
-        uint64_t repair_count = 0;            // at the start; a later repair may change a file size
-        Instant idle_deadline{}, deadline{};  // the earlier one aborts the backup
+        uint64_t repair_count = 0;                           // at the start; a later repair may change a file size
+        Instant idle_deadline{}, deadline{};                 // the earlier one aborts the backup
     };
     void begin(const ClientConn& conn, uint32_t stream, Index index_min);
     void on_manifest_encoded(Backup& backup, const Job& job);

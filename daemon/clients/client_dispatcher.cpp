@@ -14,8 +14,7 @@ void ClientDispatcher::on_frame(const io::Frame& frame) {
 
 void ClientDispatcher::on_hello(ClientConn& conn, const io::Frame& frame) {
     std::optional<HelloInfo> remote;
-    if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::hello)
-        remote = decode_hello(frame.bytes.view());
+    if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::hello) remote = decode_hello(frame.bytes.view());
     if (!remote || remote->id != NodeId{}) return clients_.close(conn.id);
     if (auto refusal = validate_hello(context_, *remote, conn.principal)) {
         clients_.send(conn.id, encode_hello_reject(context_, *refusal));

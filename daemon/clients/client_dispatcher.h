@@ -13,14 +13,9 @@ namespace raftd::daemon {
 /// or control requests.
 class ClientDispatcher {
 public:
-    ClientDispatcher(Context& context, Replica& replica, Clients& clients, AppendService& appends,
-                     TailService& tails, RequestRouter& router)
-        : context_(context),
-          replica_(replica),
-          clients_(clients),
-          appends_(appends),
-          tails_(tails),
-          router_(router) {}
+    ClientDispatcher(Context& context, Replica& replica, Clients& clients, AppendService& appends, TailService& tails,
+                     RequestRouter& router)
+        : context_(context), replica_(replica), clients_(clients), appends_(appends), tails_(tails), router_(router) {}
 
     /// Handles one frame and closes the connection if the frame is invalid. Requires
     /// Clients::owns(frame.conn).

@@ -56,10 +56,9 @@ bool Clients::make_room_for(const io::Opened& opened) {
 
 void Clients::on_opened(const io::Opened& opened) {
     if (context_.stopping || !make_room_for(opened)) {
-        Slice reject =
-            encode_hello_reject(context_, {HandshakeError::Code::busy,
-                                           context_.stopping ? "is stopping" : "has too many connections",
-                                           "try another member, or try again later"});
+        Slice reject = encode_hello_reject(
+            context_, {HandshakeError::Code::busy, context_.stopping ? "is stopping" : "has too many connections",
+                       "try another member, or try again later"});
         context_.world.network.send(opened.conn, {&reject, 1});
         context_.world.network.close(opened.conn);
         return;
@@ -73,8 +72,7 @@ void Clients::on_opened(const io::Opened& opened) {
     conn->usage = &usage_[usage_key(*conn)];
     ++conn->usage->connections;
     if (opened.certificate_expiry_s != 0) {
-        std::erase_if(certificates_,
-                      [this](const auto& item) { return !is_remembered(item.first, item.second); });
+        std::erase_if(certificates_, [this](const auto& item) { return !is_remembered(item.first, item.second); });
         certificates_[opened.principal->name] = {opened.certificate_expiry_s, context_.now};
     }
     handshake_deadlines_.emplace_back(context_.now + kClientHelloTimeout, opened.conn);
@@ -86,8 +84,7 @@ void Clients::on_closed(io::ConnId conn) {
     if (found == conns_.end()) return;
     for (Component* component : context_.components) component->on_client_closed(*found->second);
     if (found->second->principal)
-        if (auto certificate = certificates_.find(found->second->principal->name);
-            certificate != certificates_.end())
+        if (auto certificate = certificates_.find(found->second->principal->name); certificate != certificates_.end())
             certificate->second.seen_at = context_.now;
     if (--found->second->usage->connections == 0) usage_.erase(usage_key(*found->second));
     conns_.erase(found);
@@ -108,8 +105,7 @@ void Clients::update_backpressure(ClientConn& conn) {
     const uint64_t left = max - std::min(max, context_.admitted_bytes);
     const uint64_t bytes_max = std::min(left, kConnAppendBytesMax);
     const uint32_t divisor = conn.paused ? 2 : 1;  // hysteresis: resume at half the limit
-    const bool pause =
-        conn.open_requests >= kOpenRequestsMax / divisor || conn.in_flight_bytes > bytes_max / divisor;
+    const bool pause = conn.open_requests >= kOpenRequestsMax / divisor || conn.in_flight_bytes > bytes_max / divisor;
     if (pause == conn.paused) return;
     conn.paused = pause;
     context_.world.network.pause_reading(conn.id, pause);
@@ -156,15 +152,12 @@ void Clients::add_alarms(std::vector<std::string>& alarms) const {
     for (const auto& [name, certificate] : certificates_) {
         const bool is_gateway = std::ranges::any_of(  // the member raises its own alarm
             context_.members, [&of = name](const auto& member) { return member.second.name == of; });
-        if (!is_gateway && certificate.expiry_s - now_s < kExpiryWarningSeconds &&
-            is_remembered(name, certificate))
+        if (!is_gateway && certificate.expiry_s - now_s < kExpiryWarningSeconds && is_remembered(name, certificate))
             alarms.push_back(format_alarm(AlarmKind::client_certificate_ends, "client=" + name));
     }
 }
 
-Instant Clients::deadline() const {
-    return handshake_deadlines_.empty() ? kNever : handshake_deadlines_.front().first;
-}
+Instant Clients::deadline() const { return handshake_deadlines_.empty() ? kNever : handshake_deadlines_.front().first; }
 
 void Clients::tick(Instant now) {
     while (!handshake_deadlines_.empty() && handshake_deadlines_.front().first <= now) {

@@ -70,12 +70,10 @@ Result<void> FaultRequests::execute(const pb::FaultRequest& request) {
     return {};
 }
 
-Result<void> FaultRequests::inject(FaultKind kind, const pb::FaultRequest& request,
-                                   const Channels& channels) {
+Result<void> FaultRequests::inject(FaultKind kind, const pb::FaultRequest& request, const Channels& channels) {
     Duration duration = capped_microseconds(request.for_ms() * 1000, kFaultDurationMax);
     if (request.for_ms() > 3'600'000 || duration < kFaultDurationMin)
-        return error(Errc::bad_input, "the fault duration must be between 10ms and 1h",
-                     "the default is --for 1m");
+        return error(Errc::bad_input, "the fault duration must be between 10ms and 1h", "the default is --for 1m");
     Fault fault{.until = context_.now + duration,
                 .per_million = request.per_million(),
                 .delay = capped_microseconds(request.delay_us(), kFaultDelayMax)};
@@ -97,8 +95,7 @@ Result<void> FaultRequests::campaign() {
     const raft::Core& core = replica_.core();
     const std::string& self_name = context_.dir.identity.name;
     if (core.role() == raft::Role::leader)
-        return error(Errc::conflict, self_name + " is already the leader",
-                     "choose a follower from raftctl status");
+        return error(Errc::conflict, self_name + " is already the leader", "choose a follower from raftctl status");
     if (core.leader() == NodeId{})
         return error(Errc::unavailable, self_name + " has no leader and will start an election on its own",
                      "raftctl wait leader");
@@ -121,8 +118,7 @@ Result<FaultRequests::Channels> FaultRequests::channels_of(const pb::FaultReques
             auto has_name = [&](const auto& item) { return item.second.name == name; };
             auto found = std::ranges::find_if(context_.members, has_name);
             if (found == context_.members.end())
-                return error(Errc::not_found, Reason::unknown_member,
-                             fmt::format("no member is named `{}`", name),
+                return error(Errc::not_found, Reason::unknown_member, fmt::format("no member is named `{}`", name),
                              "raftctl member list shows the names");
             if (found->first == context_.dir.identity.id)
                 return error(Errc::bad_input, name + " has no link to itself", "specify another member");

@@ -19,8 +19,7 @@ uint32_t FeatureRequests::common_level() const {
 
 uint32_t FeatureRequests::highest_level() const {
     uint32_t level = feature_level_max();
-    for (const auto& [id, info] : context_.members)
-        level = std::max(level, peers_.feature_level(id).value_or(0));
+    for (const auto& [id, info] : context_.members) level = std::max(level, peers_.feature_level(id).value_or(0));
     return level;
 }
 
@@ -29,8 +28,7 @@ std::string FeatureRequests::members_lacking(uint32_t level) const {
     std::string names;
     for (const auto& [id, info] : context_.members) {
         bool is_self = id == context_.dir.identity.id;
-        std::optional<uint32_t> supported =
-            is_self ? std::optional(feature_level_max()) : peers_.feature_level(id);
+        std::optional<uint32_t> supported = is_self ? std::optional(feature_level_max()) : peers_.feature_level(id);
         if (supported && *supported >= level) continue;
         names += (names.empty() ? "" : ", ") + info.name +
                  (supported ? fmt::format(" (older version, level {})", *supported) : " (not connected)");
@@ -46,11 +44,11 @@ void FeatureRequests::handle_raise(const Requester& from, const pb::Request& req
     if (request.raise_feature().to() == 0 && level == current && highest_level() > current) ++level;
     if (level <= current) return send_features(from, false);
     if (std::string names = members_lacking(level); !names.empty())
-        return send_error(clients_, from,
-                          error(Errc::conflict,
-                                fmt::format("feature level {} is not supported by {}; the level remains {}",
-                                            level, names, current),
-                                "start or upgrade those members first; raftctl feature show lists them"));
+        return send_error(
+            clients_, from,
+            error(Errc::conflict,
+                  fmt::format("feature level {} is not supported by {}; the level remains {}", level, names, current),
+                  "start or upgrade those members first; raftctl feature show lists them"));
     auto on_applied = [this](const Requester& to, const ApplyResult& effects) {
         send_features(to, effects.feature_level.has_value());  // another request may have come first
     };

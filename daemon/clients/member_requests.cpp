@@ -18,19 +18,16 @@ const char* const kRetryHint = "raftctl member list shows the current members; t
 Error error_of(raft::ChangeRefusal refusal) {
     using raft::ChangeRefusal;
     switch (refusal) {
-        case ChangeRefusal::not_leader:
-            return error(Errc::unavailable, "this member is not the leader", kRetryHint);
+        case ChangeRefusal::not_leader: return error(Errc::unavailable, "this member is not the leader", kRetryHint);
         case ChangeRefusal::no_commit_in_term:
             return error(Errc::unavailable, "the new leader has not committed an entry yet", kRetryHint);
         case ChangeRefusal::in_progress:
-            return error(Errc::conflict, Reason::change_in_progress,
-                         "another membership change is in progress",
+            return error(Errc::conflict, Reason::change_in_progress, "another membership change is in progress",
                          "run raftctl wait members-stable, then try again");
         case ChangeRefusal::would_lose_quorum:
-            return error(
-                Errc::conflict, Reason::would_lose_quorum,
-                "fewer than a majority of the voters would be able to write, so the cluster would stop",
-                "raftctl status shows which members are down or behind; try again when they have caught up");
+            return error(Errc::conflict, Reason::would_lose_quorum,
+                         "fewer than a majority of the voters would be able to write, so the cluster would stop",
+                         "raftctl status shows which members are down or behind; try again when they have caught up");
         case ChangeRefusal::would_stop_appends:
             return error(Errc::conflict,
                          "after this change, commits would depend on a member that cannot accept appends",
@@ -42,8 +39,7 @@ Error error_of(raft::ChangeRefusal refusal) {
             return error(Errc::conflict, Reason::member_id_reused, "a former member's ID cannot be reused",
                          "raftctl member add picks the next free ID automatically");
         case ChangeRefusal::too_many_members:
-            return error(Errc::bad_input,
-                         "too many members: a cluster can have at most 9 voters and 16 members");
+            return error(Errc::bad_input, "too many members: a cluster can have at most 9 voters and 16 members");
         case ChangeRefusal::malformed:
             return error(Errc::bad_input, "the new membership has no voters or lists a member twice",
                          "to remove the entire cluster, run raftctl stop && raftctl destroy");
@@ -53,8 +49,7 @@ Error error_of(raft::ChangeRefusal refusal) {
 
 /// Describes the most serious problem in a member's trailer flags. Returns nullptr if there is none.
 const char* describe_problem(uint32_t flags) {
-    if ((flags & proto::kTrailerDirRemoved) != 0)
-        return "cannot write because its data directory was removed";
+    if ((flags & proto::kTrailerDirRemoved) != 0) return "cannot write because its data directory was removed";
     if ((flags & proto::kTrailerDiskStalled) != 0) return "has a disk that is not completing writes";
     if ((flags & proto::kTrailerCorrupt) != 0) return "is repairing a corrupt log";
     if ((flags & proto::kTrailerStopping) != 0) return "is shutting down";
@@ -83,8 +78,7 @@ std::optional<Error> validate_member(const MemberInfo& info) {
                      "use up to 63 letters, digits, `.`, `_` and `-`, starting with a letter or digit");
     for (const std::string* address : {&info.peer, &info.client})
         if (!conf::parse_host_port(*address))
-            return error(Errc::bad_input,
-                         fmt::format("{}: `{}` is not a valid HOST:PORT address", label, *address));
+            return error(Errc::bad_input, fmt::format("{}: `{}` is not a valid HOST:PORT address", label, *address));
     return std::nullopt;
 }
 
@@ -121,11 +115,9 @@ void MemberRequests::fill(pb::MemberList& list) const {
     list.set_joint(joint);
     const bool is_committed = replica_.config_history().committed().index == active.index;
     list.set_settled(!joint && is_committed && !replica_.core().is_checking_writes());
-    for (const Member& member : target)
-        encode_member(active.infos.at(member.id), member, *list.add_members());
+    for (const Member& member : target) encode_member(active.infos.at(member.id), member, *list.add_members());
     for (const Member& member : active.membership.current)
-        if (joint && std::ranges::count(target, member.id, &Member::id) == 0)
-            list.add_leaving(raw(member.id));
+        if (joint && std::ranges::count(target, member.id, &Member::id) == 0) list.add_leaving(raw(member.id));
     list.set_next_id(raw(next_id()));
     list.set_leader(raw(replica_.core().leader()));
     list.set_max_members(context_.dir.genesis.max_members);
@@ -151,8 +143,7 @@ void MemberRequests::handle_change(const Requester& from, const pb::Request& req
 
 /// Parses the target membership into `pending`. Existing members must keep their incarnations, and names and
 /// addresses must be unique.
-std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& params,
-                                                  PendingChange& pending) const {
+std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& params, PendingChange& pending) const {
     const MemberInfos& current = replica_.config_history().active().infos;
     std::set<std::string> seen;
     for (const pb::MemberInfo& from : params.target()) {
@@ -171,27 +162,22 @@ std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& param
         const bool votes = !info.learner || from.promote();
         for (const std::string& text : {info.name, info.peer, info.client})
             if (!seen.insert((votes ? "voter " : "learner ") + text).second)
-                return error(Errc::bad_input,
-                             fmt::format("`{}` appears twice in the requested membership", text));
+                return error(Errc::bad_input, fmt::format("`{}` appears twice in the requested membership", text));
         auto before = current.find(info.id);
         if (before != current.end()) {
-            bool id_reused =
-                info.incarnation != Incarnation{} && info.incarnation != before->second.incarnation;
+            bool id_reused = info.incarnation != Incarnation{} && info.incarnation != before->second.incarnation;
             if (id_reused)
-                return error(
-                    Errc::conflict,
-                    info.name + " has a different data directory than the existing member with that ID",
-                    "to replace a lost disk, run raftctl member replace " + info.name);
+                return error(Errc::conflict,
+                             info.name + " has a different data directory than the existing member with that ID",
+                             "to replace a lost disk, run raftctl member replace " + info.name);
             info.incarnation = before->second.incarnation;
         } else if (info.id < next_id()) {
             return error_of(raft::ChangeRefusal::id_reused);
         } else if (raw(info.id) > raw(next_id()) + kIdGapMax) {  // large gaps could exhaust the ids
-            return error(Errc::bad_input,
-                         fmt::format("{}: member ID {} is too far above the next free ID ({})", info.name,
-                                     info.id, next_id()));
+            return error(Errc::bad_input, fmt::format("{}: member ID {} is too far above the next free ID ({})",
+                                                      info.name, info.id, next_id()));
         }
-        pending.target.current.push_back(
-            {info.id, info.learner, from.promote() && info.learner, info.priority});
+        pending.target.current.push_back({info.id, info.learner, from.promote() && info.learner, info.priority});
         pending.infos.emplace(info.id, std::move(info));
     }
     std::ranges::sort(pending.target.current, {}, &Member::id);
@@ -209,12 +195,10 @@ std::optional<Error> MemberRequests::check_member_limit(const MemberInfos& targe
         return names.size();
     };
     size_t names = names_of(target);
-    if (max == 0 || names <= max || names <= names_of(replica_.config_history().active().infos))
-        return std::nullopt;
-    return error(
-        Errc::conflict,
-        fmt::format("cannot grow to {} members: the cluster was created with --max-members {}", names, max),
-        "remove a member first with raftctl member remove");
+    if (max == 0 || names <= max || names <= names_of(replica_.config_history().active().infos)) return std::nullopt;
+    return error(Errc::conflict,
+                 fmt::format("cannot grow to {} members: the cluster was created with --max-members {}", names, max),
+                 "remove a member first with raftctl member remove");
 }
 
 /// Classifies the current members by their connections and their latest responses.
@@ -268,21 +252,18 @@ Error MemberRequests::explain(Error err, const PendingChange& pending, const Mem
 
 /// Returns an error if the change depends on members that are known to be unable to write. The core has less
 /// information: it does not see closed connections or distinguish a full disk from a broken one.
-std::optional<Error> MemberRequests::check_health(const PendingChange& pending,
-                                                  const MemberHealth& health) const {
+std::optional<Error> MemberRequests::check_health(const PendingChange& pending, const MemberHealth& health) const {
     const Configuration& present = replica_.config_history().active().membership;
     const auto missing = missing_voters({pending.target.current, present.current, false}, health.inputs.up);
-    if (!missing.empty())
-        return explain(error_of(raft::ChangeRefusal::would_lose_quorum), pending, health, missing);
+    if (!missing.empty()) return explain(error_of(raft::ChangeRefusal::would_lose_quorum), pending, health, missing);
     // The core would postpone the promotion of an impaired learner indefinitely, so report the cause now.
     const bool can_append = missing_voters(present, accepting_members(health.inputs)).empty();
     for (const Member& member : pending.target.current) {
         const Member* before = raft::find_member(present, member.id);
-        if (!member.promote || before == nullptr || before->promote || !peers_.is_connected(member.id))
-            continue;
+        if (!member.promote || before == nullptr || before->promote || !peers_.is_connected(member.id)) continue;
         if (!health.inputs.up.contains(member.id) || (can_append && health.inputs.full.contains(member.id)))
-            return explain(error(Errc::conflict, "cannot promote a learner that cannot accept appends"),
-                           pending, health, {member.id});
+            return explain(error(Errc::conflict, "cannot promote a learner that cannot accept appends"), pending,
+                           health, {member.id});
     }
     return std::nullopt;
 }
@@ -290,14 +271,12 @@ std::optional<Error> MemberRequests::check_health(const PendingChange& pending,
 std::optional<MemberRequests::Blocker> MemberRequests::find_blocker(const PendingChange& pending) const {
     using raft::ChangeRefusal;
     const std::optional<ChangeRefusal> refusal = replica_.core().check_change(pending.target);
-    if (refusal && refusal != ChangeRefusal::would_lose_quorum &&
-        refusal != ChangeRefusal::would_stop_appends)
-        return Blocker{error_of(*refusal), refusal == ChangeRefusal::not_caught_up ||
-                                               refusal == ChangeRefusal::no_commit_in_term};
+    if (refusal && refusal != ChangeRefusal::would_lose_quorum && refusal != ChangeRefusal::would_stop_appends)
+        return Blocker{error_of(*refusal),
+                       refusal == ChangeRefusal::not_caught_up || refusal == ChangeRefusal::no_commit_in_term};
     const MemberHealth health = assess_members();
     if (auto err = check_health(pending, health)) return Blocker{*err, true};
-    if (refusal)
-        return Blocker{explain(error_of(*refusal), pending, health, raft::voters_of(pending.target)), true};
+    if (refusal) return Blocker{explain(error_of(*refusal), pending, health, raft::voters_of(pending.target)), true};
     if (pending.expected_index != replica_.config_history().active().index)
         return Blocker{error(Errc::conflict,
                              fmt::format("the membership changed concurrently: expected configuration {}, "
@@ -315,8 +294,7 @@ void MemberRequests::try_to_begin(PendingChange pending) {
     if (!blocker) return begin(std::move(pending));
     if (pending.expires_at == kNever)
         pending.expires_at = context_.now + context_.options.settings.raft.election_timeout;
-    if (!blocker->is_transient || context_.now >= pending.expires_at)
-        return refuse(pending.from, blocker->cause);
+    if (!blocker->is_transient || context_.now >= pending.expires_at) return refuse(pending.from, blocker->cause);
     pending_ = std::move(pending);
 }
 
@@ -369,8 +347,7 @@ void MemberRequests::send_plan(const PendingChange& pending) {
         auto names = [&](const std::vector<Member>& voter_set) {
             std::string text;
             for (const Member& member : voter_set)
-                text += (text.empty() ? "" : " ") + name_of(pending, member.id) +
-                        (member.learner ? "(learner)" : "");
+                text += (text.empty() ? "" : " ") + name_of(pending, member.id) + (member.learner ? "(learner)" : "");
             return text;
         };
         to.set_members(names(step.after.current) +
@@ -380,8 +357,7 @@ void MemberRequests::send_plan(const PendingChange& pending) {
     }
     if (planned.rejection) {
         proto_plan.set_refused(
-            explain(error_of(planned.rejection->reason), pending, health, planned.rejection->missing)
-                .message);
+            explain(error_of(planned.rejection->reason), pending, health, planned.rejection->missing).message);
         for (NodeId id : planned.rejection->missing) proto_plan.add_missing(name_of(pending, id));
     }
     send_response(clients_, pending.from, response);
@@ -389,8 +365,8 @@ void MemberRequests::send_plan(const PendingChange& pending) {
 
 /// Passes the change to the core. The response follows in end_turn().
 void MemberRequests::begin(PendingChange pending) {
-    context_.log(LogLevel::info, "members_change")("expected", raw(pending.expected_index))(
-        "wanted", pending.infos.size());
+    context_.log(LogLevel::info, "members_change")("expected", raw(pending.expected_index))("wanted",
+                                                                                            pending.infos.size());
     replica_.config_history().set_proposed(pending.infos);
     replica_.step(context_.now, raft::ev::ProposeMembership{pending.target});
     pending.first_entry = replica_.core().next_id();
@@ -419,8 +395,7 @@ Error MemberRequests::explain_failed_check(const PendingChange& pending) const {
     MemberHealth health = assess_members();
     const raft::Status view = replica_.core().status();
     const auto note_progress = [&](NodeId id, Index synced) {
-        if (synced < pending.first_entry->index)
-            health.problems.emplace(id, "did not sync a test entry in time");
+        if (synced < pending.first_entry->index) health.problems.emplace(id, "did not sync a test entry in time");
     };
     note_progress(context_.dir.identity.id, view.durable);
     for (const auto& follower : view.followers) note_progress(follower.id, follower.match);
@@ -428,16 +403,14 @@ Error MemberRequests::explain_failed_check(const PendingChange& pending) const {
     Configuration needed = pending.target;
     if (view.commit < pending.first_entry->index) needed.incoming = view.membership.members.current;
     return explain(
-        error(Errc::conflict, "the membership was not changed because the voters failed a write check",
-              kRetryHint),
+        error(Errc::conflict, "the membership was not changed because the voters failed a write check", kRetryHint),
         pending, health, raft::voters_of(needed));
 }
 
 void MemberRequests::handle_transfer(const Requester& from, const pb::Request& request) {
     const NodeId to{request.transfer_leader().to()};
     if (!context_.members.contains(to) || context_.members.at(to).learner)
-        return refuse(from,
-                      error(Errc::bad_input, fmt::format("member {} is not a voter in this cluster", to)));
+        return refuse(from, error(Errc::bad_input, fmt::format("member {} is not a voter in this cluster", to)));
     if (to != context_.dir.identity.id) replica_.step(context_.now, raft::ev::TransferLeadership{to});
     pb::Response response;
     response.mutable_transfer_started();

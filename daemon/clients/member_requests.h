@@ -24,8 +24,7 @@ namespace raftd::daemon {
 /// Handles the requests that list the members, change the membership and transfer leadership.
 class MemberRequests final : public Component {
 public:
-    MemberRequests(Context& context, Replica& replica, Peers& peers, Clients& clients,
-                   const DiskMonitor& disk);
+    MemberRequests(Context& context, Replica& replica, Peers& peers, Clients& clients, const DiskMonitor& disk);
 
     /// Responds with the active membership and, if still known, the membership at the requested earlier
     /// index.

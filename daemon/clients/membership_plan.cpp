@@ -20,8 +20,7 @@ PlanStep make_step(PlanStep::Kind kind, Configuration after, const std::set<Node
         size_t available = 0;
         for (NodeId id : voters) available += accepting.count(id);
         step.voter_sets.push_back({voters.size(), majority});
-        step.tolerated_failures =
-            std::min(step.tolerated_failures, available - std::min(available, majority));
+        step.tolerated_failures = std::min(step.tolerated_failures, available - std::min(available, majority));
     }
     return step;
 }
@@ -51,16 +50,14 @@ std::vector<NodeId> unavailable_new_voters(const PlanStep& step, const Configura
 std::optional<Plan::Rejection> validate_target(const Configuration& from, const Configuration& to,
                                                const PlanInputs& inputs) {
     if (from.is_joint()) return Plan::Rejection{0, raft::ChangeRefusal::in_progress, {}};
-    if (to.is_joint() || !raft::is_well_formed(to))
-        return Plan::Rejection{0, raft::ChangeRefusal::malformed, {}};
+    if (to.is_joint() || !raft::is_well_formed(to)) return Plan::Rejection{0, raft::ChangeRefusal::malformed, {}};
     const size_t voters = raft::voters_of(to).size();
     if ((voters > inputs.voters_max && voters > raft::voters_of(from).size()) ||
         (to.current.size() > inputs.members_max && to.current.size() > from.current.size()))
         return Plan::Rejection{0, raft::ChangeRefusal::too_many_members, {}};
     std::vector<NodeId> used;
     for (const Member& member : to.current)
-        if (!contains_member(from.current, member.id) && member.id <= inputs.ids_used_upto)
-            used.push_back(member.id);
+        if (!contains_member(from.current, member.id) && member.id <= inputs.ids_used_upto) used.push_back(member.id);
     if (!used.empty()) return Plan::Rejection{0, raft::ChangeRefusal::id_reused, used};
     return std::nullopt;
 }
@@ -79,8 +76,7 @@ std::optional<Plan::Rejection> check_step(const PlanStep& step, size_t number, c
     if (!missing_voters(before, accepting).empty()) return std::nullopt;  // appends are refused already
     for (const auto& unavailable :
          {unavailable_new_voters(step, before, accepting), missing_voters(step.after, accepting)})
-        if (!unavailable.empty())
-            return Plan::Rejection{number, raft::ChangeRefusal::would_stop_appends, unavailable};
+        if (!unavailable.empty()) return Plan::Rejection{number, raft::ChangeRefusal::would_stop_appends, unavailable};
     return std::nullopt;
 }
 

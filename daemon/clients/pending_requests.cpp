@@ -18,26 +18,22 @@ constexpr size_t kSubjectsMax = 4096;
 
 bool PendingRequests::check_accepting(const Requester& from) {
     if (!context_.stopping && replica_.core().accepts_proposals()) return true;
-    send_error(
-        clients_, from,
-        error(Errc::unavailable, context_.dir.identity.name + " is temporarily not accepting requests"));
+    send_error(clients_, from,
+               error(Errc::unavailable, context_.dir.identity.name + " is temporarily not accepting requests"));
     return false;
 }
 
-std::optional<Error> PendingRequests::check_capacity(const Requester& from,
-                                                     const pb::Command& command) const {
+std::optional<Error> PendingRequests::check_capacity(const Requester& from, const pb::Command& command) const {
     const pb::Request& request = command.request();
     const uint64_t bytes = command.ByteSizeLong();
     if (bytes > kSmallChangeBytes && !request.has_put_checkpoint())
         return error(Errc::bad_input, fmt::format("the request is longer than {} bytes", kSmallChangeBytes));
     // Requests that can free disk space are accepted even when the disk is almost full.
-    const bool frees_space =
-        request.has_trim() || request.has_change_retention() || request.has_change_cursor();
+    const bool frees_space = request.has_trim() || request.has_change_retention() || request.has_change_cursor();
     if (!frees_space && append_capacity(context_, wal_) == 0)
-        return error(Errc::unavailable,
-                     context_.dir.identity.name + (context_.world.disk.has_free_inodes()
-                                                       ? " is low on disk space"
-                                                       : " cannot create files: no free inodes"));
+        return error(Errc::unavailable, context_.dir.identity.name + (context_.world.disk.has_free_inodes()
+                                                                          ? " is low on disk space"
+                                                                          : " cannot create files: no free inodes"));
     const bool large = bytes > kSmallChangeBytes && bytes_ != 0 && bytes_ + bytes > kChangeBytesMax;
     if (large || !has_capacity({0, changes_.size(), kChangesMax}, clients_.find(from.conn)->can_administer()))
         return error(Errc::unavailable, "busy: too many requests are in progress");
@@ -126,8 +122,7 @@ void PendingRequests::on_applied(const EntryHeader& header, const ApplyResult& e
 }
 
 void PendingRequests::on_leadership_lost(Index index) {
-    for (; !changes_.empty() && changes_.back().index > index; changes_.pop_back())
-        refuse_unknown(changes_.back());
+    for (; !changes_.empty() && changes_.back().index > index; changes_.pop_back()) refuse_unknown(changes_.back());
 }
 
 void PendingRequests::refuse_unknown(const PendingChange& change) {

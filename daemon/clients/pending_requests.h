@@ -17,14 +17,8 @@ namespace raftd::daemon {
 /// Tracks control requests that are waiting for their log entry to be applied or for a linearizable read.
 class PendingRequests final : public Component, public LogListener {
 public:
-    PendingRequests(Context& context, Replica& replica, const wal::Wal& wal, const State& state,
-                    Clients& clients)
-        : Component(context),
-          LogListener(context),
-          replica_(replica),
-          wal_(wal),
-          state_(state),
-          clients_(clients) {}
+    PendingRequests(Context& context, Replica& replica, const wal::Wal& wal, const State& state, Clients& clients)
+        : Component(context), LogListener(context), replica_(replica), wal_(wal), state_(state), clients_(clients) {}
 
     /// Proposes `command` and returns the header of its entry. Once the entry is applied, `callback` is
     /// called and must send the response. If leadership is lost first, the client gets Errc::unknown instead.

@@ -63,15 +63,13 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
         // Sequence 0 is never valid, so this lookup checks only the epoch.
         auto kind = table_.look_up(params.id(), params.epoch(), 0, 0).kind;
         if (kind == DedupResult::Kind::fenced || kind == DedupResult::Kind::expired)
-            return pending_.read(from,
-                                 [this, params](const Requester& to, Index) { send_fenced(to, params); });
+            return pending_.read(from, [this, params](const Requester& to, Index) { send_fenced(to, params); });
     }
     const bool is_by_name = params.id() == 0 && !params.name().empty();
     if (is_by_name && !pending_.check_precondition(from, request, "producer " + params.name())) return;
     pb::Command command = command_of(request);
     const ClientConn& conn = *clients_.find(from.conn);
-    std::string client =
-        conn.principal ? conn.principal->name : fmt::format("#{}", static_cast<uint64_t>(conn.id));
+    std::string client = conn.principal ? conn.principal->name : fmt::format("#{}", static_cast<uint64_t>(conn.id));
     // Each caller of a gateway has its own quota. Without TLS, a gateway cannot be told from other clients.
     constexpr size_t kCallerBytesMax = 64;
     if (!request.caller().empty() && (!conn.principal || conn.principal->is_gateway))
@@ -119,8 +117,7 @@ bool ProducerService::plan_evictions(const std::string& client, pb::Command& com
             break;
         }
         const Producer* producer = state_.find(idle_.back());
-        const bool idle =
-            producer != nullptr && producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms;
+        const bool idle = producer != nullptr && producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms;
         if (idle && !table_.has_unapplied_entry(producer->id)) command.add_evict(producer->id);
     }
     if (evictions() == 0 && needed == 1)
@@ -132,14 +129,11 @@ bool ProducerService::plan_evictions(const std::string& client, pb::Command& com
 /// 0 otherwise.
 uint64_t ProducerService::pick_own_victim(const std::string& client, uint64_t now_ms) const {
     const auto own = owned_counts_.find(client);
-    if (own == owned_counts_.end() ||
-        own->second <= std::max(state_.limits().producers_max / 10, kProducerQuotaMin))
+    if (own == owned_counts_.end() || own->second <= std::max(state_.limits().producers_max / 10, kProducerQuotaMin))
         return 0;
     for (const auto& [id, owner] : owners_) {
-        const Producer* producer =
-            owner == client && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
-        if (producer != nullptr && producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms)
-            return id;
+        const Producer* producer = owner == client && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
+        if (producer != nullptr && producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms) return id;
     }
     return 0;
 }
@@ -173,14 +167,13 @@ void ProducerService::handle_close(const Requester& from, const pb::Request& req
 }
 
 std::optional<EntryHeader> ProducerService::propose(const Requester& from, const pb::Command& command) {
-    return pending_.propose(
-        from, command, [this](const Requester& to, const ApplyResult& effects) { send_result(to, effects); });
+    return pending_.propose(from, command,
+                            [this](const Requester& to, const ApplyResult& effects) { send_result(to, effects); });
 }
 
 void ProducerService::handle_query(const Requester& from, const pb::Request& request) {
-    pending_.read(from, [this, query = request.query_producer()](const Requester& to, Index) {
-        send_sequence(to, query);
-    });
+    pending_.read(from,
+                  [this, query = request.query_producer()](const Requester& to, Index) { send_sequence(to, query); });
 }
 
 void ProducerService::forget_owner(uint64_t id) {
@@ -214,8 +207,7 @@ void ProducerService::send_result(const Requester& to, const ApplyResult& effect
         return refuse(to, Errc::not_found, "no such producer");
     pb::Response response;
     pb::ProducerResponse& info = *response.mutable_producer();
-    if (effects.producer == ApplyResult::ProducerChange::opened)
-        fill(info, *state_.find(effects.producer_id));
+    if (effects.producer == ApplyResult::ProducerChange::opened) fill(info, *state_.find(effects.producer_id));
     send_response(clients_, to, response);
 }
 
@@ -232,8 +224,7 @@ void ProducerService::send_fenced(const Requester& to, const pb::OpenProducer& p
 }
 
 void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer& query) const {
-    const Producer* producer =
-        query.id() != 0 ? state_.find(query.id()) : state_.find(std::string_view(query.name()));
+    const Producer* producer = query.id() != 0 ? state_.find(query.id()) : state_.find(std::string_view(query.name()));
     pb::Response response;
     pb::ProducerResponse& info = *response.mutable_producer();
     if (producer != nullptr)
@@ -241,8 +232,7 @@ void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer
     else if (query.id() == 0)
         fill_evicted(info, query.name());
     const uint64_t sequence = query.sequence();
-    const BatchResult* result =
-        producer == nullptr || sequence == 0 ? nullptr : producer->result_of(sequence);
+    const BatchResult* result = producer == nullptr || sequence == 0 ? nullptr : producer->result_of(sequence);
     if (result != nullptr) fill(*info.mutable_sequence(), *result);
     for (uint64_t i = 1; result != nullptr && i <= query.before() && i < sequence; ++i) {
         result = producer->result_of(sequence - i);
@@ -282,8 +272,7 @@ void ProducerService::fill(pb::ProducerResponse& out, const Producer& producer) 
 void ProducerService::refuse(const Requester& to, Errc code, const std::string& message) const {
     // While this member remains the leader, the client should not be redirected.
     const bool still_leader = !context_.stopping && replica_.core().accepts_proposals();
-    daemon::send_error(clients_, to, error(code, message),
-                       still_leader ? context_.dir.identity.id : NodeId{});
+    daemon::send_error(clients_, to, error(code, message), still_leader ? context_.dir.identity.id : NodeId{});
 }
 
 }  // namespace raftd::daemon

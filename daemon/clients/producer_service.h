@@ -22,8 +22,7 @@ namespace raftd::daemon {
 /// state that the producers will have once the leader's entire log is applied.
 class ProducerService final : public Component, public LogListener {
 public:
-    ProducerService(Context& context, Replica& replica, const State& state, Clients& clients,
-                    PendingRequests& pending);
+    ProducerService(Context& context, Replica& replica, const State& state, Clients& clients, PendingRequests& pending);
 
     /// Adds new log entries to the leader's ProducerTable. Returns true if this member is the leader and the
     /// table covers its entire log. Does nothing on other members.

@@ -23,8 +23,7 @@ inline constexpr uint64_t kAdminReserve = 16;  // slots above the limit, for adm
 /// remain free. If `admin` is true, only the total counts, and it may exceed the limit by kAdminReserve.
 constexpr bool has_capacity(const Quota& quota, bool admin) {
     if (admin) return quota.total_used < quota.limit + kAdminReserve;
-    return quota.total_used < quota.limit &&
-           (quota.own_used == 0 || quota.own_used < quota.limit - quota.total_used);
+    return quota.total_used < quota.limit && (quota.own_used == 0 || quota.own_used < quota.limit - quota.total_used);
 }
 
 }  // namespace raftd::daemon

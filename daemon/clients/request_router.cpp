@@ -43,28 +43,20 @@ constexpr Route kRoutes[] = {
     {ControlRequest::kGenesis, Permission::read, RunsOn::any,
      dispatch<&MemberRequests::handle_genesis>},  // backups contain the genesis too
     // Even a dry run makes this member connect to arbitrary addresses.
-    {ControlRequest::kChangeMembers, Permission::admin, RunsOn::leader,
-     dispatch<&MemberRequests::handle_change>},
-    {ControlRequest::kTransferLeader, Permission::admin, RunsOn::leader,
-     dispatch<&MemberRequests::handle_transfer>},
+    {ControlRequest::kChangeMembers, Permission::admin, RunsOn::leader, dispatch<&MemberRequests::handle_change>},
+    {ControlRequest::kTransferLeader, Permission::admin, RunsOn::leader, dispatch<&MemberRequests::handle_transfer>},
     {ControlRequest::kFeatures, Permission::read, RunsOn::leader, dispatch<&FeatureRequests::handle_show>},
-    {ControlRequest::kRaiseFeature, Permission::admin, RunsOn::leader,
-     dispatch<&FeatureRequests::handle_raise>},
+    {ControlRequest::kRaiseFeature, Permission::admin, RunsOn::leader, dispatch<&FeatureRequests::handle_raise>},
 
-    {ControlRequest::kOpenProducer, Permission::append, RunsOn::leader,
-     dispatch<&ProducerService::handle_open>},
-    {ControlRequest::kCloseProducer, Permission::append, RunsOn::leader,
-     dispatch<&ProducerService::handle_close>},
-    {ControlRequest::kQueryProducer, Permission::append, RunsOn::leader,
-     dispatch<&ProducerService::handle_query>},
+    {ControlRequest::kOpenProducer, Permission::append, RunsOn::leader, dispatch<&ProducerService::handle_open>},
+    {ControlRequest::kCloseProducer, Permission::append, RunsOn::leader, dispatch<&ProducerService::handle_close>},
+    {ControlRequest::kQueryProducer, Permission::append, RunsOn::leader, dispatch<&ProducerService::handle_query>},
 
     {ControlRequest::kTrim, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_trim>},
-    {ControlRequest::kRetention, Permission::read, RunsOn::leader,
-     dispatch<&RetentionRequests::handle_get_policy>},
+    {ControlRequest::kRetention, Permission::read, RunsOn::leader, dispatch<&RetentionRequests::handle_get_policy>},
     {ControlRequest::kChangeRetention, Permission::admin, RunsOn::leader,
      dispatch<&RetentionRequests::handle_set_policy>},
-    {ControlRequest::kCursors, Permission::read, RunsOn::leader,
-     dispatch<&RetentionRequests::handle_list_cursors>},
+    {ControlRequest::kCursors, Permission::read, RunsOn::leader, dispatch<&RetentionRequests::handle_list_cursors>},
     // The handler also requires the admin permission if a hold is involved.
     {ControlRequest::kChangeCursor, Permission::read, RunsOn::leader,
      dispatch<&RetentionRequests::handle_change_cursor>},
@@ -75,8 +67,7 @@ constexpr Route kRoutes[] = {
      dispatch<&RetentionRequests::handle_put_checkpoint>},
 
     // Every backup starts with this request. Taking a snapshot deletes no records and is rate-limited.
-    {ControlRequest::kTakeSnapshot, Permission::read, RunsOn::leader,
-     dispatch<&SnapshotRequests::handle_take>},
+    {ControlRequest::kTakeSnapshot, Permission::read, RunsOn::leader, dispatch<&SnapshotRequests::handle_take>},
     {ControlRequest::kSnapshots, Permission::read, RunsOn::any, dispatch<&SnapshotRequests::handle_list>},
     {ControlRequest::kBeginBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
     {ControlRequest::kListBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},

@@ -18,9 +18,8 @@
 namespace raftd::daemon {
 
 /// The objects that handle control requests.
-using Handlers =
-    std::tuple<StatusRequests&, MemberRequests&, ProducerService&, FeatureRequests&, FaultRequests&,
-               RetentionRequests&, SnapshotRequests&, VerifyRequests&, BackupRequests&>;
+using Handlers = std::tuple<StatusRequests&, MemberRequests&, ProducerService&, FeatureRequests&, FaultRequests&,
+                            RetentionRequests&, SnapshotRequests&, VerifyRequests&, BackupRequests&>;
 
 /// Parses and authorizes control requests and calls their handlers.
 class RequestRouter {

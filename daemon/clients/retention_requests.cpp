@@ -20,8 +20,7 @@ uint64_t bytes_below(const State& state, Lsn lsn) {
     const ArchiveMark& mark = after == marks.begin() ? marks.front() : *std::prev(after);
     const Lsn from = mark.lsn_first, to = after == marks.end() ? state.point().lsn_next : after->lsn_first;
     const uint64_t bytes = mark.record_bytes_before;
-    const uint64_t next =
-        after == marks.end() ? state.archives().record_bytes_total() : after->record_bytes_before;
+    const uint64_t next = after == marks.end() ? state.archives().record_bytes_total() : after->record_bytes_before;
     if (lsn <= from || to <= from) return bytes;
     const double fraction = static_cast<double>(std::min(lsn, to) - from) / static_cast<double>(to - from);
     return bytes + static_cast<uint64_t>(fraction * static_cast<double>(next - bytes));
@@ -65,8 +64,7 @@ Error RetentionRequests::error_of(Rejection rejection, const std::string& cursor
                          fmt::format("all {} cursor slots are in use", state_.limits().retention.cursors_max),
                          "raftctl cursor delete NAME");
         case Rejection::trimmed:
-            return error(Errc::not_found, Reason::trimmed,
-                         fmt::format("the oldest available LSN is {}", first));
+            return error(Errc::not_found, Reason::trimmed, fmt::format("the oldest available LSN is {}", first));
         case Rejection::beyond_end:
             return error(Errc::not_found, Reason::beyond_end, fmt::format("the last record is LSN {}", last));
         case Rejection::stale_checkpoint:
@@ -90,8 +88,7 @@ void RetentionRequests::handle_trim(const Requester& from, const pb::Request& re
                                 "run raftctl verify --deep to find the faulty member, then raftctl member "
                                 "replace to replace it"));
     if (before == Lsn{}) return send_error(clients_, from, error(Errc::bad_input, "LSNs start at 1"));
-    if (before > replica_.buffer().end().lsn_next)
-        return send_error(clients_, from, error_of(Rejection::beyond_end));
+    if (before > replica_.buffer().end().lsn_next) return send_error(clients_, from, error_of(Rejection::beyond_end));
     if (!pending_.check_precondition(from, request, "trim")) return;
     auto on_applied = [this](const Requester& to, const ApplyResult& effects) {
         pb::Response response = make_response();
@@ -103,8 +100,7 @@ void RetentionRequests::handle_trim(const Requester& from, const pb::Request& re
 }
 
 void RetentionRequests::handle_get_policy(const Requester& from, const pb::Request& request) {
-    pending_.read(
-        from, [this, query = request.retention()](const Requester& to, Index) { send_policy(to, query); });
+    pending_.read(from, [this, query = request.retention()](const Requester& to, Index) { send_policy(to, query); });
 }
 
 void RetentionRequests::handle_set_policy(const Requester& from, const pb::Request& request) {
@@ -123,16 +119,14 @@ void RetentionRequests::send_policy(const Requester& to, const pb::RetentionRequ
     info.set_records(policy.records);
     info.set_time_ms(raw(context_.log_time(replica_.buffer().end().timestamp_ms)));
     info.set_kept_bytes(state_.archives().record_bytes_total() - trimmed_bytes);
-    info.set_below_bytes(bytes_below(state_, std::max(Lsn{query.before()}, state_.first_lsn())) -
-                         trimmed_bytes);
+    info.set_below_bytes(bytes_below(state_, std::max(Lsn{query.before()}, state_.first_lsn())) - trimmed_bytes);
     if (query.keep_bytes() != 0) info.set_keep_lsn(raw(lsn_of_newest(state_, query.keep_bytes())));
     send_response(clients_, to, response);
 }
 
 void RetentionRequests::handle_list_cursors(const Requester& from, const pb::Request& request) {
-    pending_.read(from, [this, name = request.cursors().name()](const Requester& to, Index) {
-        send_cursors(to, name);
-    });
+    pending_.read(from,
+                  [this, name = request.cursors().name()](const Requester& to, Index) { send_cursors(to, name); });
 }
 
 /// Returns true if the applied state includes all entries from earlier terms and every hold proposed in this
@@ -154,12 +148,11 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
     if (auto err = clients_.authorize(conn, required_permission(params, state_.retention(), client)))
         return send_error(clients_, from, *err);
     if (params.name().empty() || params.name().size() > kCursorNameBytesMax)
-        return send_error(clients_, from,
-                          error(Errc::bad_input, fmt::format("a cursor name must be 1 to {} bytes long",
-                                                             kCursorNameBytesMax)));
+        return send_error(
+            clients_, from,
+            error(Errc::bad_input, fmt::format("a cursor name must be 1 to {} bytes long", kCursorNameBytesMax)));
     const bool remove = params.op() == pb::CursorChange::REMOVE;
-    if (!remove && params.lsn() == 0)
-        return send_error(clients_, from, error(Errc::bad_input, "LSNs start at 1"));
+    if (!remove && params.lsn() == 0) return send_error(clients_, from, error(Errc::bad_input, "LSNs start at 1"));
     // Reserve some cursors for admins, so that consumers cannot use them all.
     const auto& cursors = state_.retention().cursors();
     const uint64_t max = state_.limits().retention.cursors_max;
@@ -167,8 +160,7 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
         const uint64_t limit = max - max / kAdminCursorDivisor;
         if (cursors.size() >= limit) return send_error(clients_, from, error_of(Rejection::full));
         if (cursors.size() + pending_.change_count() >= limit)  // pending changes may create cursors
-            return send_error(clients_, from,
-                              error(Errc::unavailable, "busy: too many requests are in progress"));
+            return send_error(clients_, from, error(Errc::unavailable, "busy: too many requests are in progress"));
     }
     if (conn.principal && !conn.can_administer() && !has_applied_all_holds())
         return send_error(
@@ -213,12 +205,11 @@ void RetentionRequests::handle_put_checkpoint(const Requester& from, const pb::R
     const pb::Command command = command_of(request);
     const uint64_t limit = context_.options.settings.raft.batch_bytes_max;
     if (chunk.upto() == 0 || chunk.sha256().size() != sizeof(Checkpoint::sha256))
-        return send_error(clients_, from,
-                          error(Errc::bad_input, "a checkpoint requires an LSN and a SHA-256 hash"));
+        return send_error(clients_, from, error(Errc::bad_input, "a checkpoint requires an LSN and a SHA-256 hash"));
     if (command.ByteSizeLong() > limit)
-        return send_error(clients_, from,
-                          error(Errc::bad_input,
-                                fmt::format("an encoded checkpoint chunk must be at most {} bytes", limit)));
+        return send_error(
+            clients_, from,
+            error(Errc::bad_input, fmt::format("an encoded checkpoint chunk must be at most {} bytes", limit)));
     auto on_applied = [this, params = without_data(chunk)](const Requester& to, const ApplyResult& effects) {
         if (effects.retention->rejection != Rejection::none)
             return send_error(clients_, to, error_of(effects.retention->rejection));

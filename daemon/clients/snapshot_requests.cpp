@@ -34,11 +34,11 @@ void SnapshotRequests::end_turn() {
 bool SnapshotRequests::try_respond(const PendingSnapshot& pending) {
     const raft::Core& core = replica_.core();
     if (core.role() != raft::Role::leader || !core.accepts_proposals()) {
-        send_error(clients_, pending.from,
-                   error(Errc::unavailable,
-                         "the leader has stepped down, is transferring leadership or has a stalled disk",
-                         "run raftctl snapshot take again"),
-                   core.leader());
+        send_error(
+            clients_, pending.from,
+            error(Errc::unavailable, "the leader has stepped down, is transferring leadership or has a stalled disk",
+                  "run raftctl snapshot take again"),
+            core.leader());
         return true;
     }
     const State& state = applier_.state();
@@ -85,8 +85,7 @@ void SnapshotRequests::fill(pb::Snapshots& snapshots, Index from) const {
     snapshots.set_lsn(raw(newest->at.lsn_next) - 1);
     snapshots.set_state_bytes(newest->state.bytes);
     const auto& archives = newest->archives;
-    auto next =
-        std::ranges::partition_point(archives, [from](const auto& archive) { return archive.last() < from; });
+    auto next = std::ranges::partition_point(archives, [from](const auto& archive) { return archive.last() < from; });
     for (size_t count = 0; count < kArchivesPerResponse && next != archives.end(); ++count, ++next) {
         const snapshot::ArchiveInfo& archive = *next;
         pb::Archive& to = *snapshots.add_archives();

@@ -135,8 +135,7 @@ void StatusRequests::fill_status(pb::Status& status) const {
     status.set_first_lsn(raw(std::max(reader_.base().lsn_next, state.first_lsn())));
     status.set_first_index(raw(state.first_index()));
     status.set_cursors(state.retention().cursors().size());
-    if (const Checkpoint* newest = state.retention().latest_checkpoint())
-        status.set_checkpoint_upto(raw(newest->upto));
+    if (const Checkpoint* newest = state.retention().latest_checkpoint()) status.set_checkpoint_upto(raw(newest->upto));
     status.set_wal_bytes(wal_.total_bytes());
     status.set_archive_bytes(reader_.archive_bytes());
     if (const auto& snapshot = compaction_.current()) {
@@ -248,9 +247,7 @@ std::string StatusRequests::dump_text() const {
     raft::Status view = replica_.core().status();
     const LogPoint& committed = context_.committed;
     std::string text;
-    auto line = [&text](std::string_view key, const auto& value) {
-        text += fmt::format("{}={}\n", key, value);
-    };
+    auto line = [&text](std::string_view key, const auto& value) { text += fmt::format("{}={}\n", key, value); };
     line("member", context_.dir.identity.name);
     line("role", role_text(view, context_.dir.identity.id));
     line("term", raw(view.term));

@@ -20,10 +20,10 @@ namespace raftd::daemon {
 /// Handles the requests for this member's status, latencies, events and debug dump.
 class StatusRequests {
 public:
-    StatusRequests(Context& context, Replica& replica, const wal::Wal& wal, const Peers& peers,
-                   Clients& clients, const LogReader& reader, const Applier& applier,
-                   const Compaction& compaction, const SnapshotInstaller& installer, const DiskMonitor& disk,
-                   const AppendService& appends, const FollowerLatencies& followers);
+    StatusRequests(Context& context, Replica& replica, const wal::Wal& wal, const Peers& peers, Clients& clients,
+                   const LogReader& reader, const Applier& applier, const Compaction& compaction,
+                   const SnapshotInstaller& installer, const DiskMonitor& disk, const AppendService& appends,
+                   const FollowerLatencies& followers);
     /// Responds with this member's role, log positions, disk usage, alarms, counters and view of its peers.
     void handle_status(const Requester& from, const pb::Request& request);
     /// Responds with the latency histograms for log writes, commits and followers.

@@ -25,20 +25,13 @@ bool is_well_formed(const proto::TailOpen& open) {
     bool needs_value = open.from == TailFrom::lsn || open.from == TailFrom::index;
     uint32_t known_flags = proto::kTailFollow | proto::kTailLinearizable;
     if (open.max_lag_ms != 0 && (open.flags & proto::kTailLinearizable) != 0) return false;
-    return open.from <= TailFrom::time_ms && (open.flags & ~known_flags) == 0 &&
-           !(needs_value && open.value == 0);
+    return open.from <= TailFrom::time_ms && (open.flags & ~known_flags) == 0 && !(needs_value && open.value == 0);
 }
 
 }  // namespace
 
-TailService::TailService(Context& context, Replica& replica, LogReader& reader, Clients& clients,
-                         const State& state)
-    : Component(context),
-      LogListener(context),
-      replica_(replica),
-      reader_(reader),
-      clients_(clients),
-      state_(state) {}
+TailService::TailService(Context& context, Replica& replica, LogReader& reader, Clients& clients, const State& state)
+    : Component(context), LogListener(context), replica_(replica), reader_(reader), clients_(clients), state_(state) {}
 
 bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
     proto::TailOpen open;
@@ -109,13 +102,11 @@ bool TailService::exceeds_max_lag(const Tail& tail) const {
 Instant TailService::deadline() const {
     Instant at = kNever;
     for (const auto& [key, tail] : tails_) {
-        if (tail.phase == Phase::streaming && context_.now < tail.linger_until &&
-            tail.next <= committed_.index)
+        if (tail.phase == Phase::streaming && context_.now < tail.linger_until && tail.next <= committed_.index)
             at = std::min(at, tail.linger_until);
         if (tail.phase != Phase::catching_up) continue;
         at = std::min(at, catch_up_deadline(tail));
-        if (tail.max_lag > Duration{})
-            at = std::min(at, tail.read_started.at + tail.max_lag + milliseconds(1));
+        if (tail.max_lag > Duration{}) at = std::min(at, tail.read_started.at + tail.max_lag + milliseconds(1));
     }
     return at;
 }
@@ -179,13 +170,10 @@ void TailService::end(Tail& tail, TailCode code, uint64_t lsn) {
 
 void TailService::send_end(const Key& key, TailCode code, uint64_t lsn) {
     proto::TailEnd fixed{sizeof fixed, code, lsn};
-    clients_.send(key.first,
-                  proto::make_frame(proto::FrameType::tail_end, key.second, proto::fixed_bytes(fixed)));
+    clients_.send(key.first, proto::make_frame(proto::FrameType::tail_end, key.second, proto::fixed_bytes(fixed)));
 }
 
-bool TailService::can_send(const Tail& tail) const {
-    return context_.world.network.send_capacity(tail.key.first) > 0;
-}
+bool TailService::can_send(const Tail& tail) const { return context_.world.network.send_capacity(tail.key.first) > 0; }
 
 bool TailService::serve(const LogPoint& committed) {
     committed_ = committed;
@@ -196,8 +184,7 @@ bool TailService::serve(const LogPoint& committed) {
         Tail& tail = at->second;
         if (!tail.done) more |= serve_one(tail, budget);
         if (!tail.done) {
-            if (tail.phase == Phase::catching_up || (tail.follow && tail.next > committed_.index))
-                has_waiters_ = true;
+            if (tail.phase == Phase::catching_up || (tail.follow && tail.next > committed_.index)) has_waiters_ = true;
             if (tail.phase == Phase::awaiting_start) has_waiters_ = true;
             ++at;
             continue;
@@ -287,16 +274,14 @@ void TailService::seek(Tail& tail) {
     tail.initial_lsn_end = lsn_end;
     switch (tail.from) {
         case TailFrom::first:
-            if (first_lsn() == reader_.base().lsn_next)
-                return start_streaming(tail, reader_.base().index + 1);
+            if (first_lsn() == reader_.base().lsn_next) return start_streaming(tail, reader_.base().index + 1);
             if (lsn_first >= lsn_end) return start_streaming(tail, committed_.index + 1);
             lsn = lsn_first;
             break;
         case TailFrom::end: return start_streaming(tail, committed_.index + 1);
         case TailFrom::index:
             if (Index{tail.value} < state_.first_index()) return end(tail, TailCode::trimmed, lsn_first);
-            if (tail.value <= raw(committed_.index) + 1 || tail.follow)
-                return start_streaming(tail, Index{tail.value});
+            if (tail.value <= raw(committed_.index) + 1 || tail.follow) return start_streaming(tail, Index{tail.value});
             return end(tail, TailCode::beyond_end, lsn_end - 1);
         case TailFrom::time_ms:
             // Search memory first, because recent entries may not be in files yet. Uncommitted entries may be
@@ -310,8 +295,7 @@ void TailService::seek(Tail& tail) {
             return locate(tail, wal::ReadRequest::By::time_ms, tail.value);
         case TailFrom::last_n:
             if (tail.value == 0) return start_streaming(tail, committed_.index + 1);
-            lsn =
-                lsn_end <= lsn_first || tail.value >= lsn_end - lsn_first ? lsn_first : lsn_end - tail.value;
+            lsn = lsn_end <= lsn_first || tail.value >= lsn_end - lsn_first ? lsn_first : lsn_end - tail.value;
             if (lsn_end <= lsn_first) return start_streaming(tail, committed_.index + 1);
             break;
         case TailFrom::lsn: break;
@@ -355,8 +339,9 @@ void TailService::read(Tail& tail, wal::ReadRequest request) {
     request.last_lsn = tail.to_lsn;
     tail.read_bytes = std::min(tail.read_bytes * kReadGrowth, kReadBytesMax);
     reader_.read_from_files(request, ReadFrom::segments_or_archives,
-                            [this, key = tail.key, generation = tail.generation](
-                                const wal::ReadResult& result) { on_read_done(key, generation, result); });
+                            [this, key = tail.key, generation = tail.generation](const wal::ReadResult& result) {
+                                on_read_done(key, generation, result);
+                            });
 }
 
 void TailService::on_read_done(const Key& key, uint64_t generation, const wal::ReadResult& result) {
@@ -410,8 +395,7 @@ bool TailService::send_from_memory(Tail& tail, uint64_t& budget) {
     return true;
 }
 
-void TailService::send(Tail& tail, const LogPoint& before, const LogPoint& after,
-                       const std::vector<Slice>& entries) {
+void TailService::send(Tail& tail, const LogPoint& before, const LogPoint& after, const std::vector<Slice>& entries) {
     // The requested record was trimmed during the lookup.
     if (!tail.announced && tail.from == TailFrom::lsn && tail.value < raw(first_lsn()) && tail.value != 0)
         return end(tail, TailCode::trimmed, raw(first_lsn()));
@@ -433,8 +417,7 @@ void TailService::send(Tail& tail, const LogPoint& before, const LogPoint& after
     if (tail.next > committed_.index) tail.linger_until = context_.now + tail.linger;
     ++context_.counters.tail_frames;
     context_.counters.tail_bytes += bytes;
-    if (tail.to_lsn != 0 && raw(after.lsn_next) > tail.to_lsn)
-        end(tail, TailCode::end, raw(committed_.lsn_next) - 1);
+    if (tail.to_lsn != 0 && raw(after.lsn_next) > tail.to_lsn) end(tail, TailCode::end, raw(committed_.lsn_next) - 1);
 }
 
 }  // namespace raftd::daemon

@@ -22,9 +22,7 @@ public:
     /// malformed or its stream is in use, in which case the caller closes the connection.
     bool on_open(ClientConn& conn, const io::Frame& frame);
     /// Refuses the tail on `stream` because the client lacks the read permission.
-    void deny(const ClientConn& conn, uint32_t stream) {
-        send_end({conn.id, stream}, proto::TailCode::denied, 0);
-    }
+    void deny(const ClientConn& conn, uint32_t stream) { send_end({conn.id, stream}, proto::TailCode::denied, 0); }
     /// Adds flow-control credit to a tail. Returns false if the frame is malformed.
     bool on_credit(ClientConn& conn, const io::Frame& frame);
     /// Closes the tail on the frame's stream, if there is one. Always returns true.

@@ -17,8 +17,8 @@ bool is_target_after(const pb::ChainRequest& request, const LogPoint& point) {
 
 }  // namespace
 
-VerifyRequests::VerifyRequests(Context& context, Replica& replica, Clients& clients, wal::Wal& wal,
-                               LogReader& reader, const Applier& applier, Scrubber& scrubber)
+VerifyRequests::VerifyRequests(Context& context, Replica& replica, Clients& clients, wal::Wal& wal, LogReader& reader,
+                               const Applier& applier, Scrubber& scrubber)
     : context_(context),
       replica_(replica),
       clients_(clients),
@@ -34,8 +34,7 @@ void VerifyRequests::handle_chain(const Requester& from, const pb::Request& cont
     fill(chain);
     if (fill_from_memory(request, chain)) return send_response(clients_, from, response);
     const ClientConn* conn = clients_.find(from.conn);
-    if (!has_capacity({clients_.count_owned_by(*conn, reads_), reads_.size(), kReadsMax},
-                      conn->is_admin_socket))
+    if (!has_capacity({clients_.count_owned_by(*conn, reads_), reads_.size(), kReadsMax}, conn->is_admin_socket))
         return send_error(
             clients_, from,
             error(Errc::unavailable, "too many concurrent queries for old entries", "try again in a moment"),
@@ -49,8 +48,8 @@ void VerifyRequests::handle_chain(const Requester& from, const pb::Request& cont
     };
     const Index upto = std::min(context_.committed.index, replica_.core().status().durable);
     if (request.lsn() != 0)
-        reader_.read_from_files({wal::ReadRequest::By::lsn, request.lsn(), 1, upto},
-                                ReadFrom::segments_or_archives, done);
+        reader_.read_from_files({wal::ReadRequest::By::lsn, request.lsn(), 1, upto}, ReadFrom::segments_or_archives,
+                                done);
     else
         reader_.read_from_files({wal::ReadRequest::By::index, request.index(), 1, Index{request.index()}},
                                 ReadFrom::segments_or_archives, done);
@@ -107,8 +106,7 @@ void VerifyRequests::on_read_done(uint64_t read_id, Index index, const wal::Read
         chain.set_availability(pb::Chain::CORRUPT);
         chain.set_file(file_of(index));
     } else {
-        chain.set_availability(result.code == wal::ReadCode::discarded ? pb::Chain::TRIMMED
-                                                                       : pb::Chain::UNREADABLE);
+        chain.set_availability(result.code == wal::ReadCode::discarded ? pb::Chain::TRIMMED : pb::Chain::UNREADABLE);
     }
     send_response(clients_, from, response);
 }
@@ -140,16 +138,14 @@ void VerifyRequests::fill_entry(pb::Chain& chain, const EntryHeader& header) con
 /// Returns the relative path of the file that contains entry `index`. Prefers the archive, which outlives the
 /// segment.
 std::string VerifyRequests::file_of(Index index) const {
-    if (const auto* archive = snapshot::find_archive(reader_.archives(), index))
-        return "snapshot/" + archive->name();
+    if (const auto* archive = snapshot::find_archive(reader_.archives(), index)) return "snapshot/" + archive->name();
     return context_.relative_path(wal_.path_of_entry(index));
 }
 
 void VerifyRequests::handle_verify(const Requester& from, const pb::Request& control) {
     const pb::VerifyRequest& request = control.verify();
     if (request.run() == 0)
-        return send_error(clients_, from,
-                          error(Errc::bad_input, "a verification request requires a run number"));
+        return send_error(clients_, from, error(Errc::bad_input, "a verification request requires a run number"));
     if (scrubber_.is_running() && !scrubber_.is_background_run() && scrubber_.report().run != request.run())
         return send_error(clients_, from,
                           error(Errc::conflict, "another verification is running on this member",

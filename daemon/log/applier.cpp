@@ -26,17 +26,16 @@ constexpr uint32_t kWriteRetryDoublings = 5;  // the retry delay grows from 1 s 
 void check_supported(const EntryHeader& header, ByteView body) {
     std::string problem;
     if (header.kind > EntryKind::command) {
-        problem =
-            fmt::format("this version does not support entries of kind {}", static_cast<int>(header.kind));
+        problem = fmt::format("this version does not support entries of kind {}", static_cast<int>(header.kind));
     } else if (header.kind == EntryKind::command) {
         const pb::Command command = decode_command(body);
         const uint32_t level = command.request().raise_feature().to();
         if (!is_supported(command))
             problem = "this version does not support the command";
         else if (level > feature_level_max())
-            problem = fmt::format(
-                "the entry raises the feature level to {}, but this version only supports levels up to {}",
-                level, feature_level_max());
+            problem =
+                fmt::format("the entry raises the feature level to {}, but this version only supports levels up to {}",
+                            level, feature_level_max());
     }
     if (problem.empty()) return;
     fatal(ExitCode::too_new, fmt::format("cannot apply entry {}: {}", header.index, problem),
@@ -61,8 +60,7 @@ public:
     Result<void> write(const snapshot::StoreBatch&) override { UNREACHABLE(); }
     Result<void> flush() override { UNREACHABLE(); }
     Result<std::optional<snapshot::AppliedMarker>> marker() const override { UNREACHABLE(); }
-    Result<void> for_each(
-        const std::function<void(std::string_view, std::string_view)>& visit) const override {
+    Result<void> for_each(const std::function<void(std::string_view, std::string_view)>& visit) const override {
         for (const auto& [key, value] : content_.keys) visit(key, value.value());
         return {};
     }
@@ -142,8 +140,7 @@ void Applier::mark_caught_up() {
 void Applier::apply_from_memory(Index upto, uint32_t entries_max) {
     const Index first = state_.applied() + 1;
     slices_.clear();
-    auto last =
-        reader_.read_from_memory(first, std::min(upto, first + (entries_max - 1)), UINT64_MAX, slices_);
+    auto last = reader_.read_from_memory(first, std::min(upto, first + (entries_max - 1)), UINT64_MAX, slices_);
     if (!last) return read(first, upto);
     for (const Slice& slice : slices_) apply(slice.view(), *last);
     slices_.clear();
@@ -157,14 +154,13 @@ void Applier::apply(ByteView entries, Index upto) {
         if (Index{header->index} > upto) return;
         check_continues(state_.point(), *header);
         if (header->kind != EntryKind::batch) check_supported(*header, cursor.body());
-        if (context_.options.simulated && header->kind == EntryKind::command)
-            check_evictions(*header, cursor.body());
+        if (context_.options.simulated && header->kind == EntryKind::command) check_evictions(*header, cursor.body());
         ApplyResult effects = state_.apply(*header, cursor.body());
         if (effects.producer == ApplyResult::ProducerChange::unknown && header->kind == EntryKind::batch) {
             // A leader appends only batches that are in sequence, so this indicates a bug in raftd.
             CHECK(!context_.options.simulated);
-            context_.log(LogLevel::error, "producer_order")("index", header->index)(
-                "producer", header->producer)("epoch", header->producer_epoch)("sequence", header->sequence);
+            context_.log(LogLevel::error, "producer_order")("index", header->index)("producer", header->producer)(
+                "epoch", header->producer_epoch)("sequence", header->sequence);
         }
         if (effects.ends_archive) on_archive_end(*header, cursor.body());
         for (LogListener* listener : context_.listeners) listener->on_applied(*header, effects);
@@ -189,8 +185,8 @@ void Applier::on_archive_end(const EntryHeader& header, ByteView body) {
 Applier::PendingSave Applier::capture_state() const {
     const auto& marks = state_.archives().marks();
     CHECK_GE(marks.size(), 2u);
-    return {{state_.point(), state_.feature_level(), state_.configs(), state_.used_ids(),
-             state_.first_index(), marks[marks.size() - 2].first},
+    return {{state_.point(), state_.feature_level(), state_.configs(), state_.used_ids(), state_.first_index(),
+             marks[marks.size() - 2].first},
             encode_state()};
 }
 
@@ -222,8 +218,7 @@ void Applier::check_evictions(const EntryHeader& header, ByteView body) const {
 
 void Applier::read(Index first, Index upto) {
     reading_ = true;
-    reader_.read_from_files({wal::ReadRequest::By::index, raw(first), kReadBytes, upto},
-                            ReadFrom::segments_or_archives,
+    reader_.read_from_files({wal::ReadRequest::By::index, raw(first), kReadBytes, upto}, ReadFrom::segments_or_archives,
                             [this](const wal::ReadResult& result) { on_read_done(result); });
 }
 
@@ -254,8 +249,7 @@ bool Applier::is_flushed() const {
 Instant Applier::next_write_at() const {
     // A snapshot does not wait for the next attempt to reopen the store.
     if (write_retry_at_ != kNever)
-        return pending_save_ && save_failures_ == 0 ? std::min(write_retry_at_, save_due_at_)
-                                                    : write_retry_at_;
+        return pending_save_ && save_failures_ == 0 ? std::min(write_retry_at_, save_due_at_) : write_retry_at_;
     if (!is_flushed()) return context_.now;
     return pending_save_ ? save_due_at_ : kNever;
 }
@@ -301,24 +295,19 @@ void Applier::on_write_done(StoreJob& job) {
         pending_save_ = PendingSave{job.saved->point, job.content};
     if (job.saved) saved_ = std::move(job.saved);
     if (job.error) {
-        write_retry_at_ =
-            context_.now + kWriteRetryDelay * (1 << std::min(store_failures_, kWriteRetryDoublings));
+        write_retry_at_ = context_.now + kWriteRetryDelay * (1 << std::min(store_failures_, kWriteRetryDoublings));
         ++store_failures_;
-        context_.log(LogLevel::warn, "state_store_failed")("why", job.error->message)("failures",
-                                                                                      store_failures_)(
-            "hint",
-            "no data was lost, because the state can be rebuilt from the log; the write will be retried");
+        context_.log(LogLevel::warn, "state_store_failed")("why", job.error->message)("failures", store_failures_)(
+            "hint", "no data was lost, because the state can be rebuilt from the log; the write will be retried");
     } else {
         stored_index_ = job.content.marker.applied.index;
         if (job.flush) flushed_index_ = stored_index_;
-        if (store_failures_ != 0)
-            context_.log(LogLevel::info, "state_store_opened")("failures", store_failures_);
+        if (store_failures_ != 0) context_.log(LogLevel::info, "state_store_opened")("failures", store_failures_);
         store_failures_ = 0;
         write_retry_at_ = kNever;
     }
     if (save_failed)
-        write_retry_at_ =
-            context_.now + kWriteRetryDelay * (1 << std::min(save_failures_++, kWriteRetryDoublings));
+        write_retry_at_ = context_.now + kWriteRetryDelay * (1 << std::min(save_failures_++, kWriteRetryDoublings));
     else
         save_failures_ = 0;
 }

@@ -20,7 +20,7 @@ struct LoadedState {
     State state;
     std::unique_ptr<snapshot::Store> store;  // null if the store must be recreated
     Index stored_index{};                    // the index up to which `store` contains `state`
-    Index committed{};  // proven committed by the old store, even if that store was discarded
+    Index committed{};                       // proven committed by the old store, even if that store was discarded
 };
 /// The subset of Context that is available during startup, before the Node exists.
 struct StartupContext {

@@ -15,13 +15,11 @@ constexpr uint64_t kRecorderBytesMax = 8u << 20;
 BlackBox::BlackBox(bool enabled) : enabled_(enabled) {
     // Reserve up front so that no reallocation delays appends. The last event may exceed the size limit.
     if (!enabled) return;
-    for (Buffer* buffer : {&older_, &newer_})
-        buffer->items.reserve(kRecorderBytesMax + kRecorderBytesMax / 8);
+    for (Buffer* buffer : {&older_, &newer_}) buffer->items.reserve(kRecorderBytesMax + kRecorderBytesMax / 8);
 }
 
 void BlackBox::rotate_if_full(const raft::Core& core) {
-    if (!newer_.state.empty() && newer_.count < kRecorderItemsMax && newer_.items.size() < kRecorderBytesMax)
-        return;
+    if (!newer_.state.empty() && newer_.count < kRecorderItemsMax && newer_.items.size() < kRecorderBytesMax) return;
     std::swap(older_, newer_);
     newer_.state = raft::save_core(core);
     newer_.items.clear();

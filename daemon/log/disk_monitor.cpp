@@ -50,20 +50,17 @@ void DiskMonitor::on_durable(WriteId upto) {
         return;
     }
     slow_logged_at_ = context_.now;
-    context_.log(LogLevel::warn, "disk_slow")("ms", ms_of(slowest))("more",
-                                                                    std::exchange(slow_suppressed_, 0));
+    context_.log(LogLevel::warn, "disk_slow")("ms", ms_of(slowest))("more", std::exchange(slow_suppressed_, 0));
 }
 
 void DiskMonitor::check_stall() {
-    const bool stalled =
-        wal_.is_disk_full() || oldest_unsynced_age() > context_.options.settings.raft.election_timeout;
+    const bool stalled = wal_.is_disk_full() || oldest_unsynced_age() > context_.options.settings.raft.election_timeout;
     if (stalled == stalled_) return;
     stalled_ = stalled;
     if (stalled) {
         stalled_since_ = context_.now;
         longest_stall_ = oldest_unsynced_age();
-        context_.log(LogLevel::warn, "disk_stalled")("ms", ms_of(longest_stall_))("full",
-                                                                                  wal_.is_disk_full());
+        context_.log(LogLevel::warn, "disk_stalled")("ms", ms_of(longest_stall_))("full", wal_.is_disk_full());
         return;
     }
     const Duration duration = std::max(longest_stall_, context_.now - stalled_since_);
@@ -89,8 +86,7 @@ void DiskMonitor::add_alarms(std::vector<std::string>& alarms) const {
     if (is_removed())
         alarms.push_back(format_alarm(AlarmKind::log_removed));
     else if (is_full())
-        alarms.emplace_back(
-            format_alarm(AlarmKind::disk_full, context_.world.disk.has_free_inodes() ? "" : kNoInodes));
+        alarms.emplace_back(format_alarm(AlarmKind::disk_full, context_.world.disk.has_free_inodes() ? "" : kNoInodes));
     if (stalled_) alarms.push_back(format_alarm(AlarmKind::disk_stalled));
 }
 

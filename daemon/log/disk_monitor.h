@@ -13,8 +13,7 @@ namespace raftd::daemon {
 /// preallocate its next segment. In that case most of the current segment remains available for appends that
 /// were already admitted and for requests that free space.
 inline uint64_t append_capacity(const Context& context, const wal::Wal& wal) {
-    const uint64_t free = context.world.disk.free_bytes(),
-                   minimum = context.options.settings.log.disk_free_min;
+    const uint64_t free = context.world.disk.free_bytes(), minimum = context.options.settings.log.disk_free_min;
     return free > minimum && !wal.is_preallocation_failing() && !wal.is_disk_full() ? free - minimum : 0;
 }
 

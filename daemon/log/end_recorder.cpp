@@ -56,8 +56,7 @@ void EndRecorder::write() {
     context_.dir.boots.durable_end = current();
     is_writing_ = true;
     context_.world.worker.submit(
-        io::WorkQueue::state,
-        std::make_unique<RecordEndJob>(RecordEndJob{context_.dir.path, context_.dir.boots}),
+        io::WorkQueue::state, std::make_unique<RecordEndJob>(RecordEndJob{context_.dir.path, context_.dir.boots}),
         [this](std::unique_ptr<RecordEndJob> job) {
             is_writing_ = false;
             if (job->result)

@@ -41,8 +41,7 @@ Result<LogPoint> store_applied_point(const StartupContext& startup, const snapsh
 }
 
 /// Only committed and synced entries are applied, so a store that contradicts the log proves data loss.
-Error lost_entries_error(const StartupContext& startup, const LogPoint& applied,
-                         const std::string& contradiction) {
+Error lost_entries_error(const StartupContext& startup, const LogPoint& applied, const std::string& contradiction) {
     return error(Errc::damaged,
                  fmt::format("{}/wal: state/ has applied entry {} (LSN {}), but {}; the log is corrupt or "
                              "was replaced with an older copy",
@@ -56,8 +55,7 @@ Result<State> load_snapshot_state(const StartupContext& startup) {
     if (!current.snapshot)
         return State(startup.options.state_limits, startup.dir.base, current.genesis.feature_level,
                      genesis_config(current.genesis));
-    TRY(file,
-        snapshot::StateFile::open(startup.files, startup.dir.path + "/snapshot", current.snapshot->state));
+    TRY(file, snapshot::StateFile::open(startup.files, startup.dir.path + "/snapshot", current.snapshot->state));
     TRY(state, State::load(startup.options.state_limits, file));
     if (state.point() != startup.dir.base)
         return error(Errc::damaged, "the state file corresponds to a different log entry");
@@ -82,8 +80,8 @@ bool has_missed_snapshot(const StartupContext& startup, const State& state, cons
     if (open.entries == 0) return false;
     const bool quiet = open.changes == 0 && log_end.index < state.applied() + kQuietEntries;
     const auto& marks = state.archives().marks();
-    const auto ended = std::ranges::count_if(
-        marks, [&](const ArchiveMark& mark) { return mark.first > startup.dir.base.index + 1; });
+    const auto ended =
+        std::ranges::count_if(marks, [&](const ArchiveMark& mark) { return mark.first > startup.dir.base.index + 1; });
     return ended > 0 && (ended <= kReplayArchivesMax || quiet);
 }
 
@@ -118,8 +116,8 @@ Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, con
             "producers", loaded->producer_count())("log_end", raw(log_end.index));
         return LoadedState{std::move(*loaded), std::move(*store), committed, committed};
     }
-    startup.log(LogLevel::info, "state_rebuilt")("why", loaded.error().message)(
-        "from", raw(startup.dir.base.index))("log_end", raw(log_end.index));
+    startup.log(LogLevel::info, "state_rebuilt")("why", loaded.error().message)("from", raw(startup.dir.base.index))(
+        "log_end", raw(log_end.index));
     const bool empty = store && loaded.error().code == Errc::not_found;
     return LoadedState{load_base_state(startup), empty ? std::move(*store) : nullptr, Index{}, committed};
 }

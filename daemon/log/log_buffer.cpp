@@ -39,8 +39,7 @@ void LogBuffer::add_location(uint32_t bytes) {
     // Entries are added in order, so the new entry either follows the previous entry or starts a new run.
     uint64_t number = run_first_ + runs_.size() - 1;
     uint32_t offset = 0;
-    if (!entries_.empty() && entries_.back().run == number)
-        offset = entries_.back().offset + entries_.back().bytes;
+    if (!entries_.empty() && entries_.back().run == number) offset = entries_.back().offset + entries_.back().bytes;
     entries_.push_back({number, offset, bytes});
     bytes_ += bytes;
 }
@@ -57,8 +56,7 @@ EntryHeader LogBuffer::append(EntryHeader draft, ByteView body, Term term, uint6
     return draft;
 }
 
-EntryHeader LogBuffer::append_in_place(const Slice& header_and_body, EntryHeader draft, Term term,
-                                       uint64_t now_ms) {
+EntryHeader LogBuffer::append_in_place(const Slice& header_and_body, EntryHeader draft, Term term, uint64_t now_ms) {
     CHECK_EQ(header_and_body.size(), encoded_bytes(draft));
     finalize_header(draft, end_, term, now_ms);
     std::memcpy(header_and_body.data(), &draft, sizeof draft);
@@ -153,8 +151,7 @@ std::optional<std::pair<Index, EntryError>> LogBuffer::find_corrupt(Index first,
         EntryError fault = check_continuity(before, entry_header);
         if (fault == EntryError::none) fault = check_body(entry_header, entry.subspan(kEntryHeaderBytes));
         before = point_after(entry_header);
-        if (fault == EntryError::none && index == end_.index && before != end_)
-            fault = EntryError::chain_mismatch;
+        if (fault == EntryError::none && index == end_.index && before != end_) fault = EntryError::chain_mismatch;
         if (fault != EntryError::none) return std::pair(index, fault);
     }
     return std::nullopt;

@@ -47,9 +47,8 @@ struct LogReader::ArchiveJob {
     raftd::Result<snapshot::ArchiveReadResult> read(io::Files& files) {
         TRY(reader, snapshot::ArchiveReader::open(files, dir + "/" + archive.name()));
         if (reader.info() != archive)
-            return error(Errc::damaged,
-                         fmt::format("{}/{} at byte 0: the archive does not match the snapshot manifest", dir,
-                                     archive.name()));
+            return error(Errc::damaged, fmt::format("{}/{} at byte 0: the archive does not match the snapshot manifest",
+                                                    dir, archive.name()));
         return reader.read(seek, buffer.writable());
     }
 };
@@ -90,8 +89,7 @@ const snapshot::ArchiveInfo* LogReader::archive_containing(const wal::ReadReques
 
 void LogReader::read_from_files(const wal::ReadRequest& request, ReadFrom from, Callback callback) {
     ++context_.counters.log_reads;
-    const snapshot::ArchiveInfo* archive =
-        from == ReadFrom::segments_or_archives ? choose_archive(request) : nullptr;
+    const snapshot::ArchiveInfo* archive = from == ReadFrom::segments_or_archives ? choose_archive(request) : nullptr;
     PendingRead pending{request, from, std::move(callback)};
     if (archive != nullptr) return read_archive(*archive, std::move(pending), 0);
     if (in_flight_.empty()) last_progress_at_ = context_.now;
@@ -99,8 +97,7 @@ void LogReader::read_from_files(const wal::ReadRequest& request, ReadFrom from, 
     wal_.read(request, last_cookie_);
 }
 
-void LogReader::read_archive(const snapshot::ArchiveInfo& archive, PendingRead pending,
-                             uint32_t buffer_bytes) {
+void LogReader::read_archive(const snapshot::ArchiveInfo& archive, PendingRead pending, uint32_t buffer_bytes) {
     const wal::ReadRequest& request = pending.request;
     auto job = std::make_unique<ArchiveJob>();
     job->dir = context_.dir.path + "/snapshot";
@@ -108,13 +105,12 @@ void LogReader::read_archive(const snapshot::ArchiveInfo& archive, PendingRead p
     job->seek = {static_cast<snapshot::ArchiveReadRequest::By>(request.by), request.value, request.last_index,
                  request.bytes_max, request.last_lsn};
     const uint64_t read_bytes = std::min(request.bytes_max, archive.content_bytes);
-    job->buffer = Chunk::allocate(std::max(
-        buffer_bytes, static_cast<uint32_t>(std::clamp(read_bytes, kArchiveBufferMin, kArchiveBufferMax))));
-    context_.world.worker.submit(
-        io::WorkQueue::read, std::move(job),
-        [this, waits = std::move(pending)](std::unique_ptr<ArchiveJob> done) mutable {
-            on_archive_read(*done, std::move(waits));
-        });
+    job->buffer = Chunk::allocate(
+        std::max(buffer_bytes, static_cast<uint32_t>(std::clamp(read_bytes, kArchiveBufferMin, kArchiveBufferMax))));
+    context_.world.worker.submit(io::WorkQueue::read, std::move(job),
+                                 [this, waits = std::move(pending)](std::unique_ptr<ArchiveJob> done) mutable {
+                                     on_archive_read(*done, std::move(waits));
+                                 });
 }
 
 void LogReader::on_archive_read(const ArchiveJob& job, PendingRead pending) {
@@ -152,8 +148,7 @@ void LogReader::collect_segment_reads() {
             corrupt_entries_.insert(result->first).second)
             context_.log(LogLevel::error, "log_damaged")("why", result->message);
         // If the segment was deleted or is unreadable, fall back to an archive with the same entries.
-        const bool try_archive = result->code != wal::ReadCode::ok &&
-                                 result->code != wal::ReadCode::past_end &&
+        const bool try_archive = result->code != wal::ReadCode::ok && result->code != wal::ReadCode::past_end &&
                                  pending.from == ReadFrom::segments_or_archives;
         if (const auto* archive = try_archive ? archive_containing(pending.request) : nullptr)
             read_archive(*archive, std::move(pending), 0);
@@ -170,8 +165,6 @@ void LogReader::deliver_results() {
     }
 }
 
-Duration LogReader::stalled_for() const {
-    return in_flight_.empty() ? Duration{} : context_.now - last_progress_at_;
-}
+Duration LogReader::stalled_for() const { return in_flight_.empty() ? Duration{} : context_.now - last_progress_at_; }
 
 }  // namespace raftd::daemon

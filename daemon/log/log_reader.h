@@ -28,8 +28,7 @@ public:
     /// Appends buffered entries from `first` up to at most `upto` to `out`, limited to `bytes_max` bytes but
     /// at least one entry. Returns the index of the last entry read, or std::nullopt if `first` is not in
     /// memory.
-    std::optional<Index> read_from_memory(Index first, Index upto, uint64_t bytes_max,
-                                          std::vector<Slice>& out) const;
+    std::optional<Index> read_from_memory(Index first, Index upto, uint64_t bytes_max, std::vector<Slice>& out) const;
     /// Returns the log point before the oldest entry in any segment or archive.
     LogPoint base() const;
     /// Returns the index of the last entry that is durable on this member.

@@ -6,8 +6,7 @@
 
 namespace raftd::daemon {
 
-Replica::Replica(raft::Core core, const LogPoint& log_end, ConfigHistory members, uint32_t chunk_bytes,
-                 bool black_box)
+Replica::Replica(raft::Core core, const LogPoint& log_end, ConfigHistory members, uint32_t chunk_bytes, bool black_box)
     : core_(std::move(core)),
       black_box_(black_box),
       buffer_(log_end, chunk_bytes),
@@ -91,8 +90,7 @@ Replica::AcceptResult Replica::accept_append(Instant now, NodeId from, const Pee
     return AcceptResult::accepted;
 }
 
-Replica::AcceptResult Replica::validate_new_entries(Index keep, const PeerMessage& message,
-                                                    uint64_t& offset) {
+Replica::AcceptResult Replica::validate_new_entries(Index keep, const PeerMessage& message, uint64_t& offset) {
     std::optional<LogPoint> point = point_at(keep);
     if (!point) {
         needed_point_ = keep;
@@ -112,8 +110,7 @@ Replica::AcceptResult Replica::validate_new_entries(Index keep, const PeerMessag
     return AcceptResult::accepted;
 }
 
-void Replica::store_entries(const raft::Core::AppendResult& result, const PeerMessage& message,
-                            uint64_t offset) {
+void Replica::store_entries(const raft::Core::AppendResult& result, const PeerMessage& message, uint64_t offset) {
     if (result.keep_upto + 1 < buffer_.first())
         buffer_.reset(*provided_point_);  // the truncation point precedes the buffer
     else

@@ -24,8 +24,7 @@ struct Context;
 /// recorded in the black box.
 class Replica {
 public:
-    Replica(raft::Core core, const LogPoint& log_end, ConfigHistory members, uint32_t chunk_bytes,
-            bool black_box);
+    Replica(raft::Core core, const LogPoint& log_end, ConfigHistory members, uint32_t chunk_bytes, bool black_box);
 
     const raft::Core& core() const { return core_; }
     const LogBuffer& buffer() const { return buffer_; }
@@ -41,8 +40,7 @@ public:
     EntryHeader propose(Context& context, const pb::Command& command);
     /// Proposes an entry without copying its body, and returns its completed header. `header_and_body` must
     /// start with kEntryHeaderBytes of space for the header.
-    EntryHeader propose_in_place(Instant now, const Slice& header_and_body, const EntryHeader& draft,
-                                 LogTime time);
+    EntryHeader propose_in_place(Instant now, const Slice& header_and_body, const EntryHeader& draft, LogTime time);
     /// Proposes a configuration entry, passes it to the core immediately, and returns its header.
     EntryHeader propose_membership(Instant now, const Configuration& membership, LogTime time);
     /// Passes all entries proposed since the last flush to the Raft core as a single event.

@@ -82,8 +82,7 @@ bool FaultInjector::filter(Message message, Instant now) {
     bool passes = !delayed && channel.held.empty();
     if (passes && !duplicated) return true;
     Instant due = delayed ? now + delay.delay : now;
-    if (!channel.held.empty())
-        due = std::max(due, channel.held.back().due);  // preserve the order within a connection
+    if (!channel.held.empty()) due = std::max(due, channel.held.back().due);  // preserve the order within a connection
     if (duplicated && !passes) hold(channel, message, due);
     hold(channel, std::move(message), due);
     return passes;
@@ -165,8 +164,7 @@ void FaultInjector::refresh(Instant now) {
                                                    [now](const Fault& fault) { return fault.until <= now; });
     };
     active_ = !is_idle(defaults_[0]) || !is_idle(defaults_[1]) ||
-              std::any_of(channels_.begin(), channels_.end(),
-                          [&](const auto& item) { return !is_idle(item.second); });
+              std::any_of(channels_.begin(), channels_.end(), [&](const auto& item) { return !is_idle(item.second); });
     if (!active_) channels_.clear();
 }
 
@@ -176,8 +174,7 @@ std::vector<FaultInjector::ActiveFault> FaultInjector::active_faults(Instant now
         for (Direction direction : {Direction::outbound, Direction::inbound}) {
             const Fault& shared = defaults_[static_cast<size_t>(direction)].faults[kind];
             size_t shared_at = result.size();
-            if (shared.until > now)
-                result.push_back({static_cast<FaultKind>(kind), direction, NodeId{}, shared});
+            if (shared.until > now) result.push_back({static_cast<FaultKind>(kind), direction, NodeId{}, shared});
             for (const auto& [key, channel] : channels_) {
                 const Fault& fault = channel.faults[kind];
                 bool differs = fault.until != shared.until || fault.per_million != shared.per_million ||

@@ -130,21 +130,19 @@ private:
 /// Formats `faults` as alarms, one per kind and direction, such as `fault disconnect to n2, n3`. `name_of`
 /// maps a NodeId to the peer's name.
 template <class NameOf>
-std::vector<std::string> format_faults(const std::vector<FaultInjector::ActiveFault>& faults,
-                                       NameOf&& name_of) {
+std::vector<std::string> format_faults(const std::vector<FaultInjector::ActiveFault>& faults, NameOf&& name_of) {
     std::vector<std::string> lines;
     const FaultInjector::ActiveFault* previous = nullptr;
     for (const FaultInjector::ActiveFault& fault : faults) {
-        bool same_group =
-            previous != nullptr && previous->kind == fault.kind && previous->direction == fault.direction;
+        bool same_group = previous != nullptr && previous->kind == fault.kind && previous->direction == fault.direction;
         std::string name = fault.peer == NodeId{} ? "all" : name_of(fault.peer);
         for (NodeId id : fault.except) name += " but " + name_of(id);
         if (same_group)
             lines.back() += ", " + name;
         else
-            lines.push_back(format_alarm(
-                AlarmKind::fault, std::string(text_of(fault.kind)) +
-                                      (fault.direction == Direction::outbound ? " to " : " from ") + name));
+            lines.push_back(format_alarm(AlarmKind::fault,
+                                         std::string(text_of(fault.kind)) +
+                                             (fault.direction == Direction::outbound ? " to " : " from ") + name));
         previous = &fault;
     }
     return lines;

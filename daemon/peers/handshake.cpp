@@ -94,8 +94,7 @@ std::optional<HelloInfo> decode_hello_accept(ByteView payload) {
 std::optional<HandshakeError> decode_hello_reject(ByteView payload) {
     pb::HelloReject reject;
     if (!parse(payload, reject)) return std::nullopt;
-    auto code =
-        reject.code() <= 7 ? static_cast<HandshakeError::Code>(reject.code()) : HandshakeError::Code::other;
+    auto code = reject.code() <= 7 ? static_cast<HandshakeError::Code>(reject.code()) : HandshakeError::Code::other;
     return HandshakeError{code, reject.message(), reject.hint(), reject.boot_nonce()};
 }
 
@@ -122,8 +121,7 @@ Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member)
     hello.set_cluster_name(context.dir.identity.cluster_name);
     hello.set_leader(raw(leader));
     if (leader == context.leader) hello.set_leader_term(raw(context.leader_term));
-    hello.set_election_timeout_ms(
-        static_cast<uint64_t>(context.options.settings.raft.election_timeout.ns / 1'000'000));
+    hello.set_election_timeout_ms(static_cast<uint64_t>(context.options.settings.raft.election_timeout.ns / 1'000'000));
     hello.set_config_index(raw(context.config_index));
     for (const auto& [id, member] : context.members) {
         pb::MemberInfo* info = hello.add_members();
@@ -215,8 +213,7 @@ std::optional<HandshakeError> authenticate(const Context& context, NodeId claime
                                            const std::optional<Principal>& principal) {
     using Code = HandshakeError::Code;
     const ClusterId& own_cluster = context.dir.identity.cluster_id;
-    if (!principal || (principal->cluster == own_cluster && principal->member == claimed_id))
-        return std::nullopt;
+    if (!principal || (principal->cluster == own_cluster && principal->member == claimed_id)) return std::nullopt;
     if (principal->cluster != own_cluster)
         return HandshakeError{Code::other_cluster,
                               fmt::format("presented a certificate for cluster {}, but this is cluster {}",
@@ -224,11 +221,10 @@ std::optional<HandshakeError> authenticate(const Context& context, NodeId claime
                               "use a certificate signed by this cluster's certificate authority"};
     const std::string owner =
         principal->member == NodeId{} ? "client " + principal->name : name_of(context, principal->member);
-    return HandshakeError{
-        Code::other,
-        fmt::format("is not {}: it presented the certificate of {}",
-                    claimed_id == NodeId{} ? "a client" : name_of(context, claimed_id), owner),
-        "give each member and client the certificate that was issued for it"};
+    return HandshakeError{Code::other,
+                          fmt::format("is not {}: it presented the certificate of {}",
+                                      claimed_id == NodeId{} ? "a client" : name_of(context, claimed_id), owner),
+                          "give each member and client the certificate that was issued for it"};
 }
 
 namespace {
@@ -239,8 +235,8 @@ HandshakeError genesis_mismatch(const Context& context, const HelloInfo& remote)
     std::string second = fmt::format("{} (genesis {})", context.dir.identity.name, to_hex(context.genesis));
     if (context.dir.identity.id < remote.id) std::swap(first, second);
     return {HandshakeError::Code::other_incarnation,
-            fmt::format("{} and {} have the same cluster ID but were created with different data or settings",
-                        first, second),
+            fmt::format("{} and {} have the same cluster ID but were created with different data or settings", first,
+                        second),
             "recreate the mismatched data directory with the same backup, --to and cluster.toml as the other "
             "members"};
 }
@@ -270,30 +266,25 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
         if (expected_name == self.name)  // the peer will soon learn of the replacement
             return HandshakeError{
                 Code::other_node,
-                fmt::format("expected to reach the previous incarnation of {}, which has been replaced",
-                            expected_name),
+                fmt::format("expected to reach the previous incarnation of {}, which has been replaced", expected_name),
                 ""};
-        return HandshakeError{Code::other_node,
-                              fmt::format("expected {} but reached {}", expected_name, self.name),
+        return HandshakeError{Code::other_node, fmt::format("expected {} but reached {}", expected_name, self.name),
                               "check the addresses in cluster.toml"};
     }
     if (remote.id == NodeId{}) return std::nullopt;  // a client
-    if (!remote.cluster_id)
-        return HandshakeError{Code::other, "a member's handshake must include a cluster ID", ""};
+    if (!remote.cluster_id) return HandshakeError{Code::other, "a member's handshake must include a cluster ID", ""};
     if (remote.id == self.id)
         return HandshakeError{
             Code::copied_boot,
-            fmt::format(
-                "claims to be {}, but that member is running here; the peer's data directory is a copy",
-                self.name),
+            fmt::format("claims to be {}, but that member is running here; the peer's data directory is a copy",
+                        self.name),
             "stop one of the two processes and remove the copy"};
     auto it = context.members.find(remote.id);
     if (it != context.members.end() && it->second.incarnation != remote.incarnation)
         return HandshakeError{
             Code::other_incarnation,
-            fmt::format(
-                "{} has incarnation {}, but the cluster expects {}: it is using the wrong data directory",
-                it->second.name, to_hex(remote.incarnation), to_hex(it->second.incarnation)),
+            fmt::format("{} has incarnation {}, but the cluster expects {}: it is using the wrong data directory",
+                        it->second.name, to_hex(remote.incarnation), to_hex(it->second.incarnation)),
             "restore the member's original data directory"};
     return validate_boot(context, remote);
 }

@@ -69,24 +69,20 @@ std::optional<PeerMessage> decode_peer_message(const io::Frame& frame) {
             break;
         case FrameType::append_reject:
             valid = decode_fixed<proto::AppendReject>(frame, result, [](const proto::AppendReject& m) {
-                auto reason =
-                    m.reason <= 3 ? static_cast<msg::RejectReason>(m.reason) : msg::RejectReason::conflict;
+                auto reason = m.reason <= 3 ? static_cast<msg::RejectReason>(m.reason) : msg::RejectReason::conflict;
                 return msg::AppendReject{
                     Term{m.term}, {Term{m.hint_term}, Index{m.hint_index}}, Index{m.last}, m.round, reason};
             });
             break;
         case FrameType::request_vote:
             valid = decode_fixed<proto::RequestVote>(frame, result, [](const proto::RequestVote& m) {
-                return msg::RequestVote{Term{m.term},
-                                        {Term{m.last_term}, Index{m.last_index}},
-                                        (m.flags & 1) != 0,
-                                        (m.flags & 2) != 0};
+                return msg::RequestVote{
+                    Term{m.term}, {Term{m.last_term}, Index{m.last_index}}, (m.flags & 1) != 0, (m.flags & 2) != 0};
             });
             break;
         case FrameType::vote_response:
             valid = decode_fixed<proto::VoteResponse>(frame, result, [](const proto::VoteResponse& m) {
-                return msg::VoteResponse{Term{m.term}, (m.flags & 2) != 0, (m.flags & 1) != 0,
-                                         Index{m.removed_at}};
+                return msg::VoteResponse{Term{m.term}, (m.flags & 2) != 0, (m.flags & 1) != 0, Index{m.removed_at}};
             });
             break;
         case FrameType::read_index:
@@ -95,10 +91,9 @@ std::optional<PeerMessage> decode_peer_message(const io::Frame& frame) {
             });
             break;
         case FrameType::read_index_response:
-            valid =
-                decode_fixed<proto::ReadIndexResponse>(frame, result, [](const proto::ReadIndexResponse& m) {
-                    return msg::ReadIndexResponse{Term{m.term}, ReadId{m.id}, Index{m.index}, m.ok != 0};
-                });
+            valid = decode_fixed<proto::ReadIndexResponse>(frame, result, [](const proto::ReadIndexResponse& m) {
+                return msg::ReadIndexResponse{Term{m.term}, ReadId{m.id}, Index{m.index}, m.ok != 0};
+            });
             break;
         case FrameType::timeout_now:
             valid = decode_fixed<proto::TimeoutNow>(
@@ -106,8 +101,7 @@ std::optional<PeerMessage> decode_peer_message(const io::Frame& frame) {
             break;
         case FrameType::install_snapshot:
             valid = decode_fixed<proto::InstallSnapshot>(frame, result, [](const proto::InstallSnapshot& m) {
-                return msg::InstallSnapshot{Term{m.term},
-                                            {Term{m.last_included_term}, Index{m.last_included_index}}};
+                return msg::InstallSnapshot{Term{m.term}, {Term{m.last_included_term}, Index{m.last_included_index}}};
             });
             break;
         default: break;
@@ -144,13 +138,13 @@ struct Encoder {
         return make_fixed_frame(FrameType::append_reject, fixed);
     }
     Slice operator()(const msg::RequestVote& m) const {
-        proto::RequestVote fixed{0, (m.pre_vote ? 1u : 0u) | (m.transfer ? 2u : 0u), raw(m.term),
-                                 raw(m.last.term), raw(m.last.index)};
+        proto::RequestVote fixed{0, (m.pre_vote ? 1u : 0u) | (m.transfer ? 2u : 0u), raw(m.term), raw(m.last.term),
+                                 raw(m.last.index)};
         return make_fixed_frame(FrameType::request_vote, fixed);
     }
     Slice operator()(const msg::VoteResponse& m) const {
-        proto::VoteResponse fixed{0, (m.pre_vote ? 1u : 0u) | (m.granted ? 2u : 0u), raw(m.term),
-                                  raw(m.removed_at), trailer};
+        proto::VoteResponse fixed{0, (m.pre_vote ? 1u : 0u) | (m.granted ? 2u : 0u), raw(m.term), raw(m.removed_at),
+                                  trailer};
         return make_fixed_frame(FrameType::vote_response, fixed);
     }
     Slice operator()(const msg::ReadIndex& m) const {
@@ -166,8 +160,7 @@ struct Encoder {
         return make_fixed_frame(FrameType::timeout_now, fixed);
     }
     Slice operator()(const msg::InstallSnapshot& m) const {
-        proto::InstallSnapshot fixed{0, 0, raw(m.term), raw(m.last_included.term),
-                                     raw(m.last_included.index)};
+        proto::InstallSnapshot fixed{0, 0, raw(m.term), raw(m.last_included.term), raw(m.last_included.index)};
         return make_fixed_frame(FrameType::install_snapshot, fixed);
     }
 };

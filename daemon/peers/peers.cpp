@@ -17,8 +17,7 @@ constexpr Duration kFallbackDialDelay = seconds(1);
 
 Peers::Failure failure_of(const io::Closed& closed) {
     const bool untrusted = closed.close_reason == io::CloseReason::peer_untrusted;
-    return {closed.text(),
-            untrusted ? "check the clocks, or renew the certificates with raftctl tls renew" : ""};
+    return {closed.text(), untrusted ? "check the clocks, or renew the certificates with raftctl tls renew" : ""};
 }
 
 constexpr Duration kDialGracePeriod = milliseconds(500);  // then an incoming connection takes priority
@@ -35,12 +34,9 @@ struct BootsJob {
 }  // namespace
 
 Peers::Peers(Context& context)
-    : Component(context),
-      random_(context.world.seed ^ 0x7065657273),
-      faults_(context.world.seed ^ 0x6661756c7473) {
+    : Component(context), random_(context.world.seed ^ 0x7065657273), faults_(context.world.seed ^ 0x6661756c7473) {
     for (const auto& [id, member] : context.members)
-        if (id != context.dir.identity.id)
-            peers_.push_back({.id = id, .name = member.name, .address = member.peer});
+        if (id != context.dir.identity.id) peers_.push_back({.id = id, .name = member.name, .address = member.peer});
 }
 
 void Peers::update_members() {
@@ -53,8 +49,7 @@ void Peers::update_members() {
         // Repeat the handshake if the peer was accepted before its identity was known, or if its ID now
         // belongs to a different incarnation.
         const bool was_replaced = peer.connected && peer.incarnation != member.incarnation;
-        if (was_known && (peer.name.empty() || was_replaced) && peer.conn != io::kNoConn)
-            outdated.push_back(peer.conn);
+        if (was_known && (peer.name.empty() || was_replaced) && peer.conn != io::kNoConn) outdated.push_back(peer.conn);
         bool moved = was_known && !peer.address.empty() && peer.address != member.peer;
         if (moved && !peer.connected && peer.conn != io::kNoConn) outdated.push_back(peer.conn);
         peer.is_member = true;
@@ -98,8 +93,7 @@ void Peers::dial(Peer& peer) {
 
 void Peers::redial_later(Peer& peer) {
     if (!peer.is_member || context_.stopping) return;
-    peer.backoff =
-        dials_first(peer.id) ? std::clamp(peer.backoff * 2, kBackoffMin, kBackoffMax) : kFallbackDialDelay;
+    peer.backoff = dials_first(peer.id) ? std::clamp(peer.backoff * 2, kBackoffMin, kBackoffMax) : kFallbackDialDelay;
     auto jitter = static_cast<int64_t>(random_.below(static_cast<uint64_t>(peer.backoff.ns / 2)));
     peer.dial_at = context_.now + peer.backoff + Duration{jitter};
 }
@@ -146,8 +140,7 @@ void Peers::remove_conn(io::ConnId id) {
     if (found == conns_.end()) return;
     const Conn removed = found->second;
     conns_.erase(found);
-    if (Peer* source = find(removed.peer);
-        source != nullptr && removed.bulk && !removed.accepted && !removed.ready)
+    if (Peer* source = find(removed.peer); source != nullptr && removed.bulk && !removed.accepted && !removed.ready)
         source->advertised_failed = removed.used_advertised;
     if (removed.bulk) return bulk_events_.push_back({id, removed.peer, removed.accepted, false});
     // A membership change waits for every probe, so report a result even after a protocol error.
@@ -339,8 +332,7 @@ void Peers::on_hello(Conn& conn, const io::Frame& frame) {
     if (!conn.accepted || conn.peer != NodeId{} || !remote || remote->id == NodeId{}) return drop(conn.id);
     if (faults_.is_active() && faults_.is_partitioned(remote->id, context_.now))
         return;  // the injected partition drops the Hello
-    if (auto refusal = validate_hello(context_, *remote, conn.principal))
-        return refuse(conn, *refusal, remote->id);
+    if (auto refusal = validate_hello(context_, *remote, conn.principal)) return refuse(conn, *refusal, remote->id);
     if (remote->probe) {
         send_frame(conn.id, encode_hello_accept(context_, NodeId{}, true));
         return;  // the prober closes the connection, or the handshake times out
@@ -389,8 +381,7 @@ void Peers::on_hello_accept(Conn& conn, const io::Frame& frame) {
             HandshakeError::Code::other_node,
             fmt::format("expected member {} at this address but reached member {}", conn.peer, remote->id),
             "check the addresses in cluster.toml"};
-    if (conn.probe != 0 && refusal)
-        return finish_probe(conn, std::nullopt, {refusal->message, refusal->hint});
+    if (conn.probe != 0 && refusal) return finish_probe(conn, std::nullopt, {refusal->message, refusal->hint});
     if (conn.probe != 0) return finish_probe(conn, remote->incarnation, {});
     if (refusal) return refuse(conn, *refusal);
     if (conn.bulk) return on_bulk_validated(conn, *remote);
@@ -404,8 +395,7 @@ void Peers::on_hello_accept(Conn& conn, const io::Frame& frame) {
 /// connection.
 bool Peers::is_dial_promising(io::ConnId dialed) const {
     const Conn& conn = conns_.at(dialed);
-    return conn.boots_needed != 0 ||
-           context_.now + kHandshakeTimeout < conn.handshake_deadline + kDialGracePeriod;
+    return conn.boots_needed != 0 || context_.now + kHandshakeTimeout < conn.handshake_deadline + kDialGracePeriod;
 }
 
 /// Completes the handshake of a bulk connection. The peer must already have a Raft link, whose handshake
@@ -432,12 +422,10 @@ io::ConnId Peers::dial_bulk(NodeId id) {
     CHECK(peer != nullptr);
     // Prefer the advertised address, because the local configuration may be outdated. The advertised address
     // can also be outdated if the peer had not yet learned of its own move, so alternate after a failure.
-    const bool use_advertised =
-        peer->address.empty() || (!peer->advertised.empty() && !peer->advertised_failed);
+    const bool use_advertised = peer->address.empty() || (!peer->advertised.empty() && !peer->advertised_failed);
     const std::string& address = use_advertised ? peer->advertised : peer->address;
     io::ConnId conn = context_.world.network.connect(io::ConnClass::peer_bulk, address);
-    conns_.emplace(
-        conn, Conn{conn, id, false, false, context_.now + kHandshakeTimeout, 0, 0, true, use_advertised});
+    conns_.emplace(conn, Conn{conn, id, false, false, context_.now + kHandshakeTimeout, 0, 0, true, use_advertised});
     return conn;
 }
 
@@ -535,9 +523,8 @@ void Peers::finish_handshake(Conn& conn) {
 void Peers::refuse(Conn& conn, const HandshakeError& refusal, NodeId claimed_id) {
     Peer* peer = find(claimed_id != NodeId{} ? claimed_id : conn.peer);
     if (peer == nullptr || peer->last_refusal != refusal.message)
-        context_.log(LogLevel::warn, "peer_refused")(
-            "peer", raw(claimed_id != NodeId{} ? claimed_id : conn.peer))("why", refusal.message)(
-            "hint", refusal.hint);
+        context_.log(LogLevel::warn, "peer_refused")("peer", raw(claimed_id != NodeId{} ? claimed_id : conn.peer))(
+            "why", refusal.message)("hint", refusal.hint);
     send_frame(conn.id, encode_hello_reject(context_, refusal));
     if (peer != nullptr) {
         if (claimed_id == NodeId{}) peer->backoff = kBackoffMax;
@@ -574,8 +561,7 @@ void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
     if (Peer* peer = find(conn.peer)) {
         peer->rejects_us = refusal->rejects_directory();
         if (peer->rejects_us && must_exit(*peer, *refusal))
-            fatal(ExitCode::directory_in_use, "the cluster rejected this member: " + refusal->message,
-                  refusal->hint);
+            fatal(ExitCode::directory_in_use, "the cluster rejected this member: " + refusal->message, refusal->hint);
         peer->backoff = kBackoffMax;
         if (peer->last_refusal != refusal->message)
             context_.log(LogLevel::error, "refused_by_peer")("peer", raw(peer->id))("why", refusal->message)(

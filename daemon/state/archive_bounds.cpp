@@ -24,8 +24,7 @@ bool ArchiveBounds::add(const EntryHeader& header, ByteView body, const LogPoint
     // backup should include everything that was committed.
     const bool ends_early = requested && open_.changes != 0;
     if (open_.bytes < limits_.bytes && open_.entries < limits_.entries && !ends_early) return false;
-    marks_.push_back(
-        {after.index + 1, after.lsn_next, after.timestamp_ms, bytes_total(), record_bytes_total()});
+    marks_.push_back({after.index + 1, after.lsn_next, after.timestamp_ms, bytes_total(), record_bytes_total()});
     open_ = {};
     if (marks_.size() > limits_.marks_max) downsample();
     update_next_boundary();
@@ -39,8 +38,7 @@ void ArchiveBounds::update_next_boundary() {
     for (size_t i = 1; i < marks_.size(); ++i) {
         const ArchiveMark &mark = marks_[i - 1], &next = marks_[i];
         const uint64_t bytes = next.bytes_before - mark.bytes_before, entries = next.first - mark.first;
-        if (bytes >= limits_.bytes || entries >= limits_.entries || limits_.can_fill_log(bytes, entries))
-            continue;
+        if (bytes >= limits_.bytes || entries >= limits_.entries || limits_.can_fill_log(bytes, entries)) continue;
         ++early;
         last_ms = next.timestamp_ms;
     }
@@ -70,9 +68,8 @@ uint64_t ArchiveBounds::memory_bytes_max(const ArchiveLimits& limits) {
 
 void ArchiveBounds::encode_into(snapshot::StoreBatch& content) const {
     for (const ArchiveMark& mark : marks_)
-        content.keys[snapshot::state_key(snapshot::kArchiveMarkKeys, raw(mark.first))] =
-            snapshot::encode_archive_mark(
-                {raw(mark.lsn_first), mark.timestamp_ms, mark.bytes_before, mark.record_bytes_before});
+        content.keys[snapshot::state_key(snapshot::kArchiveMarkKeys, raw(mark.first))] = snapshot::encode_archive_mark(
+            {raw(mark.lsn_first), mark.timestamp_ms, mark.bytes_before, mark.record_bytes_before});
 }
 
 std::optional<ArchiveBounds> ArchiveBounds::load(const ArchiveLimits& limits,
@@ -81,8 +78,8 @@ std::optional<ArchiveBounds> ArchiveBounds::load(const ArchiveLimits& limits,
     if (marks.empty() || marks.size() > limits.marks_max) return std::nullopt;
     ArchiveBounds bounds(limits);
     for (const auto& [first, record] : marks)
-        bounds.marks_.push_back({first, Lsn{record.lsn_first}, record.timestamp_ms, record.bytes_before,
-                                 record.record_bytes_before});
+        bounds.marks_.push_back(
+            {first, Lsn{record.lsn_first}, record.timestamp_ms, record.bytes_before, record.record_bytes_before});
     bounds.open_ = open;
     if (!bounds.is_consistent(applied)) return std::nullopt;
     bounds.update_next_boundary();
@@ -97,11 +94,11 @@ bool ArchiveBounds::is_consistent(const LogPoint& applied) const {
             return false;
     }
     const ArchiveMark& last = marks_.back();
-    return raw(last.first) != 0 && last.lsn_first <= applied.lsn_next &&
-           last.timestamp_ms <= applied.timestamp_ms && last.first <= applied.index + 1 &&
-           open_.entries == applied.index + 1 - last.first && open_.entries < limits_.entries &&
-           open_.bytes < limits_.bytes && open_.bytes / kEntryHeaderBytes >= open_.entries &&
-           open_.changes <= open_.entries && open_.record_bytes <= open_.bytes;
+    return raw(last.first) != 0 && last.lsn_first <= applied.lsn_next && last.timestamp_ms <= applied.timestamp_ms &&
+           last.first <= applied.index + 1 && open_.entries == applied.index + 1 - last.first &&
+           open_.entries < limits_.entries && open_.bytes < limits_.bytes &&
+           open_.bytes / kEntryHeaderBytes >= open_.entries && open_.changes <= open_.entries &&
+           open_.record_bytes <= open_.bytes;
 }
 
 }  // namespace raftd::daemon

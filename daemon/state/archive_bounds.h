@@ -77,9 +77,7 @@ public:
     /// allowed. Archives that can fill the log (ArchiveLimits::can_fill_log) do not count as early.
     uint64_t next_boundary_ms() const { return next_boundary_ms_; }
     /// Returns the number of records in the open archive. `applied` is the point last passed to add().
-    uint64_t open_records(const LogPoint& applied) const {
-        return applied.lsn_next - marks_.back().lsn_first;
-    }
+    uint64_t open_records(const LogPoint& applied) const { return applied.lsn_next - marks_.back().lsn_first; }
     /// Returns the encoded size of all entries since the genesis.
     uint64_t bytes_total() const { return marks_.back().bytes_before + open_.bytes; }
     /// Returns the encoded size of all record batches since the genesis. Retention limits use this size, so

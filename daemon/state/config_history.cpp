@@ -24,8 +24,7 @@ void ConfigHistory::push(ClusterConfig config) {
 
 void ConfigHistory::insert(ClusterConfig config) {
     const auto position = std::ranges::lower_bound(configs_, config.index, {}, &ClusterConfig::index);
-    if (position == configs_.begin() || (position != configs_.end() && position->index == config.index))
-        return;
+    if (position == configs_.begin() || (position != configs_.end() && position->index == config.index)) return;
     configs_.insert(position, std::move(config));
     ++version_;
 }

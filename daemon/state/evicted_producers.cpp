@@ -19,8 +19,8 @@ void EvictedProducers::add(std::string_view name, uint64_t last_sequence, uint64
     if (records == 0) return;
     remove(name);
     const uint64_t hash = hash_name(name);
-    names_.emplace(++last_number_, EvictedProducer{hash, last_sequence, records,
-                                                   newest == nullptr ? BatchResultRecord{} : *newest});
+    names_.emplace(++last_number_,
+                   EvictedProducer{hash, last_sequence, records, newest == nullptr ? BatchResultRecord{} : *newest});
     by_hash_.emplace(hash, last_number_);
 }
 
@@ -71,8 +71,7 @@ bool EvictedProducers::load(const StateHeader& header, const std::map<uint64_t, 
     incomplete_ = header.evicted_incomplete != 0;
     names_ = names;
     for (const auto& [number, name] : names_)
-        if (number == 0 || number > last_number_ || !by_hash_.emplace(name.name_hash, number).second)
-            return false;
+        if (number == 0 || number > last_number_ || !by_hash_.emplace(name.name_hash, number).second) return false;
     constexpr uint64_t kNumberMax = uint64_t{1} << 62;  // unreachable in practice; rules out overflow
     return names_.size() <= names_max_ && last_number_ < kNumberMax;
 }

@@ -31,9 +31,8 @@ ProducerTable::ProducerView* ProducerTable::find(uint64_t id) {
     if (found == views_.end()) {
         const Producer* producer = state_.find(id);
         if (producer == nullptr) return nullptr;
-        ProducerView view{
-            producer->last_sequence, {}, Index{producer->opened_index}, {}, producer->epoch, true,
-            producer->name};
+        ProducerView view{producer->last_sequence, {}, Index{producer->opened_index}, {}, producer->epoch, true,
+                          producer->name};
         found = views_.emplace(id, std::move(view)).first;
     }
     return found->second.exists ? &found->second : nullptr;
@@ -135,8 +134,7 @@ bool ProducerTable::has_unapplied_entry(uint64_t producer) const {
     return view != views_.end() && view->second.touched_index > applied_;
 }
 
-DedupResult ProducerTable::look_up(uint64_t producer, uint32_t epoch, uint64_t sequence,
-                                   uint64_t checksum) const {
+DedupResult ProducerTable::look_up(uint64_t producer, uint32_t epoch, uint64_t sequence, uint64_t checksum) const {
     auto found = views_.find(producer);
     const ProducerView* view = found == views_.end() ? nullptr : &found->second;
     const Producer* applied = view == nullptr ? state_.find(producer) : nullptr;

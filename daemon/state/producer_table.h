@@ -86,8 +86,7 @@ private:
     ProducerView* find(uint64_t id);  // creates the view on demand; nullptr if the producer is unknown
     bool resolve_name(const std::string& name, uint64_t& id) const;
     const TailEntry& entry_at(Index index) const { return tail_[index - applied_ - 1]; }
-    DedupResult look_up_older(uint64_t producer, const ProducerView* view, uint64_t sequence,
-                              uint64_t checksum) const;
+    DedupResult look_up_older(uint64_t producer, const ProducerView* view, uint64_t sequence, uint64_t checksum) const;
 
     const State& state_;
     Index applied_{};  // the last index applied to the state

@@ -47,8 +47,8 @@ const char* text_of(TrimReason reason) {
 }
 
 bool RetentionState::is_affected_by(const pb::Request& request) const {
-    return uploads_ != 0 || request.has_trim() || request.has_change_retention() ||
-           request.has_change_cursor() || request.has_put_checkpoint();
+    return uploads_ != 0 || request.has_trim() || request.has_change_retention() || request.has_change_cursor() ||
+           request.has_put_checkpoint();
 }
 
 RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Command& command,
@@ -62,8 +62,7 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
         TrimTarget trim{static_cast<TrimReason>(command.trim_reason()), Lsn{request.trim().before()}};
         // The policy may have been loosened since its trim was proposed.
         if (trim.reason != TrimReason::asked)
-            trim.before =
-                std::min(trim.before, policy_trim_target(archives, end, header.timestamp_ms).before);
+            trim.before = std::min(trim.before, policy_trim_target(archives, end, header.timestamp_ms).before);
         effects = this->trim(trim, archives, end.lsn_next);
     } else if (request.has_change_retention()) {
         apply_change(request.change_retention());
@@ -91,9 +90,7 @@ TrimTarget RetentionState::policy_trim_target(const ArchiveBounds& archives, con
     auto consider = [&](Lsn before, TrimReason reason) {
         if (before > farthest.before) farthest = {reason, before};
     };
-    auto is_expired = [&](uint64_t stamp_ms) {
-        return stamp_ms <= now_ms && now_ms - stamp_ms > policy_.age_ms;
-    };
+    auto is_expired = [&](uint64_t stamp_ms) { return stamp_ms <= now_ms && now_ms - stamp_ms > policy_.age_ms; };
     for (const ArchiveMark& mark : archives.marks()) {
         if (policy_.bytes != 0 && archives.record_bytes_total() - mark.record_bytes_before >= policy_.bytes)
             consider(mark.lsn_first, TrimReason::bytes);
@@ -109,8 +106,7 @@ TrimTarget RetentionState::policy_trim_target(const ArchiveBounds& archives, con
 TrimFloor RetentionState::trim_floor(const ArchiveBounds& archives, Lsn lsn_next) const {
     TrimFloor floor{lsn_next, {}};
     for (const auto& [name, cursor] : cursors_)
-        if (cursor.hold && cursor.lsn < floor.lsn && !is_hold_exceeded(cursor, archives))
-            floor = {cursor.lsn, name};
+        if (cursor.hold && cursor.lsn < floor.lsn && !is_hold_exceeded(cursor, archives)) floor = {cursor.lsn, name};
     return floor;
 }
 
@@ -181,8 +177,7 @@ Rejection RetentionState::apply_change(const EntryHeader& header, const pb::Curs
 const Checkpoint* RetentionState::latest_checkpoint() const {
     const Checkpoint* newest = nullptr;
     for (const auto& [id, checkpoint] : checkpoints_)
-        if (checkpoint.is_complete() && (newest == nullptr || checkpoint.upto > newest->upto))
-            newest = &checkpoint;
+        if (checkpoint.is_complete() && (newest == nullptr || checkpoint.upto > newest->upto)) newest = &checkpoint;
     return newest;
 }
 
@@ -201,8 +196,7 @@ uint64_t RetentionState::checkpoint_id_of(const pb::CheckpointChunk& chunk) cons
     return 0;
 }
 
-void RetentionState::begin_upload(uint64_t id, const pb::CheckpointChunk& chunk,
-                                  std::vector<uint64_t>& dropped) {
+void RetentionState::begin_upload(uint64_t id, const pb::CheckpointChunk& chunk, std::vector<uint64_t>& dropped) {
     if (uploads_ >= limits_.uploads_max) {
         const std::pair<const uint64_t, Checkpoint>* oldest = nullptr;
         for (const auto& item : checkpoints_)
@@ -231,8 +225,7 @@ RetentionResult RetentionState::put_chunk(const EntryHeader& header, const pb::C
     if (chunk.offset() > received) return rejected(id == 0 ? Rejection::not_found : Rejection::chunk_gap);
     const bool last = end == chunk.size();
     if (id == 0 || last)
-        if (const Rejection rejection = check_checkpoint_lsn(header, Lsn{chunk.upto()});
-            rejection != Rejection::none)
+        if (const Rejection rejection = check_checkpoint_lsn(header, Lsn{chunk.upto()}); rejection != Rejection::none)
             return rejected(rejection);
     RetentionResult effects;
     if (id == 0) begin_upload(id = header.index, chunk, effects.dropped);
@@ -246,16 +239,14 @@ RetentionResult RetentionState::put_chunk(const EntryHeader& header, const pb::C
     if (checkpoints_.size() - uploads_ <= limits_.checkpoints_max) return effects;
     const std::pair<const uint64_t, Checkpoint>* lowest = nullptr;
     for (const auto& item : checkpoints_)
-        if (item.second.is_complete() && (lowest == nullptr || item.second.upto < lowest->second.upto))
-            lowest = &item;
+        if (item.second.is_complete() && (lowest == nullptr || item.second.upto < lowest->second.upto)) lowest = &item;
     drop_checkpoint(lowest->first, effects.dropped);
     return effects;
 }
 
 void RetentionState::drop_stale_uploads(uint64_t bytes_total, std::vector<uint64_t>& dropped) {
     for (const auto& [id, checkpoint] : checkpoints_)
-        if (!checkpoint.is_complete() &&
-            bytes_total - checkpoint.touched_bytes > limits_.upload_idle_bytes_max)
+        if (!checkpoint.is_complete() && bytes_total - checkpoint.touched_bytes > limits_.upload_idle_bytes_max)
             dropped.push_back(id);
     std::vector<uint64_t> stale = std::exchange(dropped, {});
     for (uint64_t id : stale) drop_checkpoint(id, dropped);
@@ -313,9 +304,8 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
     if (auto id = parse_state_key(key, kCheckpointKeys)) {
         auto record = decode_checkpoint_record(value);
         if (!record || *id == 0) return false;
-        Checkpoint checkpoint{
-            Lsn{record->upto},        record->size,          record->received,  record->sha256,
-            Index{record->committed}, record->touched_bytes, record->touched_ms};
+        Checkpoint checkpoint{Lsn{record->upto},        record->size,          record->received,  record->sha256,
+                              Index{record->committed}, record->touched_bytes, record->touched_ms};
         uploads_ += !checkpoint.is_complete();
         return checkpoints_.emplace(*id, checkpoint).second;
     }

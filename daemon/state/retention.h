@@ -115,8 +115,8 @@ public:
 
     /// Applies the next log entry and returns its effect. `command` is empty if the entry is not a command.
     /// `archives` and `end` describe the log before the entry.
-    RetentionResult apply(const EntryHeader& header, const pb::Command& command,
-                          const ArchiveBounds& archives, const LogPoint& end);
+    RetentionResult apply(const EntryHeader& header, const pb::Command& command, const ArchiveBounds& archives,
+                          const LogPoint& end);
 
     /// Returns the oldest readable LSN. Reads of lower LSNs fail with TRIMMED.
     Lsn first_lsn() const { return first_lsn_; }
@@ -165,8 +165,7 @@ private:
     RetentionResult trim(const TrimTarget& target, const ArchiveBounds& archives, Lsn lsn_next);
     void apply_change(const pb::RetentionChange& change);
     RetentionResult::Rejection apply_change(const EntryHeader& header, const pb::CursorChange& change);
-    RetentionResult put_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk,
-                              uint64_t bytes_total);
+    RetentionResult put_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk, uint64_t bytes_total);
     void begin_upload(uint64_t id, const pb::CheckpointChunk& chunk, std::vector<uint64_t>& dropped);
     void drop_stale_uploads(uint64_t bytes_total, std::vector<uint64_t>& dropped);
     void drop_checkpoint(uint64_t id, std::vector<uint64_t>& dropped);

@@ -16,9 +16,7 @@ constexpr uint64_t kResultBytes = 55, kResultBlockBytes = 528, kEmptyResultsByte
 constexpr uint64_t kSetEntryBytes = 64;  // estimated size of a node in a set or map
 
 /// Returns the number of entries between calls of prune_results().
-uint64_t prune_interval(const StateLimits& limits) {
-    return std::max<uint64_t>(limits.results_total_max / 8, 1);
-}
+uint64_t prune_interval(const StateLimits& limits) { return std::max<uint64_t>(limits.results_total_max / 8, 1); }
 
 using namespace snapshot;
 
@@ -37,8 +35,7 @@ void encode_results(const Producer& producer, StoreBatch& content) {
 
 }  // namespace
 
-State::State(const StateLimits& limits, const LogPoint& base, uint32_t feature_level,
-             const ClusterConfig& genesis)
+State::State(const StateLimits& limits, const LogPoint& base, uint32_t feature_level, const ClusterConfig& genesis)
     : point_(base),
       limits_(limits),
       feature_level_(feature_level),
@@ -78,9 +75,8 @@ void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {
     producer->last_sequence = header.sequence;
     producer->records += header.record_count;
     producer->last_used_ms = header.timestamp_ms;
-    add_result(*producer,
-               {header.index, header.lsn_first, header.term, header.timestamp_ms, header.body_checksum,
-                header.record_count, static_cast<uint32_t>(header.sequence)});
+    add_result(*producer, {header.index, header.lsn_first, header.term, header.timestamp_ms, header.body_checksum,
+                           header.record_count, static_cast<uint32_t>(header.sequence)});
 }
 
 void State::add_result(Producer& producer, const BatchResult& result) {
@@ -241,8 +237,7 @@ std::vector<uint64_t> State::idle_producers(uint64_t now_ms, size_t count) const
         if (now_ms >= producer.last_used_ms && now_ms - producer.last_used_ms >= limits_.producer_idle_ms)
             candidates.push_back({!producer.name.empty(), producer.last_used_ms, id});
     const size_t limit = std::min(count, candidates.size());
-    std::partial_sort(candidates.begin(), candidates.begin() + static_cast<std::ptrdiff_t>(limit),
-                      candidates.end());
+    std::partial_sort(candidates.begin(), candidates.begin() + static_cast<std::ptrdiff_t>(limit), candidates.end());
     std::vector<uint64_t> ids;
     for (size_t i = 0; i < limit; ++i) ids.push_back(candidates[i].id);
     return ids;
@@ -269,11 +264,10 @@ uint64_t State::memory_bytes_max(const StateLimits& limits) {
     // A hash table has up to two buckets per element. A joint configuration has up to 2 x 64 members.
     constexpr uint64_t kBuckets = 2 * sizeof(uint64_t), kConfigs = kConfigsKept << 17;
     return limits.results_total_max * kResultBytes +
-           limits.producers_max * (sizeof(Producer) + kProducerNodeBytes + kEmptyResultsBytes +
-                                   kResultBlockBytes + kResultBytes + kProducerNameBytesMax + 1 + kBuckets) +
+           limits.producers_max * (sizeof(Producer) + kProducerNodeBytes + kEmptyResultsBytes + kResultBlockBytes +
+                                   kResultBytes + kProducerNameBytesMax + 1 + kBuckets) +
            kConfigs + ArchiveBounds::memory_bytes_max(limits.archive) +
-           RetentionState::memory_bytes_max(limits.retention) +
-           EvictedProducers::memory_bytes_max(limits.evicted_max);
+           RetentionState::memory_bytes_max(limits.retention) + EvictedProducers::memory_bytes_max(limits.evicted_max);
 }
 
 // Serialization. The store's contents are untrusted: invalid values are treated as corruption, and the state
@@ -338,8 +332,7 @@ public:
             if (decoded) results.insert(results.end(), decoded->begin(), decoded->end());
             return decoded.has_value();
         }
-        if (auto id = parse_state_key(key, kUsedIdKeys))
-            return used_ids_.insert(NodeId{*id}).second && value.empty();
+        if (auto id = parse_state_key(key, kUsedIdKeys)) return used_ids_.insert(NodeId{*id}).second && value.empty();
         if (auto index = parse_state_key(key, kConfigKeys)) {
             configs_[Index{*index}] = value;
             return decode_cluster_config(Index{*index}, as_bytes(value)).has_value();
@@ -418,8 +411,7 @@ private:
     bool restore_producers(State& state) {
         for (const auto& [id, results] : results_) {
             const auto owner = producers_.find(id);
-            if (owner == producers_.end() || !are_consistent(results, owner->second.last_sequence, state))
-                return false;
+            if (owner == producers_.end() || !are_consistent(results, owner->second.last_sequence, state)) return false;
             owner->second.results.assign(results.begin(), results.end());
             state.result_count_ += results.size();
         }
@@ -435,8 +427,7 @@ private:
     static bool are_consistent(const std::vector<BatchResult>& results, uint64_t last, const State& state) {
         uint64_t remaining = results.size(), previous_index = 0;
         for (const BatchResult& result : results) {
-            if (result.sequence_low != static_cast<uint32_t>(last - --remaining) ||
-                result.index <= previous_index)
+            if (result.sequence_low != static_cast<uint32_t>(last - --remaining) || result.index <= previous_index)
                 return false;
             previous_index = result.index;
         }
@@ -462,12 +453,9 @@ Result<State> State::load(const StateLimits& limits, const Store& store) {
         if (!bad_key && !loader.decode_entry(key, value)) bad_key = key;
     }));
     if (bad_key)
-        return error(Errc::damaged,
-                     fmt::format("invalid value for a key of kind '{}'", bad_key->substr(0, 1)));
+        return error(Errc::damaged, fmt::format("invalid value for a key of kind '{}'", bad_key->substr(0, 1)));
     std::optional<State> state = loader.finish(limits, mark->applied);
-    if (!state)
-        return error(Errc::damaged,
-                     "the stored values are inconsistent or do not match this version's limits");
+    if (!state) return error(Errc::damaged, "the stored values are inconsistent or do not match this version's limits");
     return std::move(*state);
 }
 

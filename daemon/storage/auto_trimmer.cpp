@@ -51,8 +51,7 @@ void AutoTrimmer::detect_clock_jump() {
     const int64_t ahead_ms = wall_ms - wall_ms_ - (context_.now - clock_checked_at_).ns / 1'000'000;
     if (wall_ms_ != 0 && ahead_ms > kClockJumpMinMs) jumps_.push_back({context_.now, ahead_ms});
     const auto age_ms = static_cast<int64_t>(state_.retention().policy().age_ms);
-    std::erase_if(jumps_,
-                  [&](const ClockJump& jump) { return (context_.now - jump.at).ns / 1'000'000 > age_ms; });
+    std::erase_if(jumps_, [&](const ClockJump& jump) { return (context_.now - jump.at).ns / 1'000'000 > age_ms; });
 
     clock_checked_at_ = context_.now;
     wall_ms_ = wall_ms;
@@ -67,8 +66,7 @@ bool AutoTrimmer::is_proposing() const {
 /// about earlier archives.
 bool AutoTrimmer::is_archive_oversized() const {
     const Index boundary = state_.archives().open_first() - 1;
-    return compaction_.oversized_after() == boundary ||
-           std::ranges::any_of(context_.members, [&](const auto& member) {
+    return compaction_.oversized_after() == boundary || std::ranges::any_of(context_.members, [&](const auto& member) {
                const std::optional<proto::Trailer>& trailer = peers_.trailer(member.first);
                return trailer && (trailer->flags & proto::kTrailerEndArchive) != 0 &&
                       trailer->archive_end == raw(boundary);
@@ -84,9 +82,7 @@ void AutoTrimmer::end_oversized_archive() {
     if (open.changes == 0 || state_.point().term != core.term() || !is_archive_oversized()) return;
     if (context_.stopping || !core.accepts_proposals() || is_proposing()) return;
     const bool is_early = !state_.limits().archive.can_fill_log(open.bytes, open.entries);
-    if (is_early &&
-        raw(context_.log_time(replica_.buffer().end().timestamp_ms)) < archives.next_boundary_ms())
-        return;
+    if (is_early && raw(context_.log_time(replica_.buffer().end().timestamp_ms)) < archives.next_boundary_ms()) return;
     pb::Command command;
     command.mutable_request()->mutable_take_snapshot();
     command.set_trim_reason(pb::Command::BYTES);
@@ -97,8 +93,7 @@ void AutoTrimmer::enforce_policy() {
     if (is_proposing()) return;
     // Do not trim by age while the members' clocks disagree.
     const bool time_is_reliable = context_.log_clock.clocks_agree() && !context_.log_clock.alarm();
-    const uint64_t log_ms =
-        time_is_reliable ? raw(context_.next_timestamp(replica_.buffer().end().timestamp_ms)) : 0;
+    const uint64_t log_ms = time_is_reliable ? raw(context_.next_timestamp(replica_.buffer().end().timestamp_ms)) : 0;
 
     int64_t jumped_ms = 0;
     for (const ClockJump& jump : jumps_) jumped_ms += jump.ms;
@@ -141,8 +136,8 @@ void AutoTrimmer::on_applied(const EntryHeader& header, const ApplyResult& effec
     log_trim(retention, header.index);
     for (uint64_t id : retention.dropped) context_.log(LogLevel::info, "checkpoint_dropped")("id", id);
     for (const std::string& name : retention.exceeded_holds)
-        context_.log(LogLevel::warn, "hold_over")("cursor", name)(
-            "hint", "the hold exceeds its byte limit and is now ignored");
+        context_.log(LogLevel::warn, "hold_over")("cursor", name)("hint",
+                                                                  "the hold exceeds its byte limit and is now ignored");
     if (const Checkpoint* newest = state_.retention().latest_checkpoint())
         if (newest->committed == Index{header.index})
             context_.log(LogLevel::info, "checkpoint")("upto", raw(newest->upto))("bytes", newest->size);
@@ -156,8 +151,8 @@ void AutoTrimmer::log_trim(const RetentionResult& effects, uint64_t index) {
     const bool frees_files = first > logged_first_ || effects.reason == TrimReason::asked;
     logged_first_ = first;
     context_.log(frees_files ? LogLevel::info : LogLevel::debug, frees_files ? "trimmed" : "trim_applied")(
-        "index", index)("first_lsn", raw(effects.trimmed_to))("first_index", raw(first))(
-        "reason", text_of(effects.reason));
+        "index", index)("first_lsn", raw(effects.trimmed_to))("first_index", raw(first))("reason",
+                                                                                         text_of(effects.reason));
 }
 
 void AutoTrimmer::add_alarms(std::vector<std::string>& alarms) const {

@@ -43,8 +43,7 @@ Compaction::~Compaction() = default;
 
 void Compaction::end_turn() {
     // A requested snapshot may become a backup, so later trims must not remove archives from it.
-    if (!is_awaited())
-        needed_from_ = std::max(applier_.state().archives().marks().front().first, trimmed_before_);
+    if (!is_awaited()) needed_from_ = std::max(applier_.state().archives().marks().front().first, trimmed_before_);
     poll_saved_state();
     // Free disk space first. Otherwise the following steps could keep failing for lack of space.
     if (can_prune()) prune_archives();
@@ -100,8 +99,7 @@ void Compaction::poll_saved_state() {
     std::optional<SavedState> saved = applier_.take_saved_state();
     if (!saved) return;
     if (!saved->file) return report_error(saved->file.error().message);  // the applier retries
-    context_.log(LogLevel::debug, "state_saved")("index", raw(saved->point.at.index))("bytes",
-                                                                                      saved->file->bytes);
+    context_.log(LogLevel::debug, "state_saved")("index", raw(saved->point.at.index))("bytes", saved->file->bytes);
     record_digest(saved->point.at.index, *saved->file);
     if (current_ && saved->point.at.index <= current_->at.index) {  // overtaken by an installed snapshot
         if (saved->file->name != current_->state.name) superseded_.push_back(saved->file->name);
@@ -149,8 +147,8 @@ Instant Compaction::deadline() const {
 }
 
 CompactionThrottle::LogStats Compaction::log_stats() const {
-    return {wal_.counters().bytes_written, wal_.live_bytes(),
-            context_.options.settings.snapshot.wal_keep_bytes, context_.sync_time, is_awaited()};
+    return {wal_.counters().bytes_written, wal_.live_bytes(), context_.options.settings.snapshot.wal_keep_bytes,
+            context_.sync_time, is_awaited()};
 }
 
 LogPoint Compaction::position() const { return builder_ ? builder_->at : archived_upto(); }
@@ -185,8 +183,8 @@ void Compaction::on_read_done(Index first, const wal::ReadResult& result) {
         return retry_later(result.message.empty() ? "the log is temporarily unreadable" : result.message);
     CHECK_EQ(result.first, first);
     if (would_skip(first)) {
-        context_.log(LogLevel::info, "archives_skipped")("from", raw(archived_upto().index) + 1)(
-            "upto", raw(first) - 1);
+        context_.log(LogLevel::info, "archives_skipped")("from", raw(archived_upto().index) + 1)("upto",
+                                                                                                 raw(first) - 1);
         skipped_upto_ = result.before;
         builder_.reset();  // the next archive overwrites the partial file
     }
@@ -272,8 +270,7 @@ void Compaction::drop_trimmed(Job& job, Index first_index) {
 /// failing or runs on an almost full disk does not count, because it may need the space first.
 bool Compaction::can_prune() const {
     const bool snapshot_in_progress = target_ && failures_ == 0 && !is_disk_low();
-    if (in_flight_ || paused_ || snapshot_in_progress || !current_ || context_.now < prune_retry_at_)
-        return false;
+    if (in_flight_ || paused_ || snapshot_in_progress || !current_ || context_.now < prune_retry_at_) return false;
     return current_->archives.size() > 1 && current_->archives.front().last() < first_retained();
 }
 
@@ -337,8 +334,8 @@ void Compaction::on_archive_done(Job& job) {
     context_.counters.archived_bytes += bytes;
     context_.counters.archive_yields += throttle_.yields() - yields;
     for (const auto& info : job.new_archives)
-        context_.log(LogLevel::debug, "archived")("file", info.name())("records", info.record_count())(
-            "bytes", info.file_bytes);
+        context_.log(LogLevel::debug, "archived")("file", info.name())("records", info.record_count())("bytes",
+                                                                                                       info.file_bytes);
 }
 
 void Compaction::on_commit_done(Job& job) {
@@ -382,8 +379,7 @@ void Compaction::on_commit_done(Job& job) {
 /// Returns true if an upcoming snapshot may include the file.
 bool Compaction::is_planned(const std::string& name) const {
     const auto sort_key = [](const std::string& state) { return std::pair(state.size(), state); };
-    if (snapshot::is_state_file_name(name))
-        return !current_ || sort_key(name) > sort_key(current_->state.name);
+    if (snapshot::is_state_file_name(name)) return !current_ || sort_key(name) > sort_key(current_->state.name);
     return std::ranges::any_of(new_archives_, [&](const auto& archive) { return archive.name() == name; });
 }
 
@@ -391,15 +387,13 @@ bool Compaction::is_planned(const std::string& name) const {
 void Compaction::exclude_live_files() {
     std::sort(superseded_.begin(), superseded_.end());
     superseded_.erase(std::unique(superseded_.begin(), superseded_.end()), superseded_.end());
-    if (current_)
-        std::erase_if(superseded_, [this](const std::string& name) { return current_->needs_file(name); });
+    if (current_) std::erase_if(superseded_, [this](const std::string& name) { return current_->needs_file(name); });
 }
 
 void Compaction::on_snapshot_installed(const snapshot::SnapshotManifest& manifest) {
     CHECK(is_paused());
     // Keep later targets, because the log may have advanced during the installation.
-    for (; target_ && target_->point.at.index <= manifest.at.index; select_next_target())
-        discard_state(*target_);
+    for (; target_ && target_->point.at.index <= manifest.at.index; select_next_target()) discard_state(*target_);
     if (!target_) {  // there is no snapshot left to retry
         failures_ = 0;
         last_error_.clear();
@@ -493,8 +487,7 @@ uint64_t Compaction::backlog_limit() const {
     const NodeOptions& options = context_.options;
     const uint64_t archive_bytes = options.state_limits.archive.bytes;
     const uint64_t minimum = 2 * archive_bytes + 2 * options.settings.log.segment_bytes;
-    return is_disk_low() ? minimum
-                         : minimum + 2 * archive_bytes + 2 * options.settings.snapshot.wal_keep_bytes;
+    return is_disk_low() ? minimum : minimum + 2 * archive_bytes + 2 * options.settings.snapshot.wal_keep_bytes;
 }
 
 bool Compaction::needs_remaining_space() const {
@@ -504,16 +497,15 @@ bool Compaction::needs_remaining_space() const {
 
 void Compaction::update_backpressure() {
     const bool is_archiving = target_ && !paused_ && context_.now >= retry_at_;
-    throttle_.update_backpressure(context_.now, wal_.counters().bytes_written,
-                                  is_archiving ? backlog_bytes() : 0, backlog_limit());
+    throttle_.update_backpressure(context_.now, wal_.counters().bytes_written, is_archiving ? backlog_bytes() : 0,
+                                  backlog_limit());
 }
 
 bool Compaction::discard_through(Index upto) {
     if (!current_ || upto > current_->at.index || upto >= applier_.state().first_index()) return false;
     const raft::Status view = replica_.core().status();
     if (current_->at.index > std::min(view.commit, view.durable)) return false;
-    if (wal_.base_after_drop(current_->at.index, 0).index < upto)
-        return false;  // newer entries share its segment
+    if (wal_.base_after_drop(current_->at.index, 0).index < upto) return false;  // newer entries share its segment
     return drop_all_ = drop_due_ = true;
 }
 
@@ -532,8 +524,7 @@ void Compaction::drop_segments() {
         keep_bytes = std::max(keep_bytes, settings.transfer_keep_bytes);
         next_drop_at_ = transfer_pin_.until();
     }
-    const LogPoint point =
-        wal_.base_after_drop(current_->at.index, drop_all_ || is_disk_low() ? 0 : keep_bytes);
+    const LogPoint point = wal_.base_after_drop(current_->at.index, drop_all_ || is_disk_low() ? 0 : keep_bytes);
     if (point.index > std::min(view.commit, view.durable)) return;
     drop_due_ = drop_all_ = false;
     if (point.index <= wal_.base().index) return;

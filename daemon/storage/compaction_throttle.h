@@ -46,8 +46,7 @@ public:
     /// Records that a step has archived `bytes` bytes, extends the write budget and schedules the next step.
     void end_step(Instant now, uint64_t bytes, const LogStats& log) {
         if (written_max_)
-            written_max_ =
-                std::max(*written_max_, log.written - std::min(log.written, kDebtBytesMax)) + bytes / 2;
+            written_max_ = std::max(*written_max_, log.written - std::min(log.written, kDebtBytesMax)) + bytes / 2;
         next_step_at_ = now + pause(log);
         yielded_ = next_step_at_ > now;
         if (yielded_) ++yields_;

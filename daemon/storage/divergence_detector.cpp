@@ -15,8 +15,7 @@ constexpr uint64_t kCheckEntriesMax = 4096;
 
 }  // namespace
 
-void DivergenceDetector::on_append_rejected(NodeId from, const PeerMessage& message,
-                                            Replica::AcceptResult outcome) {
+void DivergenceDetector::on_append_rejected(NodeId from, const PeerMessage& message, Replica::AcceptResult outcome) {
     // The frame was intact, so either the two logs differ or one of the members has corrupt memory.
     const auto& append = std::get<raft::msg::AppendEntries>(message.message);
     uint64_t count = ++context_.counters.chain_mismatches;
@@ -108,8 +107,8 @@ bool DivergenceDetector::check_snapshot(NodeId from, const snapshot::SnapshotMan
 void DivergenceDetector::add_alarms(std::vector<std::string>& alarms) const {
     if (context_.counters.chain_mismatches != 0) alarms.push_back(format_alarm(AlarmKind::chain_mismatch));
     for (const auto& [id, entry] : state_mismatches_)
-        alarms.push_back(format_alarm(AlarmKind::state_mismatch,
-                                      fmt::format("member={} entry={}", context_.name_of(id), entry)));
+        alarms.push_back(
+            format_alarm(AlarmKind::state_mismatch, fmt::format("member={} entry={}", context_.name_of(id), entry)));
 }
 
 /// Verifies the buffered entries from `first` to `last` and exits if one is corrupt. Entries in files are

@@ -12,9 +12,7 @@ namespace {
 constexpr std::string_view kRangeNamePrefix = "entries-";
 }
 
-std::string range_name(Index first, Index last) {
-    return fmt::format("{}{}-{}", kRangeNamePrefix, first, last);
-}
+std::string range_name(Index first, Index last) { return fmt::format("{}{}-{}", kRangeNamePrefix, first, last); }
 
 std::optional<RequestedRange> parse_range_name(std::string_view name) {
     if (!name.starts_with(kRangeNamePrefix)) return std::nullopt;
@@ -50,8 +48,7 @@ bool EntryRange::validate_and_advance(const Slice& entries) {
         at = point_after(*header);
         if (runs.empty() || runs.back().term != at.term) runs.push_back({at.term, at.index});
         if (header->kind != EntryKind::membership) continue;
-        if (auto config = decode_cluster_config(at.index, cursor.body()))
-            configs.push_back(std::move(*config));
+        if (auto config = decode_cluster_config(at.index, cursor.body())) configs.push_back(std::move(*config));
     }
     return cursor.remaining() == 0 && (at.index != to.index || at == to);
 }
@@ -109,9 +106,7 @@ void EntryFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
     send_request();
 }
 
-Instant EntryFetcher::deadline() const {
-    return is_busy() ? last_progress_at_ + context_.progress_timeout() : kNever;
-}
+Instant EntryFetcher::deadline() const { return is_busy() ? last_progress_at_ + context_.progress_timeout() : kNever; }
 
 void EntryFetcher::tick(Instant now) {
     if (is_busy() && now >= deadline()) finish(false, "the request timed out");

@@ -126,8 +126,7 @@ void FileFetcher::fill_window() {
     while (requested_upto_ < file_bytes_ && requests_.size() + writes_in_flight_ < kChunksInFlightMax) {
         if (next_request_at_ > context_.now) return;
         const double wait = 1e9 * static_cast<double>(chunk_bytes()) / static_cast<double>(rate);
-        next_request_at_ =
-            std::max(next_request_at_, context_.now - kRateSlack) + Duration{static_cast<int64_t>(wait)};
+        next_request_at_ = std::max(next_request_at_, context_.now - kRateSlack) + Duration{static_cast<int64_t>(wait)};
         send_request(requested_upto_, chunk_bytes());
         requested_upto_ += chunk_bytes();
     }
@@ -148,8 +147,7 @@ void FileFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
     const Slice bytes = frame.bytes.suffix(proto::fixed_size(frame.bytes.view()));
     switch (static_cast<proto::FileCode>(fixed.code)) {
         case proto::FileCode::ok: break;
-        case proto::FileCode::failed:
-            return finish(Outcome::Kind::failed, "the source cannot read its files");
+        case proto::FileCode::failed: return finish(Outcome::Kind::failed, "the source cannot read its files");
         default: return finish(Outcome::Kind::gone);
     }
     if (checksum(bytes.view()) != fixed.checksum && !bytes.empty())
@@ -173,8 +171,7 @@ void FileFetcher::on_chunk(const proto::FileChunk& chunk, const Slice& bytes) {
     const bool is_probe = first && probing_;
     if (chunk.tag != tag_ || chunk.file_bytes != file_bytes_ || (!is_probe && chunk.offset != received_upto_))
         return finish(Outcome::Kind::failed, "received chunks of different files");
-    const uint64_t expected_bytes =
-        std::min<uint64_t>(is_probe ? 1 : chunk_bytes(), file_bytes_ - chunk.offset);
+    const uint64_t expected_bytes = std::min<uint64_t>(is_probe ? 1 : chunk_bytes(), file_bytes_ - chunk.offset);
     if (bytes.size() != expected_bytes || file_bytes_ == 0)
         return finish(Outcome::Kind::failed, "received a chunk of unexpected length");
     if (!manifest_requested_ && file_bytes_ > snapshot::backup_file_bytes_max(name_))
@@ -184,8 +181,7 @@ void FileFetcher::on_chunk(const proto::FileChunk& chunk, const Slice& bytes) {
             return finish(Outcome::Kind::failed, "the manifest exceeds the maximum size");
         manifest_.append(as_text(bytes.view()));
         received_upto_ += bytes.size();
-        if (received_upto_ == file_bytes_)
-            return finish(Outcome::Kind::manifest, std::exchange(manifest_, {}));
+        if (received_upto_ == file_bytes_) return finish(Outcome::Kind::manifest, std::exchange(manifest_, {}));
     } else if (!is_probe) {
         received_upto_ += bytes.size();
         auto job = std::make_unique<WriteJob>();
@@ -208,16 +204,14 @@ void FileFetcher::on_write_done(const WriteJob& job) {
     if (job.generation != generation_) return;
     --writes_in_flight_;
     if (job.error != 0)
-        return finish(Outcome::Kind::failed,
-                      fmt::format("cannot write {}: {}", job.path, std::strerror(job.error)));
+        return finish(Outcome::Kind::failed, fmt::format("cannot write {}: {}", job.path, std::strerror(job.error)));
     written_upto_ += job.bytes.size();
     if (written_upto_ == file_bytes_) return finish(Outcome::Kind::file);
     fill_window();
 }
 
 bool FileFetcher::is_rate_limited() const {
-    return connected_ && requested_upto_ < file_bytes_ &&
-           requests_.size() + writes_in_flight_ < kChunksInFlightMax;
+    return connected_ && requested_upto_ < file_bytes_ && requests_.size() + writes_in_flight_ < kChunksInFlightMax;
 }
 
 Instant FileFetcher::deadline() const {

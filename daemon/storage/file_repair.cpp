@@ -74,8 +74,7 @@ void FileRepair::turn() {
         stage_ = Stage::fetching;
         fetcher_.fetch(name_, {});
     }
-    if (stage_ == Stage::idle && !corrupt_.empty() && context_.now >= retry_at_ && !context_.stopping)
-        begin();
+    if (stage_ == Stage::idle && !corrupt_.empty() && context_.now >= retry_at_ && !context_.stopping) begin();
 }
 
 Instant FileRepair::deadline() const {
@@ -161,8 +160,8 @@ void FileRepair::on_job_done(std::unique_ptr<Job> done) {
 }
 
 void FileRepair::on_source_failed(std::string_view reason) {
-    context_.log(LogLevel::info, "repair_refused")("by", raw(fetcher_.source()))("why", reason)(
-        "file", "snapshot/" + name_);
+    context_.log(LogLevel::info, "repair_refused")("by", raw(fetcher_.source()))("why", reason)("file",
+                                                                                                "snapshot/" + name_);
     fetcher_.disconnect();
     try_next_source();
 }

@@ -46,8 +46,7 @@ struct FileServer::Job {
     proto::FileCode read(io::Files& files) {
         std::string name(requested_name(request));
         const bool manifest = name.empty();
-        if (manifest && io::read_file(files, dir + "/CURRENT", 256, name).error != 0)
-            return proto::FileCode::failed;
+        if (manifest && io::read_file(files, dir + "/CURRENT", 256, name).error != 0) return proto::FileCode::failed;
         if (manifest) name.resize(std::min(name.find(' '), name.size()));  // `name hash`
         if (!is_safe_name(name)) return proto::FileCode::gone;
         int err = 0;
@@ -64,8 +63,8 @@ struct FileServer::Job {
 
     bool is_intact(io::Files& files) {
         if (!checker) return true;
-        auto checked = checker->verify(files, {chunk.tag, chunk.file_bytes, request.offset,
-                                               request.offset + bytes, buffer.subslice(0, bytes).view()});
+        auto checked = checker->verify(files, {chunk.tag, chunk.file_bytes, request.offset, request.offset + bytes,
+                                               buffer.subslice(0, bytes).view()});
         return checked || checked.error().code != Errc::damaged;
     }
 
@@ -181,8 +180,7 @@ void FileServer::send_chunk(io::ConnId conn, const proto::FileChunk& chunk, cons
     proto::FileChunkWithTerm fixed{chunk, raw(replica_.core().term())};
     fixed.chunk.size = sizeof fixed;
     Slice slices[2] = {
-        proto::make_frame_prefix(proto::FrameType::file_chunk, 0, proto::fixed_bytes(fixed), bytes.size()),
-        bytes};
+        proto::make_frame_prefix(proto::FrameType::file_chunk, 0, proto::fixed_bytes(fixed), bytes.size()), bytes};
     context_.world.network.send(conn, {slices, bytes.empty() ? 1u : 2u});
 }
 

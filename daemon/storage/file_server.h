@@ -56,8 +56,7 @@ private:
     void read_next(io::ConnId conn, Transfer& transfer);
     bool refuse_if_corrupt(io::ConnId conn, const proto::FileRequest& request);
     void read_file(io::ConnId conn, const proto::FileRequest& request, Transfer& transfer);
-    std::unique_ptr<snapshot::ChunkVerifier> checker_for(io::ConnId conn, const std::string& name,
-                                                         Transfer& transfer);
+    std::unique_ptr<snapshot::ChunkVerifier> checker_for(io::ConnId conn, const std::string& name, Transfer& transfer);
     void on_file_read(Job& job);
     void record_served(const Job& job);
     std::string dir() const { return context_.dir.path + "/snapshot"; }

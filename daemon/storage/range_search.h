@@ -34,9 +34,7 @@ private:
         EntryRange range;
         std::set<NodeId> tried;
     };
-    static std::pair<Index, uint64_t> position_of(const EntryRange& range) {
-        return {range.at.index, range.at.chain};
-    }
+    static std::pair<Index, uint64_t> position_of(const EntryRange& range) { return {range.at.index, range.at.chain}; }
 
     std::vector<Attempt> attempts_;                   // a stack; each attempt extends the previous one
     std::set<std::pair<Index, uint64_t>> dead_ends_;  // positions that no member could continue

@@ -38,8 +38,7 @@ Repair::Repair(Context& context, Replica& replica, wal::Wal& wal, LogReader& rea
 
 void Repair::begin_turn() {
     file_repair_.turn();
-    for (const std::string& name : file_repair_.take_repaired())
-        repaired_files_.push_back("snapshot/" + name);
+    for (const std::string& name : file_repair_.take_repaired()) repaired_files_.push_back("snapshot/" + name);
     scan_corruption();
     if (fetcher_.deadline() <= context_.now) fetcher_.tick(context_.now);
     if (auto done = wal_.take_repair_result()) on_repair_done(*done);
@@ -52,8 +51,7 @@ void Repair::begin_turn() {
     }
     if (auto outcome = fetcher_.take_outcome(); outcome && stage_ == Stage::fetching)
         on_fetch_done(std::move(*outcome));
-    if (stage_ != Stage::idle || wal_.holes().empty() || context_.now < retry_at_ || context_.stopping)
-        return;
+    if (stage_ != Stage::idle || wal_.holes().empty() || context_.now < retry_at_ || context_.stopping) return;
     if (hole_) return fetch_next();
     if (const wal::Hole* next = next_hole()) return begin(*next);
     back_off();
@@ -66,8 +64,7 @@ const wal::Hole* Repair::next_hole() {
                              [this](const wal::Hole& hole) { return wal_.has_space_to_repair(hole); });
     const bool has_space = next != holes.end();
     if (!has_space && !out_of_space_)
-        context_.log(LogLevel::warn, "repair_waits")("file", file_of(holes.front()))("why",
-                                                                                     "not enough disk space");
+        context_.log(LogLevel::warn, "repair_waits")("file", file_of(holes.front()))("why", "not enough disk space");
     out_of_space_ = !has_space;
     return has_space ? &*next : nullptr;
 }
@@ -83,9 +80,8 @@ void Repair::scan_corruption() {
     if (context_.now < scan_at_) return;
     while (!corrupt.empty()) {
         const Index index = *corrupt.begin();
-        const bool in_known_hole = std::ranges::any_of(wal_.holes(), [&](const wal::Hole& hole) {
-            return index > hole.from.index && index <= hole.to.index;
-        });
+        const bool in_known_hole = std::ranges::any_of(
+            wal_.holes(), [&](const wal::Hole& hole) { return index > hole.from.index && index <= hole.to.index; });
         if (!in_known_hole && wal_.is_repairing()) return;
         corrupt.erase(corrupt.begin());
         if (in_known_hole) continue;
@@ -95,15 +91,13 @@ void Repair::scan_corruption() {
 }
 
 bool Repair::is_hole_unchanged() const {
-    return std::ranges::any_of(wal_.holes(), [this](const wal::Hole& hole) {
-        return hole.from == hole_->from && hole.to == hole_->to;
-    });
+    return std::ranges::any_of(
+        wal_.holes(), [this](const wal::Hole& hole) { return hole.from == hole_->from && hole.to == hole_->to; });
 }
 
 Instant Repair::deadline() const {
     Instant at = std::min(fetcher_.deadline(), file_repair_.deadline());
-    if (!reader_.corrupt_entries().empty())
-        at = std::min(at, std::max(scan_at_, context_.now + milliseconds(20)));
+    if (!reader_.corrupt_entries().empty()) at = std::min(at, std::max(scan_at_, context_.now + milliseconds(20)));
     if (stage_ == Stage::repairing && !wal_.is_repairing()) return context_.now;  // finished synchronously
     if (stage_ == Stage::idle && !wal_.holes().empty())
         at = std::min(at, std::max(retry_at_, context_.now + milliseconds(20)));
@@ -119,8 +113,8 @@ void Repair::begin(const wal::Hole& hole) {
     started_at_ = context_.now;
     source_ = {};
     range_.emplace(hole.from, hole.to);
-    context_.log(LogLevel::warn, "repair_begun")("first", raw(hole.from.index) + 1)(
-        "last", raw(hole.to.index))("what", hole.message);
+    context_.log(LogLevel::warn, "repair_begun")("first", raw(hole.from.index) + 1)("last", raw(hole.to.index))(
+        "what", hole.message);
     try_memory();
 }
 
@@ -139,9 +133,9 @@ void Repair::try_memory() {
 
 void Repair::try_local_files() {
     stage_ = Stage::reading_local;
-    reader_.read_from_files(
-        {wal::ReadRequest::By::index, raw(range_->at.index) + 1, kRepairReadBytes, hole_->to.index},
-        ReadFrom::segments_or_archives, [this](const wal::ReadResult& result) { on_read_done(result); });
+    reader_.read_from_files({wal::ReadRequest::By::index, raw(range_->at.index) + 1, kRepairReadBytes, hole_->to.index},
+                            ReadFrom::segments_or_archives,
+                            [this](const wal::ReadResult& result) { on_read_done(result); });
 }
 
 void Repair::on_read_done(const wal::ReadResult& result) {
@@ -180,8 +174,7 @@ void Repair::fetch_next() {
 /// Returns true if another member is known to exist. A configuration inside a hole may name unknown members.
 /// However, members connect before they can vote, so at least one of them has been seen and will reconnect.
 bool Repair::has_known_peers() const {
-    return context_.members.size() > 1 || !peers_.reachable_peers().empty() ||
-           !context_.dir.boots.peers.empty();
+    return context_.members.size() > 1 || !peers_.reachable_peers().empty() || !context_.dir.boots.peers.empty();
 }
 
 void Repair::end_round() {
@@ -193,8 +186,7 @@ void Repair::end_round() {
 
 void Repair::exit_with_data_loss() {
     std::string details;
-    for (const auto& [id, reason] : refusals_)
-        details += fmt::format("; {}: {}", context_.name_of(id), reason);
+    for (const auto& [id, reason] : refusals_) details += fmt::format("; {}: {}", context_.name_of(id), reason);
     if (furthest_.index > hole_->from.index)
         details += fmt::format("; entries up to index {} are available", furthest_.index);
     const std::string hint =
@@ -204,14 +196,12 @@ void Repair::exit_with_data_loss() {
                   "run raftctl member replace {} --local to give this member a new data directory; if no "
                   "member has the entries",
                   context_.dir.identity.name);
-    const std::string records =
-        furthest_.lsn_next == hole_->to.lsn_next
-            ? "no records"
-            : fmt::format("records {} to {}", furthest_.lsn_next, raw(hole_->to.lsn_next) - 1);
+    const std::string records = furthest_.lsn_next == hole_->to.lsn_next
+                                    ? "no records"
+                                    : fmt::format("records {} to {}", furthest_.lsn_next, raw(hole_->to.lsn_next) - 1);
     fatal(ExitCode::damaged,
-          fmt::format(
-              "entries {} to {} ({}) are missing from this member, and no other member has a copy: {}{}",
-              raw(furthest_.index) + 1, hole_->to.index, records, hole_->message, details),
+          fmt::format("entries {} to {} ({}) are missing from this member, and no other member has a copy: {}{}",
+                      raw(furthest_.index) + 1, hole_->to.index, records, hole_->message, details),
           hint + ", run raftctl recover --force-new-cluster on a member whose log is intact");
 }
 
@@ -256,8 +246,7 @@ void Repair::on_repair_done(const wal::RepairResult& done) {
     ++context_.counters.repaired_holes;
     context_.counters.repaired_entries += hole_->to.index - hole_->from.index;
     const std::string file = file_of(*hole_);
-    const bool has_more_holes =
-        std::ranges::count(wal_.holes(), hole_->segment_id, &wal::Hole::segment_id) != 0;
+    const bool has_more_holes = std::ranges::count(wal_.holes(), hole_->segment_id, &wal::Hole::segment_id) != 0;
     if (!has_more_holes) repaired_files_.push_back(file);
     context_.log(LogLevel::info, "repaired")("file", file)("first", raw(hole_->from.index) + 1)(
         "last", raw(hole_->to.index))("from", source_ == NodeId{} ? "here" : context_.name_of(source_))(
@@ -266,9 +255,7 @@ void Repair::on_repair_done(const wal::RepairResult& done) {
     retry_at_ = context_.now;
 }
 
-std::string Repair::file_of(const wal::Hole& hole) const {
-    return "wal/" + wal::segment_name(hole.segment_id);
-}
+std::string Repair::file_of(const wal::Hole& hole) const { return "wal/" + wal::segment_name(hole.segment_id); }
 
 void Repair::add_alarms(std::vector<std::string>& alarms) const {
     auto add = [&alarms](std::string line) {

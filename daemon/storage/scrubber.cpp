@@ -41,8 +41,7 @@ struct Scrubber::ArchiveJob {
         const std::string path = dir + "/" + archive.name();
         TRY(reader, snapshot::ArchiveReader::open(files, path));
         if (reader.info() != archive)
-            return raftd::error(Errc::damaged,
-                                path + " at byte 0: the archive does not match the snapshot manifest");
+            return raftd::error(Errc::damaged, path + " at byte 0: the archive does not match the snapshot manifest");
         for (; frame < reader.frames().size() && bytes < kVerifyStepBytes; ++frame) {
             at = reader.frames()[frame].before;
             TRY(content, reader.read_frame(frame));
@@ -84,8 +83,7 @@ struct Scrubber::StateJob {
     }
 };
 
-Scrubber::Scrubber(Context& context, wal::Wal& wal, LogReader& reader, const Compaction& compaction,
-                   Repair& repair)
+Scrubber::Scrubber(Context& context, wal::Wal& wal, LogReader& reader, const Compaction& compaction, Repair& repair)
     : Component(context), wal_(wal), reader_(reader), compaction_(compaction), repair_(repair) {}
 Scrubber::~Scrubber() = default;
 
@@ -213,8 +211,7 @@ void Scrubber::read_segments() {
     const bool by_lsn = next_ == Index{};
     reader_.read_from_files({by_lsn ? wal::ReadRequest::By::lsn : wal::ReadRequest::By::index,
                              by_lsn ? raw(from_) : raw(next_), kVerifyStepBytes, report_.upto},
-                            ReadFrom::segments,
-                            [this](const wal::ReadResult& result) { on_read_done(result); });
+                            ReadFrom::segments, [this](const wal::ReadResult& result) { on_read_done(result); });
 }
 
 /// Returns true if the log was truncated since the last call. If so, forgets corruption in the truncated
@@ -242,8 +239,8 @@ void Scrubber::on_read_done(const wal::ReadResult& result) {
         if (skip_entries_ != 0) end_corruption_at(result.first - 1);
         if (before_next_ && skip_entries_ == 0 && result.before != *before_next_)
             report_corruption({context_.relative_path(wal_.path_of_entry(result.first)),
-                               "the hash chain is broken between this entry and the previous one",
-                               result.first, result.first, before_next_->lsn_next});
+                               "the hash chain is broken between this entry and the previous one", result.first,
+                               result.first, before_next_->lsn_next});
         skip_entries_ = 0;
         EntryCursor cursor(result.entries.view());
         while (const EntryHeader* header = cursor.next()) before_next_ = point_after(*header);
@@ -346,8 +343,7 @@ void Scrubber::throttle(uint64_t bytes) {
     report_.bytes += bytes;
     if (background_) context_.counters.scrub_bytes += bytes;
     if (background_ && report_.entries_total != 0)
-        context_.counters.scrub_percent =
-            std::min<uint64_t>(report_.entries * 100 / report_.entries_total, 100);
+        context_.counters.scrub_percent = std::min<uint64_t>(report_.entries * 100 / report_.entries_total, 100);
     // Disk reads delay appends, so a background scrub slows down while the log is busy.
     const Duration elapsed = context_.now - std::exchange(throttled_at_, context_.now);
     const Duration sync_time = context_.sync_time - std::exchange(sync_time_, context_.sync_time);
@@ -367,8 +363,8 @@ void Scrubber::finish() {
     alarms_.erase(std::unique(alarms_.begin(), alarms_.end()), alarms_.end());
     if (background_) ++context_.counters.scrub_passes;
     // Give the client time to fetch a requested run's report before the next scrub overwrites it.
-    next_scrub_at_ = background_ ? context_.now + scrub_interval()
-                                 : std::max(next_scrub_at_, context_.now + kReportLifetime);
+    next_scrub_at_ =
+        background_ ? context_.now + scrub_interval() : std::max(next_scrub_at_, context_.now + kReportLifetime);
     context_.log(LogLevel::info, background_ ? "scrub_done" : "verify_done")("entries", report_.entries)(
         "bytes", report_.bytes)("archives", report_.archives)("damages", report_.corruptions.size());
 }

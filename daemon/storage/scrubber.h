@@ -23,8 +23,7 @@ public:
     static constexpr uint64_t kBytesPerSecond = 64u << 20;
     static constexpr size_t kCorruptionsMax = 64;  // limits the length of a report
 
-    Scrubber(Context& context, wal::Wal& wal, LogReader& reader, const Compaction& compaction,
-             Repair& repair);
+    Scrubber(Context& context, wal::Wal& wal, LogReader& reader, const Compaction& compaction, Repair& repair);
     ~Scrubber() override;
 
     /// A corrupt range of a file.

@@ -115,9 +115,8 @@ struct SnapshotInstaller::Job {
         TRY(file, snapshot::StateFile::open(files, dir, manifest.state));
         TRY(loaded, State::load(limits, file));
         if (loaded.point() != manifest.at)
-            return raftd::error(Errc::damaged,
-                                fmt::format("{}/{}: the state does not match the snapshot's last entry", dir,
-                                            manifest.state.name));
+            return raftd::error(Errc::damaged, fmt::format("{}/{}: the state does not match the snapshot's last entry",
+                                                           dir, manifest.state.name));
         for (snapshot::ArchiveInfo& archive : manifest.archives) {
             TRY(reader, snapshot::ArchiveReader::open(files, dir + "/" + archive.name()));
             archive.file_bytes = reader.info().file_bytes;  // the local size may differ
@@ -149,8 +148,8 @@ void SnapshotInstaller::on_snapshot_offered(const raft::Output::InstallRequest& 
     last_error_.clear();
     missing_.clear();
     stage_ = Stage::waiting;
-    context_.log(LogLevel::info, "snapshot_wanted")("from", raw(install.from))(
-        "at", raw(install.last_included.index))("last", raw(replica_.core().last()));
+    context_.log(LogLevel::info, "snapshot_wanted")("from", raw(install.from))("at", raw(install.last_included.index))(
+        "last", raw(replica_.core().last()));
 }
 
 void SnapshotInstaller::begin_turn() {
@@ -159,14 +158,12 @@ void SnapshotInstaller::begin_turn() {
         replica_.step(context_.now,
                       raft::ev::SnapshotProgress{fetcher_.source(), std::max(*term, replica_.core().term())});
     while (auto outcome = fetcher_.take_outcome()) on_fetch_done(std::move(*outcome));
-    if (replica_.core().leader() == NodeId{})
-        offered_at_ = context_.now;  // an offer cannot expire without a leader
+    if (replica_.core().leader() == NodeId{}) offered_at_ = context_.now;  // an offer cannot expire without a leader
     // If the leader stops offering a snapshot, it can replicate from its log after all.
     const bool offer_expired = context_.now >= offer_expires_at();
     switch (stage_) {
         case Stage::idle:
-            if (context_.dir.was_installing && offer_expired)
-                cancel("the leader no longer offers a snapshot");
+            if (context_.dir.was_installing && offer_expired) cancel("the leader no longer offers a snapshot");
             return;
         case Stage::waiting:
             if (offer_expired) return cancel("the leader no longer offers a snapshot");
@@ -226,8 +223,7 @@ void SnapshotInstaller::on_manifest_fetched(std::string text) {
 
 void SnapshotInstaller::on_manifest_parsed(Job& job) {
     manifest_ = std::move(job.manifest);
-    if (manifest_.cluster_id != context_.dir.identity.cluster_id ||
-        manifest_.genesis_hash != context_.genesis)
+    if (manifest_.cluster_id != context_.dir.identity.cluster_id || manifest_.genesis_hash != context_.genesis)
         return retry_later("the source's snapshot belongs to another cluster");
     if (is_obsolete()) return cancel("the log has already caught up");
     if (!divergence_.check_snapshot(fetcher_.source(), manifest_))
@@ -258,8 +254,8 @@ void SnapshotInstaller::on_list_done(Job& job) {
     state_path_.clear();
     bytes_total_ = bytes_done_ = 0;
     for (size_t file : missing_) bytes_total_ += bytes_of(file);
-    context_.log(LogLevel::info, "snapshot_fetching")("at", raw(manifest_.at.index))(
-        "from", raw(fetcher_.source()))("files", missing_.size())("archives", manifest_.archives.size());
+    context_.log(LogLevel::info, "snapshot_fetching")("at", raw(manifest_.at.index))("from", raw(fetcher_.source()))(
+        "files", missing_.size())("archives", manifest_.archives.size());
     fetch_next_file();
 }
 
@@ -275,8 +271,8 @@ void SnapshotInstaller::fetch_next_file() {
     const uint64_t needed = bytes_to_fetch(missing_.back()) + context_.options.settings.log.disk_free_reserve;
     if (const uint64_t free = context_.world.disk.free_bytes(); free < needed && !can_finish_within(free))
         return retry_later(fmt::format(
-            "not enough disk space: {} bytes are free, but the next file and [log] disk_free_reserve need {}",
-            free, needed));
+            "not enough disk space: {} bytes are free, but the next file and [log] disk_free_reserve need {}", free,
+            needed));
     stage_ = Stage::fetching;
     fetcher_.fetch(name_of(missing_.back()), partials_);
 }
@@ -331,8 +327,7 @@ void SnapshotInstaller::on_job_done(std::unique_ptr<Job> done) {
     for (std::string& name : job.leftovers) compaction_.on_file_restored(std::move(name));
     if (job.kind == Job::Kind::clean_up) return;
     if (job.kind == Job::Kind::commit) applier_.skip_save_at({});
-    if (job.error && job.error->code == Errc::too_new)
-        fatal(ExitCode::too_new, job.error->message, job.error->hint);
+    if (job.error && job.error->code == Errc::too_new) fatal(ExitCode::too_new, job.error->message, job.error->hint);
     if (job.error) return retry_later(job.error->message);
     if (job.kind == Job::Kind::parse) return on_manifest_parsed(job);
     job.kind == Job::Kind::list ? on_list_done(job) : on_commit_done(job);
@@ -347,8 +342,8 @@ void SnapshotInstaller::on_commit_done(Job& job) {
                      highest_id(manifest_.used_ids));
     if (applier_.state().applied() < manifest_.at.index) applier_.replace(std::move(*job.state));
     context_.log(LogLevel::info, "snapshot_installed")("index", raw(manifest_.at.index))(
-        "lsn", raw(manifest_.at.lsn_next) - 1)("from", raw(fetcher_.source()))(
-        "bytes", fetcher_.bytes_fetched())("ms", (context_.now - started_at_).ns / 1'000'000);
+        "lsn", raw(manifest_.at.lsn_next) - 1)("from", raw(fetcher_.source()))("bytes", fetcher_.bytes_fetched())(
+        "ms", (context_.now - started_at_).ns / 1'000'000);
     fetcher_.disconnect();
     failures_ = 0;
     stage_ = Stage::resetting;

@@ -84,9 +84,7 @@ private:
     void run(std::unique_ptr<Job> job);
     void on_job_done(std::unique_ptr<Job> done);
     bool is_obsolete() const { return !replica_.core().can_install(manifest_.at.id()); }
-    Instant offer_expires_at() const {
-        return offered_at_ + context_.options.settings.raft.election_timeout * 10;
-    }
+    Instant offer_expires_at() const { return offered_at_ + context_.options.settings.raft.election_timeout * 10; }
     std::string dir() const { return context_.dir.path + "/snapshot"; }
 
     Replica& replica_;

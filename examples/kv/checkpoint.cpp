@@ -27,8 +27,8 @@ constexpr int kAttemptsMax = 5;
 
 std::array<std::byte, 32> compute_sha256(std::string_view text) {
     std::array<std::byte, 32> digest{};
-    EVP_Digest(text.data(), text.size(), reinterpret_cast<unsigned char*>(digest.data()), nullptr,
-               EVP_sha256(), nullptr);
+    EVP_Digest(text.data(), text.size(), reinterpret_cast<unsigned char*>(digest.data()), nullptr, EVP_sha256(),
+               nullptr);
     return digest;
 }
 
@@ -83,7 +83,7 @@ Result<Lsn> upload(Client& client, const Store& store, Lsn upto, Lsn last_known)
         return Result<void>();
     }));
     if (auto stored = load(client, uploaded); !stored) return stored.error();  // verifies the SHA-256
-    TRY_VOID(client.trim(upto + 1));  // the checkpoint replaces these records
+    TRY_VOID(client.trim(upto + 1));                                           // the checkpoint replaces these records
     return uploaded.upto;
 }
 

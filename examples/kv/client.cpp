@@ -35,8 +35,7 @@ int connect_to(const std::string& host_port, double timeout_s) {
     if (colon == std::string::npos) return -1;
     addrinfo hints{}, *addresses = nullptr;
     hints.ai_socktype = SOCK_STREAM;
-    if (::getaddrinfo(host_port.substr(0, colon).c_str(), host_port.substr(colon + 1).c_str(), &hints,
-                      &addresses))
+    if (::getaddrinfo(host_port.substr(0, colon).c_str(), host_port.substr(colon + 1).c_str(), &hints, &addresses))
         return -1;
     int fd = ::socket(addresses->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     timeval wait{};
@@ -116,8 +115,8 @@ Response send_command(const std::string& servers, const std::string& line, bool 
         for (const std::string& server : split(servers)) {
             const double remaining = std::chrono::duration<double>(deadline - Clock::now()).count();
             const Response response = send_to_server(server, line, std::max(remaining, 0.01));
-            const bool should_retry = response.kind == Response::Kind::unavailable ||
-                                      (response.kind == Response::Kind::unknown && !is_write);
+            const bool should_retry =
+                response.kind == Response::Kind::unavailable || (response.kind == Response::Kind::unknown && !is_write);
             if (!should_retry) return response;
             if (Clock::now() >= deadline) return {Response::Kind::unavailable, response.value};
         }
@@ -148,8 +147,7 @@ std::optional<size_t> stream_commands(const std::string& servers) {
             if (!input_open) sent += line_complete ? 0 : 1;
         }
         if ((poll_fds[0].revents & POLLOUT) != 0) {
-            const ssize_t count =
-                ::send(socket.fd, unsent.data(), unsent.size(), MSG_NOSIGNAL | MSG_DONTWAIT);
+            const ssize_t count = ::send(socket.fd, unsent.data(), unsent.size(), MSG_NOSIGNAL | MSG_DONTWAIT);
             if (count > 0) unsent.erase(0, static_cast<size_t>(count));
         }
         // After the shutdown, the server sends the remaining responses and closes the connection.

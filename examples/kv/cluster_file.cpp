@@ -17,8 +17,7 @@ raftd::Result<raftd::client::ClientOptions> read_cluster(const std::string& path
         if (const toml::array* members = cluster["member"].as_array())
             for (const toml::node& member : *members)
                 if (const toml::table* table = member.as_table())
-                    if (auto address = (*table)["client"].value<std::string>())
-                        options.endpoints.push_back(*address);
+                    if (auto address = (*table)["client"].value<std::string>()) options.endpoints.push_back(*address);
     } catch (const toml::parse_error& cause) {
         return raftd::error(raftd::Errc::bad_input, file.string() + ": " + std::string(cause.description()));
     }

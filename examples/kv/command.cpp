@@ -36,8 +36,7 @@ Result<Json> get_required_field(const Json& line, const char* name) {
     auto it = line.find(name);
     if (it == line.end()) return error(Errc::bad_input, std::string("\"") + name + "\" is missing");
     if (it->is_null())
-        return error(Errc::bad_input,
-                     std::string("\"") + name + "\" cannot be null; use delete to remove a key");
+        return error(Errc::bad_input, std::string("\"") + name + "\" cannot be null; use delete to remove a key");
     return make_result(*it);
 }
 
@@ -65,8 +64,7 @@ Result<Command> parse_command(std::string_view text) {
     }
     if (op != "cas") return error(Errc::bad_input, "\"op\" must be get, set, cas or delete");
     TRY(value, get_required_field(line, "new"));
-    if (!line.contains("old"))
-        return error(Errc::bad_input, "\"old\" is missing; use null if the key must not exist");
+    if (!line.contains("old")) return error(Errc::bad_input, "\"old\" is missing; use null if the key must not exist");
     command.op = Command::Op::cas;
     command.value = std::move(value);
     command.expected = line["old"];

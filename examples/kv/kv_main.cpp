@@ -30,8 +30,7 @@ int run_stream(const std::string& servers) {
     const auto unanswered = kv::stream_commands(servers);
     if (!unanswered) return print_response({kv::Response::Kind::unavailable, "cannot connect to " + servers});
     if (*unanswered == 0) return kSuccess;
-    return print_response(
-        {kv::Response::Kind::unknown, std::to_string(*unanswered) + " commands got no response"});
+    return print_response({kv::Response::Kind::unknown, std::to_string(*unanswered) + " commands got no response"});
 }
 
 }  // namespace

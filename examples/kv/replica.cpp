@@ -55,8 +55,7 @@ void Replica::write(Command command, Callback callback) {
     // The library resends the record after a lost connection, and the idempotent producer prevents
     // duplicates.
     const uint64_t ticket = client_.submit(serialize_command(command));
-    if (ticket == 0)
-        return callback(error_response("unavailable"));  // the send window is full, so nothing was queued
+    if (ticket == 0) return callback(error_response("unavailable"));  // the send window is full, so nothing was queued
     tickets_.emplace(ticket, number);
     // Expire after the library's own timeout, because the library reports a more precise outcome.
     const Instant deadline = client_.now() + options_.session.timeout + raftd::seconds(1);
@@ -170,11 +169,9 @@ void Replica::expire_requests() {
 Result<void> Replica::reload_from_checkpoint() {
     const auto cause = tail_->failure();
     std::fprintf(stderr, "kvd: at LSN %llu: %s; starting from the newest checkpoint\n",
-                 static_cast<unsigned long long>(raw(applied_)),
-                 cause ? cause->message.c_str() : "the tail ended");
+                 static_cast<unsigned long long>(raw(applied_)), cause ? cause->message.c_str() : "the tail ended");
     auto loaded = load();
-    if (!loaded && loaded.error().code != Errc::unavailable && loaded.error().code != Errc::unreachable)
-        return loaded;
+    if (!loaded && loaded.error().code != Errc::unavailable && loaded.error().code != Errc::unreachable) return loaded;
     // A checkpoint does not contain the results of the skipped writes, so their outcome is unknown.
     while (!writes_.empty()) complete_write(writes_.begin()->first, error_response("unknown"));
     return {};

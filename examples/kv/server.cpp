@@ -31,8 +31,7 @@ std::string local_port(int fd) {
     socklen_t size = sizeof address;
     char port[NI_MAXSERV] = "?";
     if (::getsockname(fd, reinterpret_cast<sockaddr*>(&address), &size) == 0)
-        ::getnameinfo(reinterpret_cast<sockaddr*>(&address), size, nullptr, 0, port, sizeof port,
-                      NI_NUMERICSERV);
+        ::getnameinfo(reinterpret_cast<sockaddr*>(&address), size, nullptr, 0, port, sizeof port, NI_NUMERICSERV);
     return port;
 }
 
@@ -45,14 +44,12 @@ Result<Server> Server::listen(const std::string& host_port) {
     addrinfo hints{}, *addresses = nullptr;
     hints.ai_socktype = SOCK_STREAM;
     hints.ai_flags = AI_PASSIVE;
-    if (const int error_number = ::getaddrinfo(host.c_str(), port.c_str(), &hints, &addresses);
-        error_number != 0)
+    if (const int error_number = ::getaddrinfo(host.c_str(), port.c_str(), &hints, &addresses); error_number != 0)
         return error(Errc::bad_input, host_port + ": " + ::gai_strerror(error_number));
     const int fd = ::socket(addresses->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     const int on = 1;
     const bool ready = fd >= 0 && ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) == 0 &&
-                       ::bind(fd, addresses->ai_addr, addresses->ai_addrlen) == 0 &&
-                       ::listen(fd, SOMAXCONN) == 0;
+                       ::bind(fd, addresses->ai_addr, addresses->ai_addrlen) == 0 && ::listen(fd, SOMAXCONN) == 0;
     const int error_number = errno;
     ::freeaddrinfo(addresses);
     if (ready) return Server(fd, host + ":" + local_port(fd));
@@ -86,8 +83,7 @@ Result<void> Server::run(Replica& replica, const volatile sig_atomic_t& stopping
         TRY(has_progress, replica.turn());
         more |= has_progress;
         for (const auto& connection : connections_) connection->send();
-        connections_.remove_if(
-            [&](const auto& connection) { return connection->is_finished(stopping != 0); });
+        connections_.remove_if([&](const auto& connection) { return connection->is_finished(stopping != 0); });
     }
     return {};
 }

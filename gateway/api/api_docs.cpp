@@ -176,13 +176,11 @@ std::string render_api_docs() {
     page += "## Requests\n\nIn the examples, `URL` stands for the gateway's address.\n";
     for (const Route& route : routes()) {
         page += fmt::format("\n### {} {}\n\n", route.method, route.path);
-        page +=
-            conf::wrap_list_item(std::string(route.description)) + "\n" + describe_permission(route) + "\n";
+        page += conf::wrap_list_item(std::string(route.description)) + "\n" + describe_permission(route) + "\n";
         if (!route.parameters.empty()) page += "\n";
         for (const Parameter& parameter : route.parameters)
-            page += conf::wrap_list_item(fmt::format("- `{}`{}: {}", parameter.name,
-                                                     parameter.is_required ? " (required)" : "",
-                                                     parameter.description));
+            page += conf::wrap_list_item(fmt::format(
+                "- `{}`{}: {}", parameter.name, parameter.is_required ? " (required)" : "", parameter.description));
         page += fmt::format("\n```\ncurl {}\n```\n", route.example);
     }
     return page + "\n" + std::string(kUsageSections) + std::string(kErrorsSection);

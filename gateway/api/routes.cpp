@@ -16,11 +16,9 @@ constexpr size_t kNameBytesMax = 128;  // the members' limit on a producer's nam
 const Parameter kProducer{"producer", ParamType::number,
                           "the producer's `id`; with `key`, `epoch` and `sequence`, makes retries safe"};
 const Parameter kKey{"key", ParamType::opaque, "the `key` that was returned when the producer was opened"};
-const Parameter kEpoch{"epoch", ParamType::number,
-                       "the `epoch` that was returned when the producer was last opened"};
-const Parameter kSequence{
-    "sequence", ParamType::number,
-    "the batch's sequence number, which starts at 1 and increases by 1 with each batch"};
+const Parameter kEpoch{"epoch", ParamType::number, "the `epoch` that was returned when the producer was last opened"};
+const Parameter kSequence{"sequence", ParamType::number,
+                          "the batch's sequence number, which starts at 1 and increases by 1 with each batch"};
 const Parameter kPrecondition{"precondition", ParamType::opaque,
                               "keeps a delayed request from overwriting a newer one; see "
                               "[Retrying changes](#retrying-changes)"};
@@ -38,8 +36,7 @@ const std::vector<Route> kRoutes{
        "split the body into records: `lines`, `nul` or `length` (a big-endian u32 length before each "
        "record)"},
       {"expect_lsn", ParamType::lsn, "append only if the first record would be assigned this LSN"},
-      {"atomic", ParamType::flag,
-       "commit all records or none; respond with 413 if they do not fit in one batch"},
+      {"atomic", ParamType::flag, "commit all records or none; respond with 413 if they do not fit in one batch"},
       kProducer,
       kKey,
       kEpoch,
@@ -58,14 +55,11 @@ const std::vector<Route> kRoutes{
       {"count", ParamType::number, "stop after this many records"},
       {"follow", ParamType::flag, "keep the response open and send new records as they are committed"},
       {"format", ParamType::format, "`jsonl` (default), `lines`, `nul`, `length` or `raw`"},
-      {"data", ParamType::encoding,
-       "how `jsonl` encodes the record data: `auto` (default), `text` or `base64`"},
+      {"data", ParamType::encoding, "how `jsonl` encodes the record data: `auto` (default), `text` or `base64`"},
       {"bytes", ParamType::number,
        "truncate each record to this many bytes (`jsonl` only); `size` gives the full length"},
-      {"local", ParamType::flag,
-       "read from any member without contacting the leader; the result may be stale"},
-      {"max_lag", ParamType::duration,
-       "with `local`: fail if the member may be lagging by more than this duration"}},
+      {"local", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
+      {"max_lag", ParamType::duration, "with `local`: fail if the member may be lagging by more than this duration"}},
      "'URL/v1/records?from=first&count=3'"},
     {"GET",
      "/v1/records/LSN",
@@ -73,8 +67,7 @@ const std::vector<Route> kRoutes{
      Permission::read,
      "Returns the raw bytes of one record. The response has the headers `Raftd-Lsn`, `Raftd-Term` and "
      "`Raftd-Timestamp-Ms`.",
-     {{"local", ParamType::flag,
-       "read from any member without contacting the leader; the result may be stale"}},
+     {{"local", ParamType::flag, "read from any member without contacting the leader; the result may be stale"}},
      "URL/v1/records/1"},
     {"POST",
      "/v1/producers",
@@ -217,8 +210,7 @@ const std::vector<std::string_view> kEncodings{"auto", "text", "base64"};
 bool is_positive_number(std::string_view text) {
     uint64_t value = 0;
     const auto [end, parse_status] = std::from_chars(text.data(), text.data() + text.size(), value);
-    return parse_status == std::errc() && end == text.data() + text.size() && value > 0 &&
-           value < uint64_t{1} << 53;
+    return parse_status == std::errc() && end == text.data() + text.size() && value > 0 && value < uint64_t{1} << 53;
 }
 
 Error invalid_choice_error(std::string_view value, std::span<const std::string_view> choices) {
@@ -245,8 +237,7 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
         case ParamType::position: {
             const auto position = view::parse_position(value, 0);
             if (position) return std::nullopt;
-            return wrap_error(position.error(), Errc::bad_input, position.error().message,
-                              position.error().hint);
+            return wrap_error(position.error(), Errc::bad_input, position.error().message, position.error().hint);
         }
         case ParamType::duration: {
             const auto time = conf::parse_duration(value);
@@ -284,9 +275,7 @@ std::vector<std::string_view> split(std::string_view text, char separator) {
     return parts;
 }
 
-bool is_placeholder(std::string_view part) {
-    return !part.empty() && part.front() >= 'A' && part.front() <= 'Z';
-}
+bool is_placeholder(std::string_view part) { return !part.empty() && part.front() >= 'A' && part.front() <= 'Z'; }
 
 /// Returns true if `path` matches the route. Stores the decoded value of a placeholder in `path_param`.
 bool match_path(const Route& route, std::string_view path, std::string& path_param) {
@@ -305,8 +294,7 @@ HttpError unknown_path_error(std::string_view path) {
     for (const Route& route : kRoutes) paths.push_back(route.path);
     const auto suggestion = conf::closest_match(path, paths);
     return {404, error(Errc::not_found, fmt::format("unknown path {}", path.substr(0, 200)),
-                       suggestion ? fmt::format("did you mean {}?", *suggestion)
-                                  : "docs/http.md lists all paths")};
+                       suggestion ? fmt::format("did you mean {}?", *suggestion) : "docs/http.md lists all paths")};
 }
 
 std::optional<HttpError> parse_parameter(const Route& route, std::string_view pair, ParsedRequest& into) {
@@ -325,11 +313,10 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
     if (match == nullptr) {
         const auto suggestion = conf::closest_match(*name, names);
         const std::string list = fmt::format("valid parameters: {}", fmt::join(names, ", "));
-        return bad_request(
-            fmt::format("{} {} has no parameter `{}`", route.method, route.path, name->substr(0, 200)),
-            suggestion      ? fmt::format("did you mean {}?", *suggestion)
-            : names.empty() ? "this request takes no parameters"
-                            : list);
+        return bad_request(fmt::format("{} {} has no parameter `{}`", route.method, route.path, name->substr(0, 200)),
+                           suggestion      ? fmt::format("did you mean {}?", *suggestion)
+                           : names.empty() ? "this request takes no parameters"
+                                           : list);
     }
     if (auto invalid = validate_value(match->type, *value)) {
         invalid->message =
@@ -369,8 +356,7 @@ std::optional<std::string> percent_decode(std::string_view text) {
     return out;
 }
 
-std::optional<HttpError> parse_request(std::string_view method, std::string_view target,
-                                       ParsedRequest& into) {
+std::optional<HttpError> parse_request(std::string_view method, std::string_view target, ParsedRequest& into) {
     const size_t query_start = std::min(target.find('?'), target.size());
     const std::string_view path = target.substr(0, query_start);
     std::string allow;
@@ -381,9 +367,8 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
     }
     if (allow.empty()) return unknown_path_error(path);
     if (into.route == nullptr) {
-        HttpError http_error{405,
-                             error(Errc::bad_input, fmt::format("method {} is not allowed for {}; use {}",
-                                                                method.substr(0, 20), path, allow))};
+        HttpError http_error{405, error(Errc::bad_input, fmt::format("method {} is not allowed for {}; use {}",
+                                                                     method.substr(0, 20), path, allow))};
         http_error.allowed_methods = allow;
         return http_error;
     }
@@ -392,8 +377,7 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
             if (auto http_error = parse_parameter(*into.route, pair, into)) return http_error;
     for (const Parameter& parameter : into.route->parameters)
         if (parameter.is_required && !into.has(parameter.name))
-            return bad_request(
-                fmt::format("missing parameter `{}`: {}", parameter.name, parameter.description));
+            return bad_request(fmt::format("missing parameter `{}`: {}", parameter.name, parameter.description));
     return std::nullopt;
 }
 

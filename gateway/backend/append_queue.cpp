@@ -31,16 +31,12 @@ void AppendQueue::open_session(Lane& lane) {
     lane.sessions.back().session->require_connection(true);
 }
 
-uint64_t AppendQueue::submit(client::Batch batch,
-                             const std::optional<client::SequencedAppender::BatchId>& batch_id,
+uint64_t AppendQueue::submit(client::Batch batch, const std::optional<client::SequencedAppender::BatchId>& batch_id,
                              const std::string& caller) {
-    Queue& queue = batch_id                      ? sequenced_queue_
-                   : batch.expected_lsn != Lsn{} ? conditional_.queue
-                                                 : plain_.queue;
+    Queue& queue = batch_id ? sequenced_queue_ : batch.expected_lsn != Lsn{} ? conditional_.queue : plain_.queue;
     if (!batch_id) queued_bytes_ += batch.frame.size();
-    queue.push_back({++last_ticket_, std::move(batch),
-                     batch_id.value_or(client::SequencedAppender::BatchId{}), clock_.now() + options_.timeout,
-                     caller});
+    queue.push_back({++last_ticket_, std::move(batch), batch_id.value_or(client::SequencedAppender::BatchId{}),
+                     clock_.now() + options_.timeout, caller});
     results_.emplace(last_ticket_, std::nullopt);
     return last_ticket_;
 }
@@ -133,8 +129,7 @@ void AppendQueue::send_sequenced() {
     for (auto next = sequenced_queue_.begin(); next != sequenced_queue_.end();) {
         const auto queued = next++;
         const uint64_t producer = queued->batch_id.producer;
-        if (!blocked_producers.contains(producer) && !send_sequenced(queued))
-            blocked_producers.insert(producer);
+        if (!blocked_producers.contains(producer) && !send_sequenced(queued)) blocked_producers.insert(producer);
     }
 }
 
@@ -144,8 +139,7 @@ void AppendQueue::release_sequenced(uint64_t ticket) {
     if (--batch.share->second.batches == 0) shares_.erase(batch.share);
 }
 
-void AppendQueue::refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause,
-                         Lsn next_lsn) {
+void AppendQueue::refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause, Lsn next_lsn) {
     client::AppendResult result;
     result.count = queued->batch.count;
     result.refusal = refusal;
@@ -174,8 +168,7 @@ void AppendQueue::expire(Queue& queue, Instant now) {
 /// This is linearizable for batches that were already queued when the decided batch was sent.
 void AppendQueue::refuse_failed_conditions(const client::AppendResult& result) {
     const bool is_committed = result.outcome == client::Outcome::committed && result.first_lsn != Lsn{};
-    const bool has_failed =
-        result.outcome == client::Outcome::refused && result.refusal == client::Refusal::condition;
+    const bool has_failed = result.outcome == client::Outcome::refused && result.refusal == client::Refusal::condition;
     if (!is_committed && !has_failed) return;
     const Lsn next_lsn = is_committed ? result.last_lsn() + 1 : result.observed;
     Queue& queue = conditional_.queue;
@@ -185,8 +178,7 @@ void AppendQueue::refuse_failed_conditions(const client::AppendResult& result) {
         // After a commit, later LSNs are left to the leader, because a caller may have pipelined its appends.
         if (expected == next_lsn || (is_committed && expected > next_lsn)) continue;
         refuse(queue, queued, client::Refusal::condition,
-               error(Errc::conflict, fmt::format("the next LSN is {}, not {}", next_lsn, expected)),
-               next_lsn);
+               error(Errc::conflict, fmt::format("the next LSN is {}, not {}", next_lsn, expected)), next_lsn);
     }
 }
 
@@ -211,8 +203,7 @@ void AppendQueue::collect_results(Lane& lane) {
             store_result(entry.tickets, std::move(result));
         }
     if (lane.sessions.back().is_retired) open_session(lane);
-    std::erase_if(lane.sessions,
-                  [](const LaneSession& entry) { return entry.is_retired && entry.tickets.empty(); });
+    std::erase_if(lane.sessions, [](const LaneSession& entry) { return entry.is_retired && entry.tickets.empty(); });
 }
 
 void AppendQueue::collect_results() {

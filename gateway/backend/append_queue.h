@@ -57,8 +57,7 @@ public:
     void end_turn(Instant now);
     /// Returns true if no batch is queued or in flight.
     bool is_idle() const {
-        return plain_.is_idle() && conditional_.is_idle() && sequenced_queue_.empty() &&
-               appender_.size() == 0;
+        return plain_.is_idle() && conditional_.is_idle() && sequenced_queue_.empty() && appender_.size() == 0;
     }
     /// Closes the producers of the gateway's own sessions. Call this during shutdown.
     void close_producers();
@@ -103,8 +102,7 @@ private:
     void send_sequenced();
     void release_sequenced(uint64_t ticket);
     void dequeue(Queue& queue, Queue::iterator queued);
-    void refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause,
-                Lsn next_lsn = {});
+    void refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause, Lsn next_lsn = {});
     void expire(Queue& queue, Instant now);
     void refuse_failed_conditions(const client::AppendResult& result);
     void store_result(uint64_t ticket, client::AppendResult result);

@@ -7,8 +7,7 @@
 namespace raftd::gateway {
 namespace {
 
-constexpr Duration kPollInterval = seconds(1), kResponseTimeout = seconds(2),
-                   kStragglerTimeout = milliseconds(500);
+constexpr Duration kPollInterval = seconds(1), kResponseTimeout = seconds(2), kStragglerTimeout = milliseconds(500);
 constexpr Duration kPollIdleTimeout = seconds(3);  // since the last request_refresh()
 constexpr Duration kMonitorPollInterval = milliseconds(5);
 constexpr size_t kEventsMax = 1000;
@@ -68,8 +67,7 @@ void ClusterPoller::send_requests(const std::string& endpoint, Member& member, I
 }
 
 void ClusterPoller::receive_responses(const std::string& endpoint, Member& member, Instant now) {
-    while (member.responses_due > 0 &&
-           (member.call->has_reply() || now >= member.sent_at + kResponseTimeout)) {
+    while (member.responses_due > 0 && (member.call->has_reply() || now >= member.sent_at + kResponseTimeout)) {
         client::Reply reply = member.call->take_reply();
         if (reply.response && reply.response->has_events()) {
             merge_events(member, reply.response->events());
@@ -104,9 +102,8 @@ void ClusterPoller::merge_events(Member& member, const pb::Events& events) {
         if (event.number() <= number) continue;
         number = event.number();
         view::EventEntry entry{event.time_ms(), events.name(), event.line()};
-        const auto position =
-            std::upper_bound(events_.begin(), events_.end(), entry,
-                             [](const auto& a, const auto& b) { return a.time_ms < b.time_ms; });
+        const auto position = std::upper_bound(events_.begin(), events_.end(), entry,
+                                               [](const auto& a, const auto& b) { return a.time_ms < b.time_ms; });
         events_.insert(position, std::move(entry));
         ++events_seen_;
     }
@@ -130,8 +127,7 @@ bool ClusterPoller::update_endpoints() {
     if (!spec_) return has_added;
     spec_->members.clear();
     for (const view::MemberView& member : view_.members)
-        spec_->members.push_back(
-            {NodeId{member.id}, member.name, member.peer, member.client, !member.is_voter, 0, {}});
+        spec_->members.push_back({NodeId{member.id}, member.name, member.peer, member.client, !member.is_voter, 0, {}});
     return has_added;
 }
 
@@ -159,8 +155,7 @@ void ClusterPoller::run(Instant now) {
         poll_started_at_ = now;
         // The session stays connected and tracks membership changes even while the poller is idle.
         for (const client::ConnectionPool::Link& link : session_.pool().links())
-            if (!link.is_seed || link.state == client::ConnectionPool::State::ready)
-                members_.try_emplace(link.address);
+            if (!link.is_seed || link.state == client::ConnectionPool::State::ready) members_.try_emplace(link.address);
         monitor_.start_checks(now);
         for (auto& [endpoint, member] : members_) send_requests(endpoint, member, now);
     }

@@ -16,9 +16,8 @@ constexpr uint64_t kQueriesMax = 32, kCallerQueriesMax = 8, kCursorListsMax = 4;
 
 MemoryBudget::MemoryBudget(const conf::GatewaySettings& settings) {
     // One of the nine parts is unassigned. That part covers overdrafts and the record that is being encoded.
-    const uint64_t part = (settings.memory_bytes_max - kProgramBytes -
-                           settings.connections_max * conf::kGatewayConnectionBytes) /
-                          9;
+    const uint64_t part =
+        (settings.memory_bytes_max - kProgramBytes - settings.connections_max * conf::kGatewayConnectionBytes) / 9;
     append_window_bytes = broadcast_bytes = part;
     unread_response_bytes = part / 2;
     upload_bytes = 2 * part;
@@ -41,9 +40,7 @@ Quotas::Quotas(const conf::GatewaySettings& settings) {
 bool Quotas::consume_progress() { return std::exchange(has_progress_, false); }
 
 Quotas::Usage::Usage(Quotas& quotas, const std::string& caller)
-    : quotas_(quotas),
-      account_(quotas.accounts_.try_emplace(caller).first),
-      first_ticket_(++quotas.last_ticket_) {
+    : quotas_(quotas), account_(quotas.accounts_.try_emplace(caller).first), first_ticket_(++quotas.last_ticket_) {
     ++account_->second.requests;
 }
 
@@ -61,8 +58,7 @@ bool Quotas::Usage::fits(size_t index, uint64_t amount) const {
     // A single record that is larger than a limit must not wait forever.
     if (pool.used + amount > pool.total_max) return pool.used == 0;
     if (caller_used == 0) return true;
-    return caller_used + amount <= pool.caller_max &&
-           caller_used <= pool.share * (pool.total_max - pool.used - amount);
+    return caller_used + amount <= pool.caller_max && caller_used <= pool.share * (pool.total_max - pool.used - amount);
 }
 
 bool Quotas::Usage::try_add(Resource resource, uint64_t amount) {
@@ -76,14 +72,11 @@ bool Quotas::Usage::acquire(Resource resource, uint64_t amount) {
     const bool is_upload = resource == Resource::upload_bytes;
     std::set<uint64_t>& queue = account_->second.queues[index];
     // Older uploads go first, because finishing them frees memory. Downloads take turns.
-    const uint64_t ticket = tickets_[index] != 0 ? tickets_[index]
-                            : is_upload          ? first_ticket_
-                                                 : ++quotas_.last_ticket_;
+    const uint64_t ticket = tickets_[index] != 0 ? tickets_[index] : is_upload ? first_ticket_ : ++quotas_.last_ticket_;
     const bool is_next = queue.empty() || *queue.begin() >= ticket;
     // Queued uploads leave a margin for the small uploads that use try_add().
     const Pool& pool = quotas_.pools_[index];
-    const bool has_capacity =
-        fits(index, amount + (is_upload ? std::min(pool.total_max, pool.caller_max) / 16 : 0));
+    const bool has_capacity = fits(index, amount + (is_upload ? std::min(pool.total_max, pool.caller_max) / 16 : 0));
     if (is_upload && has_capacity && is_next) end_overdraft();
     if ((is_next && (has_capacity || (is_upload && start_overdraft()))) || (is_upload && overdraft_base_)) {
         leave_queue(index);
@@ -110,22 +103,19 @@ void Quotas::Usage::set(Resource resource, uint64_t amount) {
 
 bool Quotas::Usage::has_headroom(Resource resource) const {
     const Pool& pool = quotas_.pool(resource);
-    return pool.used < pool.total_max / 2 &&
-           account_->second.used[static_cast<size_t>(resource)] < pool.caller_max / 2;
+    return pool.used < pool.total_max / 2 && account_->second.used[static_cast<size_t>(resource)] < pool.caller_max / 2;
 }
 
 bool Quotas::Usage::is_over_limit(Resource resource) const {
     const Pool& pool = quotas_.pool(resource);
     if (pool.used == held(resource)) return false;
-    return pool.used > pool.total_max ||
-           account_->second.used[static_cast<size_t>(resource)] > pool.caller_max;
+    return pool.used > pool.total_max || account_->second.used[static_cast<size_t>(resource)] > pool.caller_max;
 }
 
 bool Quotas::Usage::start_overdraft() {
     constexpr auto kIndex = static_cast<size_t>(Resource::upload_bytes);
     const bool is_heavy = account_->second.used[kIndex] > quotas_.pools_[kIndex].total_max / 16;
-    if (account_->second.has_overdraft || quotas_.overdrafts_ >= kOverdraftsMax / (is_heavy ? 2 : 1))
-        return false;
+    if (account_->second.has_overdraft || quotas_.overdrafts_ >= kOverdraftsMax / (is_heavy ? 2 : 1)) return false;
     account_->second.has_overdraft = true;
     ++quotas_.overdrafts_;
     overdraft_base_ = held(Resource::upload_bytes);

@@ -84,9 +84,7 @@ public:
     /// Returns how much of `resource` this request holds.
     uint64_t held(Resource resource) const { return held_[static_cast<size_t>(resource)]; }
     /// Returns how much all requests of this request's caller hold together.
-    uint64_t held_by_caller(Resource resource) const {
-        return account_->second.used[static_cast<size_t>(resource)];
-    }
+    uint64_t held_by_caller(Resource resource) const { return account_->second.used[static_cast<size_t>(resource)]; }
     /// Adds `amount` and returns true if the limits allow it. Does not wait for earlier requests.
     bool try_add(Resource resource, uint64_t amount);
     /// Adds `amount` and returns true if the limits allow it and no earlier request of the caller is waiting.

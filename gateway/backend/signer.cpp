@@ -43,10 +43,9 @@ std::string Signer::sign(const std::string& subject) const {
 std::optional<HttpError> Signer::check_cluster(std::string_view parameter, std::string_view value) const {
     if (value.starts_with(prefix_)) return std::nullopt;
     return HttpError{
-        409,
-        error(Errc::conflict, Reason::wrong_cluster,
-              fmt::format("`{}` is malformed or was issued by a different cluster", parameter),
-              "if this cluster was restored from a backup, check which records it contains and start over")};
+        409, error(Errc::conflict, Reason::wrong_cluster,
+                   fmt::format("`{}` is malformed or was issued by a different cluster", parameter),
+                   "if this cluster was restored from a backup, check which records it contains and start over")};
 }
 
 std::optional<HttpError> Signer::verify(std::string_view parameter, const std::string& subject,
@@ -55,11 +54,9 @@ std::optional<HttpError> Signer::verify(std::string_view parameter, const std::s
     const std::string expected = sign(subject);
     bool differs = expected.size() != signature.size();
     // Compare in constant time, so that the duration does not reveal any digits.
-    for (size_t i = 0; i < expected.size() && i < signature.size(); ++i)
-        differs |= expected[i] != signature[i];
+    for (size_t i = 0; i < expected.size() && i < signature.size(); ++i) differs |= expected[i] != signature[i];
     if (!differs) return std::nullopt;
-    return HttpError{403,
-                     error(Errc::denied, fmt::format("`{}` was not issued for this producer", parameter))};
+    return HttpError{403, error(Errc::denied, fmt::format("`{}` was not issued for this producer", parameter))};
 }
 
 std::string Signer::make_key(uint64_t producer) const { return sign(key_subject(producer)); }
@@ -70,8 +67,7 @@ std::optional<HttpError> Signer::check_key(uint64_t producer, std::string_view k
 
 std::string Signer::encode(const Receipt& receipt) const {
     std::string numbers = "." + std::to_string(receipt.committed);
-    for (const Receipt::Batch& batch : receipt.unknown)
-        numbers += fmt::format(".{}.{}", batch.sequence, batch.count);
+    for (const Receipt::Batch& batch : receipt.unknown) numbers += fmt::format(".{}.{}", batch.sequence, batch.count);
     return sign(receipt_subject(receipt.producer, numbers)) + numbers;
 }
 

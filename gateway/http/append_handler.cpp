@@ -92,8 +92,8 @@ HttpError to_append_error(const AppendResult& result) {
 
 class AppendHandler final : public RequestHandler {
 public:
-    AppendHandler(Context& context, io::HttpId id, const ParsedRequest& parsed,
-                  const io::HttpRequest& request, std::string caller)
+    AppendHandler(Context& context, io::HttpId id, const ParsedRequest& parsed, const io::HttpRequest& request,
+                  std::string caller)
         : RequestHandler(context, id),
           caller_(std::move(caller)),
           framing_(parse_framing(parsed)),
@@ -199,8 +199,7 @@ private:
             if (!failure_) failure_ = Failure{*result};
             failure_->batches.push_back(std::move(in_flight_.front().batch));
             failure_->is_busy |= result->refusal == Refusal::busy;
-            failure_->is_temporary &=
-                result->outcome == Outcome::refused && result->error->code == Errc::unavailable;
+            failure_->is_temporary &= result->outcome == Outcome::refused && result->error->code == Errc::unavailable;
             if (result->outcome == Outcome::refused) continue;
             receipt_.producer = result->producer;
             receipt_.unknown.push_back({result->sequence, result->count});
@@ -210,8 +209,7 @@ private:
     /// Queues a series again if it was refused only because of load. Otherwise fails the request.
     void retry_or_fail(Instant now) {
         const Failure failure = *std::exchange(failure_, std::nullopt);
-        if (series_ && !error_ && failure.is_busy && failure.is_temporary &&
-            now < progress_at_ + kBusyTimeout) {
+        if (series_ && !error_ && failure.is_busy && failure.is_temporary && now < progress_at_ + kBusyTimeout) {
             unsubmitted_.insert(unsubmitted_.begin(), failure.batches.begin(), failure.batches.end());
             series_ = std::make_shared<client::BatchSeries>();
         } else {
@@ -236,8 +234,7 @@ private:
     /// Requests the next chunk of the body, unless backpressure applies.
     void read_more() {
         if (!needs_read_ || !unsubmitted_.empty() || in_flight_.size() >= kRequestBatchesMax) return;
-        if (context_.append_queue.is_backlogged() && body_bytes_.value_or(UINT64_MAX) > kSmallBodyBytes)
-            return;
+        if (context_.append_queue.is_backlogged() && body_bytes_.value_or(UINT64_MAX) > kSmallBodyBytes) return;
         needs_read_ = false;
         context_.http.read_body(id_);
     }
@@ -264,8 +261,7 @@ private:
     HttpError record_too_large_error(uint64_t bytes) const {
         return HttpError{
             413, error(Errc::bad_input, Reason::too_large,
-                       fmt::format("a record is too large: {} bytes, but the limit is {}", bytes,
-                                   record_bytes_max_),
+                       fmt::format("a record is too large: {} bytes, but the limit is {}", bytes, record_bytes_max_),
                        "raise record_bytes_max under [log] in each member's raftd.toml (up to 16MiB)")};
     }
 
@@ -283,9 +279,8 @@ private:
 
     void fail_body(io::HttpParseError fault) {
         const bool slow = fault == io::HttpParseError::timed_out;
-        error_ =
-            HttpError{slow ? 408 : 400, error(Errc::bad_input, slow ? "the request body was sent too slowly"
-                                                                    : "the request body is malformed")};
+        error_ = HttpError{slow ? 408 : 400, error(Errc::bad_input, slow ? "the request body was sent too slowly"
+                                                                         : "the request body is malformed")};
     }
 
     void add_records(const std::vector<ByteView>& records) {
@@ -293,12 +288,11 @@ private:
             if (error_) return;
             if (!builder_.end_offsets.empty() && builder_.body_bytes_with(record) > batch_bytes_max_) {
                 if (is_atomic_) {
-                    error_ =
-                        HttpError{413, error(Errc::bad_input, Reason::too_large,
-                                             fmt::format("the records do not fit in one batch of {} bytes, "
-                                                         "including 4 bytes of overhead per record",
-                                                         batch_bytes_max_),
-                                             "send fewer records per request")};
+                    error_ = HttpError{413, error(Errc::bad_input, Reason::too_large,
+                                                  fmt::format("the records do not fit in one batch of {} bytes, "
+                                                              "including 4 bytes of overhead per record",
+                                                              batch_bytes_max_),
+                                                  "send fewer records per request")};
                     return;
                 }
                 seal_batch();
@@ -342,8 +336,7 @@ private:
 
     /// Returns the response for a request whose batches in `receipt_` may or may not be committed.
     HttpError unknown_outcome_error(const Error& cause) {
-        HttpError http_error{424,
-                             error(Errc::unknown, "the outcome of the append is unknown: " + cause.message)};
+        HttpError http_error{424, error(Errc::unknown, "the outcome of the append is unknown: " + cause.message)};
         const uint64_t producer = receipt_.producer;
         if (batch_id_) {
             http_error.status = 504;  // The sequence number makes a retry safe.
@@ -359,8 +352,8 @@ private:
         uint64_t records = 0;
         for (const auto& batch : receipt_.unknown) records += batch.count;
         http_error.number_fields = {{"unknown", records}};
-        http_error.resolve_request = fmt::format("GET /v1/producers/{}?receipt={}", producer,
-                                                 context_.append_queue.signer()->encode(receipt_));
+        http_error.resolve_request =
+            fmt::format("GET /v1/producers/{}?receipt={}", producer, context_.append_queue.signer()->encode(receipt_));
         http_error.error.hint = "send the request in `resolve` to find out how many records were committed";
         return http_error;
     }

@@ -34,8 +34,7 @@ std::string_view extract_authority(std::string_view url) {
 }
 
 bool is_allowed_host(const std::string& host, std::span<const std::string> hosts) {
-    return std::ranges::any_of(hosts,
-                               [&](const std::string& allowed) { return extract_host(allowed) == host; });
+    return std::ranges::any_of(hosts, [&](const std::string& allowed) { return extract_host(allowed) == host; });
 }
 
 HttpError unauthenticated_error(std::string message) {
@@ -59,11 +58,9 @@ bool is_cross_origin(const io::HttpRequest& request) {
 /// a hold, the gateway must enforce their rule itself: only an admin may change the cursor, except that the
 /// consumer with the cursor's name may advance it. A cursor can gain a hold at any moment, so the gateway
 /// applies this rule to all cursors.
-Permission required_permission(const ParsedRequest& parsed, const Principal& self,
-                               const std::string& caller) {
+Permission required_permission(const ParsedRequest& parsed, const Principal& self, const std::string& caller) {
     const Operation operation = parsed.route->operation;
-    if (operation != Operation::set_cursor && operation != Operation::delete_cursor)
-        return *parsed.route->permission;
+    if (operation != Operation::set_cursor && operation != Operation::delete_cursor) return *parsed.route->permission;
     if (parsed.flag("hold") || parsed.has("hold_max")) return Permission::admin;
     const bool gateway_can_change = self.permissions.admin || parsed.path_param == self.name;
     const bool advances_own_cursor = parsed.flag("advance") && parsed.path_param == caller;
@@ -72,8 +69,7 @@ Permission required_permission(const ParsedRequest& parsed, const Principal& sel
 
 /// Looks up the bearer token in an Authorization header. Sets `token` and returns std::nullopt if the token
 /// is valid.
-std::optional<HttpError> authenticate_token(const AuthConfig& auth, std::string_view header,
-                                            conf::Token& token) {
+std::optional<HttpError> authenticate_token(const AuthConfig& auth, std::string_view header, conf::Token& token) {
     constexpr std::string_view kBearer = "bearer ";
     if (to_lower(header.substr(0, kBearer.size())) != kBearer)
         return unauthenticated_error("invalid Authorization header: expected `Bearer TOKEN`");
@@ -91,8 +87,8 @@ std::optional<HttpError> authenticate_token(const AuthConfig& auth, std::string_
 
 }  // namespace
 
-std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest& request,
-                                   ParsedRequest& parsed, conf::Token& token) {
+std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest& request, ParsedRequest& parsed,
+                                   conf::Token& token) {
     if (auto http_error = check_host_header(request)) return http_error;
     parsed.permissions = {};
     if (!parsed.route->permission) return std::nullopt;
@@ -103,9 +99,8 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
     } else if (!request.principal) {
         return unauthenticated_error("authentication required");
     } else if (is_cross_origin(request)) {
-        return HttpError{
-            403, error(Errc::denied, "cross-origin requests cannot authenticate with a client certificate",
-                       "use the gateway's own dashboard, or send a token")};
+        return HttpError{403, error(Errc::denied, "cross-origin requests cannot authenticate with a client certificate",
+                                    "use the gateway's own dashboard, or send a token")};
     } else {
         principal = *request.principal;
     }
@@ -113,16 +108,14 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
     const std::string permission_name(name_of(needed));
     if (!has_permission(principal.permissions, needed))
         return HttpError{
-            403, permission_error(
-                     principal, needed,
-                     fmt::format("raftctl tls token NAME --rights {} creates a token with this permission",
-                                 permission_name))};
+            403, permission_error(principal, needed,
+                                  fmt::format("raftctl tls token NAME --rights {} creates a token with this permission",
+                                              permission_name))};
     if (!has_permission(auth.self.permissions, needed))
-        return HttpError{
-            403, error(Errc::denied,
-                       fmt::format("the gateway's own certificate lacks the {} permission; it has only {}",
-                                   permission_name, text_of(auth.self.permissions)),
-                       fmt::format("raftctl tls gate {} --rights {}", auth.self.name, permission_name))};
+        return HttpError{403, error(Errc::denied,
+                                    fmt::format("the gateway's own certificate lacks the {} permission; it has only {}",
+                                                permission_name, text_of(auth.self.permissions)),
+                                    fmt::format("raftctl tls gate {} --rights {}", auth.self.name, permission_name))};
     parsed.permissions = principal.permissions;
     parsed.caller = principal.name;
     return std::nullopt;
@@ -147,22 +140,18 @@ bool is_allowed_origin(std::string_view origin, std::span<const std::string> hos
     const std::string_view authority = extract_authority(origin);
     if (authority.empty()) return false;
     return is_allowed_host(extract_host(authority), hosts) ||
-           std::ranges::any_of(origins,
-                               [&](const std::string& allowed) { return to_lower(allowed) == origin; });
+           std::ranges::any_of(origins, [&](const std::string& allowed) { return to_lower(allowed) == origin; });
 }
 
-std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request,
-                                               std::span<const std::string> hosts,
+std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, std::span<const std::string> hosts,
                                                std::span<const std::string> origins) {
     if (auto http_error = check_host_header(request)) return http_error;
     const std::string_view target = request.target;
-    const std::string_view authority =
-        target.starts_with('/') ? request.header("host") : extract_authority(target);
+    const std::string_view authority = target.starts_with('/') ? request.header("host") : extract_authority(target);
     const std::string host = extract_host(authority);
     if (!conf::is_loopback(host + ":1") && !is_allowed_host(host, hosts))
-        return HttpError{421,
-                         error(Errc::denied, fmt::format("the host `{}` is not allowed", host.substr(0, 200)),
-                               "add the name to `hosts` in gateway.toml, or pass --host NAME")};
+        return HttpError{421, error(Errc::denied, fmt::format("the host `{}` is not allowed", host.substr(0, 200)),
+                                    "add the name to `hosts` in gateway.toml, or pass --host NAME")};
     const std::string_view origin = request.header("origin");
     if (is_allowed_origin(origin, hosts, origins)) return std::nullopt;
     // An image or a link on another site causes a GET without an Origin header. A producer query is not a
@@ -175,9 +164,8 @@ std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request,
     const std::string_view origin_authority = extract_authority(origin);
     if (!origin_authority.empty() && origin_authority == authority) return std::nullopt;
     return HttpError{
-        403,
-        error(Errc::denied, fmt::format("cross-origin writes from {} are not allowed", origin.substr(0, 200)),
-              "add the origin to `origins` in gateway.toml")};
+        403, error(Errc::denied, fmt::format("cross-origin writes from {} are not allowed", origin.substr(0, 200)),
+                   "add the origin to `origins` in gateway.toml")};
 }
 
 }  // namespace raftd::gateway

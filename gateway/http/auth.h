@@ -17,8 +17,7 @@ namespace raftd::gateway {
 /// Checks the Host and Origin headers of a request to a gateway without TLS. `hosts` lists the host names
 /// that are accepted in addition to loopback names, and `origins` lists the other origins that may write.
 /// Returns std::nullopt if the request is allowed, and an error with status 400, 403 or 421 otherwise.
-std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request,
-                                               std::span<const std::string> hosts,
+std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, std::span<const std::string> hosts,
                                                std::span<const std::string> origins = {});
 /// Returns true if pages of `origin` may send requests and read the responses. That is the case if the origin
 /// is in `origins` or its host is in `hosts`.
@@ -36,8 +35,8 @@ struct AuthConfig {
 /// the permission that the route requires. Returns an error if the request is rejected. Otherwise returns
 /// std::nullopt and fills in parsed.permissions and parsed.caller. A public route needs no authentication and
 /// gets no permissions. Sets `token` only if the caller authenticated with a bearer token.
-std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest& request,
-                                   ParsedRequest& parsed, conf::Token& token);
+std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest& request, ParsedRequest& parsed,
+                                   conf::Token& token);
 
 /// Returns `text` with A to Z converted to lower case.
 std::string to_lower(std::string_view text);

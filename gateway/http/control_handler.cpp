@@ -97,8 +97,7 @@ public:
                 return now >= deadline_ &&
                        respond_error(error(Errc::unreachable, context_.append_queue.connection_summary()));
             if (now >= deadline_)
-                return respond_error(
-                    error(Errc::unavailable, "the request timed out in the gateway's queue"));
+                return respond_error(error(Errc::unavailable, "the request timed out in the gateway's queue"));
             if (!acquire_quota()) return false;
             signer_ = context_.append_queue.signer();
             if (const auto http_error = start()) return respond_error(*http_error);
@@ -122,8 +121,7 @@ public:
         if (response->fenced) return respond_fenced(response->producer);
         switch (request_.route->operation) {
             case Operation::open_producer:
-                return respond_json(
-                    to_json(response->producer).add("key", signer_->make_key(response->producer.id)));
+                return respond_json(to_json(response->producer).add("key", signer_->make_key(response->producer.id)));
             case Operation::get_producer: return respond_producer(*response);
             case Operation::list_cursors: return respond_cursors(*response);
             case Operation::get_cursor: return respond_cursor(*response);
@@ -142,8 +140,8 @@ public:
 private:
     /// Returns false if the request has to wait for earlier queries.
     bool acquire_quota() {
-        if (request_.route->operation == Operation::list_cursors &&
-            usage_.held(Resource::cursor_lists) == 0 && !usage_.acquire(Resource::cursor_lists, 1))
+        if (request_.route->operation == Operation::list_cursors && usage_.held(Resource::cursor_lists) == 0 &&
+            !usage_.acquire(Resource::cursor_lists, 1))
             return false;
         return usage_.acquire(Resource::queries, 1);
     }
@@ -182,8 +180,7 @@ private:
             request.mutable_precondition();
         } else if (!precondition.empty()) {
             if (auto http_error = signer_->check_cluster("precondition", precondition)) return http_error;
-            if (!parse_precondition(precondition.substr(signer_->prefix().size()),
-                                    *request.mutable_precondition()))
+            if (!parse_precondition(precondition.substr(signer_->prefix().size()), *request.mutable_precondition()))
                 return bad_request("invalid value for `precondition`",
                                    "pass `new` or the `precondition` value from a 412 response");
         }
@@ -193,34 +190,31 @@ private:
 
     std::optional<HttpError> start_open() {
         const int reopen_params = request_.has("id") + request_.has("key") + request_.has("epoch");
-        const bool is_valid = request_.has("name") ? reopen_params == 0
-                                                   : reopen_params % 3 == 0 && !request_.has("precondition");
+        const bool is_valid =
+            request_.has("name") ? reopen_params == 0 : reopen_params % 3 == 0 && !request_.has("precondition");
         if (!is_valid)
             return bad_request("invalid combination of parameters",
                                "pass `name` with an optional `precondition`; or `id`, `key` and `epoch`; "
                                "or no parameters");
         if (reopen_params != 0)
-            if (auto http_error = signer_->check_key(request_.number("id"), request_.text("key")))
-                return http_error;
+            if (auto http_error = signer_->check_key(request_.number("id"), request_.text("key"))) return http_error;
         pb::Request request;
-        request.ParseFromString(client::open_producer_request(request_.text("name"), request_.number("id"),
-                                                              parse_epoch(request_)));
+        request.ParseFromString(
+            client::open_producer_request(request_.text("name"), request_.number("id"), parse_epoch(request_)));
         request.set_caller(usage_.caller());
         return start_change(std::move(request));
     }
 
     std::optional<HttpError> start_query() {
-        if (request_.params.size() > 1)
-            return bad_request("pass only one of `sequence`, `batches` and `receipt`");
+        if (request_.params.size() > 1) return bad_request("pass only one of `sequence`, `batches` and `receipt`");
         const uint64_t id = parse_id(request_.path_param);
         if (request_.has("receipt")) {
-            if (auto http_error = signer_->decode(id, request_.text("receipt"), receipt_.emplace()))
-                return http_error;
+            if (auto http_error = signer_->decode(id, request_.text("receipt"), receipt_.emplace())) return http_error;
             // Reopening fences the batches that are still in flight, which makes the result final.
             leader_call_.start(client::open_producer_request({}, id, 0));
         } else {
-            leader_call_.start(client::query_producer_request(id == 0 ? request_.path_param : "", id,
-                                                              request_.number("sequence")));
+            leader_call_.start(
+                client::query_producer_request(id == 0 ? request_.path_param : "", id, request_.number("sequence")));
         }
         return std::nullopt;
     }
@@ -244,8 +238,7 @@ private:
                               : sequence == 0                                 ? "never"
                               : sequence == receipt_->unknown.back().sequence ? "committed"
                                                                               : "partial";
-        const uint64_t last_lsn =
-            response.batch ? raw(response.batch->first_lsn) + response.batch->count - 1 : 0;
+        const uint64_t last_lsn = response.batch ? raw(response.batch->first_lsn) + response.batch->count - 1 : 0;
         return respond_json(view::Json::object()
                                 .add("outcome", outcome)
                                 .add("committed", committed)
@@ -269,30 +262,27 @@ private:
         // A retry would overwrite the newer change that the call detected, so the status is not 504.
         if (cause.code == Errc::unknown) return respond_error({424, cause});
         if (is_in_doubt())
-            return request_.route->method == "DELETE" && cause.code == Errc::not_found
-                       ? respond_no_content()
-                       : respond_unknown(cause);
+            return request_.route->method == "DELETE" && cause.code == Errc::not_found ? respond_no_content()
+                                                                                       : respond_unknown(cause);
         const pb::Error& refusal = response.message->error();
         if (!refusal.has_precondition()) return handle_refusal(cause);
         const std::string message = request_.text("precondition") == "new"
                                         ? "nothing was changed; this response contains a new precondition"
                                         : cause.message;
         HttpError http_error{
-            412,
-            error(Errc::conflict, refusal.superseded() ? Reason::superseded : Reason::precondition_expired,
-                  message, "repeat the request with the `precondition` value from this response")};
+            412, error(Errc::conflict, refusal.superseded() ? Reason::superseded : Reason::precondition_expired,
+                       message, "repeat the request with the `precondition` value from this response")};
         http_error.string_fields.emplace_back(
-            "precondition", fmt::format("{}{}.{}", signer_->prefix(), refusal.precondition().term(),
-                                        refusal.precondition().serial()));
+            "precondition",
+            fmt::format("{}{}.{}", signer_->prefix(), refusal.precondition().term(), refusal.precondition().serial()));
         return respond_error(http_error);
     }
 
     /// Reports that the producer was fenced. If a lost attempt of this same request may have raised the
     /// epoch, reports an unknown outcome instead, as if the response to the client had been lost.
     bool respond_fenced(const client::ProducerInfo& info) {
-        HttpError http_error =
-            to_http_error(error(Errc::conflict, fmt::format("producer {} was reopened and now has epoch {}",
-                                                            info.id, info.epoch)));
+        HttpError http_error = to_http_error(
+            error(Errc::conflict, fmt::format("producer {} was reopened and now has epoch {}", info.id, info.epoch)));
         if (is_in_doubt()) return respond_unknown(http_error.error);
         http_error.error.reason = Reason::fenced;
         http_error.number_fields = {{"epoch", info.epoch}, {"last_sequence", info.last_sequence}};
@@ -305,8 +295,7 @@ private:
         HttpError http_error = to_http_error(cause);
         // The leader's message names the gateway, but more permissions for the gateway would not help this
         // caller.
-        if (cause.code == Errc::denied && request_.route->permission == Permission::read &&
-            !request_.permissions.admin)
+        if (cause.code == Errc::denied && request_.route->permission == Permission::read && !request_.permissions.admin)
             http_error.error =
                 permission_error({{}, {}, request_.permissions, request_.caller}, Permission::admin,
                                  "a cursor with a hold can be advanced only by an admin or by a client whose "
@@ -330,14 +319,12 @@ private:
     bool respond_cursor(const LeaderResponse& response) {
         if (response.retention && !response.retention->cursors().empty())
             return respond_with_cluster(to_json(response.retention->cursors(0)));
-        return respond_error(error(Errc::not_found,
-                                   fmt::format("cursor {} does not exist", request_.path_param),
+        return respond_error(error(Errc::not_found, fmt::format("cursor {} does not exist", request_.path_param),
                                    "GET /v1/cursors lists all cursors"));
     }
 
     bool respond_retention(const LeaderResponse& response) {
-        if (!response.retention)
-            return respond_error(error(Errc::failed, "unexpected response from the leader"));
+        if (!response.retention) return respond_error(error(Errc::failed, "unexpected response from the leader"));
         const pb::RetentionInfo& state = *response.retention;
         return respond_with_cluster(view::Json::object()
                                         .add("bytes", view::null_if_empty(state.bytes()))
@@ -353,14 +340,12 @@ private:
     bool respond_batches(const LeaderResponse& response) {
         if (!std::exchange(has_followed_up_, true) && response.producer.last_sequence != 0) {
             last_sequence_ = response.producer.last_sequence;
-            const uint64_t count =
-                std::min<uint64_t>(request_.number("batches"), proto::kProducerInFlightMax);
+            const uint64_t count = std::min<uint64_t>(request_.number("batches"), proto::kProducerInFlightMax);
             leader_call_.start(client::query_producer_request({}, response.producer.id, last_sequence_,
                                                               static_cast<uint32_t>(count - 1)));
             return false;
         }
-        std::vector<client::BatchInfo> batches(response.earlier_batches.rbegin(),
-                                               response.earlier_batches.rend());
+        std::vector<client::BatchInfo> batches(response.earlier_batches.rbegin(), response.earlier_batches.rend());
         if (response.batch) batches.push_back(*response.batch);
         view::Json list = view::Json::array();
         uint64_t sequence = last_sequence_ - batches.size();
@@ -382,16 +367,14 @@ private:
         // Other clients can give a producer an all-digit name. Reporting a batch of that producer when the
         // caller meant an ID would describe the wrong producer.
         if (has_tried_name_ && info.id != 0 && sequence != 0)
-            return respond_error(
-                error(Errc::conflict,
-                      fmt::format("no producer has the ID {}, but a producer with that name exists",
-                                  request_.path_param),
-                      fmt::format("GET /v1/producers/{}?sequence={}", info.id, sequence)));
+            return respond_error(error(
+                Errc::conflict,
+                fmt::format("no producer has the ID {}, but a producer with that name exists", request_.path_param),
+                fmt::format("GET /v1/producers/{}?sequence={}", info.id, sequence)));
         if (info.id != 0 && sequence == 0)
             return request_.has("batches") ? respond_batches(response) : respond_json(to_json(info));
         if (info.id == 0 && (sequence == 0 || parse_id(request_.path_param) == 0))
-            return respond_error(error(Errc::not_found,
-                                       fmt::format("producer {} does not exist", request_.path_param),
+            return respond_error(error(Errc::not_found, fmt::format("producer {} does not exist", request_.path_param),
                                        "POST /v1/producers?name=NAME opens a producer"));
         const Resolution resolution = client::resolve_sequence(response, sequence);
         return respond_json(view::Json::object()

@@ -43,11 +43,9 @@ bool is_supported_type(const std::string& type, const ParsedRequest& parsed) {
     });
 }
 
-HttpError unsupported_header_error(const std::string& name, const std::string& value, int status,
-                                   const char* hint) {
-    return {status,
-            error(Errc::bad_input, Reason::unsupported_header,
-                  fmt::format("the header `{}: {}` is not supported", name, value.substr(0, 100)), hint)};
+HttpError unsupported_header_error(const std::string& name, const std::string& value, int status, const char* hint) {
+    return {status, error(Errc::bad_input, Reason::unsupported_header,
+                          fmt::format("the header `{}: {}` is not supported", name, value.substr(0, 100)), hint)};
 }
 
 }  // namespace

@@ -30,8 +30,7 @@ io::HttpResponse with_cors(io::HttpResponse response_head, const std::string& or
 }  // namespace
 
 bool accepts_event_stream(const io::HttpRequest& request, const Route* route) {
-    return route != nullptr &&
-           (route->operation == Operation::read_records || route->operation == Operation::watch) &&
+    return route != nullptr && (route->operation == Operation::read_records || route->operation == Operation::watch) &&
            request.header("accept").find("text/event-stream") != std::string_view::npos;
 }
 
@@ -40,8 +39,7 @@ Middleware::RequestState* Middleware::find(io::HttpId id) {
     return it == requests_.end() ? nullptr : &it->second;
 }
 
-void Middleware::open(io::HttpId id, const io::HttpRequest& request, const Route* route,
-                      bool is_cors_allowed) {
+void Middleware::open(io::HttpId id, const io::HttpRequest& request, const Route* route, bool is_cors_allowed) {
     RequestState& opened = requests_[id];
     opened.route = route;
     opened.peer = request.peer;
@@ -70,8 +68,7 @@ void Middleware::charge_upload(io::HttpId id) {
     RequestState* request = find(id);
     if (request == nullptr || !request->usage) return;
     const uint64_t bytes = std::max(request->buffered_bytes(), request->reserved_bytes);
-    request->usage->set(Resource::upload_bytes,
-                        (bytes > kFreeUploadBytes ? bytes : 0) + request->read_ahead_bytes);
+    request->usage->set(Resource::upload_bytes, (bytes > kFreeUploadBytes ? bytes : 0) + request->read_ahead_bytes);
 }
 
 bool Middleware::has_begun(io::HttpId id) const {
@@ -154,8 +151,7 @@ bool Middleware::take_event(io::HttpEvent& into) {
 bool Middleware::take_withheld(io::HttpEvent& into) {
     for (const bool is_holder : {false, true}) {
         const auto next = std::ranges::find_if(withheld_, [&](const auto& entry) {
-            return (requests_.at(entry.first).usage->held_by_caller(Resource::upload_bytes) > 0) ==
-                       is_holder &&
+            return (requests_.at(entry.first).usage->held_by_caller(Resource::upload_bytes) > 0) == is_holder &&
                    can_deliver(entry.second);
         });
         if (next == withheld_.end()) continue;
@@ -195,10 +191,9 @@ void Middleware::count_rejection(const RequestState& request, int status, std::s
     const size_t key = document.find(kMessage);
     const std::string_view rest = key == document.npos ? "" : document.substr(key + kMessage.size());
     // The query is not logged, because a misconfigured client may put a secret there.
-    rejections_.add(clock_.now(),
-                    {std::to_string(status), request.peer, request.usage ? request.usage->caller() : "",
-                     route == nullptr ? "" : std::string(route->method) + " " + std::string(route->path),
-                     rest.substr(0, rest.find("\",\""))});
+    rejections_.add(clock_.now(), {std::to_string(status), request.peer, request.usage ? request.usage->caller() : "",
+                                   route == nullptr ? "" : std::string(route->method) + " " + std::string(route->path),
+                                   rest.substr(0, rest.find("\",\""))});
 }
 
 void Middleware::respond(io::HttpId id, const io::HttpResponse& response_head, std::string body) {
@@ -207,8 +202,7 @@ void Middleware::respond(io::HttpId id, const io::HttpResponse& response_head, s
     if (response_head.status >= 400) count_rejection(*request, response_head.status, body);
     if (request->accepts_event_stream && (response_head.status == 429 || response_head.status >= 500)) {
         // An EventSource closes permanently after an error status, but reconnects after an empty stream.
-        const io::HttpResponse retry{200,
-                                     {{"Content-Type", "text/event-stream"}, {"Cache-Control", "no-store"}}};
+        const io::HttpResponse retry{200, {{"Content-Type", "text/event-stream"}, {"Cache-Control", "no-store"}}};
         if (!request->retry_id.empty()) body += "id: " + request->retry_id + "\n";
         server_.respond(id, with_cors(retry, request->cors_origin), "retry: 1000\n: " + body + "\n");
     } else if (request->cors_origin.empty()) {

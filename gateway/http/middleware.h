@@ -27,9 +27,7 @@ public:
     void open(io::HttpId id, const io::HttpRequest& request, const Route* route, bool is_cors_allowed);
     /// Sets the event ID that the client reconnects with if its event stream fails before the headers are
     /// sent.
-    void set_retry_id(io::HttpId id, std::string event_id) {
-        requests_.at(id).retry_id = std::move(event_id);
-    }
+    void set_retry_id(io::HttpId id, std::string event_id) { requests_.at(id).retry_id = std::move(event_id); }
     /// Counts an authenticated request against the quotas of `caller`. Returns a 429 error if a quota is
     /// exhausted, and std::nullopt otherwise.
     std::optional<HttpError> admit(io::HttpId id, const std::string& caller, bool is_stream);

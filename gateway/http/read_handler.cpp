@@ -46,8 +46,7 @@ public:
             if (!links.has_connected() || !links.cluster())
                 return now >= headers_deadline_ && respond_error(error(Errc::unreachable, links.summary()));
             query_.record_format.id_prefix = short_cluster_id(*links.cluster()) + "-";
-            if (!last_event_id_.empty() && !query_.resume(last_event_id_))
-                return respond_error(*query_.parse_error);
+            if (!last_event_id_.empty() && !query_.resume(last_event_id_)) return respond_error(*query_.parse_error);
             if (query_.count == 0) {
                 context_.http.respond(id_, {204}, {});  // stops an EventSource from reconnecting
                 return true;
@@ -85,9 +84,7 @@ public:
 
 private:
     bool is_event_stream() const { return query_.record_format.kind == FormatKind::event_stream; }
-    bool is_bounded() const {
-        return query_.count != kUnbounded || query_.tail.to || query_.to_ms != kUnbounded;
-    }
+    bool is_bounded() const { return query_.count != kUnbounded || query_.tail.to || query_.to_ms != kUnbounded; }
     bool is_blocked() const { return context_.http.queued_bytes(id_) > 0; }
     Lsn awaited_lsn() const { return next_lsn_ != Lsn{} ? next_lsn_ : log_end_; }
 
@@ -122,9 +119,7 @@ private:
     }
 
     /// Returns true while a range that ends at a time looks up its last LSN, which the headers need.
-    bool is_finding_end() const {
-        return !query_.tail.follow && query_.to_ms != kUnbounded && last_lsn_ == kUnbounded;
-    }
+    bool is_finding_end() const { return !query_.tail.follow && query_.to_ms != kUnbounded && last_lsn_ == kUnbounded; }
 
     /// Returns false if the reader has to wait for memory.
     bool open_tail(Instant now) {
@@ -138,12 +133,10 @@ private:
             if (query_.count != kUnbounded) options.to = next_lsn_ + (query_.count - 1);
         }
         const bool is_short = query_.count == 1 || is_finding_end();
-        options.window_bytes =
-            is_short || !usage_.has_headroom(kDownload) ? kSmallTailWindowBytes : kTailWindowBytes;
+        options.window_bytes = is_short || !usage_.has_headroom(kDownload) ? kSmallTailWindowBytes : kTailWindowBytes;
         // A member may exceed the window by one entry.
         const client::Limits& limits = context_.session.pool().limits();
-        const uint64_t bytes =
-            options.window_bytes + std::max(limits.record_bytes_max, limits.batch_bytes_max);
+        const uint64_t bytes = options.window_bytes + std::max(limits.record_bytes_max, limits.batch_bytes_max);
         if (!usage_.acquire(kDownload, bytes)) return false;
         tail_bytes_ = bytes;
         tail_ = context_.session.open_tail(options);
@@ -174,8 +167,8 @@ private:
 
     void update_usage() {
         const uint64_t queued = has_begun_ ? context_.http.queued_bytes(id_) : 0;
-        usage_.set(kDownload, tail_bytes_ + (tail_ ? pending_.capacity() : 0) +
-                                  (queued > 2 * io::kSmallWriteBytes ? queued : 0));
+        usage_.set(kDownload,
+                   tail_bytes_ + (tail_ ? pending_.capacity() : 0) + (queued > 2 * io::kSmallWriteBytes ? queued : 0));
     }
 
     /// Fixes the first LSN and expresses all bounds except a time as a number of records.
@@ -194,8 +187,7 @@ private:
         if (has_begun_) return false;
         begin_response(now);
         // If the connection breaks within the first event, a relative start must not be resolved again.
-        if (is_event_stream() && query_.tail.from != StartPosition::lsn &&
-            query_.tail.from != StartPosition::first)
+        if (is_event_stream() && query_.tail.from != StartPosition::lsn && query_.tail.from != StartPosition::first)
             send_id(std::to_string(raw(next_lsn_) - 1));
         return false;
     }
@@ -205,8 +197,7 @@ private:
         if (has_begun_) return;
         begin_response(now);
         if (is_event_stream())
-            send_id(next_lsn_ != Lsn{} ? std::to_string(raw(next_lsn_) - 1)
-                                       : "@" + std::to_string(query_.tail.value));
+            send_id(next_lsn_ != Lsn{} ? std::to_string(raw(next_lsn_) - 1) : "@" + std::to_string(query_.tail.value));
     }
 
     /// Replaces the tail of a reader that has caught up with a TailFanout channel, if possible.
@@ -236,8 +227,7 @@ private:
             is_last_chunk_ = record.timestamp_ms > query_.to_ms;
             if (is_last_chunk_) return;
             ++pending_records_;
-            query_.record_format.encode(pending_, record,
-                                        has_suffix ? query_.id_suffix(count_after_pending()) : "");
+            query_.record_format.encode(pending_, record, has_suffix ? query_.id_suffix(count_after_pending()) : "");
         }
     }
 
@@ -275,16 +265,15 @@ private:
     }
 
     void send_id(const std::string& position) {
-        context_.http.send_body(id_, "id: " + query_.record_format.id_prefix + position +
-                                         query_.id_suffix(query_.count) + "\n\n");
+        context_.http.send_body(
+            id_, "id: " + query_.record_format.id_prefix + position + query_.id_suffix(query_.count) + "\n\n");
     }
 
     /// Sends a comment in an event stream, or a space in JSON lines, which parsers skip. The other formats
     /// cannot carry a heartbeat.
     void send_heartbeat(Instant now) {
         heartbeat_at_ = now + kHeartbeatInterval;
-        if (!query_.tail.follow || query_.record_format.kind == FormatKind::framed || offset_ > 0 ||
-            is_blocked())
+        if (!query_.tail.follow || query_.record_format.kind == FormatKind::framed || offset_ > 0 || is_blocked())
             return;
         context_.http.send_body(id_, is_event_stream() ? ":\n\n" : " ");
     }
@@ -311,8 +300,7 @@ private:
                            : query_.record_format.kind == FormatKind::json_lines ? "application/x-ndjson"
                                                                                  : "application/octet-stream";
         io::HttpResponse response_head{
-            200,
-            {{"Content-Type", type}, {"Cache-Control", "no-store"}, {"X-Content-Type-Options", "nosniff"}}};
+            200, {{"Content-Type", type}, {"Cache-Control", "no-store"}, {"X-Content-Type-Options", "nosniff"}}};
         // Some proxies turn an aborted response into a normal end. The count reveals that truncation, too.
         if (query_.tail.follow)
             response_head.headers.emplace_back("X-Accel-Buffering", "no");
@@ -363,8 +351,7 @@ private:
     }
 
     HttpError timeout_error() const {
-        if (tail_)
-            return to_http_error(error(Errc::unavailable, "timed out waiting for a member to respond"));
+        if (tail_) return to_http_error(error(Errc::unavailable, "timed out waiting for a member to respond"));
         return quota_error("timed out waiting for enough free memory to read the records",
                            "caller_buffer_bytes_max and memory_bytes_max");
     }

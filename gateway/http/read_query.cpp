@@ -55,8 +55,7 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     tail.linearizable = !parsed.flag("local") && !tail.follow;
     if (parsed.has("max_lag")) {
         if (!parsed.flag("local") || tail.follow)
-            parse_error =
-                bad_request("`max_lag` applies only to local reads without `follow`", "pass local=true");
+            parse_error = bad_request("`max_lag` applies only to local reads without `follow`", "pass local=true");
         tail.max_lag_ms = static_cast<uint32_t>(conf::parse_duration(parsed.text("max_lag"))->ns / 1'000'000);
     }
     if (parsed.has("bytes")) record_format.bytes_max = parsed.number("bytes");
@@ -69,8 +68,7 @@ void ReadQuery::set_single(const std::string& text) {
     uint64_t lsn = 0;
     const auto [end, parse_status] = std::from_chars(text.data(), text.data() + text.size(), lsn);
     if (parse_status != std::errc() || end != text.data() + text.size() || lsn == 0) {
-        parse_error =
-            bad_request(fmt::format("invalid LSN `{}`", text.substr(0, 200)), "an LSN is a positive integer");
+        parse_error = bad_request(fmt::format("invalid LSN `{}`", text.substr(0, 200)), "an LSN is a positive integer");
         return;
     }
     tail.from = StartPosition::lsn;
@@ -94,15 +92,13 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
                                                 : StartPosition::time_ms;
     }
     if (!parsed.has("to") || parsed.text("to") == "end") {
-        if (parsed.has("to") && tail.follow)
-            parse_error = bad_request("cannot use to=end when following the log");
+        if (parsed.has("to") && tail.follow) parse_error = bad_request("cannot use to=end when following the log");
         return;
     }
     if (!parsed.has("from"))
         parse_error = bad_request("`to` requires `from`", "pass from=first to start at the oldest record");
     const auto to = view::parse_position(parsed.text("to"), now_ms);
-    if (to->kind == Kind::first)
-        parse_error = bad_request("invalid value for `to`: expected an LSN, `end` or a time");
+    if (to->kind == Kind::first) parse_error = bad_request("invalid value for `to`: expected an LSN, `end` or a time");
     if (to->kind == Kind::time) to_ms = to->value;
     if (to->kind == Kind::lsn) tail.to = Lsn{to->value};
     const bool backwards = (tail.from == StartPosition::lsn && tail.to && raw(*tail.to) < tail.value) ||
@@ -135,10 +131,9 @@ bool ReadQuery::resume(const std::string& id) {
         return false;
     }
     if (id.substr(0, prefix_bytes) != record_format.id_prefix && !id.starts_with(kAnyClusterPrefix)) {
-        parse_error =
-            HttpError{409, error(Errc::conflict,
-                                 "Last-Event-ID belongs to a different cluster, whose records may differ",
-                                 "GET /v1/records?from=first returns this cluster's records")};
+        parse_error = HttpError{
+            409, error(Errc::conflict, "Last-Event-ID belongs to a different cluster, whose records may differ",
+                       "GET /v1/records?from=first returns this cluster's records")};
         parse_error->error.reason = Reason::wrong_cluster;
         return false;
     }

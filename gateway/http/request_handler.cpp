@@ -22,10 +22,8 @@ void send_error(io::Http& http, io::HttpId id, const HttpError& http_error) {
     io::HttpResponse response_head{http_error.status, {{"Content-Type", "application/json"}}};
     if (http_error.retry_after_s != 0)
         response_head.headers.emplace_back("Retry-After", std::to_string(http_error.retry_after_s));
-    if (http_error.status == 401)
-        response_head.headers.emplace_back("WWW-Authenticate", "Bearer realm=\"raftd\"");
-    if (!http_error.allowed_methods.empty())
-        response_head.headers.emplace_back("Allow", http_error.allowed_methods);
+    if (http_error.status == 401) response_head.headers.emplace_back("WWW-Authenticate", "Bearer realm=\"raftd\"");
+    if (!http_error.allowed_methods.empty()) response_head.headers.emplace_back("Allow", http_error.allowed_methods);
     http.respond(id, response_head, format_error_body(http_error));
 }
 
@@ -56,8 +54,7 @@ HttpError quota_error(std::string message, const std::string& settings) {
 
 HttpError cursor_range_error(Error cause, uint64_t lsn, std::optional<uint64_t> first_lsn) {
     if (cause.reason != Reason::trimmed && cause.reason != Reason::beyond_end) {
-        if (!first_lsn)
-            return to_http_error(error(Errc::unavailable, "cannot set the cursor: " + cause.message));
+        if (!first_lsn) return to_http_error(error(Errc::unavailable, "cannot set the cursor: " + cause.message));
         cause.reason = lsn < *first_lsn ? Reason::trimmed : Reason::beyond_end;
     }
     if (cause.reason == Reason::beyond_end) return {416, std::move(cause)};

@@ -26,24 +26,19 @@ view::Json diagnosis_json(const view::ClusterView& cluster, uint64_t lsn) {
 
 /// Returns the gateway's own metrics, which /metrics reports after those of the members.
 std::vector<view::MetricFamily> gateway_metrics(const Context& context) {
-    view::MetricFamily requests{
-        "raftgate_requests_total", "Requests received since the gateway started.", true, {}};
+    view::MetricFamily requests{"raftgate_requests_total", "Requests received since the gateway started.", true, {}};
     for (const auto& [route, count] : context.request_counts)
         requests.samples.push_back(
-            {{{"method", std::string(route->method)}, {"path", std::string(route->path)}},
-             static_cast<double>(count)});
-    view::MetricFamily rejected{"raftgate_rejections_total",
-                                "Error responses by status, and dropped connections by cause.",
-                                true,
-                                {}};
+            {{{"method", std::string(route->method)}, {"path", std::string(route->path)}}, static_cast<double>(count)});
+    view::MetricFamily rejected{
+        "raftgate_rejections_total", "Error responses by status, and dropped connections by cause.", true, {}};
     for (const auto& [reason, counter] : context.rejections.by_reason())
         rejected.samples.push_back({{{"reason", reason}}, static_cast<double>(counter.total)});
     view::MetricFamily buffered{
         "raftgate_buffered_bytes", "Memory in use or reserved for request and response bodies.", false, {}};
     for (const auto& [direction, resource] :
          {std::pair{"upload", Resource::upload_bytes}, {"download", Resource::download_bytes}})
-        buffered.samples.push_back(
-            {{{"direction", direction}}, static_cast<double>(context.quotas.used(resource))});
+        buffered.samples.push_back({{{"direction", direction}}, static_cast<double>(context.quotas.used(resource))});
     return {requests,
             rejected,
             buffered,
@@ -67,8 +62,8 @@ public:
             case Operation::status: return respond_json(view::to_json(cluster));
             case Operation::why: return respond_json(diagnosis_json(cluster, request_.number("lsn")));
             case Operation::events:
-                return respond_json(events_json(
-                    poller, request_.has("count") ? request_.number("count") : kDefaultEventCount));
+                return respond_json(
+                    events_json(poller, request_.has("count") ? request_.number("count") : kDefaultEventCount));
             case Operation::metrics: return respond_metrics(cluster);
             default: return respond_readiness(cluster);
         }
@@ -86,12 +81,11 @@ private:
 
     bool respond_readiness(const view::ClusterView& cluster) {
         if (cluster.refusal_name.empty())
-            return respond_json(
-                view::Json::object().add("ready", true).add("state", view::to_string(cluster.state)));
+            return respond_json(view::Json::object().add("ready", true).add("state", view::to_string(cluster.state)));
         // With TLS, /readyz needs no authentication, so the details are limited to callers with read
         // permission.
-        const std::string message = request_.permissions.read ? view::format_summary(cluster)
-                                                              : "the cluster is not accepting appends";
+        const std::string message =
+            request_.permissions.read ? view::format_summary(cluster) : "the cluster is not accepting appends";
         return respond_error(error(Errc::unavailable, cluster.refusal(), message, "GET /v1/why"));
     }
 
@@ -103,10 +97,9 @@ private:
 class WatchHandler final : public RequestHandler {
 public:
     WatchHandler(Context& context, io::HttpId id) : RequestHandler(context, id) {
-        context.http.begin_response(id, {200,
-                                         {{"Content-Type", "text/event-stream"},
-                                          {"Cache-Control", "no-store"},
-                                          {"X-Accel-Buffering", "no"}}});
+        context.http.begin_response(
+            id,
+            {200, {{"Content-Type", "text/event-stream"}, {"Cache-Control", "no-store"}, {"X-Accel-Buffering", "no"}}});
     }
 
     bool run(Instant now) override {
@@ -119,8 +112,7 @@ public:
             send_if_changed("status", view::to_json(cluster).to_line(), last_status_, now);
             send_if_changed("why", diagnosis_json(cluster, 0).to_line(), last_diagnosis_, now);
             if (sent_events_ != poller.events_seen() || !has_begun_) {
-                const uint64_t new_events =
-                    has_begun_ ? poller.events_seen() - sent_events_ : kDefaultEventCount;
+                const uint64_t new_events = has_begun_ ? poller.events_seen() - sent_events_ : kDefaultEventCount;
                 sent_events_ = poller.events_seen();
                 std::string no_previous;
                 send_if_changed("events", events_json(poller, new_events).to_line(), no_previous, now);

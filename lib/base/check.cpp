@@ -36,17 +36,15 @@ void check_failed(const char* file, int line, const char* expression) {
     abort_with_message(format_check_failure(file, line, expression));
 }
 
-void check_failed(const char* file, int line, const char* expression, const Printable& a,
-                  const Printable& b) {
-    abort_with_message(format_check_failure(file, line, expression) + " (" + to_string(a) + " vs " +
-                       to_string(b) + ")");
+void check_failed(const char* file, int line, const char* expression, const Printable& a, const Printable& b) {
+    abort_with_message(format_check_failure(file, line, expression) + " (" + to_string(a) + " vs " + to_string(b) +
+                       ")");
 }
 
 std::string substitute_member_name(std::string hint, std::string_view member_name) {
     // lint: allow message-text. NAME is a placeholder.
     constexpr std::string_view kName = "NAME";
-    for (size_t at = hint.find(kName); at != std::string::npos;
-         at = hint.find(kName, at + member_name.size()))
+    for (size_t at = hint.find(kName); at != std::string::npos; at = hint.find(kName, at + member_name.size()))
         hint.replace(at, kName.size(), member_name);
     return hint;
 }

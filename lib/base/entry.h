@@ -56,9 +56,7 @@ struct LogPoint {
 };
 
 /// Returns the size in bytes of the entry, including its header.
-constexpr uint64_t encoded_bytes(const EntryHeader& header) {
-    return uint64_t{kEntryHeaderBytes} + header.body_bytes;
-}
+constexpr uint64_t encoded_bytes(const EntryHeader& header) { return uint64_t{kEntryHeaderBytes} + header.body_bytes; }
 inline EntryId id_of(const EntryHeader& header) { return {Term{header.term}, Index{header.index}}; }
 
 /// Computes the `chain` field of `header` from its other fields and the chain of the previous entry.
@@ -66,8 +64,7 @@ uint64_t chain_after(uint64_t previous_chain, const EntryHeader& header);
 /// Returns the state of the log after the entry with this header. Does not validate the header.
 inline LogPoint point_after(const EntryHeader& header) {
     const uint64_t records = header.kind == EntryKind::batch ? header.record_count : 0;
-    return {Index{header.index}, Term{header.term}, header.chain, Lsn{header.lsn_first + records},
-            header.timestamp_ms};
+    return {Index{header.index}, Term{header.term}, header.chain, Lsn{header.lsn_first + records}, header.timestamp_ms};
 }
 /// Sets the term, index, first LSN, timestamp and chain of `header` so that the entry follows `previous`. The
 /// timestamp is `now_ms` or the previous timestamp, whichever is later.

@@ -31,9 +31,7 @@ void append_quoted(std::string& out, std::string_view value, const LogSyntax& sy
 
 /// Appends ` key=value`, with quotes only if the parser needs them.
 void append_text_field(std::string& out, std::string_view key, std::string_view value) {
-    const auto is_special = [](unsigned char c) {
-        return c <= ' ' || c == '"' || c == '\\' || c == '=' || c == 0x7f;
-    };
+    const auto is_special = [](unsigned char c) { return c <= ' ' || c == '"' || c == '\\' || c == '=' || c == 0x7f; };
     out.append(" ").append(key).append("=");
     if (value.empty() || std::ranges::any_of(value, is_special))
         append_quoted(out, value, kTextSyntax);

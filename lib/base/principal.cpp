@@ -13,8 +13,7 @@ constexpr size_t kClientNameMax = 64;
 
 bool is_valid_client_name(std::string_view text) {
     constexpr std::string_view kAllowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.";
-    return !text.empty() && text.size() <= kClientNameMax &&
-           text.find_first_not_of(kAllowed) == std::string_view::npos;
+    return !text.empty() && text.size() <= kClientNameMax && text.find_first_not_of(kAllowed) == std::string_view::npos;
 }
 
 /// Removes and returns the text before the first `delimiter`, and drops the delimiter. Consumes all of `text`

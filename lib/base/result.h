@@ -86,8 +86,7 @@ constexpr Reason reason_of_errno(int error_number) {
 /// Returns an error for a failed system call. Appends the description of the errno value `error_number` to
 /// `message`.
 inline Error os_error(Errc code, const std::string& message, int error_number, std::string hint = {}) {
-    return error(code, reason_of_errno(error_number), message + ": " + std::strerror(error_number),
-                 std::move(hint));
+    return error(code, reason_of_errno(error_number), message + ": " + std::strerror(error_number), std::move(hint));
 }
 
 /// Returns an error whose message describes `problem` and whose `file` field holds it.

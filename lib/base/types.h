@@ -50,9 +50,7 @@ struct EntryId {
 };
 
 /// Returns true if a log that ends at `a` is at least as up to date as a log that ends at `b` (thesis 3.6.1).
-constexpr bool is_up_to_date(EntryId a, EntryId b) {
-    return a.term != b.term ? a.term > b.term : a.index >= b.index;
-}
+constexpr bool is_up_to_date(EntryId a, EntryId b) { return a.term != b.term ? a.term > b.term : a.index >= b.index; }
 
 /// The state that a member must persist besides its log: currentTerm and votedFor in the Raft paper.
 struct HardState {

@@ -37,8 +37,8 @@ public:
     /// Only the first `zeroed_bytes` are zeroed; the rest keeps its old content. If the old file has another
     /// size or a second hard link, it is removed and a new file is created. Until it is complete, the file is
     /// named `path` + kUnfinishedSuffix.
-    virtual void recycle(std::string_view old_path, std::string_view path, uint64_t bytes,
-                         uint64_t zeroed_bytes, Token token) = 0;
+    virtual void recycle(std::string_view old_path, std::string_view path, uint64_t bytes, uint64_t zeroed_bytes,
+                         Token token) = 0;
     /// Hints that the caller is blocked on its latest create() or recycle(). The rest of that file may then
     /// be allocated without being written.
     virtual void expedite() = 0;

@@ -35,8 +35,7 @@ int write_with_periodic_sync(Files& files, FileId file, uint64_t offset, ByteVie
     return is_sync_due ? files.sync(file).error : 0;
 }
 
-FileResult write_file_atomically(Files& files, std::string_view dir, std::string_view name,
-                                 ByteView content) {
+FileResult write_file_atomically(Files& files, std::string_view dir, std::string_view name, ByteView content) {
     std::string path = std::string(dir) + "/" + std::string(name);
     std::string temporary = path + ".tmp";
     int error = 0;

@@ -31,10 +31,10 @@ using HttpHeaders = std::vector<std::pair<std::string, std::string>>;
 
 /// The request line and headers of a request, with the client's identity.
 struct HttpRequest {
-    std::string method;                  // HEAD appears as GET; the server omits the response body
-    std::string target;                  // path and query, still percent-encoded
-    HttpHeaders headers;                 // names in lower case
-    std::optional<uint64_t> body_bytes;  // empty if the body is chunked
+    std::string method;                                 // HEAD appears as GET; the server omits the response body
+    std::string target;                                 // path and query, still percent-encoded
+    HttpHeaders headers;                                // names in lower case
+    std::optional<uint64_t> body_bytes;                 // empty if the body is chunked
     HttpParseError parse_error = HttpParseError::none;  // if set, other fields may be missing
     std::optional<Principal> principal = {};            // from the TLS client certificate, if any
     std::string peer = {};  // the client's IP address, or the /64 network of an IPv6 address

@@ -27,26 +27,26 @@ std::string access_denied_hint(Reason reason) {
 Finding diagnose_running_member(const MemberView& member, const LocalProcessInfo& process) {
     const std::string &name = member.name, &failure = member.failure;
     if (!process.client_address.empty() && process.client_address != member.client)
-        return {"other_address", name,
-                fmt::format("{} is listening on {}, but cluster.toml has {}", name, process.client_address,
-                            member.client),
-                fmt::format("set client = \"{}\" in cluster.toml; then, to change the address, run raftctl "
-                            "member set {} --client {}",
-                            process.client_address, name, member.client)};
+        return {
+            "other_address", name,
+            fmt::format("{} is listening on {}, but cluster.toml has {}", name, process.client_address, member.client),
+            fmt::format("set client = \"{}\" in cluster.toml; then, to change the address, run raftctl "
+                        "member set {} --client {}",
+                        process.client_address, name, member.client)};
     // A refused connection means that the port is closed. Only a timeout suggests that the
     // process is hung.
     const bool refused = is_stopped(member);
     if (refused && process.client_address.empty())
-        return {"member_silent", name,
-                fmt::format("{} is running but not listening on {} yet: it is still reading its log", name,
-                            member.client),
-                fmt::format("raftctl logs {} shows the startup progress", name)};
+        return {
+            "member_silent", name,
+            fmt::format("{} is running but not listening on {} yet: it is still reading its log", name, member.client),
+            fmt::format("raftctl logs {} shows the startup progress", name)};
     if (refused)
         return with_restart_hint(
             {"member_silent",
              name,
-             fmt::format("{} is running but not listening on {}: its address was changed after it started",
-                         name, member.client),
+             fmt::format("{} is running but not listening on {}: its address was changed after it started", name,
+                         member.client),
              {}},
             {name});
     return with_restart_hint({"member_silent",

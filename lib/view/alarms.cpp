@@ -12,8 +12,8 @@ namespace {
 // An entry with a `detail` precedes the general entry of its kind.
 constexpr AlarmInfo kAlarms[] = {
     {AlarmKind::disk_full, "cannot create files: its file system is out of inodes",
-     "delete unneeded files from that file system; appends resume automatically", "no free inodes on", false,
-     nullptr, kNoInodes},
+     "delete unneeded files from that file system; appends resume automatically", "no free inodes on", false, nullptr,
+     kNoInodes},
     {AlarmKind::disk_full, "is low on disk space",
      "free up disk space, or remove old records with raftctl trim --before LSN; appends resume automatically",
      "not enough disk space on"},
@@ -56,10 +56,8 @@ constexpr AlarmInfo kAlarms[] = {
     {AlarmKind::chain_mismatch, "received entries that conflict with its own log",
      "raftctl verify shows which member diverged and at which entry; do not delete any data", nullptr, true},
     {AlarmKind::state_mismatch, "has replicated state that differs from another member's",
-     "raftctl verify --deep shows which members differ; trimming is paused until this is resolved", nullptr,
-     true},
-    {AlarmKind::retention_held,
-     "is keeping records beyond the retention policy because a cursor has a hold on them",
+     "raftctl verify --deep shows which members differ; trimming is paused until this is resolved", nullptr, true},
+    {AlarmKind::retention_held, "is keeping records beyond the retention policy because a cursor has a hold on them",
      "raftctl cursor list shows the cursor's position; raftctl cursor delete CURSOR releases the records"},
     {AlarmKind::producers_full,
      "refused new producers: the producer limit has been reached and all existing producers were recently "
@@ -70,12 +68,10 @@ constexpr AlarmInfo kAlarms[] = {
      "raftctl tls renew issues new certificates and explains how to reload them"},
     {AlarmKind::certificate_ended, "has an expired certificate, so new connections fail",
      "raftctl tls renew issues new certificates and explains how to reload them"},
-    {AlarmKind::client_certificate_ends,
-     "has a client whose certificate has expired or expires within 30 days",
+    {AlarmKind::client_certificate_ends, "has a client whose certificate has expired or expires within 30 days",
      "issue a new certificate with raftctl tls client on the machine that has the cluster's CA, then restart "
      "the client with it"},
-    {AlarmKind::reload_failed,
-     "cannot reload its settings or certificates and is still using the previous versions",
+    {AlarmKind::reload_failed, "cannot reload its settings or certificates and is still using the previous versions",
      "fix the files (raftctl tls renew issues new certificates), then run kill -HUP $(cat NAME/raftd.pid)"},
     {AlarmKind::fault, "has injected network faults", "raftctl fault clear NAME"},
 };
@@ -98,8 +94,7 @@ const AlarmInfo& describe_alarm(AlarmKind kind) {
 
 std::string format_alarm_hint(const AlarmInfo& alarm, const std::string& member, bool is_single_member) {
     return substitute_member_name(
-        is_single_member && alarm.single_member_hint != nullptr ? alarm.single_member_hint : alarm.hint,
-        member);
+        is_single_member && alarm.single_member_hint != nullptr ? alarm.single_member_hint : alarm.hint, member);
 }
 
 }  // namespace raftd::view

@@ -119,8 +119,7 @@ void apply_leader_status(ClusterView& view) {
             if (member.status) member.lag_records = leader_lsn - std::min(leader_lsn, follower_lsn);
         }
         if (member.status && !member.is_connected && !member.is_silent)
-            member.failure =
-                "not connected to the leader" + (member.failure.empty() ? "" : ": " + member.failure);
+            member.failure = "not connected to the leader" + (member.failure.empty() ? "" : ": " + member.failure);
     }
 }
 
@@ -186,12 +185,10 @@ const AlarmInfo* find_member_alarm(const MemberView& member, Kind predicate) {
 
 ClusterState compute_state(const ClusterView& view) {
     if (view.count_up() == 0) return ClusterState::unknown;
-    if (view.leader == nullptr)
-        return may_have_hidden_leader(view) ? ClusterState::unknown : ClusterState::unavailable;
+    if (view.leader == nullptr) return may_have_hidden_leader(view) ? ClusterState::unknown : ClusterState::unavailable;
     const bool all_healthy = std::ranges::all_of(view.members, [](const MemberView& member) {
         // A voter that is fetching a snapshot cannot acknowledge appends.
-        if (!member.status || !member.is_connected || (member.is_voter && member.status->has_install()))
-            return false;
+        if (!member.status || !member.is_connected || (member.is_voter && member.status->has_install())) return false;
         return find_member_alarm(member, [](const AlarmInfo& entry) {
                    return entry.write_failure != nullptr || entry.degrades_cluster;
                }) == nullptr;
@@ -201,8 +198,8 @@ ClusterState compute_state(const ClusterView& view) {
 
 std::string join_summary(const ClusterView& view, const std::string& name, const std::string& state,
                          const std::string& details) {
-    return fmt::format("{}{} is {}: {}", view.state == ClusterState::unknown ? "the status of " : "", name,
-                       state, details);
+    return fmt::format("{}{} is {}: {}", view.state == ClusterState::unknown ? "the status of " : "", name, state,
+                       details);
 }
 
 }  // namespace
@@ -254,9 +251,7 @@ const char* member_state_name(const MemberView& member) {
     return member.status ? "up" : member.is_denied ? "denied" : "down";
 }
 
-bool is_stopped(const MemberView& member) {
-    return !member.status && member.reason == Reason::connection_refused;
-}
+bool is_stopped(const MemberView& member) { return !member.status && member.reason == Reason::connection_refused; }
 
 const AlarmInfo* find_write_alarm(const MemberView& member) {
     return find_member_alarm(member, [](const AlarmInfo& entry) { return entry.write_failure != nullptr; });
@@ -264,8 +259,7 @@ const AlarmInfo* find_write_alarm(const MemberView& member) {
 
 bool was_removed(const MemberView& other) {
     const pb::Status& status = *other.status;
-    return status.config_index() != 0 ||
-           std::ranges::count(status.members(), other.id, &pb::MemberInfo::id) != 0;
+    return status.config_index() != 0 || std::ranges::count(status.members(), other.id, &pb::MemberInfo::id) != 0;
 }
 
 bool has_known_commit(const pb::Status& status) {
@@ -339,16 +333,14 @@ std::string describe_refusal(const ClusterView& view) {
         case Reason::new_term:
             return fmt::format("leader {} has not committed an entry in its term yet", view.leader->name);
         case Reason::leader_stopping:
-        case Reason::leadership_transfer:
-            return fmt::format("{} is transferring leadership", view.leader->name);
+        case Reason::leadership_transfer: return fmt::format("{} is transferring leadership", view.leader->name);
         default: break;
     }
     const std::string members = describe_write_failures(view, view.refusal_name);
     if (!members.empty()) return members;
     const AlarmInfo* alarm = find_alarm(view.refusal_name);
-    return alarm == nullptr || alarm->write_failure == nullptr
-               ? view.refusal_name
-               : alarm->write_failure + (" " + view.leader->name);
+    return alarm == nullptr || alarm->write_failure == nullptr ? view.refusal_name
+                                                               : alarm->write_failure + (" " + view.leader->name);
 }
 
 std::string format_summary_details(const ClusterView& view) {
@@ -364,11 +356,9 @@ std::string format_summary_details(const ClusterView& view) {
     if (view.leader == nullptr) {
         // The first election may require a minimum number of members, which is set by `raftctl init`.
         for (const MemberView& member : view.members)
-            if (member.status && member.status->last_index() == 0 &&
-                member.status->min_members() > view.count_up())
-                return fmt::format(
-                    "waiting for members ({} of the {} required for the first election are up)",
-                    view.count_up(), member.status->min_members());
+            if (member.status && member.status->last_index() == 0 && member.status->min_members() > view.count_up())
+                return fmt::format("waiting for members ({} of the {} required for the first election are up)",
+                                   view.count_up(), member.status->min_members());
         const auto any = [&](bool MemberView::*flag) { return std::ranges::any_of(view.members, flag); };
         if (view.count_up() == 0)
             return (any(&MemberView::is_denied)          ? "access denied"

@@ -53,10 +53,10 @@ struct MemberView {
     std::string failure;               // why the member did not respond or is not connected to the leader
     std::string hint;                  // suggested fix if the leader or the member rejected the other
     bool is_connected = false;         // the member is the leader, or the leader has heard from it recently
-    bool is_silent = false;         // connected, but the leader has not heard from it for an election timeout
-    bool is_wrong_cluster = false;  // the member's address is in use by a different cluster
-    bool is_denied = false;         // this client or the member rejected the other's certificate
-    Reason reason = Reason::none;   // why the member did not respond
+    bool is_silent = false;            // connected, but the leader has not heard from it for an election timeout
+    bool is_wrong_cluster = false;     // the member's address is in use by a different cluster
+    bool is_denied = false;            // this client or the member rejected the other's certificate
+    Reason reason = Reason::none;      // why the member did not respond
     double rtt_ms = 0;
     std::optional<uint64_t> lag_records;  // number of records by which the member trails the leader
     std::optional<uint64_t> match_index;  // as reported by the leader

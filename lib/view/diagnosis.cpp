@@ -34,10 +34,8 @@ public:
         for (const MemberView& other : view_.non_members) diagnose_non_member(other);
         for (const GatewayView* gateway : failed_gateways(view_))
             add({"gateway_down", gateway->member,
-                 fmt::format("{}'s gateway at {} is down: {}", gateway->member, gateway->url,
-                             gateway->failure),
-                 "raftctl start " + gateway->member +
-                     (processes_.contains(gateway->member) ? "" : " on its machine")});
+                 fmt::format("{}'s gateway at {} is down: {}", gateway->member, gateway->url, gateway->failure),
+                 "raftctl start " + gateway->member + (processes_.contains(gateway->member) ? "" : " on its machine")});
         if (view_.leader != nullptr) check_lag();
         if (view_.leader != nullptr) diagnose_refusal();
         if (lsn != 0) diagnose_record(lsn);
@@ -57,11 +55,10 @@ private:
 
     void diagnose_unknown_state() {
         if (!view_.reported_leader.empty())
-            return add(
-                {"leader_unreachable", view_.reported_leader,
-                 fmt::format("the other members report {} as leader, but it is unreachable from this machine",
-                             view_.reported_leader),
-                 "check the network between this machine and " + view_.reported_leader, true});
+            return add({"leader_unreachable", view_.reported_leader,
+                        fmt::format("the other members report {} as leader, but it is unreachable from this machine",
+                                    view_.reported_leader),
+                        "check the network between this machine and " + view_.reported_leader, true});
         const bool has_stopped = std::ranges::any_of(
             processes_, [](const auto& entry) { return entry.second.is_local && !entry.second.is_running; });
         // If all members are running, the hint for one member applies to all. Prefer a member that denied
@@ -74,15 +71,13 @@ private:
                         access_denied_hint(first->reason), true});
         const auto wrong_cluster = std::ranges::find_if(view_.members, &MemberView::is_wrong_cluster);
         if (wrong_cluster != view_.members.end())
-            return add(
-                {"other_cluster", "",
-                 "the addresses in cluster.toml are in use by another cluster: " + wrong_cluster->failure,
-                 kWrongClusterHint, true});
+            return add({"other_cluster", "",
+                        "the addresses in cluster.toml are in use by another cluster: " + wrong_cluster->failure,
+                        kWrongClusterHint, true});
         const auto processes = first == nullptr ? processes_.end() : processes_.find(first->name);
         const bool is_local = processes != processes_.end() && processes->second.is_local;
         Finding finding{"nobody_answers", "", "no member of the cluster is responding",
-                        has_stopped ? "raftctl start" : "start the members on their machines: raftctl start",
-                        true};
+                        has_stopped ? "raftctl start" : "start the members on their machines: raftctl start", true};
         if (!has_stopped && is_local) {
             Finding first_finding = diagnose_unreachable(*first);
             finding.hint = std::move(first_finding.hint);
@@ -98,8 +93,7 @@ private:
         const bool lacks_majority = view_.refusal() == Reason::no_majority;
         const Finding finding{
             view_.refusal_name, "", "appends are refused: " + describe_refusal(view_),
-            lacks_majority ? "check the network between the members: raftctl events" : "raftctl wait healthy",
-            true};
+            lacks_majority ? "check the network between the members: raftctl events" : "raftctl wait healthy", true};
         add(lacks_majority && !view_.count_voters_up().has_quorum() ? with_start_hint(finding) : finding);
     }
 
@@ -107,17 +101,15 @@ private:
         const MemberView* to = find_member(view_.leader->status->transfer_to());
         std::string name = to != nullptr ? to->name : "another member";
         add({"transfer", name,
-             fmt::format("{} is transferring leadership to {}: appends are paused for at most {}",
-                         view_.leader->name, name,
-                         format_millis(view_.leader->status->election_timeout_ms())),
+             fmt::format("{} is transferring leadership to {}: appends are paused for at most {}", view_.leader->name,
+                         name, format_millis(view_.leader->status->election_timeout_ms())),
              "raftctl wait leader", true});
     }
 
     void diagnose_no_leader() {
         // check_joint_config() reports this case.
         const pb::Status& config = *view_.newest_config();
-        if (config.config_joint() && !(has_quorum(config.voters()) && has_quorum(config.next_voters())))
-            return;
+        if (config.config_joint() && !(has_quorum(config.voters()) && has_quorum(config.next_voters()))) return;
         if (const VoterCount up = view_.count_voters_up(); !up.has_quorum())
             return add(with_start_hint({"no_quorum",
                                         "",
@@ -132,11 +124,9 @@ private:
         });
         add({"no_leader", "",
              "a majority of voters are responding, but there is no leader: " +
-                 (voting.has_quorum()
-                      ? "an election is in progress, or the members cannot reach each other"
-                      : "too few voters can persist their vote: " + describe_write_failures(view_)),
-             "raftctl wait leader; if that times out, look for peer_lost and peer_refused in raftctl logs",
-             true});
+                 (voting.has_quorum() ? "an election is in progress, or the members cannot reach each other"
+                                      : "too few voters can persist their vote: " + describe_write_failures(view_)),
+             "raftctl wait leader; if that times out, look for peer_lost and peer_refused in raftctl logs", true});
     }
 
     /// Reports the pairs of members that cannot reach each other. Used when there is no leader.
@@ -159,26 +149,23 @@ private:
     }
     /// Returns the finding for a broken link. Detects the case in which `from` dials an outdated address
     /// because `to` moved without a configuration change.
-    Finding diagnose_broken_link(const MemberView& from, const MemberView& to,
-                                 const pb::LinkStatus& link) const {
+    Finding diagnose_broken_link(const MemberView& from, const MemberView& to, const pb::LinkStatus& link) const {
         const std::string dialed = member_info(to, from).peer(), advertised = member_info(to, to).peer();
         Finding finding{"not_connected", from.name,
                         fmt::format("{} is not connected to {} at {}{}", from.name, to.name, dialed,
                                     link.failure().empty() ? "" : ": " + link.failure()),
-                        link.hint().empty()
-                            ? "check the network between their machines: raftctl events " + from.name
-                            : link.hint()};
+                        link.hint().empty() ? "check the network between their machines: raftctl events " + from.name
+                                            : link.hint()};
         if (advertised.empty() || advertised == dialed) return finding;
         finding.message += fmt::format("; {} is listening on {}", to.name, advertised);
 
         std::string command = fmt::format("raftctl member set {} --peer {}", to.name, advertised);
         const auto client = [&](const MemberView& observer) { return member_info(to, observer).client(); };
         if (client(to) != client(from)) command += " --client " + client(to);
-        finding.hint =
-            view_.leader != nullptr
-                ? command
-                : fmt::format("set that address for {0} in {1}'s cluster.toml, then run raftctl restart {1}",
-                              to.name, from.name);
+        finding.hint = view_.leader != nullptr
+                           ? command
+                           : fmt::format("set that address for {0} in {1}'s cluster.toml, then run raftctl restart {1}",
+                                         to.name, from.name);
         return finding;
     }
 
@@ -195,15 +182,13 @@ private:
                 return finding;
             }
             const auto processes = processes_.find(member.name);
-            if (is_reachable(member) || processes == processes_.end() || !processes->second.is_local)
-                continue;
+            if (is_reachable(member) || processes == processes_.end() || !processes->second.is_local) continue;
             if (processes->second.is_running)
                 silent.push_back(member.name);
             else if (processes->second.has_data)
                 stopped_names += " " + member.name;
         }
-        if (stopped_names.empty() && !silent.empty())
-            return with_restart_hint(std::move(finding), std::move(silent));
+        if (stopped_names.empty() && !silent.empty()) return with_restart_hint(std::move(finding), std::move(silent));
         finding.hint = stopped_names.empty() ? recovery_hint() : "raftctl start" + stopped_names;
         return finding;
     }
@@ -212,8 +197,7 @@ private:
     std::string recovery_hint() const {
         const auto survivor = std::ranges::find_if(processes_, [this](const auto& entry) {
             const MemberView* member = view_.find(entry.first);
-            return entry.second.is_local && entry.second.has_data && member != nullptr &&
-                   is_reachable(*member);
+            return entry.second.is_local && entry.second.has_data && member != nullptr && is_reachable(*member);
         });
         const bool is_local = survivor != processes_.end();
         std::string remote_names;  // members on other machines, whose disks may be intact
@@ -267,8 +251,7 @@ private:
         const AlarmInfo* first = find_write_alarm(member);
         for (const std::string& alarm : member.status->alarms()) {
             const AlarmInfo* info = find_alarm(alarm);
-            if (info == nullptr || info->kind != AlarmKind::disk_stalled || info == first)
-                check_member(member, alarm);
+            if (info == nullptr || info->kind != AlarmKind::disk_stalled || info == first) check_member(member, alarm);
         }
     }
 
@@ -311,17 +294,15 @@ private:
     /// direction is from the member to the leader.
     void diagnose_silent_link(const MemberView& member) {
         const std::string& leader = view_.leader->name;
-        bool hears_leader = member.status->leader() == view_.leader->id &&
-                            member.status->term() == view_.leader->status->term();
+        bool hears_leader =
+            member.status->leader() == view_.leader->id && member.status->term() == view_.leader->status->term();
         add({"link_cut", member.name,
-             hears_leader
-                 ? fmt::format("messages from {} are not reaching leader {}, although the connection is open",
-                               member.name, leader)
-                 : fmt::format("messages from leader {} are not reaching {}, although the connection is open",
-                               leader, member.name),
-             fmt::format(
-                 "check the network in that direction; raftctl events {} shows the connection history",
-                 member.name)});
+             hears_leader ? fmt::format("messages from {} are not reaching leader {}, although the connection is open",
+                                        member.name, leader)
+                          : fmt::format("messages from leader {} are not reaching {}, although the connection is open",
+                                        leader, member.name),
+             fmt::format("check the network in that direction; raftctl events {} shows the connection history",
+                         member.name)});
     }
 
     void check_member(const MemberView& member, const std::string& alarm) {
@@ -335,25 +316,23 @@ private:
                             (&member == view_.leader || cause == view_.refusal_name);
         std::string detail = parts.detail == info->detail ? "" : " (" + std::string(parts.detail) + ")";
         if (info->kind == AlarmKind::disk_stalled && member.status->unsynced_ms() != 0)
-            detail = fmt::format(" (a write has been waiting {} for fsync)",
-                                 format_millis(member.status->unsynced_ms()));
+            detail =
+                fmt::format(" (a write has been waiting {} for fsync)", format_millis(member.status->unsynced_ms()));
         const auto processes = processes_.find(member.name);
-        if (info->kind == AlarmKind::log_removed && processes != processes_.end() &&
-            processes->second.has_data)
-            return add(with_restart_hint(
-                {cause,
-                 member.name,
-                 fmt::format("{} is running but cannot write: its directory was moved", member.name),
-                 {},
-                 blocks},
-                {member.name}));
+        if (info->kind == AlarmKind::log_removed && processes != processes_.end() && processes->second.has_data)
+            return add(
+                with_restart_hint({cause,
+                                   member.name,
+                                   fmt::format("{} is running but cannot write: its directory was moved", member.name),
+                                   {},
+                                   blocks},
+                                  {member.name}));
         // The leader raises clock_skew on behalf of the affected member.
         const std::string subject = info->kind == AlarmKind::clock_skew ? parse_alarm_member(alarm) : "";
         if (!subject.empty())
             return add({cause, subject, subject + " " + info->description + detail,
                         format_alarm_hint(*info, subject, view_.members.size() == 1)});
-        if (info->kind == AlarmKind::disk_full)
-            detail = " (" + format_bytes(member.status->disk_free_bytes()) + ")";
+        if (info->kind == AlarmKind::disk_full) detail = " (" + format_bytes(member.status->disk_free_bytes()) + ")";
         add({cause, member.name, member.name + " " + info->description + detail,
              format_alarm_hint(*info, member.name, view_.members.size() == 1), blocks});
     }
@@ -377,12 +356,12 @@ private:
                     fmt::format("the address of {} ({}) belongs to another cluster", name, member.client),
                     kWrongClusterHint};
         if (member.is_wrong_cluster)
-            return {"other_cluster", name,
-                    fmt::format("the address of {} ({}) is in use by another cluster: {}", name,
-                                member.client, failure),
-                    fmt::format("stop the other cluster, or change the member's address: raftctl member set "
-                                "{} --peer HOST:PORT --client HOST:PORT",
-                                name)};
+            return {
+                "other_cluster", name,
+                fmt::format("the address of {} ({}) is in use by another cluster: {}", name, member.client, failure),
+                fmt::format("stop the other cluster, or change the member's address: raftctl member set "
+                            "{} --peer HOST:PORT --client HOST:PORT",
+                            name)};
         if (member.is_denied)
             return {"denied", name,
                     name +
@@ -393,8 +372,7 @@ private:
                         failure,
                     access_denied_hint(member.reason)};
         if (member.reason == Reason::name_unresolved && (!process.is_local || process.is_running))
-            return {"name_unresolved", name,
-                    fmt::format("cannot reach {} at {}: {}", name, member.client, failure),
+            return {"name_unresolved", name, fmt::format("cannot reach {} at {}: {}", name, member.client, failure),
                     "check the host name, the DNS server and /etc/hosts"};
         if (!process.is_local) {
             // After a timeout, the process may be hung. `raftctl start` would leave it running, so suggest a
@@ -414,8 +392,7 @@ private:
             return view_.count_voters_up().has_quorum() ? lost : with_start_hint(lost);
         }
         if (!process.exit_reason.message.empty())
-            return {"member_ended", name,
-                    fmt::format("{} exited unexpectedly: {}", name, process.exit_reason.message),
+            return {"member_ended", name, fmt::format("{} exited unexpectedly: {}", name, process.exit_reason.message),
                     process.exit_reason.hint.empty() ? "raftctl logs " + name : process.exit_reason.hint};
         return {"member_down", name, name + " is not running", "raftctl start " + name};
     }
@@ -453,12 +430,10 @@ private:
         const pb::Status& status = *best->status;
         if (lsn < status.first_lsn())
             add({"lsn_trimmed", "",
-                 fmt::format("record {} was trimmed; the oldest available LSN is {}", lsn,
-                             status.first_lsn()),
+                 fmt::format("record {} was trimmed; the oldest available LSN is {}", lsn, status.first_lsn()),
                  "raftctl tail --from first"});
         else if (lsn <= status.commit_lsn())
-            add({"lsn_committed", "", fmt::format("record {} is committed", lsn),
-                 fmt::format("raftctl get {}", lsn)});
+            add({"lsn_committed", "", fmt::format("record {} is committed", lsn), fmt::format("raftctl get {}", lsn)});
         else if (lsn > status.last_lsn() && view_.leader == nullptr)
             add({"lsn_waits", "",
                  fmt::format("record {} was not found on any reachable member; there is no leader, so it may "
@@ -471,10 +446,9 @@ private:
                  "raftctl tail -n 1"});
         else
             add({"lsn_waits", "",
-                 fmt::format(
-                     "record {} is in {}'s log but is not known to be replicated to a majority: {}", lsn,
-                     best->name,
-                     view_.leader == nullptr ? "there is no leader" : describe_missing_replicas(lsn, status)),
+                 fmt::format("record {} is in {}'s log but is not known to be replicated to a majority: {}", lsn,
+                             best->name,
+                             view_.leader == nullptr ? "there is no leader" : describe_missing_replicas(lsn, status)),
                  fmt::format("raftctl wait lsn {}", lsn), true});
     }
 
@@ -495,8 +469,8 @@ private:
 
 }  // namespace
 
-std::vector<Finding> diagnose(const ClusterView& view,
-                              const std::map<std::string, LocalProcessInfo>& processes, uint64_t lsn) {
+std::vector<Finding> diagnose(const ClusterView& view, const std::map<std::string, LocalProcessInfo>& processes,
+                              uint64_t lsn) {
     return Diagnoser(view, processes).run(lsn);
 }
 

@@ -45,8 +45,8 @@ std::string access_denied_hint(Reason reason);
 /// Returns the problems found in `view`, starting with those that block commits. `processes` describes the
 /// members on this machine and is keyed by member name. If `lsn` is not 0 and any member responded, also adds
 /// a finding that says whether that record is committed and, if not, why.
-std::vector<Finding> diagnose(const ClusterView& view,
-                              const std::map<std::string, LocalProcessInfo>& processes, uint64_t lsn);
+std::vector<Finding> diagnose(const ClusterView& view, const std::map<std::string, LocalProcessInfo>& processes,
+                              uint64_t lsn);
 /// Returns the findings in the format of `raftctl why -o json`.
 Json to_json(const ClusterView& view, const std::vector<Finding>& findings);
 

@@ -93,8 +93,7 @@ const char* http_error_code(const Error& error) {
 
 const char* cli_error_code(const Error& error) {
     const PublishedReason* published = find_published(error.reason);
-    return published != nullptr && published->cli_code == error.code ? published->name
-                                                                     : errc_name(error.code);
+    return published != nullptr && published->cli_code == error.code ? published->name : errc_name(error.code);
 }
 
 Reason parse_reason(std::string_view name) {

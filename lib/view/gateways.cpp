@@ -14,8 +14,7 @@ void GatewayView::set_result(std::string result) {
     failure = std::move(result);
 }
 
-std::vector<GatewayView> list_gateways(const conf::ClusterSpec& spec, const std::string& directory,
-                                       bool uses_tls) {
+std::vector<GatewayView> list_gateways(const conf::ClusterSpec& spec, const std::string& directory, bool uses_tls) {
     std::vector<GatewayView> gateways;
     for (const conf::MemberSpec& member : spec.members) {
         std::optional<conf::HostPort> http = conf::parse_host_port(member.http);
@@ -38,15 +37,13 @@ void add_gateways(ClusterView& view, std::vector<GatewayView> gateways) {
         return std::ranges::find(view.members, gateway.member, &MemberView::name) == view.members.end();
     });
     view.gateways = std::move(gateways);
-    if (view.state == ClusterState::healthy && !failed_gateways(view).empty())
-        view.state = ClusterState::degraded;
+    if (view.state == ClusterState::healthy && !failed_gateways(view).empty()) view.state = ClusterState::degraded;
 }
 
 std::vector<const GatewayView*> failed_gateways(const ClusterView& view) {
     std::vector<const GatewayView*> failed;
     for (const GatewayView& gateway : view.gateways)
-        if (gateway.state == GatewayView::State::down && view.find(gateway.member)->status)
-            failed.push_back(&gateway);
+        if (gateway.state == GatewayView::State::down && view.find(gateway.member)->status) failed.push_back(&gateway);
     return failed;
 }
 

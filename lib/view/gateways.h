@@ -29,8 +29,7 @@ struct GatewayView {
 
 /// Returns the configured gateways, in an unknown state. `directory` is the location of cluster.toml; a
 /// member is on this machine if its `data` directory exists there or its peer address is a loopback address.
-std::vector<GatewayView> list_gateways(const conf::ClusterSpec& spec, const std::string& directory,
-                                       bool uses_tls);
+std::vector<GatewayView> list_gateways(const conf::ClusterSpec& spec, const std::string& directory, bool uses_tls);
 
 /// Adds the gateways of current members to `view`. A gateway that is down while its member is up makes a
 /// healthy cluster degraded.

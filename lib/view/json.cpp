@@ -46,8 +46,6 @@ Json& Json::put(std::string_view key, std::string_view value) {
     return *this;
 }
 
-std::string Json::to_line() const {
-    return "{\"schema\":1" + (text_.size() > 1 ? "," + text_.substr(1) : "") + "}\n";
-}
+std::string Json::to_line() const { return "{\"schema\":1" + (text_.size() > 1 ? "," + text_.substr(1) : "") + "}\n"; }
 
 }  // namespace raftd::view

@@ -30,10 +30,8 @@ constexpr StatusGauge kStatusGauges[] = {
     {"raftd_leader", [](StatusRef s) { return s.role() == "leader" ? 1.0 : 0.0; },
      "1 if the member is the leader, otherwise 0."},
     {"raftd_term", [](StatusRef s) { return to_double(s.term()); }, "Current Raft term."},
-    {"raftd_first_lsn", [](StatusRef s) { return to_double(s.first_lsn()); },
-     "LSN of the oldest available record."},
-    {"raftd_commit_lsn", [](StatusRef s) { return to_double(s.commit_lsn()); },
-     "LSN of the last committed record."},
+    {"raftd_first_lsn", [](StatusRef s) { return to_double(s.first_lsn()); }, "LSN of the oldest available record."},
+    {"raftd_commit_lsn", [](StatusRef s) { return to_double(s.commit_lsn()); }, "LSN of the last committed record."},
     {"raftd_last_lsn", [](StatusRef s) { return to_double(s.last_lsn()); },
      "LSN of the last record in the member's log."},
     {"raftd_commit_index", [](StatusRef s) { return to_double(s.commit_index()); },
@@ -72,12 +70,10 @@ struct CounterInfo {
 };
 constexpr CounterInfo kCounters[] = {
     {"turns", "raftd_turns_total", "Event loop iterations."},
-    {"events", "raftd_events_total",
-     "Events processed by the event loop: frames, completed writes and connections."},
+    {"events", "raftd_events_total", "Events processed by the event loop: frames, completed writes and connections."},
     {"appends", "raftd_appends_total", "Batches accepted as leader."},
     {"append_bytes", "raftd_append_bytes_total", "Bytes in the batches accepted as leader."},
-    {"appends_refused", "raftd_appends_refused_total",
-     "Batches refused: none of their records were committed."},
+    {"appends_refused", "raftd_appends_refused_total", "Batches refused: none of their records were committed."},
     {"appends_unknown", "raftd_appends_unknown_total", "Batches whose outcome was reported as unknown."},
     {"appends_repeated", "raftd_appends_repeated_total",
      "Duplicate batches received after the original was committed."},
@@ -87,8 +83,7 @@ constexpr CounterInfo kCounters[] = {
     {"peer_messages_out", "raftd_peer_messages_out_total", "Messages sent to other members."},
     {"peer_frames_bad", "raftd_peer_frames_bad_total", "Invalid frames received from other members."},
     {"archived_bytes", "raftd_archived_bytes_total", "Bytes of the log that were archived."},
-    {"archive_yields", "raftd_archive_yields_total",
-     "Number of times archiving paused to give priority to appends."},
+    {"archive_yields", "raftd_archive_yields_total", "Number of times archiving paused to give priority to appends."},
     {"files_sent_bytes", "raftd_files_sent_bytes_total", "Bytes of snapshot files sent to other members."},
     {"scrub_passes", "raftd_scrub_passes_total", "Completed scrub passes over all of the member's files."},
     {"scrub_bytes", "raftd_scrub_bytes_total", "Bytes read by the scrubber to check for corruption."},
@@ -124,8 +119,8 @@ public:
     /// Adds a gauge. `value` maps a MemberView to its sample, or to std::nullopt if the member has no sample.
     template <class Value>
     MetricFamily& add(std::string name, std::string help, Value value) {
-        MetricFamily& family = families_.emplace_back(
-            MetricFamily{std::move(name), std::move(help), false, std::vector<MetricSample>()});
+        MetricFamily& family =
+            families_.emplace_back(MetricFamily{std::move(name), std::move(help), false, std::vector<MetricSample>()});
         for (const MemberView* member : members_)
             if (std::optional<double> found = value(*member))
                 family.samples.push_back({member_labels(*member), *found});
@@ -154,8 +149,7 @@ private:
 };
 
 void MetricsBuilder::add_build_info() {
-    MetricFamily family{
-        "raftd_build_info", "Always 1. The version label gives the raftd version.", false, {}};
+    MetricFamily family{"raftd_build_info", "Always 1. The version label gives the raftd version.", false, {}};
     for (const MemberView* member : members_) {
         if (!member->status) continue;
         Labels labels = member_labels(*member);
@@ -168,13 +162,11 @@ void MetricsBuilder::add_build_info() {
 /// Counts alarms by name only. Including the details (a file name, a growing clock offset) would create a new
 /// time series for every change.
 void MetricsBuilder::add_alarms() {
-    MetricFamily family{
-        "raftd_alarm", "Number of active alarms with this name. Absent if there are none.", false, {}};
+    MetricFamily family{"raftd_alarm", "Number of active alarms with this name. Absent if there are none.", false, {}};
     for (const MemberView* member : members_) {
         if (!member->status) continue;
         std::map<std::string, double> counts;
-        for (const std::string& alarm : member->status->alarms())
-            ++counts[std::string(split_alarm(alarm).name)];
+        for (const std::string& alarm : member->status->alarms()) ++counts[std::string(split_alarm(alarm).name)];
         for (const auto& [name, count] : counts) {
             Labels labels = member_labels(*member);
             labels.emplace_back("name", escape_unprintable(name));
@@ -205,8 +197,7 @@ void MetricsBuilder::add_counters() {
         unknown.erase(counter.key);
     }
     for (const std::string& key : unknown)
-        add_counter(key, "raftd_" + key + "_total",
-                    fmt::format("The {} counter from raftctl debug dump.", key));
+        add_counter(key, "raftd_" + key + "_total", fmt::format("The {} counter from raftctl debug dump.", key));
 }
 
 /// Escapes newlines and backslashes. If `quotes` is true, as for label values, also escapes double quotes.
@@ -236,24 +227,19 @@ std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::st
     using Value = std::optional<double>;
     metrics.add("raftd_up", "1 if the member responds, otherwise 0.",
                 [](const MemberView& m) -> Value { return m.status ? 1 : 0; });
-    metrics.add("raftd_connected",
-                "1 if the member is the leader or is in contact with the leader, otherwise 0.",
+    metrics.add("raftd_connected", "1 if the member is the leader or is in contact with the leader, otherwise 0.",
                 [](const MemberView& m) -> Value { return m.is_connected ? 1 : 0; });
-    metrics.add("raftd_gateway_up",
-                "1 if the member's gateway responds, otherwise 0. Absent if it cannot be checked.",
+    metrics.add("raftd_gateway_up", "1 if the member's gateway responds, otherwise 0. Absent if it cannot be checked.",
                 [&](const MemberView& m) -> Value {
                     const auto gateway = std::ranges::find(view.gateways, m.name, &GatewayView::member);
-                    if (gateway == view.gateways.end() || gateway->state == GatewayView::State::unknown)
-                        return {};
+                    if (gateway == view.gateways.end() || gateway->state == GatewayView::State::unknown) return {};
                     return gateway->state == GatewayView::State::up ? 1 : 0;
                 });
-    metrics.add(
-        "raftd_lag_records", "Number of records by which the member trails the leader.",
-        [](const MemberView& m) { return m.lag_records ? Value(to_double(*m.lag_records)) : Value(); });
+    metrics.add("raftd_lag_records", "Number of records by which the member trails the leader.",
+                [](const MemberView& m) { return m.lag_records ? Value(to_double(*m.lag_records)) : Value(); });
     metrics.add_build_info();
     metrics.add_alarms();
-    for (const StatusGauge& gauge : kStatusGauges)
-        metrics.add_from_status(gauge.name, gauge.help, gauge.value);
+    for (const StatusGauge& gauge : kStatusGauges) metrics.add_from_status(gauge.name, gauge.help, gauge.value);
     metrics.add_from_status("raftd_scrub_ratio", "Progress of the current scrub pass, from 0 to 1.",
                             [](const pb::Status& status) {
                                 const auto found = status.counters().find(kScrubPercent);
@@ -276,8 +262,8 @@ std::string format_prometheus(const std::vector<MetricFamily>& families) {
             std::string labels;
             for (const auto& [name, value] : sample.labels)
                 labels += (labels.empty() ? "" : ",") + name + "=\"" + escape_prometheus(value, true) + "\"";
-            text += family.name + (labels.empty() ? "" : "{" + labels + "}") + " " +
-                    format_sample_value(sample.value) + "\n";
+            text += family.name + (labels.empty() ? "" : "{" + labels + "}") + " " + format_sample_value(sample.value) +
+                    "\n";
         }
     }
     return text;

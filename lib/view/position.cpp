@@ -12,8 +12,7 @@
 namespace raftd::view {
 namespace {
 
-constexpr const char* kPositionHint =
-    "use an LSN (1 or greater), first, end, @2026-11-20T10:00, @1732100000, or -2h";
+constexpr const char* kPositionHint = "use an LSN (1 or greater), first, end, @2026-11-20T10:00, @1732100000, or -2h";
 
 Error invalid_time_error(const std::string& message) { return error(Errc::bad_input, message); }
 
@@ -69,8 +68,8 @@ private:
 Result<int64_t> parse_epoch(std::string_view text) {
     std::string_view seconds = text.substr(0, text.find_first_of(".,"));
     if (seconds.size() > 11)
-        return invalid_time_error(fmt::format(
-            "\"{}\" is too far in the future: expected seconds since 1970, not milliseconds", text));
+        return invalid_time_error(
+            fmt::format("\"{}\" is too far in the future: expected seconds since 1970, not milliseconds", text));
     TimeScanner scanner(text.substr(seconds.size()));
     auto ms = scanner.consume_fraction();
     if (!ms || !scanner.is_at_end())
@@ -118,8 +117,7 @@ Result<TimeOfDay> parse_time_of_day(TimeScanner& scanner) {
     time.zone = scanner.consume_zone();
     if (!time.zone || !scanner.is_at_end())
         return invalid_time_error(fmt::format(
-            "invalid time zone \"{}\": use Z or an offset such as +01:00 or -0530, or omit it for local time",
-            zone));
+            "invalid time zone \"{}\": use Z or an offset such as +01:00 or -0530, or omit it for local time", zone));
     return time;
 }
 
@@ -143,8 +141,7 @@ Result<ParsedTime> parse_timestamp(std::string_view text) {
     if (date.year() < year(1970)) return invalid_time_error("times before 1970 are not supported");
     TimeOfDay time;
     if (!scanner.is_at_end()) {
-        if (!scanner.consume_any_of("Tt "))
-            return invalid_time_error("expected T and a time of day after the date");
+        if (!scanner.consume_any_of("Tt ")) return invalid_time_error("expected T and a time of day after the date");
         TRY(parsed, parse_time_of_day(scanner));
         time = parsed;
     }
@@ -170,8 +167,7 @@ Result<LogPosition> parse_position(std::string_view text, int64_t now_ms) {
     if (text.starts_with("@")) {
         auto time = parse_timestamp(text.substr(1));
         if (!time)
-            return wrap_error(time.error(), Errc::bad_input, message + ": " + time.error().message,
-                              kPositionHint);
+            return wrap_error(time.error(), Errc::bad_input, message + ": " + time.error().message, kPositionHint);
         return LogPosition{Kind::time, static_cast<uint64_t>(time->ms), time->is_local_time};
     }
     const bool dash = text.starts_with("-");
@@ -180,8 +176,7 @@ Result<LogPosition> parse_position(std::string_view text, int64_t now_ms) {
         return error(Errc::bad_input, message + ": a relative time must be in the form -30s, -2h or -7d",
                      kPositionHint);
     if (ago && !is_all_digits(text))
-        return LogPosition{Kind::time,
-                           static_cast<uint64_t>(std::max<int64_t>(now_ms - ago->ns / 1'000'000, 0)), false,
+        return LogPosition{Kind::time, static_cast<uint64_t>(std::max<int64_t>(now_ms - ago->ns / 1'000'000, 0)), false,
                            true};
     if (is_all_digits(text) && text.size() < 19 && text.find_first_not_of('0') != std::string_view::npos)
         return LogPosition{Kind::lsn, std::stoull(std::string(text))};

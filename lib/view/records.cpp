@@ -19,20 +19,17 @@ uint32_t decode_big_endian(std::string_view bytes) {
 }  // namespace
 
 FramingNames framing_names() {
-    return {
-        {"length", Framing::length}, {"lines", Framing::lines}, {"nul", Framing::nul}, {"raw", Framing::raw}};
+    return {{"length", Framing::length}, {"lines", Framing::lines}, {"nul", Framing::nul}, {"raw", Framing::raw}};
 }
 EncodingNames encoding_names() {
-    return {{"auto", DataEncoding::automatic},
-            {"base64", DataEncoding::encode_base64},
-            {"text", DataEncoding::text}};
+    return {{"auto", DataEncoding::automatic}, {"base64", DataEncoding::encode_base64}, {"text", DataEncoding::text}};
 }
 
 Error RecordSplitter::too_long_error(uint64_t bytes) const {
     const char* unit = framing_ == Framing::lines ? "line" : "record";
     return error(Errc::bad_input, Reason::too_large,
-                 fmt::format("{} {} is too large: at least {} bytes, but the limit is {}", unit,
-                             record_number(), bytes, record_bytes_max_),
+                 fmt::format("{} {} is too large: at least {} bytes, but the limit is {}", unit, record_number(), bytes,
+                             record_bytes_max_),
                  framing_ == Framing::length
                      ? "--format length expects a big-endian u32 before each record; omit it to read one "
                        "record per line"
@@ -93,8 +90,7 @@ Result<void> RecordSplitter::feed(ByteView chunk, std::vector<ByteView>& records
 
 Result<void> RecordSplitter::finish(std::vector<ByteView>& records) {
     if (framing_ == Framing::length && !partial_.empty())
-        return error(Errc::bad_input,
-                     fmt::format("record {} is truncated: unexpected end of input", record_number()));
+        return error(Errc::bad_input, fmt::format("record {} is truncated: unexpected end of input", record_number()));
     if (partial_.empty() && framing_ != Framing::raw) return {};
     assembled_ = std::exchange(partial_, {});
     return add(as_bytes(assembled_), records);
@@ -103,8 +99,7 @@ Result<void> RecordSplitter::finish(std::vector<ByteView>& records) {
 void write_record(std::string& into, Framing framing, ByteView data, bool escape) {
     if (framing == Framing::length) {
         auto length = static_cast<uint32_t>(data.size());
-        for (int shift = 24; shift >= 0; shift -= 8)
-            into.push_back(static_cast<char>(length >> shift & 0xff));
+        for (int shift = 24; shift >= 0; shift -= 8) into.push_back(static_cast<char>(length >> shift & 0xff));
     }
     if (escape)
         into += escape_unprintable(as_text(data));
@@ -129,16 +124,15 @@ std::string encode_base64(ByteView bytes) {
 }
 
 std::string format_data_field(ByteView data, DataEncoding encoding) {
-    bool text =
-        encoding == DataEncoding::text || (encoding == DataEncoding::automatic && is_utf8(as_text(data)));
+    bool text = encoding == DataEncoding::text || (encoding == DataEncoding::automatic && is_utf8(as_text(data)));
     if (text) return "\"data\":" + quote_json(as_text(data));
     return "\"data_base64\":\"" + encode_base64(data) + "\"";
 }
 
 std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView data, DataEncoding encoding,
                                uint64_t bytes_max) {
-    std::string json = "{\"schema\":1,\"lsn\":" + std::to_string(lsn) +
-                       ",\"timestamp_ms\":" + std::to_string(timestamp_ms) + ",";
+    std::string json =
+        "{\"schema\":1,\"lsn\":" + std::to_string(lsn) + ",\"timestamp_ms\":" + std::to_string(timestamp_ms) + ",";
     if (data.size() > bytes_max) {
         json += "\"size\":" + std::to_string(data.size()) + ",";
         size_t end = bytes_max;

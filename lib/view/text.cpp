@@ -80,8 +80,7 @@ std::string format_bytes(uint64_t bytes) {
 
 /// Formats a duration such as `4 d 4 h`. Does not round, because the value may be a configured setting.
 static std::string format_long_duration(int64_t seconds) {
-    constexpr std::pair<int64_t, const char*> kUnits[] = {
-        {86'400, " d"}, {3600, " h"}, {60, " min"}, {1, " s"}};
+    constexpr std::pair<int64_t, const char*> kUnits[] = {{86'400, " d"}, {3600, " h"}, {60, " min"}, {1, " s"}};
     std::string text;
     for (const auto& [unit, name] : kUnits) {
         if (seconds >= unit) text += (text.empty() ? "" : " ") + std::to_string(seconds / unit) + name;
@@ -118,8 +117,7 @@ std::string format_table(std::vector<std::vector<Cell>> rows, std::string_view a
         for (size_t i = 0; i < row.size(); ++i) {
             row[i].text = escape_unprintable(row[i].text);
             if (i == widths.size()) widths.push_back(0);
-            if (i + 1 < row.size() || is_right_aligned(i))
-                widths[i] = std::max(widths[i], row[i].text.size());
+            if (i + 1 < row.size() || is_right_aligned(i)) widths[i] = std::max(widths[i], row[i].text.size());
         }
         while (!row.empty() && row.back().text.empty()) row.pop_back();  // avoid trailing spaces
     }

@@ -35,8 +35,7 @@ std::string colorize(std::string text, Highlight highlight);
 
 /// A table cell with an optional highlight.
 struct Cell {
-    Cell(std::string content, Highlight style = Highlight::none)
-        : text(std::move(content)), highlight(style) {}
+    Cell(std::string content, Highlight style = Highlight::none) : text(std::move(content)), highlight(style) {}
     Cell(const char* content) : text(content) {}
     std::string text;
     Highlight highlight = Highlight::none;

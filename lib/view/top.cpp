@@ -55,8 +55,7 @@ std::vector<Cell> make_member_row(const MemberView& member) {
     const pb::Status& status = *member.status;
     auto ms = [](double value) { return format_duration(microseconds(std::llround(value * 1000))); };
     std::string notes = member.failure;
-    if (status.unsynced_ms() != 0)
-        notes += "  write pending for " + ms(static_cast<double>(status.unsynced_ms()));
+    if (status.unsynced_ms() != 0) notes += "  write pending for " + ms(static_cast<double>(status.unsynced_ms()));
     if (status.has_install()) notes += "  fetching snapshot: " + to_string(status.install());
     for (const std::string& alarm : status.alarms()) notes += "  " + alarm;
     notes.erase(0, notes.find_first_not_of(' '));
@@ -107,14 +106,12 @@ std::string format_other_processes(const ClusterView& view, bool color) {
     std::string text, up, others;
     for (const MemberView& other : view.non_members) {
         const std::string name = escape_unprintable(other.name);
-        text += was_removed(other)
-                    ? fmt::format("{0} was removed but is still running: raftctl stop {0}\n", name)
-                    : fmt::format("{} is running but has not joined yet\n", name);
+        text += was_removed(other) ? fmt::format("{0} was removed but is still running: raftctl stop {0}\n", name)
+                                   : fmt::format("{} is running but has not joined yet\n", name);
     }
     for (const GatewayView& gateway : view.gateways) {
         if (gateway.state != GatewayView::State::up && !view.find(gateway.member)->status) continue;
-        const std::string subject =
-            escape_unprintable(fmt::format("{}'s gateway at {}", gateway.member, gateway.url));
+        const std::string subject = escape_unprintable(fmt::format("{}'s gateway at {}", gateway.member, gateway.url));
         if (gateway.state == GatewayView::State::up)
             up += " " + escape_unprintable(gateway.url);
         else if (gateway.state == GatewayView::State::down)

@@ -14,8 +14,7 @@ constexpr uint64_t kFileBytesMax = 64u << 20;
 std::string make_backup(io::Files& files, const std::string& dir) {
     auto current = snapshot::read_current(files, dir);
     CHECK(current.has_value() && current->snapshot.has_value());
-    std::vector<std::string> names{"CURRENT", current->name, current->genesis_name,
-                                   current->snapshot->state.name};
+    std::vector<std::string> names{"CURRENT", current->name, current->genesis_name, current->snapshot->state.name};
     for (const snapshot::ArchiveInfo& archive : current->snapshot->archives) names.push_back(archive.name());
     std::string tar;
     snapshot::TarWriter writer(
@@ -27,15 +26,13 @@ std::string make_backup(io::Files& files, const std::string& dir) {
     for (const std::string& name : names) {
         std::string content;
         CHECK_EQ(io::read_file(files, dir + "/" + name, kFileBytesMax, content).error, 0);
-        CHECK(writer.begin_file(name, content.size()).has_value() &&
-              writer.add(as_bytes(content)).has_value());
+        CHECK(writer.begin_file(name, content.size()).has_value() && writer.add(as_bytes(content)).has_value());
     }
     CHECK(writer.finish().has_value());
     return tar;
 }
 
-snapshot::BackupReader write_and_open_backup(io::Files& files, const std::string& path,
-                                             const std::string& backup) {
+snapshot::BackupReader write_and_open_backup(io::Files& files, const std::string& path, const std::string& backup) {
     int error_code = 0;
     const io::FileId file = files.open(path, io::OpenMode::truncate, error_code);
     CHECK_EQ(files.write(file, 0, as_bytes(backup)).bytes, backup.size());

@@ -12,7 +12,6 @@ namespace raftd::sim {
 /// directory has a snapshot.
 std::string make_backup(io::Files& files, const std::string& dir);
 /// Writes `backup` to the file `path` and returns a reader for it. Requires: the backup passes verification.
-snapshot::BackupReader write_and_open_backup(io::Files& files, const std::string& path,
-                                             const std::string& backup);
+snapshot::BackupReader write_and_open_backup(io::Files& files, const std::string& path, const std::string& backup);
 
 }  // namespace raftd::sim

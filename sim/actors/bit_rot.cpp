@@ -45,8 +45,7 @@ std::optional<SegmentLayout> read_layout(const SimStorage& storage, const std::s
     layout.path = path;
     wal::SegmentKey key{*id, header.salt};
     wal::Seal seal;
-    if (wal::parse_seal(file.subspan(wal::kSealOffset, wal::kBlockBytes), key, seal) ==
-        wal::BlockStatus::valid) {
+    if (wal::parse_seal(file.subspan(wal::kSealOffset, wal::kBlockBytes), key, seal) == wal::BlockStatus::valid) {
         layout.sealed = true;
         layout.footer_at = seal.footer_offset;
         layout.footer_bytes = seal.footer_bytes;
@@ -54,8 +53,7 @@ std::optional<SegmentLayout> read_layout(const SimStorage& storage, const std::s
     HardState hard = header.hard.state;
     wal::GroupHeader group;
     for (uint64_t at = wal::kFirstGroupOffset;
-         at < file.size() && wal::parse_group_header(file.subspan(at), key, at, group);
-         at += group.group_bytes) {
+         at < file.size() && wal::parse_group_header(file.subspan(at), key, at, group); at += group.group_bytes) {
         layout.groups.push_back({at, used_bytes(file, at, group), group.hard.number, group.entry_count != 0});
         layout.closed = group.entry_count == 0 && group.hard.state == hard;
         hard = group.hard.state;
@@ -72,8 +70,7 @@ void wipe_range(SimStorage& storage, const std::string& path, uint64_t from, uin
     storage.overwrite(path, from, garbage);
 }
 
-void corrupt_range(SimStorage& storage, const std::string& path, uint64_t from, uint64_t bytes,
-                   Random& random) {
+void corrupt_range(SimStorage& storage, const std::string& path, uint64_t from, uint64_t bytes, Random& random) {
     uint64_t at = from + random.below(bytes);
     if (random.chance(0.6)) {
         storage.flip_bit(path, at, static_cast<int>(random.below(8)));
@@ -84,19 +81,17 @@ void corrupt_range(SimStorage& storage, const std::string& path, uint64_t from, 
 
 /// Destroys several blocks from the start of a group. If no later group survives, the range includes entries
 /// that the recorded durable end covers.
-std::optional<std::string> wipe_groups(SimStorage& storage, const SegmentLayout& layout,
-                                       uint64_t recorded_number, Random& random) {
+std::optional<std::string> wipe_groups(SimStorage& storage, const SegmentLayout& layout, uint64_t recorded_number,
+                                       Random& random) {
     std::vector<uint64_t> starts;
     for (const GroupExtent& group : layout.groups)
-        if (layout.sealed || (group.has_entries && group.header_number <= recorded_number))
-            starts.push_back(group.at);
+        if (layout.sealed || (group.has_entries && group.header_number <= recorded_number)) starts.push_back(group.at);
     if (starts.empty()) return std::nullopt;
     const bool is_end = !layout.sealed && random.chance(0.7);
     const uint64_t from =
         starts[starts.size() - 1 - random.below(is_end ? std::min<size_t>(starts.size(), 2) : starts.size())];
     wipe_range(storage, layout.path, from,
-               is_end ? storage.size_of(layout.path) - from : wal::kBlockBytes * random.between(2, 16),
-               random);
+               is_end ? storage.size_of(layout.path) - from : wal::kBlockBytes * random.between(2, 16), random);
     return (is_end ? "end of " : "range of ") + layout.path;
 }
 
@@ -124,9 +119,8 @@ std::optional<std::string> inject_bit_rot(SimStorage& storage, const std::string
     }
     if (segments.empty()) return std::nullopt;
     // Prefer the newest segments, where the recovery rules are most subtle.
-    size_t index = random.chance(0.5)
-                       ? segments.size() - 1 - random.below(std::min<size_t>(segments.size(), 3))
-                       : random.below(segments.size());
+    size_t index = random.chance(0.5) ? segments.size() - 1 - random.below(std::min<size_t>(segments.size(), 3))
+                                      : random.below(segments.size());
     std::optional<SegmentLayout> layout = read_layout(storage, segments[index]);
     if (!layout) return std::nullopt;
     if (kind >= 6) {
@@ -141,8 +135,7 @@ std::optional<std::string> inject_bit_rot(SimStorage& storage, const std::string
     if (!layout->sealed && !layout->closed && witnessed > 0) --witnessed;
     if (witnessed == 0) return std::nullopt;
     bool last = kind == 4;  // one of the last two groups, since the last may be only a marker
-    size_t chosen =
-        last ? witnessed - 1 - random.below(std::min<size_t>(witnessed, 2)) : random.below(witnessed);
+    size_t chosen = last ? witnessed - 1 - random.below(std::min<size_t>(witnessed, 2)) : random.below(witnessed);
     const GroupExtent& group = layout->groups[chosen];
     return corrupt("group", layout->path, group.at, group.bytes);
 }

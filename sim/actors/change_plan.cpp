@@ -152,8 +152,7 @@ std::optional<ChangePlan> plan_shrink_to_dead(const pb::MemberList& list, PlanCo
 
 /// Plans the addition of an invalid member: its address is dead or belongs to another member, or its ID was
 /// used before.
-std::optional<ChangePlan> plan_invalid_member(ChangeKind kind, const pb::MemberList& list,
-                                              PlanContext& context) {
+std::optional<ChangePlan> plan_invalid_member(ChangeKind kind, const pb::MemberList& list, PlanContext& context) {
     uint64_t id = list.next_id();
     std::string peer = "nowhere:7001";
     if (kind == ChangeKind::wrong_address) {
@@ -193,8 +192,7 @@ std::optional<ChangePlan> plan_transfer(ChangeKind kind, const pb::MemberList& l
 }
 
 /// Plans a change that promotes, demotes, reprioritizes or removes one member.
-std::optional<ChangePlan> plan_single_member(ChangeKind kind, const pb::MemberList& list,
-                                             PlanContext& context) {
+std::optional<ChangePlan> plan_single_member(ChangeKind kind, const pb::MemberList& list, PlanContext& context) {
     Random& random = context.random;
     const bool is_sole_voter = count_voters(list) == 1;
     auto choose = [&](auto&& matches) { return pick_member(list, random, matches); };
@@ -204,8 +202,7 @@ std::optional<ChangePlan> plan_single_member(ChangeKind kind, const pb::MemberLi
             selected = choose([](const pb::MemberInfo& member) { return !member.voter(); });
             if (selected == nullptr || count_voters(list) >= kPlanVotersMax) return std::nullopt;
             const bool is_automatic = random.chance(0.5);
-            return ChangePlan{kind,
-                              {{target_with_edit(selected->id(), [is_automatic](pb::MemberInfo& member) {
+            return ChangePlan{kind, {{target_with_edit(selected->id(), [is_automatic](pb::MemberInfo& member) {
                                   if (member.voter()) return;
                                   member.set_voter(!is_automatic);
                                   member.set_promote(is_automatic);
@@ -214,22 +211,21 @@ std::optional<ChangePlan> plan_single_member(ChangeKind kind, const pb::MemberLi
         case ChangeKind::demote:
             selected = choose([&](const pb::MemberInfo& member) { return member.voter() && !is_sole_voter; });
             if (selected == nullptr) return std::nullopt;
-            return ChangePlan{
-                kind, {{target_with_edit(selected->id(), [](pb::MemberInfo& it) { it.set_voter(false); })}}};
+            return ChangePlan{kind,
+                              {{target_with_edit(selected->id(), [](pb::MemberInfo& it) { it.set_voter(false); })}}};
         case ChangeKind::priority: {
             selected = choose([](const auto&) { return true; });
             const auto priority = static_cast<uint32_t>(random.below(4));
-            return ChangePlan{kind, {{target_with_edit(selected->id(), [priority](pb::MemberInfo& it) {
-                                  it.set_priority(priority);
-                              })}}};
+            return ChangePlan{
+                kind,
+                {{target_with_edit(selected->id(), [priority](pb::MemberInfo& it) { it.set_priority(priority); })}}};
         }
         case ChangeKind::remove:
-            selected =
-                choose([&](const pb::MemberInfo& member) { return !member.voter() || !is_sole_voter; });
+            selected = choose([&](const pb::MemberInfo& member) { return !member.voter() || !is_sole_voter; });
             break;
         default:
-            selected = choose(
-                [&](const pb::MemberInfo& member) { return member.id() == list.leader() && !is_sole_voter; });
+            selected =
+                choose([&](const pb::MemberInfo& member) { return member.id() == list.leader() && !is_sole_voter; });
     }
     if (selected == nullptr) return std::nullopt;
     return ChangePlan{kind, {{target_without(selected->id())}}};
@@ -255,8 +251,7 @@ uint64_t ChangeStats::completed() const {
 std::string ChangeStats::text() const {
     std::string line;
     for (size_t kind = 0; kind < kChangeKinds; ++kind)
-        line +=
-            fmt::format("{}{}={}", kind == 0 ? "" : " ", kChangeNames[kind], fmt::join(counts[kind], "/"));
+        line += fmt::format("{}{}={}", kind == 0 ? "" : " ", kChangeNames[kind], fmt::join(counts[kind], "/"));
     return line;
 }
 
@@ -316,8 +311,7 @@ ChangeKind random_change_kind(const pb::MemberList& list, Random& random) {
     for (size_t kind = 0; kind < kChangeKinds; ++kind) sum += weight(static_cast<ChangeKind>(kind));
     uint64_t roll = random.below(sum);
     size_t kind = 0;
-    for (; roll >= weight(static_cast<ChangeKind>(kind)); ++kind)
-        roll -= weight(static_cast<ChangeKind>(kind));
+    for (; roll >= weight(static_cast<ChangeKind>(kind)); ++kind) roll -= weight(static_cast<ChangeKind>(kind));
     return static_cast<ChangeKind>(kind);
 }
 

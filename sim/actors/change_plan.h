@@ -50,9 +50,7 @@ struct ChangeStats {
     enum class Outcome : uint8_t { completed, refused, abandoned, count_ };
     std::array<std::array<uint64_t, static_cast<size_t>(Outcome::count_)>, kChangeKinds> counts{};
 
-    void record(ChangeKind kind, Outcome outcome) {
-        ++counts[static_cast<size_t>(kind)][static_cast<size_t>(outcome)];
-    }
+    void record(ChangeKind kind, Outcome outcome) { ++counts[static_cast<size_t>(kind)][static_cast<size_t>(outcome)]; }
     void add(const ChangeStats& other);
     /// Returns the number of completed membership changes, excluding leadership transfers.
     uint64_t completed() const;
@@ -85,8 +83,7 @@ struct PlanContext {
     Random& random;
     /// Starts a machine for the new member with ID next_id + `offset`, reusing the machine of an earlier
     /// attempt if there is one. Returns the member's description, or std::nullopt if no machine is available.
-    std::function<std::optional<pb::MemberInfo>(const pb::MemberList&, size_t offset,
-                                                const std::string& name)>
+    std::function<std::optional<pb::MemberInfo>(const pb::MemberList&, size_t offset, const std::string& name)>
         provision;
     std::function<bool(uint64_t id)> is_down;
 };

@@ -8,8 +8,8 @@
 
 namespace raftd::sim {
 
-SimClient::SimClient(SimContext& context, ClientOracle& oracle, uint32_t number,
-                     std::vector<std::string> names, const ClientLoad& load)
+SimClient::SimClient(SimContext& context, ClientOracle& oracle, uint32_t number, std::vector<std::string> names,
+                     const ClientLoad& load)
     : SimActor(context),
       oracle_(oracle),
       number_(number),
@@ -25,13 +25,11 @@ void SimClient::set_members(std::vector<std::string> names, std::vector<std::str
 }
 
 void SimClient::start() {
-    machine_ =
-        std::make_unique<Machine>(kernel_, storage_, disk_, clock_, network_, 100 + number_, random_.next());
+    machine_ = std::make_unique<Machine>(kernel_, storage_, disk_, clock_, network_, 100 + number_, random_.next());
     client::ClientOptions options;
     options.endpoints = addresses_;
     options.timeout = load_.timeout;
-    if (has_seen_producer_ && (!load_.restarts_often || random_.chance(0.5)))
-        options.producer = load_.producer;
+    if (has_seen_producer_ && (!load_.restarts_often || random_.chance(0.5))) options.producer = load_.producer;
     is_named_ = !options.producer.empty();
     options.seed = random_.next();
     // An idempotent producer resends an append until its outcome is known. Both modes are exercised.
@@ -71,10 +69,9 @@ void SimClient::check_deadline(Instant now) const {
     if (machine_ == nullptr || machine_->is_paused() || window_.empty()) return;
     Duration waited = now - last_outcome_at_;
     if (waited > load_.timeout * 2 + seconds(2))
-        throw Violation(
-            FailureKind::liveness,
-            fmt::format("client {} has an append with no outcome after {} ms, more than twice its timeout",
-                        number_, waited.ns / 1'000'000));
+        throw Violation(FailureKind::liveness,
+                        fmt::format("client {} has an append with no outcome after {} ms, more than twice its timeout",
+                                    number_, waited.ns / 1'000'000));
 }
 
 Duration SimClient::random_interval(double per_second) {
@@ -96,8 +93,7 @@ void SimClient::end_turn(Instant now) {
         has_new_work = true;
     }
     while (appending_ && now >= next_append_ && load_.appends_per_second > 0) {
-        next_append_ =
-            std::max(next_append_ + random_interval(load_.appends_per_second), now + microseconds(1));
+        next_append_ = std::max(next_append_ + random_interval(load_.appends_per_second), now + microseconds(1));
         if (window_.size() < load_.window) has_new_work |= submit(false);
     }
     size_t tails = tail_.has_value() + read_.has_value() + full_read_.has_value();
@@ -117,8 +113,8 @@ bool SimClient::submit(bool is_probe) {
     scratch_.resize(size_t{count} * load_.bytes_max);
     RecordId first{number_, seq_ + 1};
     for (uint32_t i = 0; i < count; ++i) {
-        auto bytes = random_.between(ClientOracle::kRecordBytesMin,
-                                     std::max(ClientOracle::kRecordBytesMin, load_.bytes_max));
+        auto bytes =
+            random_.between(ClientOracle::kRecordBytesMin, std::max(ClientOracle::kRecordBytesMin, load_.bytes_max));
         MutableBytes record(scratch_.data() + size_t{i} * load_.bytes_max, bytes);
         ClientOracle::encode({number_, first.seq + i}, record, load_.is_incompressible);
         views[i] = record;
@@ -172,8 +168,8 @@ void SimClient::on_committed(const PendingAppend& append, const client::AppendRe
         return oracle_.on_acked_without_lsn(append.first, append.count);
     }
     if (result.first_lsn <= last_committed_)
-        fail_run("client {} was assigned LSN {}, but an earlier append already has LSN {}", number_,
-                 result.first_lsn, last_committed_);
+        fail_run("client {} was assigned LSN {}, but an earlier append already has LSN {}", number_, result.first_lsn,
+                 last_committed_);
     last_committed_ = result.last_lsn();
     oracle_.on_acked(append.first, append.count, result.first_lsn, append.lsn_min);
 }
@@ -186,8 +182,8 @@ void SimClient::check_producer() {
     if (producer.id() != 0 && std::exchange(producer_id_, producer.id()) != producer.id() && had_producer_)
         coverage_.hit(CoveragePoint::producer_expired);
     had_producer_ = producer_id_ != 0;
-    if (producer.is_open() && std::exchange(producer_epoch_, producer.epoch()) != producer.epoch() &&
-        is_named_ && load_.has_unique_name)
+    if (producer.is_open() && std::exchange(producer_epoch_, producer.epoch()) != producer.epoch() && is_named_ &&
+        load_.has_unique_name)
         check_record_count(producer.info());
     has_seen_producer_ |= producer.id() != 0;
     if (restart_pending_ || !window_.empty()) return;
@@ -267,8 +263,7 @@ void SimClient::run_tail(Instant now) {
             oracle_.on_delivered(records[i].lsn, records[i].data);
         }
     }
-    if (tail.has_ended() && tail.failure() && tail.failure()->code == Errc::damaged &&
-        !load_.expects_corruption)
+    if (tail.has_ended() && tail.failure() && tail.failure()->code == Errc::damaged && !load_.expects_corruption)
         fail_run("a tail failed: {}", tail.failure()->message);
     machine_->io().clock.wake_at(tail_until_);
 }
@@ -303,9 +298,7 @@ void SimClient::run_read(Instant now) {
     // The chosen member may have been removed from the cluster.
     if (lost && read.failure() && read.failure()->reason == Reason::unknown_member) lost = false;
     lost = lost && read_lsn_ >= oracle_.first_lsn();
-    if (lost)
-        fail_run("a linearizable read missed LSN {}, which was acknowledged before the read began",
-                 read_lsn_);
+    if (lost) fail_run("a linearizable read missed LSN {}, which was acknowledged before the read began", read_lsn_);
     if (read_seen_) coverage_.hit(CoveragePoint::read_confirmed);
     session_->close_tail(*read_);
     read_.reset();
@@ -341,8 +334,7 @@ void SimClient::run_full_read() {
         }
     if (!tail.has_ended()) return;
     if (!tail.failure())
-        full_read_end_ =
-            full_read_lsn_ == 0 ? static_cast<int64_t>(raw(oracle_.first_lsn())) - 1 : full_read_lsn_;
+        full_read_end_ = full_read_lsn_ == 0 ? static_cast<int64_t>(raw(oracle_.first_lsn())) - 1 : full_read_lsn_;
     session_->close_tail(*full_read_);
     full_read_.reset();
     if (full_read_end_ < 0) machine_->io().clock.wake_at(machine_->io().clock.now() + milliseconds(200));

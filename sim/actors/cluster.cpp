@@ -23,8 +23,7 @@ std::vector<snapshot::GenesisMember> make_members(const ClusterOptions& options,
     for (uint32_t i = 0; i < options.members; ++i) {
         const NodeId node{id_offset + i + 1};
         const std::string name = Cluster::name_of(id_offset + i + 1);
-        members.push_back({node, name, name + ":7001", name + ":7002",
-                           snapshot::genesis_incarnation(id, node), false,
+        members.push_back({node, name, name + ":7001", name + ":7002", snapshot::genesis_incarnation(id, node), false,
                            i < options.priorities.size() ? options.priorities[i] : uint8_t{0}});
     }
     return members;
@@ -49,13 +48,12 @@ snapshot::RestorePlan make_restore_plan(const ClusterOptions& options, uint32_t 
 
 /// Returns the genesis that restoring `backup` produces. The result is the same on every machine, so a
 /// scratch disk is used.
-snapshot::Genesis restored_genesis(const ClusterOptions& options, const std::string& backup,
-                                   uint32_t source_members) {
+snapshot::Genesis restored_genesis(const ClusterOptions& options, const std::string& backup, uint32_t source_members) {
     SimStorage storage;
     SimFiles files(storage);
     const snapshot::BackupReader reader = write_and_open_backup(files, "/save", backup);
-    auto restored = snapshot::restore_data_dir(
-        files, "/data", reader, make_restore_plan(options, source_members), NodeId{source_members + 1});
+    auto restored = snapshot::restore_data_dir(files, "/data", reader, make_restore_plan(options, source_members),
+                                               NodeId{source_members + 1});
     CHECK(restored.has_value());
     return restored->genesis;
 }
@@ -80,8 +78,7 @@ struct Cluster::Process : io::Handler {
     std::vector<io::Event> early_events;
 
     Process(Kernel& kernel, Member& member, SimNetwork& network, uint32_t number, uint64_t seed)
-        : machine(kernel, member.storage, member.disk, member.clock, network, number, seed),
-          store(member.store) {
+        : machine(kernel, member.storage, member.disk, member.clock, network, number, seed), store(member.store) {
         machine.set_handler(this);
     }
     void handle(io::Event& event) override { early_events.push_back(std::move(event)); }
@@ -131,8 +128,7 @@ void Cluster::add_machine(const std::string& member_name, Incarnation incarnatio
     member.peer = name_of(count()) + ":7001";
     checker_.log_time.add_clock(member.clock);
     reset_disk(count());
-    if (options_.use_tls)
-        network_.certificates[count()] = {.cluster = genesis_.cluster_id, .member = NodeId{count()}};
+    if (options_.use_tls) network_.certificates[count()] = {.cluster = genesis_.cluster_id, .member = NodeId{count()}};
 }
 
 void Cluster::reset_disk(uint32_t member) {
@@ -227,18 +223,14 @@ bool Cluster::is_serving(uint32_t member) const {
     return is_up(member) && members_[member]->process->machine.after_turn != nullptr;
 }
 
-daemon::FaultInjector& Cluster::link_faults(uint32_t member) {
-    return members_[member]->process->node->faults();
-}
+daemon::FaultInjector& Cluster::link_faults(uint32_t member) { return members_[member]->process->node->faults(); }
 
 std::string Cluster::dump(uint32_t member) const {
     const daemon::Node* running = node(member);
     return running == nullptr ? name_of(member) + " is down\n" : running->dump();
 }
 
-void Cluster::start_in(uint32_t member, Duration wait) {
-    kernel_.schedule_in(wait, actor_, start_member, member);
-}
+void Cluster::start_in(uint32_t member, Duration wait) { kernel_.schedule_in(wait, actor_, start_member, member); }
 
 void Cluster::start(uint32_t number) {
     Member& member = *members_[number];
@@ -256,8 +248,7 @@ void Cluster::start(uint32_t number) {
     process.options = node_options(number);
     process.options.store_factory = &process.store;
     process.machine.on_exit = [this, number] {
-        kernel_.schedule_in(microseconds(1), actor_, clean_up,
-                            uint64_t{number} | members_[number]->start_count << 16);
+        kernel_.schedule_in(microseconds(1), actor_, clean_up, uint64_t{number} | members_[number]->start_count << 16);
     };
     member.repaired = {};
     process.machine.run([&] { open_node(number, process); });
@@ -352,8 +343,7 @@ void Cluster::start_node(uint32_t number, Process& process) {
             throw ProcessExit(ProcessExit::fatal, ExitCode::ok, "stopped");
     };
     if (history_ != nullptr) history_->on_started(kernel_.now(), number, process.node->core());
-    trace(number, fmt::format("started, term {}, log to {}", process.node->core().term(),
-                              process.node->core().last()));
+    trace(number, fmt::format("started, term {}, log to {}", process.node->core().term(), process.node->core().last()));
     if (process.early_events.empty()) return;
     for (io::Event& event : std::exchange(process.early_events, {}))
         process.machine.post(std::move(event), Inbox::kCompletions);
@@ -365,8 +355,7 @@ void Cluster::update_peer_address(uint32_t number, const daemon::Node& node) {
     Member& member = *members_[number];
     const daemon::MemberInfos& infos = node.config_history().active().infos;
     auto self = infos.find(NodeId{number});
-    if (!member.readdressed)
-        member.peer = self != infos.end() ? self->second.peer : name_of(number) + ":7001";
+    if (!member.readdressed) member.peer = self != infos.end() ? self->second.peer : name_of(number) + ":7001";
 }
 
 void Cluster::destroy_process(uint32_t number, const std::string& cause) {
@@ -438,8 +427,7 @@ ExitCode exit_code_of(const Error& start_error) {
 bool Cluster::is_exit_expected(const Member& member, const ProcessExit& status,
                                const std::optional<Error>& start_error) const {
     if (status.code == ExitCode::ok) return true;
-    if (status.code == ExitCode::sync_failed)
-        return member.sync_failure_expected || member.corruption_expected;
+    if (status.code == ExitCode::sync_failed) return member.sync_failure_expected || member.corruption_expected;
     // A full disk may prevent a start only if the log needs a new first segment after a snapshot.
     if (start_error && start_error->code == Errc::io && member.storage.has_capacity_limit())
         return start_error->reason == Reason::segment_create_failed;
@@ -480,9 +468,8 @@ void Cluster::on_killed_inside_job(uint32_t number) {
 void Cluster::on_process_exit(uint32_t number) {
     Member& member = *members_[number];
     std::optional<Error> start_error = member.process->start_error;
-    ProcessExit status =
-        start_error ? ProcessExit(ProcessExit::fatal, exit_code_of(*start_error), start_error->message)
-                    : *member.process->machine.exit_status();
+    ProcessExit status = start_error ? ProcessExit(ProcessExit::fatal, exit_code_of(*start_error), start_error->message)
+                                     : *member.process->machine.exit_status();
     if (status.kind == ProcessExit::power_loss && member.storage.revive_after_kill())
         return on_killed_inside_job(number);
     trace(number, std::string("ended: ") + status.what());
@@ -499,8 +486,7 @@ void Cluster::on_process_exit(uint32_t number) {
                      status.message);
         record_exit(number, member, status.code);
     }
-    if (auto_restart && !member.retired)
-        start_in(number, milliseconds(50) + random_below(random_, seconds(2)));
+    if (auto_restart && !member.retired) start_in(number, milliseconds(50) + random_below(random_, seconds(2)));
 }
 
 void Cluster::fire(uint32_t kind, uint64_t data) {
@@ -526,8 +512,8 @@ Cluster::Cluster(SimContext& context, const ClusterOptions& options)
     }
 }
 
-Cluster::Cluster(SimContext& context, const ClusterOptions& options, const std::string& backup,
-                 uint32_t source_members, const std::string& other_backup)
+Cluster::Cluster(SimContext& context, const ClusterOptions& options, const std::string& backup, uint32_t source_members,
+                 const std::string& other_backup)
     : Cluster(context, options, restored_genesis(options, backup, source_members), source_members) {
     for (uint32_t i = 1; i <= source_members; ++i) {
         add_machine(name_of(i), {});
@@ -536,8 +522,7 @@ Cluster::Cluster(SimContext& context, const ClusterOptions& options, const std::
     for (const snapshot::GenesisMember& member : genesis_.members) {
         add_machine(member.name, member.incarnation);
         const bool uses_other_backup = !other_backup.empty() && member.id == genesis_.members.back().id;
-        const snapshot::Genesis restored =
-            restore_data_dir(count(), uses_other_backup ? other_backup : backup);
+        const snapshot::Genesis restored = restore_data_dir(count(), uses_other_backup ? other_backup : backup);
         CHECK_EQ(snapshot::genesis_hash(restored) == snapshot::genesis_hash(genesis_), !uses_other_backup);
         if (!uses_other_backup) continue;
         members_.back()->stale = members_.back()->has_other_backup = true;
@@ -550,8 +535,7 @@ Cluster::Cluster(SimContext& context, const ClusterOptions& options, const std::
 void Cluster::create_data_dir(uint32_t number, const snapshot::Genesis& genesis, Incarnation incarnation) {
     Member& member = *members_[number];
     SimFiles files(member.storage);
-    snapshot::Identity identity{genesis.cluster_id, genesis.cluster_name, NodeId{number}, member.name,
-                                incarnation};
+    snapshot::Identity identity{genesis.cluster_id, genesis.cluster_name, NodeId{number}, member.name, incarnation};
     CHECK(snapshot::create_data_dir(files, kDataDir, genesis, identity).has_value());
     CHECK(wal::create_first_segment(files, wal_options(number)).has_value());
     CHECK(!member.storage.has_unsynced());  // creation must sync everything it writes
@@ -564,8 +548,8 @@ snapshot::Genesis Cluster::restore_data_dir(uint32_t number, const std::string& 
     snapshot::Genesis genesis;
     {
         const snapshot::BackupReader reader = write_and_open_backup(files, "/save", backup);
-        auto restored = snapshot::restore_data_dir(
-            files, kDataDir, reader, make_restore_plan(options_, source_members_), NodeId{number});
+        auto restored = snapshot::restore_data_dir(files, kDataDir, reader,
+                                                   make_restore_plan(options_, source_members_), NodeId{number});
         CHECK(restored.has_value());
         genesis = restored->genesis;
         wal::Options log = wal_options(number);
@@ -590,15 +574,13 @@ void Cluster::check_resource_use(uint32_t number, const daemon::Node& node) cons
     };
     const uint64_t batch = options_.batch_bytes_max + kRecordBytesMax;
     check_bound("admitted appends", usage.admitted, options_.append_queue_bytes_max + batch);
-    check_bound("the log buffer", usage.buffer,
-                options_.buffer_bytes + usage.not_durable + usage.run_max + batch);
+    check_bound("the log buffer", usage.buffer, options_.buffer_bytes + usage.not_durable + usage.run_max + batch);
     check_bound("entries in flight", usage.in_flight, options_.in_flight_bytes_max + batch);
     const uint64_t free = members_[number]->storage.free_bytes();
     if (has_sized_disks() && free < options_.segment_bytes * options_.disk_free_reserve)
         fail_run("n{} has only {} bytes free on a disk of the documented size", number, free);
     // A false alarm would stop compaction for an hour.
-    if (node.has_divergent_member())
-        fail_run("n{} reports that the members have diverged: {}", number, node.dump());
+    if (node.has_divergent_member()) fail_run("n{} reports that the members have diverged: {}", number, node.dump());
 }
 
 void Cluster::maybe_check_recovery(uint32_t number, double chance) {
@@ -635,8 +617,7 @@ void Cluster::check_recovery(uint32_t number) {
         options.was_installing = snapshot::is_installing(files, dir->path);
         if (dir->current.snapshot) check_snapshot(number, files);
         auto recovered = wal::open(world.io(), options);
-        if (!recovered)
-            fail_run("n{} would not start after a power loss: {}", number, recovered.error().message);
+        if (!recovered) fail_run("n{} would not start after a power loss: {}", number, recovered.error().message);
         if (recovered->stats.segments > 1) coverage_.hit(CoveragePoint::segment_rolled);
         checker_.check_promises(number, recovered->hard_state, recovered->last);
     });

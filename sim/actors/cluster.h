@@ -25,8 +25,8 @@ struct ClusterOptions {
     uint64_t buffer_bytes = 256u << 10;
     uint64_t wal_keep_bytes = 64u << 20;
     uint64_t transfer_keep_bytes = 1u << 30;
-    uint64_t disk_bytes = UINT64_MAX;    // if set, free space must never fall below disk_free_reserve
-    uint64_t read_bytes_per_second = 0;  // see DiskModel
+    uint64_t disk_bytes = UINT64_MAX;                   // if set, free space must never fall below disk_free_reserve
+    uint64_t read_bytes_per_second = 0;                 // see DiskModel
     uint32_t disk_free_min = 2, disk_free_reserve = 1;  // in segments
     uint64_t scrub_rate = 0;
     bool archives_first = false;
@@ -55,8 +55,8 @@ public:
     /// Restores a cluster from `backup`, which was taken from a cluster with members 1 to `source_members`.
     /// The new members get the following numbers. If `other_backup` is not empty, the last member is restored
     /// from it to simulate an operator's mistake, and the other members must always reject that member.
-    Cluster(SimContext& context, const ClusterOptions& options, const std::string& backup,
-            uint32_t source_members, const std::string& other_backup = {});
+    Cluster(SimContext& context, const ClusterOptions& options, const std::string& backup, uint32_t source_members,
+            const std::string& other_backup = {});
     ~Cluster() override;
 
     static constexpr const char* kDataDir = "/data";
@@ -132,9 +132,7 @@ public:
     /// Allows the member to exit with ExitCode::sync_failed from now on without failing the run.
     void expect_sync_failure(uint32_t member) { members_[member]->sync_failure_expected = true; }
     /// Returns the message of the member's most recent exit or failed start. Kills are not included.
-    const std::string& last_exit_message(uint32_t member) const {
-        return members_[member]->last_exit_message;
-    }
+    const std::string& last_exit_message(uint32_t member) const { return members_[member]->last_exit_message; }
     /// Marks the member's disk as corrupt, which allows the member to exit or refuse to start for that
     /// reason.
     void expect_corruption(uint32_t member) { members_[member]->corruption_expected = true; }
@@ -211,7 +209,7 @@ private:
     ClusterOptions options_;
     Random random_;
     snapshot::Genesis genesis_;
-    uint32_t source_members_;  // machines 1 to this number belonged to the source cluster
+    uint32_t source_members_;                       // machines 1 to this number belonged to the source cluster
     std::vector<std::unique_ptr<Member>> members_;  // [0] unused
     InvariantChecker checker_;
     std::optional<HistoryRecorder> recorder_;

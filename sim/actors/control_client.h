@@ -25,9 +25,7 @@ public:
     /// Starts sending `request` to the leader. Use take_response() to poll for the response.
     void send(const pb::Request& request);
     /// Returns true if a request was sent and its response has not arrived.
-    bool is_pending() const {
-        return session_->leader_call().is_active() && !session_->leader_call().has_response();
-    }
+    bool is_pending() const { return session_->leader_call().is_active() && !session_->leader_call().has_response(); }
     /// Returns the response, or std::nullopt if none has arrived. An `unavailable` error is never returned,
     /// because it causes a retry.
     std::optional<pb::Response> take_response();

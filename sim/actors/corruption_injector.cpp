@@ -23,8 +23,7 @@ std::string CorruptionInjector::inject(uint32_t& member) {
 }
 
 std::string CorruptionInjector::rot_disk(uint32_t member) {
-    const std::optional<std::string> corrupted =
-        inject_bit_rot(cluster_.storage(member), Cluster::kDataDir, random_);
+    const std::optional<std::string> corrupted = inject_bit_rot(cluster_.storage(member), Cluster::kDataDir, random_);
     if (!corrupted) return {};
     const std::string kind = corrupted->substr(0, corrupted->find(' '));
     corrupted_.insert(member);
@@ -63,8 +62,7 @@ bool CorruptionInjector::is_detectably_stale(uint32_t member, const DiskImage& i
 /// recorded durable end must be newer than the image.
 std::string CorruptionInjector::roll_back_log(uint32_t member) {
     const DiskImage& image = images_.at(member);
-    const std::optional<DurableEnd> end =
-        synced_boots(cluster_.storage(member), Cluster::kDataDir).durable_end;
+    const std::optional<DurableEnd> end = synced_boots(cluster_.storage(member), Cluster::kDataDir).durable_end;
     if (!end || end->last.index <= image.last) return {};
     corrupted_.insert(member);
     coverage_.hit(CoveragePoint::log_rolled_back);

@@ -44,15 +44,14 @@ constexpr FaultDescription kFaultDescriptions[] = {
 };
 
 std::string substitute_member(std::string text, uint32_t member) {
-    if (const size_t at = text.find('@'); at != std::string::npos)
-        text.replace(at, 1, Cluster::name_of(member));
+    if (const size_t at = text.find('@'); at != std::string::npos) text.replace(at, 1, Cluster::name_of(member));
     return text;
 }
 
 }  // namespace
 
-FaultInjector::FaultInjector(SimContext& context, Cluster& cluster,
-                             std::vector<std::unique_ptr<SimClient>>& clients, const Knobs& knobs)
+FaultInjector::FaultInjector(SimContext& context, Cluster& cluster, std::vector<std::unique_ptr<SimClient>>& clients,
+                             const Knobs& knobs)
     : SimActor(context),
       cluster_(cluster),
       clients_(clients),
@@ -70,8 +69,7 @@ void FaultInjector::start() {
 }
 
 void FaultInjector::schedule_recovery_check() {
-    kernel_.schedule_in(random_below(random_, knobs_.audit_every * 2) + Duration{1}, actor_, recovery_check,
-                        0);
+    kernel_.schedule_in(random_below(random_, knobs_.audit_every * 2) + Duration{1}, actor_, recovery_check, 0);
 }
 
 void FaultInjector::inject(Schedule::Event& event) {
@@ -104,11 +102,10 @@ void FaultInjector::add_to_history(std::string_view name, uint32_t member) {
     if (description == std::end(kFaultDescriptions)) return;
     const bool is_disk_fault = description->disk_label != nullptr;
     if (is_disk_fault)
-        history_->on_disk_fault(
-            kernel_.now(), member, description->disk_label,
-            name == "disk_hung" || name == "left_hung" ? cluster_.disk(member).hung_until : kNever);
-    history_->add({kernel_.now(), is_disk_fault ? History::Kind::fault : History::Kind::link_changed, member,
-                   0, substitute_member(description->text, member), "", "",
+        history_->on_disk_fault(kernel_.now(), member, description->disk_label,
+                                name == "disk_hung" || name == "left_hung" ? cluster_.disk(member).hung_until : kNever);
+    history_->add({kernel_.now(), is_disk_fault ? History::Kind::fault : History::Kind::link_changed, member, 0,
+                   substitute_member(description->text, member), "", "",
                    substitute_member(description->scenario_line, member)});
 }
 
@@ -170,8 +167,7 @@ void FaultInjector::inject_network_fault() {
         case 8: {
             const bool is_failing = random_.chance(0.5);
             record(is_failing ? "name_fails" : "name_slow", target);
-            network_.delay_lookups(target, random_.chance(0.3) ? milliseconds(1) : random_duration(),
-                                   is_failing);
+            network_.delay_lookups(target, random_.chance(0.3) ? milliseconds(1) : random_duration(), is_failing);
             break;
         }
         case 0:
@@ -196,8 +192,7 @@ void FaultInjector::inject_network_fault() {
             record(other_member > target ? "mute" : "deaf", target);
             for (uint32_t i = 1; i <= cluster_.count(); ++i)
                 if (i != target)
-                    network_.block_link(other_member > target ? target : i,
-                                        other_member > target ? i : target, true);
+                    network_.block_link(other_member > target ? target : i, other_member > target ? i : target, true);
             break;
         case 4:  // split the others into two groups that can both reach `target`
             record("bridge", target);
@@ -207,8 +202,7 @@ void FaultInjector::inject_network_fault() {
                         network_.block_link(a, b, true);
             break;
         case 5: {
-            auto client =
-                100 + 1 + static_cast<uint32_t>(random_.below(std::max<size_t>(clients_.size(), 1)));
+            auto client = 100 + 1 + static_cast<uint32_t>(random_.below(std::max<size_t>(clients_.size(), 1)));
             record("cut_client", target);
             network_.block_link(client, target, true);
             if (random_.chance(0.5)) network_.block_link(target, client, true);
@@ -280,9 +274,8 @@ void FaultInjector::inject_clock_fault() {
     coverage_.hit(CoveragePoint::wall_jumped);
     int64_t hour = 3'600'000, jump = random_.chance(0.1) ? 365 * 24 * hour : hour;
     cluster_.clock(member).set_wall_offset(
-        kernel_.now(), random_.chance(0.3)
-                           ? 0
-                           : static_cast<int64_t>(random_.below(static_cast<uint64_t>(2 * jump))) - jump);
+        kernel_.now(),
+        random_.chance(0.3) ? 0 : static_cast<int64_t>(random_.below(static_cast<uint64_t>(2 * jump))) - jump);
 }
 
 void FaultInjector::inject_corruption() {
@@ -370,11 +363,10 @@ std::set<uint32_t> FaultInjector::choose_majority(std::set<uint32_t> healed) {
     const bool is_first_pass = healed.empty();
     std::vector<uint32_t> order = cluster_.machines();
     for (size_t i = order.size(); i > 1; --i) std::swap(order[i - 1], order[random_.below(i)]);
-    std::stable_partition(order.begin(), order.end(),
-                          [&](uint32_t i) { return !cluster_.is_corrupt_or_stale(i); });
+    std::stable_partition(order.begin(), order.end(), [&](uint32_t i) { return !cluster_.is_corrupt_or_stale(i); });
     auto has_majority = [&](const Configuration& config) {
-        return ConfigChecker::has_quorum(
-            config, [&](NodeId id) { return healed.contains(static_cast<uint32_t>(raw(id))); });
+        return ConfigChecker::has_quorum(config,
+                                         [&](NodeId id) { return healed.contains(static_cast<uint32_t>(raw(id))); });
     };
     // In the worst case, only the learners outside `healed` are promoted.
     auto add_quorum = [&](const Configuration& config) {
@@ -383,16 +375,14 @@ std::set<uint32_t> FaultInjector::choose_majority(std::set<uint32_t> healed) {
             if ((!has_majority(config) || !has_majority(with_promotions(config, healed))) &&
                 ConfigChecker::is_voter(all, NodeId{i}))
                 healed.insert(i);
-        is_majority_lost_ |=
-            !has_majority(config) || !has_majority(with_promotions(config, healed)) ||
-            std::ranges::any_of(healed, [&](uint32_t i) { return cluster_.is_corrupt_or_stale(i); });
+        is_majority_lost_ |= !has_majority(config) || !has_majority(with_promotions(config, healed)) ||
+                             std::ranges::any_of(healed, [&](uint32_t i) { return cluster_.is_corrupt_or_stale(i); });
     };
     const TrackedConfig& committed = configs.at(configs.committed());
     add_quorum(committed.config.membership);
     if (is_first_pass && random_.chance(0.3))
         for (uint32_t i : order)
-            if (committed.config.infos.contains(NodeId{i}) && !cluster_.is_corrupt_or_stale(i) &&
-                random_.chance(0.5))
+            if (committed.config.infos.contains(NodeId{i}) && !cluster_.is_corrupt_or_stale(i) && random_.chance(0.5))
                 healed.insert(i);
     for (size_t before = 0; before != healed.size();) {
         before = healed.size();
@@ -485,8 +475,7 @@ void FaultInjector::arm_kill(uint32_t member) {
     const bool is_at_sync = random_.chance(0.6);
     cluster_.storage(member).fault_hook = [is_at_sync, left = random_.below(is_at_sync ? 6 : 200)](
                                               uint64_t, const DiskCall& call) mutable {
-        if (is_at_sync && (call.op != DiskOp::sync_dir || !call.path.ends_with("/snapshot")))
-            return DiskFault{};
+        if (is_at_sync && (call.op != DiskOp::sync_dir || !call.path.ends_with("/snapshot"))) return DiskFault{};
         return DiskFault{.kill = left-- == 0};
     };
 }

@@ -7,8 +7,7 @@ constexpr std::string_view kProfiles[] = {"swarm",  "quiet", "crash",   "disk", 
                                           "damage", "churn", "install", "restored", "bounded"};
 
 Duration random_time(Random& random, Duration low, Duration high) {
-    return {
-        static_cast<int64_t>(random.between(static_cast<uint64_t>(low.ns), static_cast<uint64_t>(high.ns)))};
+    return {static_cast<int64_t>(random.between(static_cast<uint64_t>(low.ns), static_cast<uint64_t>(high.ns)))};
 }
 /// Returns 0 half of the time, and otherwise a random value below `max`.
 double random_chance(Random& random, double max) {
@@ -38,8 +37,7 @@ void randomize_clients(Random& random, ClientLoad& load) {
     load.appends_per_second = static_cast<double>(random.between(1, 40));
     load.window = static_cast<uint32_t>(random.between(1, 64));
     load.batch_max = static_cast<uint32_t>(random.between(1, 8));
-    load.bytes_max =
-        static_cast<uint32_t>(random.chance(0.2) ? random.between(1000, 20'000) : random.between(16, 200));
+    load.bytes_max = static_cast<uint32_t>(random.chance(0.2) ? random.between(1000, 20'000) : random.between(16, 200));
     load.reads_per_second = random_chance(random, 4);
     load.tail_lifetime = random_time(random, seconds(1), seconds(30));
     load.timeout = random_time(random, seconds(2), seconds(20));
@@ -101,8 +99,7 @@ void randomize_sizes(Random& random, Knobs& knobs) {
     }
     // Keep so few results that a retry may find its append committed but its LSN forgotten.
     if (random.chance(0.3)) knobs.cluster.state.results_each_max = random.between(1, 4);
-    if (random.chance(0.2))
-        knobs.cluster.heartbeat = milliseconds(static_cast<int64_t>(random.between(50, 300)));
+    if (random.chance(0.2)) knobs.cluster.heartbeat = milliseconds(static_cast<int64_t>(random.between(50, 300)));
 }
 
 void randomize_churn(Random& random, Knobs& knobs) {
@@ -127,8 +124,7 @@ void randomize_archives(Knobs& knobs, Profile profile, uint64_t seed) {
     limits.bytes = std::max(uint64_t{16u << 10} << random.below(5), static_cast<uint64_t>(bytes / kArchives));
     limits.entries = std::max(uint64_t{64} << random.below(5), static_cast<uint64_t>(entries / kArchives));
     knobs.cluster.archives_first = random.chance(0.7);
-    if (knobs.corruption && random.chance(0.7))
-        knobs.cluster.scrub_rate = uint64_t{64u << 10} << random.below(7);
+    if (knobs.corruption && random.chance(0.7)) knobs.cluster.scrub_rate = uint64_t{64u << 10} << random.below(7);
     if (profile == Profile::install || random.chance(0.7))
         knobs.cluster.wal_keep_bytes = random.below(4) * knobs.cluster.segment_bytes;
 }

@@ -12,13 +12,13 @@ namespace raftd::sim {
 /// The parameters of one run, derived from its seed: the enabled fault groups, their rates, the cluster
 /// settings and the client load. The swarm profile enables each group with a probability of about 1/2.
 struct Knobs {
-    bool network = false, topology = false, process = false, disk = false, time = false,
-         client_faults = false, corruption = false, churn = false;
+    bool network = false, topology = false, process = false, disk = false, time = false, client_faults = false,
+         corruption = false, churn = false;
     NetModel net;
     ClusterOptions cluster;
     // The mean time between faults in each enabled group.
-    Duration topology_every = seconds(5), process_every = seconds(5), disk_every = seconds(5),
-             time_every = seconds(20), clients_every = seconds(20), corruption_every = seconds(5);
+    Duration topology_every = seconds(5), process_every = seconds(5), disk_every = seconds(5), time_every = seconds(20),
+             clients_every = seconds(20), corruption_every = seconds(5);
     bool log_operator = false;  // enables trims, holds, checkpoints and backups
     Duration log_operator_every = seconds(2);
     uint64_t retention_bytes = 0;  // retention policy set before the clients start; 0 for none

@@ -62,8 +62,7 @@ void LogOperator::send(Phase phase, pb::Request request) {
 void LogOperator::check_holds() const {
     const uint64_t first = raw(cluster_.checker().first_lsn());
     for (const auto& [name, lsn] : holds_)
-        if (first > lsn)
-            fail_run("the log begins at LSN {}, but cursor {} has a hold at LSN {}", first, name, lsn);
+        if (first > lsn) fail_run("the log begins at LSN {}, but cursor {} has a hold at LSN {}", first, name, lsn);
 }
 
 void LogOperator::on_response(const pb::Response& response) {
@@ -109,8 +108,7 @@ void LogOperator::choose_operation(const pb::RetentionInfo& retention) {
             return send(Phase::trim, std::move(request));
         }
         case 3:
-            request.mutable_change_retention()->set_records(random_.chance(0.4) ? 0
-                                                                                : random_.between(20, 400));
+            request.mutable_change_retention()->set_records(random_.chance(0.4) ? 0 : random_.between(20, 400));
             return send(Phase::policy, std::move(request));
         case 4:
         case 5:
@@ -146,8 +144,7 @@ void LogOperator::change_cursor(const pb::RetentionInfo& retention) {
 
 void LogOperator::put_checkpoint(const pb::RetentionInfo& retention) {
     upload_.assign(1 + random_.below(3000), static_cast<char>('a' + random_.below(26)));
-    part_.set_upto(retention.last_lsn() -
-                   random_.below(retention.last_lsn() + 1 - retention.first_lsn() + 1) / 2);
+    part_.set_upto(retention.last_lsn() - random_.below(retention.last_lsn() + 1 - retention.first_lsn() + 1) / 2);
     part_.set_size(upload_.size());
     part_.set_sha256(std::string(32, upload_.front()));
     put_checkpoint_part(0);
@@ -187,8 +184,7 @@ void LogOperator::on_backup_response(const pb::Response& response) {
         return fetch_next_part();
     }
     // The leader changed, and the new leader does not know this backup.
-    if (response.has_error() && static_cast<uint32_t>(raw(client_.responder())) != backup_member_)
-        return finish();
+    if (response.has_error() && static_cast<uint32_t>(raw(client_.responder())) != backup_member_) return finish();
     if (!fetch_->on_response(response)) return finish();
     fetch_next_part();
 }

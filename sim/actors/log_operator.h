@@ -28,17 +28,7 @@ public:
     void fire(uint32_t kind, uint64_t data) override;
 
 private:
-    enum class Phase : uint8_t {
-        idle,
-        query,
-        trim,
-        policy,
-        hold,
-        upload,
-        snapshot,
-        begin_backup,
-        fetch_backup
-    };
+    enum class Phase : uint8_t { idle, query, trim, policy, hold, upload, snapshot, begin_backup, fetch_backup };
 
     void on_response(const pb::Response& response);
     void choose_operation(const pb::RetentionInfo& retention);

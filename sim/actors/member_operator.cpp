@@ -263,8 +263,8 @@ void MemberOperator::check_settled(const pb::MemberList& list) const {
                ConfigChecker::is_voter(entry.config.membership, NodeId{member.id()}) == member.voter();
     }
     if (!same)
-        fail_run("n{} reports configuration {} as settled, but no such configuration is committed",
-                 list.leader(), list.config_index());
+        fail_run("n{} reports configuration {} as settled, but no such configuration is committed", list.leader(),
+                 list.config_index());
 }
 
 void MemberOperator::complete(const pb::MemberList& list) {

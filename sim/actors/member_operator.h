@@ -40,8 +40,7 @@ public:
     /// Starts a machine for the new member with ID `list.next_id()` + `offset`, creating the machine if
     /// needed. An empty `name` selects the host name. Returns the member's description, or std::nullopt if
     /// the machine limit is reached, the machine is retired or its name is taken.
-    std::optional<pb::MemberInfo> provision(const pb::MemberList& list, size_t offset,
-                                            const std::string& name);
+    std::optional<pb::MemberInfo> provision(const pb::MemberList& list, size_t offset, const std::string& name);
     ChangeStats stats;
 
     void fire(uint32_t kind, uint64_t data) override;

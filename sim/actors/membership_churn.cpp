@@ -62,8 +62,8 @@ void MembershipChurn::on_config_committed(const TrackedConfig& entry) {
         if (NodeId{number} > entry.id_max || entry.config.infos.contains(NodeId{number})) continue;
         if (!leaving_.insert(number).second) continue;
         const bool soon = random_.chance(0.2);
-        kernel_.schedule_in(random_below(random_, soon ? milliseconds(50) : seconds(20)), actor_,
-                            retire_machine, number);
+        kernel_.schedule_in(random_below(random_, soon ? milliseconds(50) : seconds(20)), actor_, retire_machine,
+                            number);
     }
 }
 
@@ -101,9 +101,8 @@ void MembershipChurn::start_final_change(const std::set<uint32_t>& healed) {
             voters += member.voter();
         }
         for (pb::MemberInfo member : list.members()) {
-            const bool is_healthy =
-                healed.contains(static_cast<uint32_t>(member.id())) ||
-                (new_member && member.id() == new_member->id());  // may be a voter already
+            const bool is_healthy = healed.contains(static_cast<uint32_t>(member.id())) ||
+                                    (new_member && member.id() == new_member->id());  // may be a voter already
             const bool half_replaced = std::ranges::any_of(list.members(), [&](const pb::MemberInfo& other) {
                 return other.name() == member.name() && other.id() != member.id();
             });
@@ -120,8 +119,7 @@ void MembershipChurn::start_final_change(const std::set<uint32_t>& healed) {
             new_member = admin.provision(list, 0, {});
             if (new_member) new_member->set_promote(true);
         }
-        const bool joined =
-            new_member && std::ranges::count(target, new_member->id(), &pb::MemberInfo::id) != 0;
+        const bool joined = new_member && std::ranges::count(target, new_member->id(), &pb::MemberInfo::id) != 0;
         if (new_member && !joined) target.push_back(*new_member);
         if (!new_member) target.front().set_priority(priority);
         return target;

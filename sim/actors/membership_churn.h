@@ -32,9 +32,7 @@ public:
     /// result.
     void start_final_transfer(uint32_t to);
     /// Returns true if the final change or transfer has completed successfully.
-    bool is_final_done() const {
-        return !operators_[0]->is_busy() && operators_[0]->outcome() == Outcome::completed;
-    }
+    bool is_final_done() const { return !operators_[0]->is_busy() && operators_[0]->outcome() == Outcome::completed; }
     /// Returns true while the final change or transfer is in progress. If it ends without completing, for
     /// example because the leader changed, the caller should start it again.
     bool is_final_pending() const { return operators_[0]->is_busy(); }

@@ -16,9 +16,7 @@ struct MemoryBackupSink final : client::BackupSink {
                                 return {};
                             },
                             0};
-    Result<void> begin_file(std::string_view name, uint64_t size) override {
-        return tar.begin_file(name, size);
-    }
+    Result<void> begin_file(std::string_view name, uint64_t size) override { return tar.begin_file(name, size); }
     Result<void> write(ByteView chunk) override { return tar.add(chunk); }
 };
 

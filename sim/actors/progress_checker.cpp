@@ -10,8 +10,7 @@ ProgressChecker::ProgressChecker(SimContext& context, Cluster& cluster,
     : SimActor(context),
       cluster_(cluster),
       clients_(clients),
-      window_{
-          static_cast<int64_t>(static_cast<double>((cluster.election_timeout() * 10).ns) / (1 - spread))} {}
+      window_{static_cast<int64_t>(static_cast<double>((cluster.election_timeout() * 10).ns) / (1 - spread))} {}
 
 void ProgressChecker::start(bool check_members) {
     checks_members_ = check_members;
@@ -58,8 +57,7 @@ void ProgressChecker::check() {
     };
     for (size_t i = 0; i < machines.size(); ++i) {
         for (size_t j = i + 1; j < machines.size(); ++j) update_link(machines[i], machines[j], true);
-        for (const auto& client : clients_)
-            update_link(machines[i], 100 + client->number(), client->is_running());
+        for (const auto& client : clients_) update_link(machines[i], 100 + client->number(), client->is_running());
     }
     if (now - last_check_ < window_) return;
     const Instant cutoff = now - window_;
@@ -83,8 +81,7 @@ bool ProgressChecker::is_connected(uint32_t a, uint32_t b, Instant cutoff) const
 bool ProgressChecker::has_stable_majority(Instant cutoff) const {
     MemberSet candidates = 0;
     for (const auto& [number, member] : members_)
-        if (member.healthy_since <= cutoff && cluster_.is_reachable(number))
-            candidates |= MemberSet{1} << (number - 1);
+        if (member.healthy_since <= cutoff && cluster_.is_reachable(number)) candidates |= MemberSet{1} << (number - 1);
     return can_extend_to_quorum(0, candidates, cutoff);
 }
 
@@ -98,25 +95,22 @@ bool ProgressChecker::can_extend_to_quorum(MemberSet group, MemberSet candidates
         bool fits = true;
         for (MemberSet rest = group; rest != 0 && fits; rest &= rest - 1)
             fits = is_connected(static_cast<uint32_t>(std::countr_zero(rest)) + 1, number, cutoff);
-        if (fits && can_extend_to_quorum(group | MemberSet{1} << (number - 1), candidates, cutoff))
-            return true;
+        if (fits && can_extend_to_quorum(group | MemberSet{1} << (number - 1), candidates, cutoff)) return true;
     }
     return false;
 }
 
 bool ProgressChecker::is_quorum(MemberSet group) const {
     auto is_in_group = [&](NodeId id) { return raw(id) <= 64 && (group >> (raw(id) - 1) & 1) != 0; };
-    return std::ranges::all_of(configs_, [&](const Configuration* membership) {
-        return ConfigChecker::has_quorum(*membership, is_in_group);
-    });
+    return std::ranges::all_of(
+        configs_, [&](const Configuration* membership) { return ConfigChecker::has_quorum(*membership, is_in_group); });
 }
 
 bool ProgressChecker::is_reachable_by_client(MemberSet group, Instant cutoff) const {
     return std::ranges::any_of(clients_, [&](const auto& client) {
         bool reaches = true;
         for (MemberSet rest = group; rest != 0 && reaches; rest &= rest - 1)
-            reaches = is_connected(static_cast<uint32_t>(std::countr_zero(rest)) + 1, 100 + client->number(),
-                                   cutoff);
+            reaches = is_connected(static_cast<uint32_t>(std::countr_zero(rest)) + 1, 100 + client->number(), cutoff);
         return reaches;
     });
 }

@@ -21,8 +21,8 @@ class ProgressChecker : public SimActor {
 public:
     /// Creates the checker. The slowest member clock runs at a rate of 1 - `spread`, which extends the time
     /// limit.
-    ProgressChecker(SimContext& context, Cluster& cluster,
-                    const std::vector<std::unique_ptr<SimClient>>& clients, double spread);
+    ProgressChecker(SimContext& context, Cluster& cluster, const std::vector<std::unique_ptr<SimClient>>& clients,
+                    double spread);
 
     /// Starts the periodic checks. Client deadlines are always checked. The progress of the members is
     /// checked only if `check_members` is true.

@@ -18,8 +18,7 @@ class SourceCluster {
 public:
     /// Starts a cluster of `members` members and two clients. The clients also know the addresses of the next
     /// `restored_members` hosts, which the restored cluster will use.
-    SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members,
-                  uint32_t restored_members);
+    SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members, uint32_t restored_members);
 
     /// Runs the simulation until the cluster has a snapshot that contains records, and saves it as backup().
     /// If `take_second` is true, also tries to save a later snapshot as later_backup(). Returns false if no

@@ -33,17 +33,14 @@ const std::byte* random_bytes(uint64_t seq, size_t bytes) {
 
 }  // namespace
 
-std::string ClientOracle::describe(RecordId id) {
-    return fmt::format("record {} of client {}", id.seq, id.client);
-}
+std::string ClientOracle::describe(RecordId id) { return fmt::format("record {} of client {}", id.seq, id.client); }
 
 void ClientOracle::encode(RecordId id, MutableBytes into, bool is_incompressible) {
     CHECK_GE(into.size(), size_t{kRecordBytesMin});
     std::memcpy(into.data(), is_incompressible ? &kIncompressibleMagic : &kRecordMagic, 4);
     std::memcpy(into.data() + 4, &id.client, 4);
     std::memcpy(into.data() + 8, &id.seq, 8);
-    std::memcpy(into.data() + kRecordBytesMin,
-                (is_incompressible ? random_bytes : ramp_bytes)(id.seq, into.size()),
+    std::memcpy(into.data() + kRecordBytesMin, (is_incompressible ? random_bytes : ramp_bytes)(id.seq, into.size()),
                 into.size() - kRecordBytesMin);
 }
 
@@ -67,8 +64,7 @@ ClientOracle::RecordState& ClientOracle::state_of(RecordId id) {
 }
 
 void ClientOracle::assign_lsn(RecordId id, uint64_t lsn, const char* verb) {
-    if (lsn >= records_by_lsn_.size())
-        records_by_lsn_.resize(std::max<size_t>(lsn + 1, records_by_lsn_.size() * 2));
+    if (lsn >= records_by_lsn_.size()) records_by_lsn_.resize(std::max<size_t>(lsn + 1, records_by_lsn_.size() * 2));
     RecordId& existing = records_by_lsn_[lsn];
     if (existing.client != 0 && (existing.client != id.client || existing.seq != id.seq))
         fail_run("{} was {} at LSN {}, which already holds {}", describe(id), verb, lsn, describe(existing));
@@ -104,8 +100,7 @@ void ClientOracle::on_acked_without_lsn(RecordId first, uint32_t count) {
 void ClientOracle::on_refused(RecordId first, uint32_t count) {
     for (uint32_t i = 0; i < count; ++i) {
         RecordState& state = state_of({first.client, first.seq + i});
-        if (state.lsn != 0)
-            fail_run("{} was refused but is in the log at LSN {}", describe(first), state.lsn);
+        if (state.lsn != 0) fail_run("{} was refused but is in the log at LSN {}", describe(first), state.lsn);
         state.status = AppendStatus::refused;
     }
     coverage_.hit(CoveragePoint::append_refused_client);
@@ -131,15 +126,13 @@ void ClientOracle::add_restored_records(const std::vector<RecordId>& records) {
 
 void ClientOracle::on_delivered(Lsn lsn, ByteView record) {
     RecordId id;
-    if (!decode(record, id))
-        fail_run("the record at LSN {} does not match any record that a client sent", lsn);
+    if (!decode(record, id)) fail_run("the record at LSN {} does not match any record that a client sent", lsn);
     RecordState& state = state_of(id);
     if (id.client >= first_source_client_ && state.lsn != raw(lsn))
         fail_run("{} was sent to another cluster but is in the log at LSN {}", describe(id), lsn);
     if (state.status == AppendStatus::refused)
         fail_run("{} was refused but is in the log at LSN {}", describe(id), lsn);
-    if (state.status == AppendStatus::unknown && state.lsn == 0)
-        coverage_.hit(CoveragePoint::append_unknown_landed);
+    if (state.status == AppendStatus::unknown && state.lsn == 0) coverage_.hit(CoveragePoint::append_unknown_landed);
     assign_lsn(id, raw(lsn), "delivered");
 }
 

@@ -27,8 +27,7 @@ class ClientOracle {
 public:
     static constexpr uint32_t kRecordBytesMin = 16;
 
-    ClientOracle(const InvariantChecker& checker, Coverage& coverage)
-        : checker_(checker), coverage_(coverage) {}
+    ClientOracle(const InvariantChecker& checker, Coverage& coverage) : checker_(checker), coverage_(coverage) {}
 
     /// Registers the records of a restored backup as acknowledged, starting at LSN 1. Any further record from
     /// the source cluster's clients is a violation.
@@ -75,7 +74,7 @@ private:
     Coverage& coverage_;
     std::vector<std::vector<RecordState>> records_by_client_;  // [client][seq]
     std::vector<RecordId> records_by_lsn_;                     // client 0 means not yet known
-    uint32_t first_source_client_ = UINT32_MAX;  // clients from this number up used the source cluster
+    uint32_t first_source_client_ = UINT32_MAX;                // clients from this number up used the source cluster
     Lsn acked_end_{1};
     uint64_t acked_ = 0;
 };

@@ -56,8 +56,7 @@ const TrackedConfig& ConfigChecker::committed_at(uint64_t index) const {
 
 bool ConfigChecker::is_voter(const Configuration& membership, NodeId id) {
     for (const auto* voter_set : {&membership.current, &membership.incoming})
-        if (const Member* member = find_in_set(*voter_set, id); member != nullptr && !member->learner)
-            return true;
+        if (const Member* member = find_in_set(*voter_set, id); member != nullptr && !member->learner) return true;
     return false;
 }
 
@@ -100,8 +99,8 @@ void ConfigChecker::install_snapshot(uint32_t member, uint64_t base) {
 }
 
 std::optional<std::string> ConfigChecker::append(uint32_t member, uint64_t index, uint64_t chain,
-                                                 const Configuration& membership,
-                                                 const daemon::MemberInfos* infos, const Proposer& proposer) {
+                                                 const Configuration& membership, const daemon::MemberInfos* infos,
+                                                 const Proposer& proposer) {
     std::vector<Ref>& stack = stacks_[member];
     if (configs_[stack.back()].index == index && configs_[stack.back()].chain == chain) return std::nullopt;
     auto [it, is_new] = by_position_.try_emplace({index, chain}, static_cast<Ref>(configs_.size()));
@@ -131,13 +130,11 @@ std::optional<std::string> ConfigChecker::append(uint32_t member, uint64_t index
     return std::nullopt;
 }
 
-std::optional<std::string> ConfigChecker::check_proposal(const TrackedConfig& before,
-                                                         const TrackedConfig& proposed,
+std::optional<std::string> ConfigChecker::check_proposal(const TrackedConfig& before, const TrackedConfig& proposed,
                                                          const Proposer& proposer) const {
     if (before.index > proposer.commit) return "the previous configuration is not committed";
     if (!proposer.has_committed_in_term) return "the leader has not committed an entry of its own term";
-    if (auto violation = check_transition(before.config.membership, proposed.config.membership))
-        return violation;
+    if (auto violation = check_transition(before.config.membership, proposed.config.membership)) return violation;
     if (auto violation = check_ids(before, proposed)) return violation;
     if (auto violation = check_names(proposed)) return violation;
     for (NodeId id : voter_ids(proposed.config.membership.incoming)) {
@@ -155,25 +152,21 @@ std::optional<std::string> ConfigChecker::check_transition(const Configuration& 
         if (voter_set == &after.incoming && !after.is_joint()) break;
         if (voter_ids(*voter_set).empty()) return "there are no voters";
         for (size_t i = 1; i < voter_set->size(); ++i)
-            if ((*voter_set)[i - 1].id >= (*voter_set)[i].id)
-                return "member IDs are duplicated or not sorted";
+            if ((*voter_set)[i - 1].id >= (*voter_set)[i].id) return "member IDs are duplicated or not sorted";
     }
     if (before.is_joint()) {
-        if (after.is_joint() || after.current != before.incoming)
-            return "C_old,new must be followed by C_new";
+        if (after.is_joint() || after.current != before.incoming) return "C_old,new must be followed by C_new";
         return std::nullopt;
     }
     if (after.is_joint()) {
         if (after.current != before.current) return "C_old differs from the previous configuration";
         return std::nullopt;
     }
-    if (voter_ids(before.current) != voter_ids(after.current))
-        return "the voters changed without joint consensus";
+    if (voter_ids(before.current) != voter_ids(after.current)) return "the voters changed without joint consensus";
     return std::nullopt;
 }
 
-std::optional<std::string> ConfigChecker::check_ids(const TrackedConfig& before,
-                                                    const TrackedConfig& proposed) const {
+std::optional<std::string> ConfigChecker::check_ids(const TrackedConfig& before, const TrackedConfig& proposed) const {
     for (const auto* voter_set : {&proposed.config.membership.current, &proposed.config.membership.incoming})
         for (const Member& member : *voter_set) {
             const std::string label = fmt::format("member {}", member.id);
@@ -181,8 +174,7 @@ std::optional<std::string> ConfigChecker::check_ids(const TrackedConfig& before,
             if (info == proposed.config.infos.end()) return label + " has no name or address";
             auto known = before.config.infos.find(member.id);
             if (known != before.config.infos.end()) {
-                if (known->second.incarnation != info->second.incarnation)
-                    return label + " changed its incarnation";
+                if (known->second.incarnation != info->second.incarnation) return label + " changed its incarnation";
             } else if (member.id <= before.id_max) {
                 return label + " reuses an old ID";
             }
@@ -192,14 +184,12 @@ std::optional<std::string> ConfigChecker::check_ids(const TrackedConfig& before,
 
 /// Checks that no two voters in the same set share a name or an address, which would be ambiguous.
 std::optional<std::string> ConfigChecker::check_names(const TrackedConfig& proposed) const {
-    for (const auto* voter_set :
-         {&proposed.config.membership.current, &proposed.config.membership.incoming}) {
+    for (const auto* voter_set : {&proposed.config.membership.current, &proposed.config.membership.incoming}) {
         std::set<std::string> seen;
         for (NodeId id : voter_ids(*voter_set)) {
             const daemon::MemberInfo& info = proposed.config.infos.at(id);
             for (const std::string& text : {info.name, info.peer, info.client})
-                if (!text.empty() && !seen.insert(text).second)
-                    return "two voters share the name or address " + text;
+                if (!text.empty() && !seen.insert(text).second) return "two voters share the name or address " + text;
         }
     }
     return std::nullopt;
@@ -214,8 +204,7 @@ void ConfigChecker::track_promotions(const TrackedConfig& before, TrackedConfig&
             proposed.promotion_proposers[member.id] =
                 intent != before.promotion_proposers.end() ? intent->second : proposed.proposer;
         const Member* old_member = find_in_set(before.config.membership.current, member.id);
-        bool is_promoted =
-            after.is_joint() && !member.learner && old_member != nullptr && old_member->promote;
+        bool is_promoted = after.is_joint() && !member.learner && old_member != nullptr && old_member->promote;
         if (is_promoted) coverage_.hit(CoveragePoint::promoted_by_itself);
         if (is_promoted && intent != before.promotion_proposers.end() && intent->second != proposed.proposer)
             coverage_.hit(CoveragePoint::promoted_by_another_leader);

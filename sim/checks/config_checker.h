@@ -24,8 +24,8 @@ struct TrackedConfig {
     uint64_t index = 0, chain = 0;
     uint32_t proposer = 0;  // the member that created the entry; 0 for the genesis
     daemon::ClusterConfig config;
-    NodeId id_max{};        // the highest member ID used in the log up to this entry
-    uint32_t previous = 0;  // ConfigChecker::Ref of the preceding configuration
+    NodeId id_max{};                                   // the highest member ID used in the log up to this entry
+    uint32_t previous = 0;                             // ConfigChecker::Ref of the preceding configuration
     std::map<NodeId, uint32_t> promotion_proposers{};  // learner -> leader that marked it for promotion
 };
 
@@ -70,9 +70,8 @@ public:
     /// Records a configuration entry at `index` of the member's log. The first member to have an entry is its
     /// proposer, and the entry is validated at that point. Returns a description of the violated rule, or
     /// std::nullopt if the entry is valid.
-    std::optional<std::string> append(uint32_t member, uint64_t index, uint64_t chain,
-                                      const Configuration& membership, const daemon::MemberInfos* infos,
-                                      const Proposer& proposer);
+    std::optional<std::string> append(uint32_t member, uint64_t index, uint64_t chain, const Configuration& membership,
+                                      const daemon::MemberInfos* infos, const Proposer& proposer);
     /// Marks the configurations in the member's log up to index `upto` as committed. Call when the cluster's
     /// highest commit index advances.
     void commit_upto(uint32_t member, uint64_t upto);
@@ -94,8 +93,7 @@ public:
 private:
     std::optional<std::string> check_proposal(const TrackedConfig& before, const TrackedConfig& proposed,
                                               const Proposer& proposer) const;
-    std::optional<std::string> check_transition(const Configuration& before,
-                                                const Configuration& after) const;
+    std::optional<std::string> check_transition(const Configuration& before, const Configuration& after) const;
     std::optional<std::string> check_ids(const TrackedConfig& before, const TrackedConfig& proposed) const;
     std::optional<std::string> check_names(const TrackedConfig& proposed) const;
     void track_promotions(const TrackedConfig& before, TrackedConfig& proposed);

@@ -18,8 +18,7 @@ constexpr ProfileSet kAllProfiles = ~0u;
 constexpr ProfileSet kSwarm = profile_set({Profile::swarm});
 constexpr ProfileSet kFaultProfiles =
     profile_set({Profile::swarm, Profile::crash, Profile::disk, Profile::network, Profile::damage});
-constexpr ProfileSet kCrashProfiles =
-    profile_set({Profile::swarm, Profile::crash, Profile::disk, Profile::damage});
+constexpr ProfileSet kCrashProfiles = profile_set({Profile::swarm, Profile::crash, Profile::disk, Profile::damage});
 constexpr ProfileSet kDisk = profile_set({Profile::swarm, Profile::disk});
 constexpr ProfileSet kNetwork = profile_set({Profile::swarm, Profile::network});
 constexpr ProfileSet kChurn = profile_set({Profile::churn});

@@ -46,8 +46,8 @@ std::string snapshot_text(const proto::FrameHeader& header, ByteView payload) {
             });
         case FrameType::file_request:
             return describe_fixed<proto::FileRequest>(payload, [](const auto& m) {
-                return fmt::format("file-ask {} offset={}",
-                                   std::string_view(m.name, strnlen(m.name, sizeof m.name)), m.offset);
+                return fmt::format("file-ask {} offset={}", std::string_view(m.name, strnlen(m.name, sizeof m.name)),
+                                   m.offset);
             });
         case FrameType::file_chunk:
             return describe_fixed<proto::FileChunk>(payload, [](const auto& m) {

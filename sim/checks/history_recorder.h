@@ -31,15 +31,11 @@ public:
 
 private:
     static constexpr uint32_t kFirstClientHost = 100;
-    static bool are_members(uint32_t from, uint32_t to) {
-        return from < kFirstClientHost && to < kFirstClientHost;
-    }
+    static bool are_members(uint32_t from, uint32_t to) { return from < kFirstClientHost && to < kFirstClientHost; }
     static std::optional<daemon::PeerMessage> decode_peer_message(uint32_t from, uint32_t to,
-                                                                  const proto::FrameHeader& header,
-                                                                  ByteView payload) {
+                                                                  const proto::FrameHeader& header, ByteView payload) {
         if (!are_members(from, to)) return std::nullopt;
-        return daemon::decode_peer_message(
-            {{}, header.type, header.flags, header.stream, Slice::copy_of(payload)});
+        return daemon::decode_peer_message({{}, header.type, header.flags, header.stream, Slice::copy_of(payload)});
     }
 
     const Kernel& kernel_;

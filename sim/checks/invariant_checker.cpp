@@ -67,19 +67,17 @@ std::optional<uint64_t> InvariantChecker::chain_at(uint64_t index, const LogPoin
 void InvariantChecker::check_promises(uint32_t number, const HardState& hard, const LogPoint& last) const {
     const Member& member = members_[number];
     if (hard.term < member.sent_term)
-        fail(number, "would restart in term {} after sending a message in term {}", hard.term,
-             member.sent_term);
+        fail(number, "would restart in term {} after sending a message in term {}", hard.term, member.sent_term);
     auto vote = member.votes.find(hard.term);
     if (vote != member.votes.end() && vote->second != hard.vote)
         fail(number, "would restart without its vote for member {} in term {}", vote->second, hard.term);
     if (member.acked_index == 0) return;
     if (raw(last.index) < member.acked_index)
-        fail(number, "would restart with a log that ends at entry {} after acknowledging entry {}",
-             last.index, member.acked_index);
+        fail(number, "would restart with a log that ends at entry {} after acknowledging entry {}", last.index,
+             member.acked_index);
     std::optional<uint64_t> chain = chain_at(member.acked_index, last);
     if (!chain || *chain != member.acked_chain)
-        fail(number, "would restart with a different entry at index {} than it acknowledged",
-             member.acked_index);
+        fail(number, "would restart with a different entry at index {} than it acknowledged", member.acked_index);
 }
 
 void InvariantChecker::on_started(uint32_t number, const daemon::Node& node) {
@@ -104,8 +102,7 @@ void InvariantChecker::on_started(uint32_t number, const daemon::Node& node) {
             chain = found->previous_chain;
             --at;
         }
-        std::copy(member.chains.begin(), member.chains.begin() + static_cast<ptrdiff_t>(at) + 1,
-                  chains.begin());
+        std::copy(member.chains.begin(), member.chains.begin() + static_cast<ptrdiff_t>(at) + 1, chains.begin());
         member.chains = std::move(chains);
         coverage_.hit(CoveragePoint::restarted_torn);
         configs.truncate(number, at);
@@ -123,8 +120,7 @@ void InvariantChecker::on_started(uint32_t number, const daemon::Node& node) {
 
 void InvariantChecker::on_stopped(uint32_t number) {
     Member& member = members_[number];
-    if (member.alive && member.role == Role::leader &&
-        configs.at(configs.active(number)).config.membership.is_joint())
+    if (member.alive && member.role == Role::leader && configs.at(configs.active(number)).config.membership.is_joint())
         coverage_.hit(CoveragePoint::leader_lost_while_joint);
     member.alive = false;
     member.role = Role::follower;
@@ -160,8 +156,7 @@ void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
         member.removed_at = at;
         coverage_.hit(CoveragePoint::removed_member_told);
     }
-    if (core.commit() != member.commit)
-        track_commit(number, member, node, core.commit(), previous_leader_term);
+    if (core.commit() != member.commit) track_commit(number, member, node, core.commit(), previous_leader_term);
     if (node.state().applied() != member.applied) {
         member.applied = node.state().applied();
         // Sampling by chain value makes all members choose the same indexes.
@@ -174,8 +169,7 @@ void InvariantChecker::check_state(uint32_t number, const daemon::State& state) 
     const uint64_t digest = state.digest();
     auto [at, is_new] = states_.try_emplace(state.applied(), StateDigest{digest, number});
     if (at->second.digest != digest)
-        fail(number, "its state at entry {} differs from the state of n{}", state.applied(),
-             at->second.member);
+        fail(number, "its state at entry {} differs from the state of n{}", state.applied(), at->second.member);
     if (!is_new && at->second.member != number) coverage_.hit(CoveragePoint::states_compared);
 }
 
@@ -183,14 +177,13 @@ void InvariantChecker::check_archives(uint32_t number, const std::vector<snapsho
     for (const snapshot::ArchiveInfo& archive : archives) {
         auto [at, is_new] = archives_.try_emplace(archive.first(), SeenArchive{archive, number});
         if (at->second.archive.end != archive.end || at->second.archive.hash != archive.hash)
-            fail(number, "its archive {} differs from archive {} of n{}", archive.name(),
-                 at->second.archive.name(), at->second.member);
+            fail(number, "its archive {} differs from archive {} of n{}", archive.name(), at->second.archive.name(),
+                 at->second.member);
         if (!is_new && at->second.member != number) coverage_.hit(CoveragePoint::archives_compared);
     }
 }
 
-void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::Node& node,
-                                 const LogPoint& end) {
+void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::Node& node, const LogPoint& end) {
     uint64_t before = member.chains.size() - 1, last = raw(end.index);
     uint64_t keep = std::min(before, last);
     for (; keep > 0; --keep) {
@@ -198,11 +191,9 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
         if (!point || point->chain == member.chains[keep]) break;
     }
     if (keep < before) {
-        if (member.role == Role::leader && node.core().role() == Role::leader &&
-            node.core().term() == member.term)
+        if (member.role == Role::leader && node.core().role() == Role::leader && node.core().term() == member.term)
             fail(number, "truncated its own log to entry {} while it was the leader", keep);
-        if (keep < raw(member.commit))
-            fail(number, "truncated its log to entry {}, below its commit index", keep);
+        if (keep < raw(member.commit)) fail(number, "truncated its log to entry {}, below its commit index", keep);
         member.truncated_to = keep;
         coverage_.hit(CoveragePoint::log_cut);
         coverage_.hit(CoveragePoint::config_cut, configs.truncate(number, keep));
@@ -233,8 +224,7 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
 }
 
 /// Reports the configuration entries after index `keep` to the ConfigChecker. There are usually none.
-void InvariantChecker::track_configs(uint32_t number, Member& member, const daemon::Node& node,
-                                     uint64_t keep) {
+void InvariantChecker::track_configs(uint32_t number, Member& member, const daemon::Node& node, uint64_t keep) {
     const raft::Core& core = node.core();
     const std::span<const ConfigEntry> all = core.state().log.configs();
     size_t first = all.size();
@@ -245,8 +235,7 @@ void InvariantChecker::track_configs(uint32_t number, Member& member, const daem
         const uint64_t commit = raw(core.commit());
         const Term term = find_version(index, chain)->term;
         ConfigChecker::Proposer proposer{
-            number, commit,
-            commit < member.chains.size() && find_version(commit, member.chains[commit])->term == term,
+            number, commit, commit < member.chains.size() && find_version(commit, member.chains[commit])->term == term,
             [&](NodeId id) { return lag(number, id); }, lag_max_};
         auto violation = configs.append(number, index, chain, config.members,
                                         newest.index == config.index ? &newest.infos : nullptr, proposer);
@@ -290,8 +279,7 @@ void InvariantChecker::check_removed(uint32_t reporter, uint32_t number, Index a
     // `at` may be later than the configuration entry, because a snapshot records only the membership at its
     // last index.
     if (raw(at) > committed() || ConfigChecker::is_member(config.config.membership, NodeId{number}))
-        fail(reporter,
-             "considers member {} removed as of entry {}, but no committed configuration removes it", number,
+        fail(reporter, "considers member {} removed as of entry {}, but no committed configuration removes it", number,
              at);
 }
 
@@ -309,8 +297,7 @@ void InvariantChecker::record_entry(uint32_t number, const LogPoint& point, uint
         fail(number, "{}", *violation);
     // Timestamps stall while a leader's clock is behind. A later entry may make up for the whole stall.
     const Instant stamped_at = point.timestamp_ms == before.timestamp_ms ? before.stamped_at : kernel_.now();
-    versions_[at].push_back(
-        {point.term, point.chain, chain_before, point.lsn_next, point.timestamp_ms, stamped_at});
+    versions_[at].push_back({point.term, point.chain, chain_before, point.lsn_next, point.timestamp_ms, stamped_at});
 }
 
 void InvariantChecker::check_new_leader(uint32_t number, const Member& member) {
@@ -321,14 +308,13 @@ void InvariantChecker::check_new_leader(uint32_t number, const Member& member) {
     check_elected(number, member);
     coverage_.hit(CoveragePoint::leader_elected);
     for (const Member& other : members_)
-        if (&other != &member && other.alive && other.role == Role::leader)
-            coverage_.hit(CoveragePoint::two_leaders);
+        if (&other != &member && other.alive && other.role == Role::leader) coverage_.hit(CoveragePoint::two_leaders);
     auto later = commit_by_term_.lower_bound(member.term);
     if (later == commit_by_term_.begin()) return;
     uint64_t needed = std::prev(later)->second;
     if (needed >= member.chains.size() || member.chains[needed] != committed_[needed])
-        fail(number, "became the leader of term {} without entry {}, which was committed in term {}",
-             member.term, needed, std::prev(later)->first);
+        fail(number, "became the leader of term {} without entry {}, which was committed in term {}", member.term,
+             needed, std::prev(later)->first);
 }
 
 /// Checks that a new leader has a quorum of votes and is eligible. Three kinds of members are eligible:
@@ -338,9 +324,8 @@ void InvariantChecker::check_new_leader(uint32_t number, const Member& member) {
 void InvariantChecker::check_elected(uint32_t number, const Member& member) const {
     const TrackedConfig& newest = configs.at(configs.active(number));
     const bool is_voter = ConfigChecker::is_voter(newest.config.membership, NodeId{number});
-    const bool is_leaving =
-        newest.index > raw(member.commit) &&
-        ConfigChecker::is_voter(configs.at(newest.previous).config.membership, NodeId{number});
+    const bool is_leaving = newest.index > raw(member.commit) &&
+                            ConfigChecker::is_voter(configs.at(newest.previous).config.membership, NodeId{number});
     const bool will_vote = ConfigChecker::is_member(newest.config.membership, NodeId{number}) &&
                            configs.is_voter_after(newest.index, NodeId{number});
     if (!is_voter && !is_leaving && !will_vote) fail(number, "became the leader although it is not a voter");
@@ -372,8 +357,7 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
             fail(number, "committed a log that conflicts with earlier committed entries");
         for (uint64_t at = known + 1; at <= to; ++at) {
             committed_.push_back(member.chains[at]);
-            if (find_version(at, member.chains[at])->term != last)
-                coverage_.hit(CoveragePoint::old_term_committed);
+            if (find_version(at, member.chains[at])->term != last) coverage_.hit(CoveragePoint::old_term_committed);
         }
         configs.commit_upto(number, to);
         lsn_end_ = find_version(to, member.chains[to])->lsn_next;
@@ -432,8 +416,7 @@ void InvariantChecker::record_sent_term(uint32_t number, Term term) {
         member.earlier_sent_term = member.sent_term;
     }
     if (term < member.earlier_sent_term)
-        fail(number, "sent a message in term {} after sending one in term {}", term,
-             member.earlier_sent_term);
+        fail(number, "sent a message in term {} after sending one in term {}", term, member.earlier_sent_term);
     member.sent_term = std::max(member.sent_term, term);
 }
 
@@ -444,8 +427,7 @@ void InvariantChecker::record_sent_vote(uint32_t number, Term term, NodeId to) {
 }
 
 void InvariantChecker::check_not_stale(uint32_t number) const {
-    if (members_[number].stale)
-        fail(number, "voted or acknowledged entries while running on an old disk image");
+    if (members_[number].stale) fail(number, "voted or acknowledged entries while running on an old disk image");
 }
 
 void InvariantChecker::count_lost_terms() {
@@ -542,8 +524,7 @@ void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass, const 
             proto::ReadIndexResponse response;
             if (!proto::read_fixed(payload, response) || response.ok == 0) break;
             auto confirms = [&](NodeId id) {
-                return reads_.has_confirmed(from, Term{response.term}, static_cast<uint32_t>(raw(id)), to,
-                                            response.id);
+                return reads_.has_confirmed(from, Term{response.term}, static_cast<uint32_t>(raw(id)), to, response.id);
             };
             if (!has_quorum_at(from, confirms))
                 fail(from,
@@ -556,8 +537,7 @@ void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass, const 
     }
 }
 
-void InvariantChecker::on_peer_frame(uint32_t from, uint32_t to, const proto::FrameHeader& header,
-                                     ByteView payload) {
+void InvariantChecker::on_peer_frame(uint32_t from, uint32_t to, const proto::FrameHeader& header, ByteView payload) {
     using proto::FrameType;
     switch (static_cast<FrameType>(header.type)) {
         case FrameType::append_ack: {
@@ -574,16 +554,14 @@ void InvariantChecker::on_peer_frame(uint32_t from, uint32_t to, const proto::Fr
         }
         case FrameType::read_index: {
             proto::ReadIndex request;
-            if (proto::read_fixed(payload, request))
-                reads_.on_read_request(to, from, request.id, kernel_.now());
+            if (proto::read_fixed(payload, request)) reads_.on_read_request(to, from, request.id, kernel_.now());
             break;
         }
         default: break;
     }
 }
 
-void InvariantChecker::on_arrived(uint32_t from, uint32_t to, const proto::FrameHeader& header,
-                                  ByteView payload) {
+void InvariantChecker::on_arrived(uint32_t from, uint32_t to, const proto::FrameHeader& header, ByteView payload) {
     if (from < members_.size() && to < members_.size()) on_peer_frame(from, to, header, payload);
     if (on_frame) on_frame(from, to, fmt::format("{} #{}", describe_frame(header, payload), header.checksum));
 }

@@ -33,13 +33,7 @@
 namespace raftd::sim {
 
 /// The reason that a run failed. The values are the exit codes of raftsim.
-enum class FailureKind : int {
-    none = 0,
-    correctness = 2,
-    liveness = 3,
-    nondeterminism = 4,
-    check_failed = 134
-};
+enum class FailureKind : int { none = 0, correctness = 2, liveness = 3, nondeterminism = 4, check_failed = 134 };
 
 /// The exception that a checker throws to end the run as a failure.
 struct Violation : std::exception {
@@ -61,8 +55,8 @@ class InvariantChecker : public FrameObserver {
 public:
     /// Creates a checker for members 1 to `count`, whose logs start after `base`. A member's ID is also its
     /// host number. `lag_max` is the number of entries by which a new voter may be behind.
-    InvariantChecker(Kernel& kernel, uint32_t count, const LogPoint& base,
-                     const daemon::ClusterConfig& genesis, uint64_t lag_max, Coverage& coverage);
+    InvariantChecker(Kernel& kernel, uint32_t count, const LogPoint& base, const daemon::ClusterConfig& genesis,
+                     uint64_t lag_max, Coverage& coverage);
 
     /// Starts tracking one more member, which gets the next host number.
     void add_member();

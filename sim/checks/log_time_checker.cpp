@@ -29,15 +29,14 @@ bool LogTimeChecker::has_shown(const ClockModel& clock, uint64_t timestamp_ms) c
            });
 }
 
-std::optional<std::string> LogTimeChecker::check_timestamp(
-    uint64_t timestamp_ms, uint64_t previous_ms, Instant previous_at,
-    const std::function<std::vector<uint32_t>()>& voters) const {
+std::optional<std::string> LogTimeChecker::check_timestamp(uint64_t timestamp_ms, uint64_t previous_ms,
+                                                           Instant previous_at,
+                                                           const std::function<std::vector<uint32_t>()>& voters) const {
     if (timestamp_ms < previous_ms)
-        return fmt::format("created an entry with timestamp {} after an entry with timestamp {}",
-                           timestamp_ms, previous_ms);
+        return fmt::format("created an entry with timestamp {} after an entry with timestamp {}", timestamp_ms,
+                           previous_ms);
     int64_t elapsed_ms = (kernel_.now() - previous_at).ns / 1'000'000;
-    if (timestamp_ms - previous_ms <= static_cast<uint64_t>(elapsed_ms * kRateMax + kJumpMsMin))
-        return std::nullopt;
+    if (timestamp_ms - previous_ms <= static_cast<uint64_t>(elapsed_ms * kRateMax + kJumpMsMin)) return std::nullopt;
     if (clocks_.empty()) return std::nullopt;
     const std::vector<uint32_t> voter_list = voters();
     auto agreeing = static_cast<size_t>(std::ranges::count_if(

@@ -23,8 +23,7 @@ public:
     /// Checks the timestamp of an entry that was just created. The preceding entry has the timestamp
     /// `previous_ms`, first used at `previous_at`. `voters` returns the machine numbers of the voters,
     /// counting from 1. Returns a description of the violation, or std::nullopt if the timestamp is valid.
-    std::optional<std::string> check_timestamp(uint64_t timestamp_ms, uint64_t previous_ms,
-                                               Instant previous_at,
+    std::optional<std::string> check_timestamp(uint64_t timestamp_ms, uint64_t previous_ms, Instant previous_at,
                                                const std::function<std::vector<uint32_t>()>& voters) const;
 
 private:

@@ -35,8 +35,7 @@ void ReadIndexChecker::on_read_request(uint32_t number, uint32_t from, uint64_t 
     leader.read_order.pop_front();
 }
 
-bool ReadIndexChecker::has_confirmed(uint32_t number, Term term, uint32_t follower, uint32_t from,
-                                     uint64_t id) const {
+bool ReadIndexChecker::has_confirmed(uint32_t number, Term term, uint32_t follower, uint32_t from, uint64_t id) const {
     const Leader& leader = leaders_[number];
     auto read = leader.reads.find({from, id});
     if (read == leader.reads.end() || follower == number) return true;

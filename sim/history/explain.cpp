@@ -20,8 +20,7 @@ std::string format_lines(const std::vector<Line>& lines, bool steps) {
     for (const Line& line : lines) {
         out += steps ? fmt::format("{:5}  {}", line.at.ns / 1'000'000, line.text)
                      : fmt::format("{:13.6f}  {}", static_cast<double>(line.at.ns) / 1e9, line.text);
-        if (!line.reason.empty())
-            out += std::string(width - std::min(width, line.text.size()) + 2, ' ') + line.reason;
+        if (!line.reason.empty()) out += std::string(width - std::min(width, line.text.size()) + 2, ' ') + line.reason;
         out += '\n';
     }
     return out;
@@ -36,15 +35,13 @@ std::vector<Line> failure_summary(const History& history) {
     size_t first = 0;
     if (!events.empty() && events.back().kind == Kind::run_failed) {
         first = events.size() - 1;
-        for (int leaders = 0; first > 0 && leaders < 2; --first)
-            leaders += events[first - 1].kind == Kind::elected;
+        for (int leaders = 0; first > 0 && leaders < 2; --first) leaders += events[first - 1].kind == Kind::elected;
         while (first > 0 && events[first].kind != Kind::exited && events[first].kind != Kind::link_changed &&
                events[first].kind != Kind::paused && events[first].kind != Kind::started)
             --first;
     }
     std::vector<Line> lines;
-    for (size_t i = first; i < events.size(); ++i)
-        lines.push_back({events[i].at, events[i].text, events[i].cause});
+    for (size_t i = first; i < events.size(); ++i) lines.push_back({events[i].at, events[i].text, events[i].cause});
     return lines;
 }
 
@@ -76,13 +73,10 @@ private:
         History::LogExtent& before = previous_[extent.node];
         const std::string name = join_member_names({extent.node});
         if (before.last < index_ && extent.last >= index_)
-            add(extent.at, name + " appends the entry to its log",
-                fmt::format("term {}", entry_term(extent)));
+            add(extent.at, name + " appends the entry to its log", fmt::format("term {}", entry_term(extent)));
         if (before.last >= index_ && extent.last < index_)
-            add(extent.at, name + " discards the entry",
-                "it conflicts with the leader's log and was never committed");
-        if (before.durable < index_ && extent.durable >= index_)
-            add(extent.at, name + " syncs the entry to disk");
+            add(extent.at, name + " discards the entry", "it conflicts with the leader's log and was never committed");
+        if (before.durable < index_ && extent.durable >= index_) add(extent.at, name + " syncs the entry to disk");
         if (before.commit < index_ && extent.commit >= index_)
             commit_lines_.push_back({extent.at, name + " learns that the entry is committed", {}});
         before = extent;

@@ -107,8 +107,7 @@ void History::record_role(Instant at, uint32_t node, Role role, const raft::Core
         now.leader = node_number(core->leader());
     }
     MemberState& before = member_at(node).state;
-    if (before.at != Instant{} && before.role == now.role && before.term == now.term &&
-        before.leader == now.leader)
+    if (before.at != Instant{} && before.role == now.role && before.term == now.term && before.leader == now.leader)
         return;
     before = now;
     end = std::max(end, at);
@@ -170,8 +169,7 @@ std::string History::explain_lost_leader(Instant at, uint32_t node) const {
     const std::string silence = fmt::format("it has not heard from {} for {}", leader_name,
                                             format_elapsed(at - member.last_heard_at, uses_step_time));
     const auto leader = members_.find(member.last_leader);
-    if (leader == members_.end() || !leader->second.up)
-        return fmt::format("{}: {} is down", silence, leader_name);
+    if (leader == members_.end() || !leader->second.up) return fmt::format("{}: {} is down", silence, leader_name);
     if (leader->second.paused) return fmt::format("{}: {} is paused", silence, leader_name);
     if (is_blocked(member.last_leader, node)) return silence + ": the link is down";
     if (leader->second.state.role != Role::leader) return leader_name + " is no longer the leader";
@@ -323,8 +321,7 @@ void History::on_arrived(Instant at, uint32_t from, uint32_t to, const raft::msg
     constexpr size_t kSearchDepth = 4'000;  // older messages belong to connections that have closed
     for (size_t back = 1; back <= std::min(messages.size(), kSearchDepth); ++back) {
         Message& candidate = messages[messages.size() - back];
-        if (candidate.from != from || candidate.to != to || candidate.received_at != kNever ||
-            candidate.text != text)
+        if (candidate.from != from || candidate.to != to || candidate.received_at != kNever || candidate.text != text)
             continue;
         candidate.received_at = at;
         return;

@@ -66,8 +66,8 @@ void SimDisk::create(std::string_view path, uint64_t bytes, io::Token token) {
     start_metadata_op(std::move(op), random_latency(model_.create_latency, bytes));
 }
 
-void SimDisk::recycle(std::string_view recycled_path, std::string_view path, uint64_t bytes,
-                      uint64_t zeroed_bytes, io::Token token) {
+void SimDisk::recycle(std::string_view recycled_path, std::string_view path, uint64_t bytes, uint64_t zeroed_bytes,
+                      io::Token token) {
     Op op;
     op.kind = Op::create;
     op.token = token;
@@ -111,8 +111,7 @@ void SimDisk::start(Op& op) {
     switch (op.kind) {
         case Op::write: {
             scratch_.clear();
-            for (const Slice& part : op.parts)
-                scratch_.insert(scratch_.end(), part.view().begin(), part.view().end());
+            for (const Slice& part : op.parts) scratch_.insert(scratch_.end(), part.view().begin(), part.view().end());
             uint64_t bytes = 0;
             op.error = storage_.write(*op.file, op.offset, scratch_, bytes);
             if (op.error == 0 && bytes != op.bytes) op.error = ENOSPC;
@@ -200,8 +199,7 @@ void SimDisk::finish(Op& op) {
 
 void SimDisk::finish_create(Op& op, io::Completed& done) {
     const std::string temp_path = op.path + io::kUnfinishedSuffix;
-    if (op.error == 0 && !op.recycled_path.empty())
-        done.error = op.error = storage_.rename(temp_path, op.path);
+    if (op.error == 0 && !op.recycled_path.empty()) done.error = op.error = storage_.rename(temp_path, op.path);
     if (op.error == 0) {
         sync_or_exit(*op.file);
         sync_dir_or_exit(parent_of(op.path));

@@ -15,8 +15,7 @@ namespace raftd::sim {
 /// The latency and throughput of a machine's disk. The model belongs to the machine and outlives its
 /// processes.
 struct DiskModel {
-    Duration write_latency = microseconds(15), sync_latency = microseconds(150),
-             create_latency = milliseconds(2);
+    Duration write_latency = microseconds(15), sync_latency = microseconds(150), create_latency = milliseconds(2);
     double tail_chance = 0.01;            // probability that an operation is slow
     Duration tail_max = milliseconds(5);  // maximum extra latency of a slow operation
     uint64_t bytes_per_second = 400u << 20;
@@ -45,8 +44,7 @@ class SimDisk : public io::Disk {
 public:
     enum Kind : uint32_t { write_done = 16, metadata_op_done = 17 };  // event kinds for fire()
 
-    SimDisk(Kernel& kernel, uint32_t actor, SimStorage& storage, DiskModel& model, Inbox& inbox,
-            uint64_t seed)
+    SimDisk(Kernel& kernel, uint32_t actor, SimStorage& storage, DiskModel& model, Inbox& inbox, uint64_t seed)
         : kernel_(kernel), actor_(actor), storage_(storage), model_(model), inbox_(inbox), random_(seed) {}
 
     io::FileId open(std::string_view path, int& error) override;

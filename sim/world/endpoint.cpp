@@ -12,8 +12,7 @@ using io::ConnId;
 void SimNetwork::Endpoint::post(io::Event&& event, ConnClass kind) {
     bool peer = kind == ConnClass::peer_control || kind == ConnClass::peer_bulk;
     machine_.post(std::move(event), peer ? Inbox::kPeers : Inbox::kClients);
-    if (std::ranges::find(network_.notified_, this) == network_.notified_.end())
-        network_.notified_.push_back(this);
+    if (std::ranges::find(network_.notified_, this) == network_.notified_.end()) network_.notified_.push_back(this);
 }
 
 SimNetwork::Conn* SimNetwork::Endpoint::find_conn(ConnId id, size_t& end) {

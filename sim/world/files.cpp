@@ -27,8 +27,7 @@ FileResult SimFiles::check_power(int error) {
 /// Ends the process if `error` is not 0. Inside a job, defers the exit and returns the error.
 FileResult SimFiles::exit_on_error(int error, const char* operation, std::string_view path) {
     if (error == 0 || storage_.is_down()) return check_power(error);
-    ProcessExit exit_reason(ProcessExit::fatal, ExitCode::sync_failed,
-                            fmt::format("{} of {} failed", operation, path));
+    ProcessExit exit_reason(ProcessExit::fatal, ExitCode::sync_failed, fmt::format("{} of {} failed", operation, path));
     if (!in_job_) throw exit_reason;
     if (!pending_exit_) pending_exit_ = exit_reason;
     return {error, 0};
@@ -36,8 +35,8 @@ FileResult SimFiles::exit_on_error(int error, const char* operation, std::string
 
 FileId SimFiles::open(std::string_view path, io::OpenMode mode, int& error) {
     using enum io::OpenMode;
-    InodeRef node = storage_.open(path, mode == create_new || mode == truncate, mode == create_new,
-                                  mode == truncate, error);
+    InodeRef node =
+        storage_.open(path, mode == create_new || mode == truncate, mode == create_new, mode == truncate, error);
     check_power(error);
     if (node == nullptr) return io::kNoFile;
     for (size_t i = 0; i < handles_.size(); ++i)

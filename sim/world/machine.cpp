@@ -26,10 +26,10 @@ struct Machine::Clock : io::Clock {
     }
     void schedule(Instant at) {
         Instant now = machine_.local_now();
-        int64_t wait = at <= now ? 0
-                                 : static_cast<int64_t>(std::ceil(static_cast<double>((at - now).ns) /
-                                                                  machine_.clock_model_.rate)) +
-                                       1;
+        int64_t wait =
+            at <= now
+                ? 0
+                : static_cast<int64_t>(std::ceil(static_cast<double>((at - now).ns) / machine_.clock_model_.rate)) + 1;
         machine_.kernel_.schedule_in(Duration{wait}, machine_.actor_, woken, static_cast<uint64_t>(at.ns));
     }
     /// Returns true and clears the deadline if the timer for `at` is due. Returns false if it was superseded.
@@ -58,14 +58,13 @@ struct Machine::Workers : io::Worker {
     void schedule(size_t queue) {
         auto wait = microseconds(
             20 + static_cast<int64_t>(machine_.random_.below(machine_.random_.chance(0.02) ? 20'000 : 200)));
-        if (queue == static_cast<size_t>(io::WorkQueue::compact))
-            wait = wait + machine_.disk_model_.archive_delay;
+        if (queue == static_cast<size_t>(io::WorkQueue::compact)) wait = wait + machine_.disk_model_.archive_delay;
         machine_.kernel_.schedule_in(wait, machine_.actor_, job_done, queue);
     }
     void fire(size_t queue) {
         if (machine_.kernel_.now() < machine_.disk_model_.hung_until) {
-            machine_.kernel_.schedule(machine_.disk_model_.next_poll(machine_.kernel_.now()), machine_.actor_,
-                                      job_done, queue);
+            machine_.kernel_.schedule(machine_.disk_model_.next_poll(machine_.kernel_.now()), machine_.actor_, job_done,
+                                      queue);
             return;
         }
         // A queue gets one event for each job, and a second event when the job's reads finish.
@@ -98,8 +97,7 @@ private:
         machine_.files_.set_in_job(true);
         job.run(machine_.files_);
         machine_.files_.set_in_job(false);
-        if (machine_.storage_.is_down())
-            throw ProcessExit(ProcessExit::power_loss, ExitCode::ok, "power cut");
+        if (machine_.storage_.is_down()) throw ProcessExit(ProcessExit::power_loss, ExitCode::ok, "power cut");
         if (machine_.files_.pending_exit()) throw ProcessExit(*machine_.files_.pending_exit());
         const uint64_t rate = machine_.disk_model_.read_bytes_per_second;
         if (rate == 0) return {};
@@ -112,8 +110,8 @@ private:
     std::array<std::deque<std::unique_ptr<io::Job>>, io::kWorkQueueCount> queues_;
 };
 
-Machine::Machine(Kernel& kernel, SimStorage& storage, DiskModel& disk, ClockModel& clock,
-                 NetworkFabric& fabric, uint32_t host, uint64_t seed)
+Machine::Machine(Kernel& kernel, SimStorage& storage, DiskModel& disk, ClockModel& clock, NetworkFabric& fabric,
+                 uint32_t host, uint64_t seed)
     : kernel_(kernel),
       actor_(kernel.add_actor(this)),
       host_(host),
@@ -188,8 +186,7 @@ void Machine::schedule_turn(bool can_wait) {
     if (inbox_.empty() || paused_ || turn_scheduled_) return;
     if (can_wait && random_.chance(turn_model.batch_chance)) {
         turn_scheduled_ = true;
-        auto wait =
-            static_cast<int64_t>(random_.below(static_cast<uint64_t>(turn_model.batch_delay_max.ns) + 1));
+        auto wait = static_cast<int64_t>(random_.below(static_cast<uint64_t>(turn_model.batch_delay_max.ns) + 1));
         kernel_.schedule_in(Duration{wait}, actor_, turn, 0);
         return;
     }
@@ -200,9 +197,8 @@ void Machine::schedule_turn(bool can_wait) {
 void Machine::collect_turn_events() {
     turn_events_.clear();
     if (inbox_.size() > 1)
-        std::stable_sort(inbox_.begin(), inbox_.end(), [](const PendingEvent& a, const PendingEvent& b) {
-            return a.priority < b.priority;
-        });
+        std::stable_sort(inbox_.begin(), inbox_.end(),
+                         [](const PendingEvent& a, const PendingEvent& b) { return a.priority < b.priority; });
     uint64_t bytes = 0;
     size_t count = 0;
     while (count < inbox_.size() && count < io::kTurnEventsMax && bytes < io::kTurnBytesMax) {

@@ -120,15 +120,13 @@ void SimNetwork::on_syn(Conn& conn) {
 }
 
 void SimNetwork::finish_dial(Conn& conn) {
-    if (is_blocked(conn.ends[1].host, conn.ends[0].host) || conn.ends[0].endpoint == nullptr ||
-        conn.ends[0].is_open)
+    if (is_blocked(conn.ends[1].host, conn.ends[0].host) || conn.ends[0].endpoint == nullptr || conn.ends[0].is_open)
         return;
     conn.dialing = false;
     if (conn.ends[1].endpoint == nullptr && conn.ends[1].in_flight.empty())
         return close_end(conn, 0, conn.ends[1].is_open ? CloseReason::reset : CloseReason::refused);
     conn.ends[0].is_open = true;
-    io::Opened opened{ConnId{id_of(conn, 0)}, conn.ends[0].kind, false, conn.address,
-                      principal_of(conn.ends[1].host)};
+    io::Opened opened{ConnId{id_of(conn, 0)}, conn.ends[0].kind, false, conn.address, principal_of(conn.ends[1].host)};
     conn.ends[0].endpoint->post({kernel_.now(), std::move(opened)}, conn.ends[0].kind);
     resume_delivery(conn, 1, microseconds(1));
 }
@@ -136,8 +134,7 @@ void SimNetwork::finish_dial(Conn& conn) {
 /// Posts io::Closed to one end of the connection and releases that end.
 void SimNetwork::close_end(Conn& conn, size_t end, CloseReason reason) {
     if (conn.ends[end].endpoint == nullptr) return;
-    conn.ends[end].endpoint->post({kernel_.now(), io::Closed{ConnId{id_of(conn, end)}, reason}},
-                                  conn.ends[end].kind);
+    conn.ends[end].endpoint->post({kernel_.now(), io::Closed{ConnId{id_of(conn, end)}, reason}}, conn.ends[end].kind);
     if (reason == CloseReason::timed_out) ++stats.timed_out;
     if (reason == CloseReason::reset) ++stats.resets;
     release_end(conn, end);
@@ -195,8 +192,8 @@ void SimNetwork::check_timeouts(Conn& conn) {
 /// gone.
 void SimNetwork::check_timeout(Conn& conn, size_t end) {
     Socket &local = conn.ends[end], &remote = conn.ends[1 - end];
-    bool is_reachable = !is_blocked(local.host, remote.host) && !is_blocked(remote.host, local.host) &&
-                        is_host_up(remote.host);
+    bool is_reachable =
+        !is_blocked(local.host, remote.host) && !is_blocked(remote.host, local.host) && is_host_up(remote.host);
     if (is_reachable && remote.endpoint == nullptr && remote.in_flight.empty())
         return close_end(conn, end, CloseReason::reset);
     if (is_reachable) {
@@ -221,8 +218,8 @@ void SimNetwork::fire(uint32_t kind, uint64_t data) {
         for (Conn& conn : conns_) {
             if (!conn.in_use) continue;
             check_timeouts(conn);
-            needs_recheck |= conn.in_use && !conn.dialing &&
-                             (conn.ends[0].endpoint == nullptr || conn.ends[1].endpoint == nullptr);
+            needs_recheck |=
+                conn.in_use && !conn.dialing && (conn.ends[0].endpoint == nullptr || conn.ends[1].endpoint == nullptr);
         }
         if (needs_recheck) schedule_timeout_check();
     } else if (kind == delayed_frame) {
@@ -321,8 +318,7 @@ void SimNetwork::reset_between(uint32_t a, uint32_t b) {
     for (Conn& conn : conns_) {
         if (!conn.in_use || conn.dialing) continue;
         uint32_t first = conn.ends[0].host, second = conn.ends[1].host;
-        bool matches =
-            a == b ? first == a || second == a : (first == a && second == b) || (first == b && second == a);
+        bool matches = a == b ? first == a || second == a : (first == a && second == b) || (first == b && second == a);
         if (!matches) continue;
         size_t end = random_.below(2);
         if (conn.ends[end].endpoint == nullptr) continue;
@@ -364,8 +360,7 @@ void SimNetwork::enqueue(Conn& conn, size_t end, std::span<const Slice> frames) 
     stats.bytes += bytes;
     Duration transmit_time{static_cast<int64_t>(bytes * 1'000'000'000 / model.bytes_per_second)};
     Instant at =
-        std::max(local.last_arrival, kernel_.now() + random_delay(local.host, conn.ends[1 - end].host)) +
-        transmit_time;
+        std::max(local.last_arrival, kernel_.now() + random_delay(local.host, conn.ends[1 - end].host)) + transmit_time;
     local.last_arrival = at;
     for (const Slice& frame : frames) {
         if (observer != nullptr) {
@@ -375,15 +370,13 @@ void SimNetwork::enqueue(Conn& conn, size_t end, std::span<const Slice> frames) 
                               frame.view().subspan(sizeof header));
         }
         if (inject_datagram_fault(conn, end, frame)) continue;
-        for (int copies = model.append_duplicate > 0 && should_duplicate_append(frame) ? 2 : 1; copies > 0;
-             --copies) {
+        for (int copies = model.append_duplicate > 0 && should_duplicate_append(frame) ? 2 : 1; copies > 0; --copies) {
             local.in_flight.push_back({at, frame, {}});
             local.in_flight_bytes += frame.size();
         }
     }
     if (local.unacked_since == kNever) local.unacked_since = kernel_.now();
-    if (local.in_flight_bytes > model.kernel_bytes + io::Network::kHighWaterBytes)
-        local.above_high_water = true;
+    if (local.in_flight_bytes > model.kernel_bytes + io::Network::kHighWaterBytes) local.above_high_water = true;
     if (!local.in_flight.empty()) schedule_arrival(conn, end, local.in_flight.front().at);
     if (model.reset > 0 && random_.chance(model.reset)) abort_end(conn, end, CloseReason::reset);
 }
@@ -412,10 +405,9 @@ bool SimNetwork::inject_datagram_fault(Conn& conn, size_t end, const Slice& fram
         free_delayed_slots_.pop_back();
     }
     delayed_frames_[slot] = {id_of(conn, 1 - end), frame};
-    Duration late = random_.chance(0.5) ? random_up_to(random_, milliseconds(5))
-                                        : random_up_to(random_, model.reorder_delay_max);
-    kernel_.schedule_in(random_delay(conn.ends[end].host, conn.ends[1 - end].host) + late, actor_,
-                        delayed_frame, slot);
+    Duration late =
+        random_.chance(0.5) ? random_up_to(random_, milliseconds(5)) : random_up_to(random_, model.reorder_delay_max);
+    kernel_.schedule_in(random_delay(conn.ends[end].host, conn.ends[1 - end].host) + late, actor_, delayed_frame, slot);
     return reordered;
 }
 
@@ -435,8 +427,7 @@ bool SimNetwork::should_duplicate_append(const Slice& frame) {
 /// Queues the close of the connection after the frames in flight.
 void SimNetwork::enqueue_close(Conn& conn, size_t end, CloseReason reason) {
     Socket& local = conn.ends[end];
-    Instant at =
-        std::max(local.last_arrival, kernel_.now() + random_delay(local.host, conn.ends[1 - end].host));
+    Instant at = std::max(local.last_arrival, kernel_.now() + random_delay(local.host, conn.ends[1 - end].host));
     local.last_arrival = at;
     local.in_flight.push_back({at, {}, reason});
     schedule_arrival(conn, end, local.in_flight.front().at);
@@ -499,15 +490,13 @@ bool SimNetwork::corrupt_frame(Conn& conn, size_t to_end, Slice& frame) {
     ++stats.corrupted;
     frame = Slice::copy_of(frame.view());
     uint64_t sent_bytes = frame.size();
-    uint64_t at =
-        random_.chance(0.5) ? random_.below(std::min<uint64_t>(sent_bytes, 160)) : random_.below(sent_bytes);
+    uint64_t at = random_.chance(0.5) ? random_.below(std::min<uint64_t>(sent_bytes, 160)) : random_.below(sent_bytes);
     frame.data()[at] ^= std::byte{1} << static_cast<int>(random_.below(8));
     proto::FrameHeader header;
     std::memcpy(&header, frame.data(), sizeof header);
     ByteView payload = frame.view().subspan(sizeof header);
     // A corrupt length makes the receiver checksum the wrong bytes, so it is always detected.
-    if (header.length == sent_bytes && proto::check_payload(header, payload) == proto::FrameError::none)
-        return false;
+    if (header.length == sent_bytes && proto::check_payload(header, payload) == proto::FrameError::none) return false;
     enqueue_close(conn, to_end, CloseReason::reset);
     close_end(conn, to_end, CloseReason::protocol);
     return true;
@@ -518,12 +507,10 @@ void SimNetwork::deliver(Conn& conn, size_t to_end, const Slice& sent) {
     if (model.corrupt > 0 && random_.chance(model.corrupt) && corrupt_frame(conn, to_end, frame)) return;
     proto::FrameHeader header;
     std::memcpy(&header, frame.data(), sizeof header);
-    kernel_.add_to_hash(uint64_t{header.checksum} << 32 | uint64_t{header.type} << 16 |
-                        conn.ends[to_end].host);
+    kernel_.add_to_hash(uint64_t{header.checksum} << 32 | uint64_t{header.type} << 16 | conn.ends[to_end].host);
     Socket& end = conn.ends[to_end];
     if (observer != nullptr)
-        observer->on_arrived(conn.ends[1 - to_end].host, end.host, header,
-                             frame.view().subspan(sizeof header));
+        observer->on_arrived(conn.ends[1 - to_end].host, end.host, header, frame.view().subspan(sizeof header));
     io::Frame arrived{ConnId{id_of(conn, to_end)}, header.type, header.flags, header.stream,
                       frame.suffix(sizeof header)};
     end.endpoint->post({kernel_.now(), std::move(arrived)}, end.kind);

@@ -43,8 +43,8 @@ struct NetModel {
 
 /// Counters of the traffic and the injected faults in a SimNetwork.
 struct NetStats {
-    uint64_t frames = 0, bytes = 0, dropped = 0, duplicated = 0, reordered = 0, delayed = 0, resets = 0,
-             timed_out = 0, connections = 0, corrupted = 0, appends_duplicated = 0, unresolved = 0;
+    uint64_t frames = 0, bytes = 0, dropped = 0, duplicated = 0, reordered = 0, delayed = 0, resets = 0, timed_out = 0,
+             connections = 0, corrupted = 0, appends_duplicated = 0, unresolved = 0;
 };
 
 /// Receives a callback when a frame is sent or delivered and when a link is blocked or restored. Used by
@@ -62,8 +62,7 @@ public:
 /// Simulates TCP connections and name lookups between numbered hosts, with injectable faults.
 class SimNetwork : public NetworkFabric, public Actor {
 public:
-    SimNetwork(Kernel& kernel, uint64_t seed)
-        : kernel_(kernel), actor_(kernel.add_actor(this)), random_(seed) {}
+    SimNetwork(Kernel& kernel, uint64_t seed) : kernel_(kernel), actor_(kernel.add_actor(this)), random_(seed) {}
     ~SimNetwork() override { kernel_.remove_actor(actor_); }
 
     std::unique_ptr<NetworkInterface> attach(Machine& machine) override;
@@ -161,9 +160,7 @@ private:
     };
 
     static uint64_t id_of(const Conn& conn, size_t end) { return conn.serial << 17 | conn.slot << 1 | end; }
-    static std::string host_of(std::string_view address) {
-        return std::string(address.substr(0, address.rfind(':')));
-    }
+    static std::string host_of(std::string_view address) { return std::string(address.substr(0, address.rfind(':'))); }
     Conn* find(uint64_t id);
     // Connection setup and teardown.
     uint64_t dial(Endpoint& dialer, io::ConnClass kind, std::string_view address);

@@ -18,9 +18,8 @@ std::string_view strip_trailing_slashes(std::string_view dir) {
 }
 
 void heal_sectors(Inode& file, uint64_t from, uint64_t to) {
-    std::erase_if(file.bad_sectors, [&](uint64_t sector) {
-        return sector >= from / kSectorBytes && sector * kSectorBytes < to;
-    });
+    std::erase_if(file.bad_sectors,
+                  [&](uint64_t sector) { return sector >= from / kSectorBytes && sector * kSectorBytes < to; });
 }
 
 std::vector<std::string> file_paths(const auto& names) {
@@ -38,9 +37,8 @@ std::string_view parent_of(std::string_view path) {
 }
 
 const char* text_of(DiskOp op) {
-    static constexpr const char* kNames[] = {"open",     "read",   "write",  "sync",
-                                             "sync_dir", "rename", "remove", "make_dir",
-                                             "resize",   "fill",   "list",   "drop_cache"};
+    static constexpr const char* kNames[] = {"open",   "read",     "write",  "sync", "sync_dir", "rename",
+                                             "remove", "make_dir", "resize", "fill", "list",     "drop_cache"};
     return kNames[static_cast<size_t>(op)];
 }
 
@@ -186,8 +184,7 @@ int SimStorage::resize(Inode& file, uint64_t bytes) {
     uint64_t before = file.visible.size();
     if (bytes == before) return 0;
     if (!can_grow(file, bytes)) return ENOSPC;
-    file.unsynced.push_back(
-        {std::min(before, bytes), std::max(before, bytes) - std::min(before, bytes), bytes, {}});
+    file.unsynced.push_back({std::min(before, bytes), std::max(before, bytes) - std::min(before, bytes), bytes, {}});
     if (bytes < before) retain_freed_blocks(file);
     file.visible.resize(bytes);
     add_used(before, bytes);
@@ -212,8 +209,7 @@ int SimStorage::sync_dir(std::string_view path) {
     if (fault.error != 0 || fault.skip_sync) return fault.error;
     if (!path.empty() && !visible_.contains(path)) return ENOENT;
     std::erase_if(unsynced_names_, [&](const NameChange& change) {
-        bool is_in_dir =
-            parent_of(change.path) == path || (!change.to.empty() && parent_of(change.to) == path);
+        bool is_in_dir = parent_of(change.path) == path || (!change.to.empty() && parent_of(change.to) == path);
         if (is_in_dir) apply(durable_, change);
         return is_in_dir;
     });
@@ -416,8 +412,7 @@ public:
             case Decision::size: return random_.chance(policy_.keep_size);
             case Decision::sector: return random_.chance(policy_.keep_sector);
             case Decision::stale: return random_.chance(policy_.stale);
-            case Decision::tear:
-                return random_.chance(policy_.tear) ? random_.below(options - 1) : options - 1;
+            case Decision::tear: return random_.chance(policy_.tear) ? random_.below(options - 1) : options - 1;
             default: return random_.below(options);
         }
     }
@@ -478,18 +473,15 @@ void SimStorage::crash_content(Inode& file, CrashChoices& choices) {
         uint64_t end = write.offset + write.bytes;
         const uint64_t sectors = (write.bytes + kSectorBytes - 1) / kSectorBytes;
         uint64_t torn_sector =
-            i == torn ? write.offset / kSectorBytes + choices.choose(Decision::torn_sector, sectors)
-                      : UINT64_MAX;
+            i == torn ? write.offset / kSectorBytes + choices.choose(Decision::torn_sector, sectors) : UINT64_MAX;
         for (uint64_t at = write.offset; at < end;) {
             uint64_t sector_end = std::min(end, (at / kSectorBytes + 1) * kSectorBytes);
             uint64_t to = sector_end;
             if (at / kSectorBytes == torn_sector) to = at + choices.choose(Decision::torn_byte, to - at);
             if (to != sector_end || choices.choose(Decision::sector, 2) == 1) {
                 if (to > at) crash_sector(file, write, at, to);
-            } else if (at >= size_before && !freed_blocks_.empty() &&
-                       choices.choose(Decision::stale, 2) == 1) {
-                const BlockRef& block =
-                    freed_blocks_[choices.choose(Decision::stale_block, freed_blocks_.size())];
+            } else if (at >= size_before && !freed_blocks_.empty() && choices.choose(Decision::stale, 2) == 1) {
+                const BlockRef& block = freed_blocks_[choices.choose(Decision::stale_block, freed_blocks_.size())];
                 file.durable.write(at, {block->bytes + at % kBlockBytes, sector_end - at});
             }
             at = sector_end;

@@ -49,8 +49,8 @@ struct DiskCall {
 };
 /// The fault that SimStorage::fault_hook injects into one call. The default value injects no fault.
 struct DiskFault {
-    int error = 0;           // fail with this errno and no effect; a failed sync also marks the pages clean
-    bool cut_power = false;  // fail this call and all later calls until crash()
+    int error = 0;                    // fail with this errno and no effect; a failed sync also marks the pages clean
+    bool cut_power = false;           // fail this call and all later calls until crash()
     uint64_t bytes_max = UINT64_MAX;  // shorten a read or write to this length
     bool skip_sync = false;           // report a sync as successful without performing it
     bool kill = false;                // like cut_power, but only the process dies (see revive_after_kill())

@@ -40,8 +40,7 @@ public:
     Result<std::optional<snapshot::AppliedMarker>> marker() const override {
         return disk_.recent_.empty() ? disk_.base_marker_ : std::optional(disk_.recent_.back().marker);
     }
-    Result<void> for_each(
-        const std::function<void(std::string_view, std::string_view)>& visit) const override {
+    Result<void> for_each(const std::function<void(std::string_view, std::string_view)>& visit) const override {
         std::map<std::string, std::string> keys = disk_.base_;
         for (const snapshot::StoreBatch& batch : disk_.recent_) apply_batch(batch, keys);
         for (const auto& [key, value] : keys) visit(key, value);

@@ -12,8 +12,7 @@ constexpr size_t kNameBytesMax = 100;
 
 bool is_manifest_name(std::string_view name) {
     constexpr std::string_view kBegin = "manifest-", kEnd = ".json";
-    if (!name.starts_with(kBegin) || !name.ends_with(kEnd) || name.size() <= kBegin.size() + kEnd.size())
-        return false;
+    if (!name.starts_with(kBegin) || !name.ends_with(kEnd) || name.size() <= kBegin.size() + kEnd.size()) return false;
     name = name.substr(kBegin.size(), name.size() - kBegin.size() - kEnd.size());
     return name.find_first_not_of("0123456789-") == std::string_view::npos;
 }
@@ -40,8 +39,7 @@ Result<BackupReader> BackupReader::open(io::Files& files, const std::string& pat
         return failure;
     }
     backup.current_ = std::move(*current);
-    if (!backup.current_.snapshot)
-        return error(Errc::damaged, path + ": contains a genesis manifest but no snapshot");
+    if (!backup.current_.snapshot) return error(Errc::damaged, path + ": contains a genesis manifest but no snapshot");
     TRY_VOID(backup.check_file_list());
     return backup;
 }
@@ -51,8 +49,7 @@ Result<BackupReader> BackupReader::open_directory(io::Files& files, const std::s
     backup.path_ = path;
     backup.directory_files_ = &files;
     TRY(current, read_current(files, path));
-    if (!current.snapshot)
-        return error(Errc::not_found, path + ": contains a genesis manifest but no snapshot");
+    if (!current.snapshot) return error(Errc::not_found, path + ": contains a genesis manifest but no snapshot");
     backup.current_ = std::move(current);
     return backup;
 }
@@ -66,15 +63,12 @@ Result<void> BackupReader::check_file_list() const {
     for (const ArchiveInfo& archive : snapshot().archives) listed.emplace(archive.name(), archive.file_bytes);
     for (const auto& [name, bytes] : listed) {
         auto it = present.find(name);
-        if (it == present.end())
-            return corrupt(fmt::format("{} is listed in the manifest but is missing", name));
+        if (it == present.end()) return corrupt(fmt::format("{} is listed in the manifest but is missing", name));
         if (it->second != bytes)
-            return corrupt(
-                fmt::format("{} has {} bytes, but the manifest specifies {}", name, it->second, bytes));
+            return corrupt(fmt::format("{} has {} bytes, but the manifest specifies {}", name, it->second, bytes));
         present.erase(it);
     }
-    if (!present.empty())
-        return corrupt(fmt::format("{} is not listed in the manifest", present.begin()->first));
+    if (!present.empty()) return corrupt(fmt::format("{} is not listed in the manifest", present.begin()->first));
     return {};
 }
 
@@ -82,16 +76,15 @@ Result<ArchiveReader> BackupReader::open_archive(size_t number) const {
     const ArchiveInfo& expected = snapshot().archives.at(number);
     TRY(reader, ArchiveReader::open(files(), path_ + "/" + expected.name()));
     if (reader.info() == expected) return reader;
-    return error(Errc::damaged, fmt::format("{}/{} at byte 0: the archive does not match the manifest", path_,
-                                            expected.name()));
+    return error(Errc::damaged,
+                 fmt::format("{}/{} at byte 0: the archive does not match the manifest", path_, expected.name()));
 }
 
 Result<StateFile> BackupReader::open_state() const {
     TRY(state, StateFile::open(files(), path_, snapshot().state));
     if (state.at() == snapshot().at) return state;
-    return error(Errc::damaged,
-                 fmt::format("{}/{}: the log position of the state does not match the snapshot", path_,
-                             snapshot().state.name));
+    return error(Errc::damaged, fmt::format("{}/{}: the log position of the state does not match the snapshot", path_,
+                                            snapshot().state.name));
 }
 
 Result<void> BackupReader::verify(const std::function<bool(size_t archive_number)>& should_continue) const {
@@ -114,8 +107,7 @@ bool looks_like_backup(io::Files& files, const std::string& path) {
     if (!file) return false;
     char magic[5] = {};
     // The magic is at offset 257 of the first tar header.
-    const io::FileResult result =
-        files.read(file.id(), 257, {reinterpret_cast<std::byte*>(magic), sizeof magic});
+    const io::FileResult result = files.read(file.id(), 257, {reinterpret_cast<std::byte*>(magic), sizeof magic});
     return result.error == 0 && std::string_view(magic, sizeof magic) == "ustar";
 }
 

@@ -38,8 +38,7 @@ public:
     uint64_t bytes() const { return tar_ ? tar_->bytes() : 0; }  // size of the tar file; 0 for a directory
     /// Returns whether the saved cluster used TLS, or std::nullopt if the backup does not record that.
     std::optional<bool> has_tls() const {
-        if (!tar_ || (tar_->group() != kTlsBackupGroup && tar_->group() != kPlainBackupGroup))
-            return std::nullopt;
+        if (!tar_ || (tar_->group() != kTlsBackupGroup && tar_->group() != kPlainBackupGroup)) return std::nullopt;
         return tar_->group() == kTlsBackupGroup;
     }
     const Genesis& genesis() const { return current_.genesis; }

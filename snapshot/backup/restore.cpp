@@ -35,19 +35,17 @@ Result<void> check_range(const BackupReader& backup, const RestoreTarget& target
     const uint64_t next = raw(backup.snapshot().at.lsn_next);
     if (target.by != RestoreTarget::By::lsn) return {};
     if (target.value >= next)
-        return error(Errc::not_found,
-                     fmt::format("record {} is beyond the end of the backup; the last record is {}",
-                                 target.value, next - 1));
+        return error(Errc::not_found, fmt::format("record {} is beyond the end of the backup; the last record is {}",
+                                                  target.value, next - 1));
     if (target.value < raw(first))
-        return error(
-            Errc::not_found,
-            fmt::format("record {} was trimmed; the first record in the backup is {}", target.value, first));
+        return error(Errc::not_found,
+                     fmt::format("record {} was trimmed; the first record in the backup is {}", target.value, first));
     return {};
 }
 
 /// Copies the archive `name` from the backup to `dir` and syncs the copy.
-Result<void> copy_archive(io::Files& files, const BackupReader& backup, const std::string& name,
-                          const std::string& dir, const RestorePlan& plan) {
+Result<void> copy_archive(io::Files& files, const BackupReader& backup, const std::string& name, const std::string& dir,
+                          const RestorePlan& plan) {
     const std::string from = backup.path() + "/" + name, to = dir + "/" + name;
     int err = 0;
     const io::FileId source = backup.files().open(from, io::OpenMode::read, err);
@@ -65,10 +63,8 @@ Result<void> copy_archive(io::Files& files, const BackupReader& backup, const st
             err = read_result.error;
             break;
         }
-        const io::FileResult write_result =
-            files.write(file, offset, ByteView(buffer).first(read_result.bytes));
-        err =
-            write_result.error == 0 && write_result.bytes != read_result.bytes ? ENOSPC : write_result.error;
+        const io::FileResult write_result = files.write(file, offset, ByteView(buffer).first(read_result.bytes));
+        err = write_result.error == 0 && write_result.bytes != read_result.bytes ? ENOSPC : write_result.error;
         offset += read_result.bytes;
         keep_going = plan.should_continue();
     }
@@ -86,8 +82,8 @@ Result<void> copy_archive(io::Files& files, const BackupReader& backup, const st
 }
 
 /// Writes a new archive with the entries of the partially kept archive up to the restore point.
-Result<ArchiveInfo> write_partial_archive(io::Files& files, const BackupReader& backup,
-                                          const RestorePlan& plan, const std::string& dir) {
+Result<ArchiveInfo> write_partial_archive(io::Files& files, const BackupReader& backup, const RestorePlan& plan,
+                                          const std::string& dir) {
     const RestorePoint& point = *plan.restore_point;
     TRY(source, backup.open_archive(point.complete_archives));
     ArchiveWriter writer(dir, source.info().before, plan.compression_level);
@@ -105,12 +101,11 @@ Result<ArchiveInfo> write_partial_archive(io::Files& files, const BackupReader& 
     return writer.finish(files);
 }
 
-Result<std::vector<ArchiveInfo>> restore_archives(io::Files& files, const BackupReader& backup,
-                                                  const RestorePlan& plan, const std::string& dir) {
+Result<std::vector<ArchiveInfo>> restore_archives(io::Files& files, const BackupReader& backup, const RestorePlan& plan,
+                                                  const std::string& dir) {
     std::vector<ArchiveInfo> archives = backup.snapshot().archives;
     if (plan.restore_point) archives.resize(plan.restore_point->complete_archives);
-    for (const ArchiveInfo& archive : archives)
-        TRY_VOID(copy_archive(files, backup, archive.name(), dir, plan));
+    for (const ArchiveInfo& archive : archives) TRY_VOID(copy_archive(files, backup, archive.name(), dir, plan));
     if (!plan.restore_point || !plan.restore_point->has_partial_archive) return archives;
     TRY(partial_archive, write_partial_archive(files, backup, plan, dir));
     archives.push_back(partial_archive);
@@ -167,10 +162,9 @@ Result<void> check_member_ids(const BackupReader& backup, const RestorePlan& pla
     TRY(lowest, next_member_id(backup));
     for (const GenesisMember& member : plan.members)
         if (member.id < lowest)
-            return error(
-                Errc::bad_input,
-                fmt::format("member ID {} was already used in the backed-up cluster; new IDs start at {}",
-                            member.id, lowest));
+            return error(Errc::bad_input,
+                         fmt::format("member ID {} was already used in the backed-up cluster; new IDs start at {}",
+                                     member.id, lowest));
     return {};
 }
 
@@ -186,8 +180,7 @@ Result<NodeId> next_member_id(const BackupReader& backup) {
     TRY_VOID(state.for_each([&](std::string_view key, std::string_view) {
         if (auto id = parse_state_key(key, kUsedIdKeys)) highest = std::max(highest, NodeId{*id});
     }));
-    if (raw(highest) >= uint64_t{1} << 52)
-        return error(Errc::damaged, backup.path() + ": a member ID is out of range");
+    if (raw(highest) >= uint64_t{1} << 52) return error(Errc::damaged, backup.path() + ": a member ID is out of range");
     return highest + 1;
 }
 
@@ -203,9 +196,8 @@ Result<RestorePoint> find_restore_point(const BackupReader& backup, const Restor
     const SnapshotManifest& snapshot = backup.snapshot();
     for (size_t i = snapshot.archives.size(); i-- > 0;) {
         const ArchiveInfo& archive = snapshot.archives[i];
-        const bool is_after_target = target.by == RestoreTarget::By::lsn
-                                         ? raw(archive.before.lsn_next) > target.value
-                                         : archive.before.timestamp_ms > target.value;
+        const bool is_after_target = target.by == RestoreTarget::By::lsn ? raw(archive.before.lsn_next) > target.value
+                                                                         : archive.before.timestamp_ms > target.value;
         if (is_after_target) continue;
         TRY(reader, backup.open_archive(i));
         TRY(at, find_last_kept_batch(reader, target));
@@ -216,13 +208,12 @@ Result<RestorePoint> find_restore_point(const BackupReader& backup, const Restor
     }
     return error(
         Errc::not_found,
-        fmt::format(
-            "no complete batch ends at or before the restore target; the first record in the backup is {}",
-            first));
+        fmt::format("no complete batch ends at or before the restore target; the first record in the backup is {}",
+                    first));
 }
 
-Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data_dir,
-                                       const BackupReader& backup, const RestorePlan& plan, NodeId self) {
+Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data_dir, const BackupReader& backup,
+                                       const RestorePlan& plan, NodeId self) {
     TRY_VOID(check_member_ids(backup, plan));
     auto member = std::ranges::find(plan.members, self, &GenesisMember::id);
     if (member == plan.members.end())

@@ -59,7 +59,7 @@ struct RestoreResult {
 ///
 /// Errors: conflict if the directory is not empty, bad_input if `self` is not in the plan or a member ID was
 /// used before, failed if interrupted, damaged, io.
-Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data_dir,
-                                       const BackupReader& backup, const RestorePlan& plan, NodeId self);
+Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data_dir, const BackupReader& backup,
+                                       const RestorePlan& plan, NodeId self);
 
 }  // namespace raftd::snapshot

@@ -8,8 +8,7 @@ namespace raftd::snapshot {
 namespace {
 
 Error corrupt_state_error(const BackupReader& backup, std::string_view reason) {
-    return error(Errc::damaged,
-                 fmt::format("{}/{}: {}", backup.path(), backup.snapshot().state.name, reason));
+    return error(Errc::damaged, fmt::format("{}/{}: {}", backup.path(), backup.snapshot().state.name, reason));
 }
 
 uint64_t total_content_bytes(const std::vector<ArchiveInfo>& archives) {
@@ -18,9 +17,7 @@ uint64_t total_content_bytes(const std::vector<ArchiveInfo>& archives) {
     return bytes;
 }
 
-bool is_key_kind(std::string_view key, char kind) {
-    return key.size() >= 2 && key[0] == kind && key[1] == '/';
-}
+bool is_key_kind(std::string_view key, char kind) { return key.size() >= 2 && key[0] == kind && key[1] == '/'; }
 
 /// Returns true if the checkpoint was committed at or before `at`. Unfinished uploads cannot be resumed after
 /// a restore.
@@ -52,8 +49,7 @@ Result<void> roll_back_state(const BackupReader& backup, const LogPoint& at, uin
     std::erase_if(state.keys, [&](const auto& item) {
         const auto& [key, value] = item;
         // It is unknown how much each named producer had appended at the restore point.
-        if (is_named_producer(key, value) || is_key_kind(key, kEvictedProducerKeys))
-            header->evicted_incomplete = 1;
+        if (is_named_producer(key, value) || is_key_kind(key, kEvictedProducerKeys)) header->evicted_incomplete = 1;
         if (is_key_kind(key, kProducerKeys) || is_key_kind(key, kResultKeys) ||
             is_key_kind(key, kEvictedProducerKeys) || parse_cursor_key(key))
             return true;
@@ -65,8 +61,8 @@ Result<void> roll_back_state(const BackupReader& backup, const LogPoint& at, uin
         }
         return is_key_kind(key, kCheckpointKeys) && !is_checkpoint_committed_by(value, at);
     });
-    state.keys[state_key(kArchiveMarkKeys, raw(at.index) + 1)] = encode_archive_mark(
-        {raw(at.lsn_next), at.timestamp_ms, mark->bytes_before - dropped_bytes, record_bytes});
+    state.keys[state_key(kArchiveMarkKeys, raw(at.index) + 1)] =
+        encode_archive_mark({raw(at.lsn_next), at.timestamp_ms, mark->bytes_before - dropped_bytes, record_bytes});
     state.keys[std::string(kStateHeaderKey)] = encode_state_header(*header);
     return {};
 }
@@ -101,17 +97,14 @@ Result<RestoredState> build_restored_state(const BackupReader& backup, const Res
     if (it != state.keys.end()) header = decode_state_header(it->second);
     if (!header) return corrupt_state_error(backup, "unsupported state format");
     if (header->archive_entries != 0 || header->feature_level != backup.snapshot().feature_level)
-        return corrupt_state_error(backup,
-                                   "the state is not at an archive boundary or has the wrong feature level");
+        return corrupt_state_error(backup, "the state is not at an archive boundary or has the wrong feature level");
     const LogPoint at = plan.restore_point ? plan.restore_point->at : backup.snapshot().at;
     if (plan.restore_point)
         TRY_VOID(roll_back_state(
-            backup, at, total_content_bytes(backup.snapshot().archives) - total_content_bytes(archives),
-            state));
+            backup, at, total_content_bytes(backup.snapshot().archives) - total_content_bytes(archives), state));
     ClusterConfig config;
     for (const GenesisMember& member : plan.members) {
-        config.membership.current.push_back(
-            {.id = member.id, .learner = member.learner, .priority = member.priority});
+        config.membership.current.push_back({.id = member.id, .learner = member.learner, .priority = member.priority});
         config.infos.emplace(member.id, member);
         state.keys[state_key(kUsedIdKeys, raw(member.id))] = "";
     }

@@ -10,9 +10,7 @@ namespace raftd::snapshot {
 struct RestoredState final : Store {
     std::map<std::string, std::string> keys;
 
-    Result<void> write(const StoreBatch&) override {
-        return error(Errc::io, "a restored state is read-only");
-    }
+    Result<void> write(const StoreBatch&) override { return error(Errc::io, "a restored state is read-only"); }
     Result<void> flush() override { return {}; }
     Result<std::optional<AppliedMarker>> marker() const override { return std::nullopt; }
     Result<void> for_each(

@@ -58,9 +58,8 @@ std::optional<uint64_t> get_octal_field(const TarHeader& header, Field field) {
 uint64_t header_checksum(const TarHeader& header) {
     uint64_t sum = 0;
     for (size_t i = 0; i < header.size(); ++i)
-        sum += i >= kChecksum.offset && i < kChecksum.offset + kChecksum.bytes
-                   ? uint64_t{' '}
-                   : static_cast<uint64_t>(header[i]);
+        sum += i >= kChecksum.offset && i < kChecksum.offset + kChecksum.bytes ? uint64_t{' '}
+                                                                               : static_cast<uint64_t>(header[i]);
     return sum;
 }
 
@@ -69,8 +68,7 @@ bool is_zero(ByteView bytes) {
 }
 
 bool has_magic(const TarHeader& header) {
-    const std::string_view magic =
-        as_text(ByteView(header).subspan(kMagic.offset, kMagic.bytes + kVersion.bytes));
+    const std::string_view magic = as_text(ByteView(header).subspan(kMagic.offset, kMagic.bytes + kVersion.bytes));
     return magic == kPosixMagic || magic == kGnuMagic;
 }
 
@@ -140,8 +138,7 @@ Result<std::unique_ptr<TarFiles>> TarFiles::open(io::Files& files, const std::st
                                                  const SizeLimitFn& size_limit) {
     int err = 0;
     const io::FileId file = files.open(path, io::OpenMode::read, err);
-    if (file == io::kNoFile)
-        return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path, err);
+    if (file == io::kNoFile) return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path, err);
     std::unique_ptr<TarFiles> tar(new TarFiles(files, path, file));
     TRY_VOID(tar->read_headers(size_limit));
     return tar;
@@ -170,8 +167,7 @@ Result<void> TarFiles::read_headers(const SizeLimitFn& size_limit) {
 }
 
 /// Validates the header at `offset`, records its file and returns the offset of the next header.
-Result<uint64_t> TarFiles::parse_header(uint64_t offset, const TarHeader& header,
-                                        const SizeLimitFn& size_limit) {
+Result<uint64_t> TarFiles::parse_header(uint64_t offset, const TarHeader& header, const SizeLimitFn& size_limit) {
     if (!has_magic(header)) return corruption_error(offset, "invalid tar header");
     if (get_octal_field(header, kChecksum) != header_checksum(header))
         return corruption_error(offset, "tar header checksum mismatch");
@@ -188,8 +184,7 @@ Result<uint64_t> TarFiles::parse_header(uint64_t offset, const TarHeader& header
     const uint64_t data_offset = offset + kTarBlockBytes;
     if (!bytes || *bytes > bytes_max)
         return corruption_error(offset, name + " has a size that is invalid or too large");
-    if (data_offset > bytes_ || *bytes > bytes_ - data_offset)
-        return corruption_error(offset, name + " is truncated");
+    if (data_offset > bytes_ || *bytes > bytes_ - data_offset) return corruption_error(offset, name + " is truncated");
     if (!entries_.emplace(name, Entry{data_offset, *bytes}).second)
         return corruption_error(offset, name + " appears twice");
     return data_offset + *bytes + tar_padding(*bytes);
@@ -214,8 +209,7 @@ std::map<std::string, uint64_t> TarFiles::sizes() const {
 }
 
 io::FileId TarFiles::open(std::string_view path, io::OpenMode mode, int& error) {
-    const bool is_inside =
-        path.size() > path_.size() + 1 && path.starts_with(path_) && path[path_.size()] == '/';
+    const bool is_inside = path.size() > path_.size() + 1 && path.starts_with(path_) && path[path_.size()] == '/';
     const auto it = is_inside ? entries_.find(path.substr(path_.size() + 1)) : entries_.end();
     error = mode != io::OpenMode::read ? EROFS : it == entries_.end() ? ENOENT : 0;
     if (error != 0) return io::kNoFile;

@@ -29,9 +29,7 @@ using TarHeader = std::array<std::byte, kTarBlockBytes>;
 TarHeader make_tar_header(std::string_view name, uint64_t bytes, uint64_t mtime_s, std::string_view dir = {},
                           std::string_view group = {});
 /// Returns the number of zeros that pad a file of `bytes` bytes to the next tar block boundary.
-constexpr uint64_t tar_padding(uint64_t bytes) {
-    return (kTarBlockBytes - bytes % kTarBlockBytes) % kTarBlockBytes;
-}
+constexpr uint64_t tar_padding(uint64_t bytes) { return (kTarBlockBytes - bytes % kTarBlockBytes) % kTarBlockBytes; }
 
 /// Streams a tar file to a sink. The methods fail only if the sink fails, and return the sink's error.
 class TarWriter {

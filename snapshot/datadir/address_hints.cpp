@@ -3,8 +3,7 @@
 namespace raftd::snapshot {
 
 AddressHint make_address_hint(const MemberInfo& info, const std::string& peer, const std::string& client) {
-    return {info.id, peer == info.peer ? "" : peer, client == info.client ? "" : client, info.peer,
-            info.client};
+    return {info.id, peer == info.peer ? "" : peer, client == info.client ? "" : client, info.peer, info.client};
 }
 
 void apply_address_hints(MemberInfos& infos, const AddressHints& hints) {

@@ -19,9 +19,7 @@ constexpr uint64_t kBootsBytesMax = 16u << 20;
 /// A copy whose version is a multiple of this number must have a durable end. Version 0.1.0 adds 1 instead.
 constexpr uint64_t kDurableEndVersionStep = 1u << 20;
 
-Error corrupt_boots_error(const std::string& reason) {
-    return error_in_file(Errc::damaged, {"boots", 0, reason});
-}
+Error corrupt_boots_error(const std::string& reason) { return error_in_file(Errc::damaged, {"boots", 0, reason}); }
 
 void encode_boot_state(ByteWriter& writer, const BootState& boots) {
     writer.put(boots.own.number);
@@ -48,8 +46,7 @@ BootState decode_boot_state(ByteReader& reader) {
         boot.nonce = reader.get<uint64_t>();
     }
     const auto nonce_count = reader.get<uint64_t>();
-    for (uint64_t i = 0; i < nonce_count && reader.ok(); ++i)
-        boots.previous_nonces.push_back(reader.get<uint64_t>());
+    for (uint64_t i = 0; i < nonce_count && reader.ok(); ++i) boots.previous_nonces.push_back(reader.get<uint64_t>());
     return boots;
 }
 
@@ -110,8 +107,7 @@ std::optional<BootsFile> parse_copy(ByteView half, bool& is_too_new) {
     return parsed;
 }
 
-Result<void> write_copy(io::Files& files, io::FileId file, const std::string& path, uint64_t offset,
-                        ByteView copy) {
+Result<void> write_copy(io::Files& files, io::FileId file, const std::string& path, uint64_t offset, ByteView copy) {
     io::FileResult result = files.write(file, offset, copy);
     if (result.error == 0 && result.bytes != copy.size()) result.error = ENOSPC;
     if (result.error == 0) result = files.sync(file);
@@ -161,8 +157,8 @@ std::vector<std::byte> encode_boots(const BootState& boots, uint64_t version) {
     const std::vector<std::byte> copy = encode_copy(boots, version);
     // Preallocate twice the current size, because the content grows with more peers and starts, and the file
     // cannot grow on a full disk.
-    const uint64_t half = std::max(
-        kCopyBytesMin, (2 * copy.size() + kBootsBlockBytes - 1) / kBootsBlockBytes * kBootsBlockBytes);
+    const uint64_t half =
+        std::max(kCopyBytesMin, (2 * copy.size() + kBootsBlockBytes - 1) / kBootsBlockBytes * kBootsBlockBytes);
     std::vector<std::byte> bytes(2 * half);
     for (uint64_t i = 0; i < 2; ++i)
         std::copy(copy.begin(), copy.end(), bytes.begin() + static_cast<std::ptrdiff_t>(i * half));
@@ -176,8 +172,7 @@ Result<void> write_boots(io::Files& files, std::string_view dir, const BootState
     const int read_error = read_boots(files, path, content);
     if (read_error != 0 && read_error != ENOENT) return file_error("cannot read", path, read_error);
     const ByteView bytes = as_bytes(content);
-    auto parsed =
-        read_error == 0 ? parse_boots(bytes) : Result<BootsFile>(corrupt_boots_error("the file is missing"));
+    auto parsed = read_error == 0 ? parse_boots(bytes) : Result<BootsFile>(corrupt_boots_error("the file is missing"));
     const uint64_t step = boots.durable_end ? kDurableEndVersionStep : 1;
     const uint64_t version = ((parsed ? parsed->version : 0) / step + 1) * step;
     const std::vector<std::byte> copy = encode_copy(boots, version);

@@ -67,8 +67,7 @@ bool has_matching_infos(const Configuration& membership, const MemberInfos& info
     size_t matched = 0;
     for (const auto& [id, info] : infos) {
         auto has_id = [id = id](const Member& member) { return member.id == id; };
-        matched += std::ranges::any_of(membership.current, has_id) ||
-                   std::ranges::any_of(membership.incoming, has_id);
+        matched += std::ranges::any_of(membership.current, has_id) || std::ranges::any_of(membership.incoming, has_id);
     }
     auto has_info = [&](const Member& member) { return infos.contains(member.id); };
     return matched == infos.size() && std::ranges::all_of(membership.current, has_info) &&

@@ -28,8 +28,7 @@ std::string parent_dir(std::string_view path) {
 }
 /// Adds the data directory `dir` to an error from a parser, which knows only the name of its file.
 Error with_data_dir(const Error& cause, std::string_view dir) {
-    if (!cause.file)
-        return wrap_error(cause, cause.code, std::string(dir) + ": " + cause.message, cause.hint);
+    if (!cause.file) return wrap_error(cause, cause.code, std::string(dir) + ": " + cause.message, cause.hint);
     FileProblem problem = *cause.file;
     problem.path = join_path(dir, problem.path);
     return error_in_file(cause.code, std::move(problem), cause.hint);
@@ -79,15 +78,14 @@ const GenesisMember* find_member(const Genesis& genesis, NodeId id) {
 Result<void> check_identity_matches_genesis(const DataDir& data_dir) {
     const Identity& identity = data_dir.identity;
     if (identity.cluster_id != data_dir.genesis.cluster_id)
-        return error(
-            Errc::damaged,
-            fmt::format("{}/identity.toml belongs to cluster {}, but the manifest belongs to cluster {}",
-                        data_dir.path, to_hex(identity.cluster_id), to_hex(data_dir.genesis.cluster_id)));
+        return error(Errc::damaged,
+                     fmt::format("{}/identity.toml belongs to cluster {}, but the manifest belongs to cluster {}",
+                                 data_dir.path, to_hex(identity.cluster_id), to_hex(data_dir.genesis.cluster_id)));
     const GenesisMember* member = find_member(data_dir.genesis, identity.id);
     if (member != nullptr && member->incarnation != identity.incarnation)
         return error(Errc::damaged,
-                     fmt::format("{}/identity.toml has incarnation {}, but the manifest has {}",
-                                 data_dir.path, to_hex(identity.incarnation), to_hex(member->incarnation)));
+                     fmt::format("{}/identity.toml has incarnation {}, but the manifest has {}", data_dir.path,
+                                 to_hex(identity.incarnation), to_hex(member->incarnation)));
     return {};
 }
 
@@ -95,8 +93,7 @@ Result<void> check_identity_matches_genesis(const DataDir& data_dir) {
 
 Result<void> create_data_dir(io::Files& files, std::string_view path, const Genesis& genesis, NodeId self) {
     const GenesisMember* member = find_member(genesis, self);
-    if (member == nullptr)
-        return error(Errc::bad_input, fmt::format("member {} is not in the manifest", self));
+    if (member == nullptr) return error(Errc::bad_input, fmt::format("member {} is not in the manifest", self));
     return create_data_dir(
         files, path, genesis,
         Identity{genesis.cluster_id, genesis.cluster_name, member->id, member->name, member->incarnation});
@@ -121,8 +118,7 @@ Result<void> begin_data_dir(io::Files& files, std::string_view path) {
 }
 
 Result<void> write_genesis(io::Files& files, const std::string& snapshot_dir, const Genesis& genesis) {
-    return write_atomically(files, snapshot_dir, genesis_file_name(genesis),
-                            as_bytes(encode_genesis(genesis)));
+    return write_atomically(files, snapshot_dir, genesis_file_name(genesis), as_bytes(encode_genesis(genesis)));
 }
 
 Result<void> finish_data_dir(io::Files& files, std::string_view path, const Identity& identity) {
@@ -139,17 +135,15 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
     int err = 0;
     std::vector<std::string> names = files.list(path, err);
     if (err == ENOENT)
-        return error(
-            Errc::not_found, "cannot find the data directory " + data_dir.path,
-            "create one with raftctl init; never recreate a lost data directory with the same member ID");
+        return error(Errc::not_found, "cannot find the data directory " + data_dir.path,
+                     "create one with raftctl init; never recreate a lost data directory with the same member ID");
     if (err != 0) return file_error("cannot list", data_dir.path, err);
     if (std::find(names.begin(), names.end(), "identity.toml") == names.end())
-        return error(
-            Errc::conflict,
-            fmt::format("data directory {} is incomplete or was emptied (no identity.toml)", data_dir.path),
-            "check that its disk is mounted and that data_dir in raftd.toml is correct; if this member was "
-            "never started, remove the directory and run raftctl init again; if its data is lost, rebuild it "
-            "from the other members with raftctl member replace NAME --local");
+        return error(Errc::conflict,
+                     fmt::format("data directory {} is incomplete or was emptied (no identity.toml)", data_dir.path),
+                     "check that its disk is mounted and that data_dir in raftd.toml is correct; if this member was "
+                     "never started, remove the directory and run raftctl init again; if its data is lost, rebuild it "
+                     "from the other members with raftctl member replace NAME --local");
 
     TRY(text, read_required_file(files, join_path(path, "identity.toml"), kSmallFileBytesMax));
     auto identity = parse_identity(text);
@@ -171,9 +165,8 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
     if (!boots) return with_data_dir(boots.error(), path);
     data_dir.boots = std::move(boots->boots);
     if (!data_dir.current.corrected_line.empty())
-        data_dir.warnings.push_back(
-            join_path(snapshot_dir, "CURRENT") +
-            ": one byte is corrupt; the correct value was recovered from the manifest");
+        data_dir.warnings.push_back(join_path(snapshot_dir, "CURRENT") +
+                                    ": one byte is corrupt; the correct value was recovered from the manifest");
     if (boots->is_copy_corrupt)
         data_dir.warnings.push_back(join_path(path, "boots") +
                                     ": one of its two copies is corrupt or was only partially written");
@@ -183,11 +176,9 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
 Result<DataDir> prepare_startup(io::Files& files, std::string_view path, uint64_t nonce) {
     TRY_VOID(sync_data_dir(files, path));
     TRY(data_dir, inspect_data_dir(files, path));
-    if (data_dir.current.snapshot)
-        update_archive_sizes(files, join_path(path, "snapshot"), *data_dir.current.snapshot);
+    if (data_dir.current.snapshot) update_archive_sizes(files, join_path(path, "snapshot"), *data_dir.current.snapshot);
     if (data_dir.boots.own.number > 0)
-        data_dir.boots.previous_nonces.insert(data_dir.boots.previous_nonces.begin(),
-                                              data_dir.boots.own.nonce);
+        data_dir.boots.previous_nonces.insert(data_dir.boots.previous_nonces.begin(), data_dir.boots.own.nonce);
     if (data_dir.boots.previous_nonces.size() > BootState::kPreviousNoncesMax)
         data_dir.boots.previous_nonces.resize(BootState::kPreviousNoncesMax);
     const uint64_t directory_nonce = data_dir.boots.own.number > 0 ? data_dir.boots.own.nonce : nonce;

@@ -64,8 +64,7 @@ struct DataDir {
 Result<void> create_data_dir(io::Files& files, std::string_view path, const Genesis& genesis, NodeId self);
 /// Creates and syncs a data directory for a member that joins later and is therefore not in the genesis.
 /// Errors: conflict if the directory is not empty, io.
-Result<void> create_data_dir(io::Files& files, std::string_view path, const Genesis& genesis,
-                             const Identity& identity);
+Result<void> create_data_dir(io::Files& files, std::string_view path, const Genesis& genesis, const Identity& identity);
 /// Creates an empty data directory with its snapshot subdirectory. To build a directory that starts with a
 /// snapshot, call this function, write_genesis(), publish() and finish_data_dir() in that order. Errors:
 /// conflict if the directory is not empty, io.

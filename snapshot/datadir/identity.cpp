@@ -33,8 +33,7 @@ Result<KeyValues> parse_key_values(std::string_view text) {
         if (equals == std::string_view::npos)
             return corrupt_identity_error("expected a line of the form `key = value`");
         std::string_view value = line.substr(equals + 3);
-        if (value.size() >= 2 && value.front() == '"' && value.back() == '"')
-            value = value.substr(1, value.size() - 2);
+        if (value.size() >= 2 && value.front() == '"' && value.back() == '"') value = value.substr(1, value.size() - 2);
         values.emplace(line.substr(0, equals), value);
     }
     return values;
@@ -84,9 +83,8 @@ Result<Identity> parse_identity(std::string_view text) {
         return corrupt_identity_error("checksum mismatch");
     TRY(format, get_number(values, "format"));
     if (format > 1)
-        return error(
-            Errc::too_new,
-            fmt::format("identity.toml has format {}, but this version supports only format 1", format));
+        return error(Errc::too_new,
+                     fmt::format("identity.toml has format {}, but this version supports only format 1", format));
     TRY(cluster_id, get_uuid(values, "cluster_id"));
     TRY(cluster_name, get_string(values, "cluster_name"));
     TRY(id, get_number(values, "id"));
@@ -117,8 +115,8 @@ Result<void> check_certificate(const Identity& identity, const Principal& princi
                                     ? std::string()
                                     : fmt::format(" of another cluster ({})", to_hex(principal.cluster));
     return error(Errc::bad_input,
-                 fmt::format("{}: the certificate belongs to {}{}, but this member is {} with id {}", dir,
-                             owner, cluster, identity.name, identity.id),
+                 fmt::format("{}: the certificate belongs to {}{}, but this member is {} with id {}", dir, owner,
+                             cluster, identity.name, identity.id),
                  fmt::format("issue a new certificate with raftctl tls renew {}", identity.name));
 }
 

@@ -87,8 +87,8 @@ public:
         std::vector<std::string> names;
         leveldb::Status status = options_.env->GetChildren(path_, &names);
         for (const std::string& name : names) {
-            const bool is_data = name == "CURRENT" || name.starts_with("MANIFEST-") ||
-                                 name.ends_with(".log") || name.ends_with(".ldb");
+            const bool is_data =
+                name == "CURRENT" || name.starts_with("MANIFEST-") || name.ends_with(".log") || name.ends_with(".ldb");
             if (!is_data || !status.ok()) continue;
             const std::string file = path_ + "/" + name;
             std::string bytes;
@@ -152,15 +152,13 @@ public:
 
     Result<std::optional<AppliedMarker>> marker() const override { return marker_; }
 
-    Result<void> for_each(
-        const std::function<void(std::string_view, std::string_view)>& visit) const override {
+    Result<void> for_each(const std::function<void(std::string_view, std::string_view)>& visit) const override {
         leveldb::ReadOptions read_options;
         read_options.verify_checksums = true;
         read_options.fill_cache = false;
         std::unique_ptr<leveldb::Iterator> it(db_->NewIterator(read_options));
         for (it->SeekToFirst(); it->Valid(); it->Next())
-            if (to_string_view(it->key()) != kMarkerKey)
-                visit(to_string_view(it->key()), to_string_view(it->value()));
+            if (to_string_view(it->key()) != kMarkerKey) visit(to_string_view(it->key()), to_string_view(it->value()));
         if (!it->status().ok()) return to_error(it->status(), path_);
         return {};
     }
@@ -194,9 +192,9 @@ private:
             return error(Errc::damaged, path_ + ": invalid applied-index marker");
         if (record.sum != sum_)
             return error(Errc::damaged, path_ + ": checksum mismatch: keys are missing or were modified");
-        marker_ = {record.cluster_id, record.incarnation,
-                   LogPoint{Index{record.index}, Term{record.term}, record.chain, Lsn{record.lsn_next},
-                            record.timestamp_ms}};
+        marker_ = {
+            record.cluster_id, record.incarnation,
+            LogPoint{Index{record.index}, Term{record.term}, record.chain, Lsn{record.lsn_next}, record.timestamp_ms}};
         return {};
     }
 

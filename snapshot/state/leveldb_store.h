@@ -18,8 +18,7 @@ class LevelDbFactory final : public StoreFactory {
 public:
     /// Creates a factory for the database at `path`. A null `env` selects the real file system; tests pass an
     /// environment that injects faults.
-    explicit LevelDbFactory(std::string path, leveldb::Env* env = nullptr)
-        : path_(std::move(path)), env_(env) {}
+    explicit LevelDbFactory(std::string path, leveldb::Env* env = nullptr) : path_(std::move(path)), env_(env) {}
     /// Opens the store, creating it if necessary, and verifies its entire content. Errors: damaged, io.
     Result<std::unique_ptr<Store>> open() override;
     /// Opens and verifies an in-memory copy of the store, so no file is created or changed. The caller must

@@ -91,8 +91,7 @@ std::string encode_producer_record(const ProducerRecord& record, std::string_vie
 std::optional<NamedProducer> decode_producer_record(std::string_view value) {
     ByteReader reader(as_bytes(value));
     NamedProducer producer{reader.get<ProducerRecord>(), as_text(reader.remaining())};
-    if (!reader.ok() || producer.record.epoch == 0 || producer.record.history_unknown > 1)
-        return std::nullopt;
+    if (!reader.ok() || producer.record.epoch == 0 || producer.record.history_unknown > 1) return std::nullopt;
     return producer;
 }
 

@@ -129,8 +129,7 @@ private:
     void read() {
         auto reader = snapshot::ArchiveReader::open(files_, dir_ + "/" + info_.name());
         CHECK(reader.has_value());
-        for (size_t frame = 0; frame < reader->frames().size(); ++frame)
-            CHECK(reader->read_frame(frame).has_value());
+        for (size_t frame = 0; frame < reader->frames().size(); ++frame) CHECK(reader->read_frame(frame).has_value());
     }
     void append_rates(std::string& text, const std::string& name, const Timing& timing) const {
         const double megabytes = static_cast<double>(bytes_) / 1e6;
@@ -164,8 +163,7 @@ int run(const std::string& dir, const Arguments& arguments) {
 
 int main(int argc, char** argv) {
     if (argc < 2 || argv[1][0] == '-') {
-        std::fputs("usage: bench_archive DIR [--record BYTES] [--megabytes N] [--rounds N] [--level N]\n",
-                   stderr);
+        std::fputs("usage: bench_archive DIR [--record BYTES] [--megabytes N] [--rounds N] [--level N]\n", stderr);
         return 2;
     }
     return raftd::bench::run(argv[1], raftd::bench::Arguments(argc, argv, 2));

@@ -56,11 +56,9 @@ constexpr uint64_t kBlock = 4096;
 class GroupCommitDisk {
 public:
     GroupCommitDisk(std::string dir, bool keep)
-        : dir_(std::move(dir)),
-          keep_(keep),
-          file_(new_file()),
-          event_fd_(::eventfd(0, EFD_NONBLOCK)),
-          thread_([this] { run(); }) {
+        : dir_(std::move(dir)), keep_(keep), file_(new_file()), event_fd_(::eventfd(0, EFD_NONBLOCK)), thread_([this] {
+              run();
+          }) {
         std::string zeros(1u << 20, '\0');
         for (uint64_t at = 0; at < kFileBytes; at += zeros.size())
             if (::pwrite(file_, zeros.data(), zeros.size(), static_cast<off_t>(at)) < 0) die("zeros");
@@ -138,8 +136,7 @@ int listen_on_free_port(uint16_t& port) {
     at.sin_family = AF_INET;
     at.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     socklen_t bytes = sizeof at;
-    if (::bind(socket, reinterpret_cast<sockaddr*>(&at), bytes) != 0 || ::listen(socket, 64) != 0)
-        die("listen");
+    if (::bind(socket, reinterpret_cast<sockaddr*>(&at), bytes) != 0 || ::listen(socket, 64) != 0) die("listen");
     ::getsockname(socket, reinterpret_cast<sockaddr*>(&at), &bytes);
     port = ntohs(at.sin_port);
     return socket;
@@ -360,8 +357,7 @@ int main(int argc, char** argv) {
     std::array<int, 2> ready{};
     if (::pipe(ready.data()) != 0) die("pipe");
     std::vector<pid_t> children;
-    for (size_t i : {1u, 2u})
-        children.push_back(spawn([&] { run_follower(listeners[i], dir, keep, ready[1]); }));
+    for (size_t i : {1u, 2u}) children.push_back(spawn([&] { run_follower(listeners[i], dir, keep, ready[1]); }));
     children.push_back(spawn([&] {
         Leader leader(listeners[0], ports[1], ports[2], dir, keep);
         signal_ready(ready[1]);

@@ -32,8 +32,7 @@ constexpr uint32_t kMagic = 0x52414654;
 constexpr size_t kRandomBytes = 16u << 20;
 
 int64_t now_ns() {
-    return std::chrono::duration_cast<std::chrono::nanoseconds>(
-               std::chrono::steady_clock::now().time_since_epoch())
+    return std::chrono::duration_cast<std::chrono::nanoseconds>(std::chrono::steady_clock::now().time_since_epoch())
         .count();
 }
 
@@ -114,8 +113,7 @@ struct Connection {
         put(make_message_frame(FrameType::hello, 0, as_bytes(hello.SerializeAsString())));
         FrameHeader header{};
         ByteView payload;
-        if (!flush() || !wait(header, payload) ||
-            header.type != static_cast<uint16_t>(FrameType::hello_accept)) {
+        if (!flush() || !wait(header, payload) || header.type != static_cast<uint16_t>(FrameType::hello_accept)) {
             error = "handshake failed";
             return false;
         }
@@ -171,18 +169,15 @@ private:
             int64_t now = now_ns();
             if (now < stop_) send_due(now);
             if (now >= stop_ && in_flight_ == 0) break;
-            if (in_flight_ > 0 && now - last_response > 10'000'000'000)
-                result_.error = "no response for 10 s";
+            if (in_flight_ > 0 && now - last_response > 10'000'000'000) result_.error = "no response for 10 s";
             for (size_t i = 0; i < connections_.size(); ++i) {
                 if (!connections_[i]->flush()) result_.error = "connection lost";
                 poll_fds[i] = {connections_[i]->socket,
-                               static_cast<short>(connections_[i]->out.empty() ? POLLIN : POLLIN | POLLOUT),
-                               0};
+                               static_cast<short>(connections_[i]->out.empty() ? POLLIN : POLLIN | POLLOUT), 0};
             }
             timespec wait{1, 0};
             if (options_.rate > 0 && now < stop_)
-                wait = {0, static_cast<long>(
-                               std::clamp<int64_t>(scheduled_time(sent_) - now_ns(), 0, 100'000'000))};
+                wait = {0, static_cast<long>(std::clamp<int64_t>(scheduled_time(sent_) - now_ns(), 0, 100'000'000))};
             if (in_flight_ == 0 && options_.rate == 0) last_response = now;
             ::ppoll(poll_fds.data(), poll_fds.size(), &wait, nullptr);
             for (size_t i = 0; i < connections_.size(); ++i) {
@@ -219,8 +214,7 @@ private:
         append.draft = make_batch_header(1, body_);
         connection.first = false;
         auto stream = static_cast<uint32_t>(number);
-        FrameHeader header =
-            make_header(FrameType::append, stream, fixed_bytes(append), sizeof append + body_.size());
+        FrameHeader header = make_header(FrameType::append, stream, fixed_bytes(append), sizeof append + body_.size());
         connection.out.append(reinterpret_cast<const char*>(&header), sizeof header);
         connection.out.append(reinterpret_cast<const char*>(&append), sizeof append);
         connection.out.append(as_text(body_));
@@ -234,8 +228,7 @@ private:
         int64_t now = now_ns();
         while (connection.next(header, payload)) {
             AppendResponse done{};
-            if (header.type != static_cast<uint16_t>(FrameType::append_response) ||
-                !read_fixed(payload, done))
+            if (header.type != static_cast<uint16_t>(FrameType::append_response) || !read_fixed(payload, done))
                 continue;
             for (uint32_t i = 0; i < done.count; ++i) {
                 AppendResponseItem item{};
@@ -336,8 +329,7 @@ TailResult run_tail(const std::string& address) {
                 result.error = "tail ended with " + std::to_string(static_cast<uint32_t>(end.code));
             break;
         } else if (header.type == static_cast<uint16_t>(FrameType::tail_data) && read_fixed(payload, data)) {
-            if (!sum_entries(payload.subspan(fixed_size(payload)), result))
-                result.error = "an LSN is missing";
+            if (!sum_entries(payload.subspan(fixed_size(payload)), result)) result.error = "an LSN is missing";
             used += payload.size();
         }
         if (!result.error.empty()) return result;
@@ -361,9 +353,9 @@ std::string to_json(const LoadOptions& options, const LoadResult& result) {
                   "\"acknowledged\":%lu,\"refused\":%lu,\"content\":\"%016lx\",\"generator_cpu_s\":%.3f,"
                   "\"cpu_s\":%.3f,\"written\":%lu,\"error\":\"%s\"}",
                   options.in_flight, options.connections, options.record_bytes, options.rate, result.seconds,
-                  result.per_second, result.p50_us, result.p99_us, result.p999_us, result.max_us,
-                  result.mean_us, result.acknowledged, result.refused, result.content, result.cpu_seconds,
-                  result.servers_cpu_seconds, result.servers_written, result.error.c_str());
+                  result.per_second, result.p50_us, result.p99_us, result.p999_us, result.max_us, result.mean_us,
+                  result.acknowledged, result.refused, result.content, result.cpu_seconds, result.servers_cpu_seconds,
+                  result.servers_written, result.error.c_str());
     return text.data();
 }
 

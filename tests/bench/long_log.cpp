@@ -49,12 +49,10 @@ public:
         summary_.first_ms = now_ms_;
         archiving_ = options_.archived_fraction > 0;
         TRY_VOID(open_producers());
-        const auto archived =
-            static_cast<uint64_t>(options_.archived_fraction * static_cast<double>(options_.records));
+        const auto archived = static_cast<uint64_t>(options_.archived_fraction * static_cast<double>(options_.records));
         while (archiving_ && summary_.records < options_.records) {
             TRY_VOID(append());
-            if (options_.archive_records != 0 && !ended_archive_ &&
-                summary_.records % options_.archive_records == 0)
+            if (options_.archive_records != 0 && !ended_archive_ && summary_.records % options_.archive_records == 0)
                 TRY_VOID(end_archive());
             if (ended_archive_ && summary_.records >= archived) TRY_VOID(take_snapshot());
         }
@@ -225,8 +223,8 @@ void fill_record(uint64_t lsn, char* into, uint64_t bytes) {
         return text;
     }();
     char digits[24];
-    const auto length = static_cast<uint64_t>(
-        std::snprintf(digits, sizeof digits, "%llu ", static_cast<unsigned long long>(lsn)));
+    const auto length =
+        static_cast<uint64_t>(std::snprintf(digits, sizeof digits, "%llu ", static_cast<unsigned long long>(lsn)));
     std::memcpy(into, digits, std::min(length, bytes));
     for (uint64_t at = length; at < bytes;) {
         const uint64_t from = (lsn * 61 + at) % (filler.size() / 2);

@@ -27,8 +27,8 @@ int main(int argc, char** argv) {
         else
             is_valid = false;
     }
-    is_valid = is_valid && options.batch_records > 0 && options.archived_fraction >= 0 &&
-               options.archived_fraction <= 1;
+    is_valid =
+        is_valid && options.batch_records > 0 && options.archived_fraction >= 0 && options.archived_fraction <= 1;
     if (!is_valid) {
         std::fputs(
             "usage: bench_long_log DATA_DIR [--records N] [--record-bytes B] [--batch-records N]\n"

@@ -48,16 +48,14 @@ int run(const ReadOptions& options) {
     for (uint64_t i = 0; i < options.warm_up + options.count; ++i) {
         client::TailOptions tail_options;
         tail_options.value = options.first + random.below(options.last - options.first + 1);
-        tail_options.from =
-            options.kind == "get" ? client::StartPosition::lsn : client::StartPosition::time_ms;
+        tail_options.from = options.kind == "get" ? client::StartPosition::lsn : client::StartPosition::time_ms;
         if (options.kind == "get") tail_options.to = Lsn{tail_options.value};
         const Instant begin = client->now();
         client::Tail tail = client->tail(tail_options);
         client::Record record;
         while (tail.next({&record, 1}, milliseconds(100)) == 0)
             if (tail.has_ended()) return fail(tail.failure() ? tail.failure()->message : "no such record");
-        if (i >= options.warm_up)
-            latencies_us.push_back(static_cast<double>((client->now() - begin).ns) / 1000);
+        if (i >= options.warm_up) latencies_us.push_back(static_cast<double>((client->now() - begin).ns) / 1000);
         if (std::string message = check_record(options, tail_options.value, record); !message.empty())
             return fail(message);
     }
@@ -65,9 +63,8 @@ int run(const ReadOptions& options) {
     auto at = [&](double fraction) {
         return latencies_us[static_cast<size_t>(fraction * static_cast<double>(latencies_us.size() - 1))];
     };
-    std::printf(
-        "{\"kind\":\"%s\",\"count\":%zu,\"p50_us\":%.0f,\"p90_us\":%.0f,\"p99_us\":%.0f,\"max_us\":%.0f}\n",
-        options.kind.c_str(), latencies_us.size(), at(0.5), at(0.9), at(0.99), at(1));
+    std::printf("{\"kind\":\"%s\",\"count\":%zu,\"p50_us\":%.0f,\"p90_us\":%.0f,\"p99_us\":%.0f,\"max_us\":%.0f}\n",
+                options.kind.c_str(), latencies_us.size(), at(0.5), at(0.9), at(0.99), at(1));
     return 0;
 }
 
@@ -92,8 +89,8 @@ int main(int argc, char** argv) {
         else
             is_valid = false;
     }
-    is_valid = is_valid && (options.kind == "get" || options.kind == "time") &&
-               options.first <= options.last && options.count > 0;
+    is_valid = is_valid && (options.kind == "get" || options.kind == "time") && options.first <= options.last &&
+               options.count > 0;
     if (!is_valid) {
         std::fputs(
             "usage: bench_reads HOST:PORT --kind get|time --first N --last N [--count N] [--warm-up N]\n"

@@ -36,8 +36,7 @@ struct OnlineBackupTest : SimFixture, testing::Test {
             std::optional<pb::Response> response = rpc(raw_client, member, request);
             if (!response) return std::nullopt;
             if (response->has_backup_started()) return response->backup_started();
-            EXPECT_EQ(static_cast<Errc>(response->error().code()), Errc::unavailable)
-                << response->error().message();
+            EXPECT_EQ(static_cast<Errc>(response->error().code()), Errc::unavailable) << response->error().message();
             run_for(milliseconds(50));
         }
         ADD_FAILURE() << "the member never started a backup";
@@ -85,8 +84,7 @@ struct OnlineBackupTest : SimFixture, testing::Test {
         cluster.checker().check_state(member, *state);
 
         const NodeId id = snapshot::next_member_id(*reader).value();
-        snapshot::RestorePlan plan{
-            .cluster_id = {5, 5}, .cluster_name = "fresh", .members = {}, .restore_point = {}};
+        snapshot::RestorePlan plan{.cluster_id = {5, 5}, .cluster_name = "fresh", .members = {}, .restore_point = {}};
         plan.members = {{id, "m1", "h:1", "h:2", {1, 2}, false, 0}};
         auto new_dir = snapshot::restore_data_dir(files, "/new", *reader, plan, id);
         ASSERT_TRUE(new_dir) << new_dir.error().message;
@@ -118,8 +116,8 @@ TEST_F(OnlineBackupTest, RetriedSnapshotCanBeBackedUpAfterRestart) {
     const Index before = cluster.node(member)->snapshot()->at.index;
     uint64_t refused = 0;
     cluster.storage(member).fault_hook = [&refused](uint64_t, const DiskCall& call) {
-        const bool fails = refused == 0 && call.op == DiskOp::write &&
-                           call.path.find("/snapshot/manifest-") != std::string_view::npos;
+        const bool fails =
+            refused == 0 && call.op == DiskOp::write && call.path.find("/snapshot/manifest-") != std::string_view::npos;
         refused += fails;
         return DiskFault{fails ? ENOSPC : 0};
     };
@@ -211,8 +209,7 @@ TEST_F(OnlineBackupTest, ConcurrentRepairAbortsBackup) {
     writer->set_appending(false);
     run_until([&] { return writer->outstanding() == 0; });
     RawClient &first = connect_to(member), &second = connect_to(member);
-    const auto backup = begin_backup(first, member, Index{1}),
-               other_backup = begin_backup(second, member, Index{1});
+    const auto backup = begin_backup(first, member, Index{1}), other_backup = begin_backup(second, member, Index{1});
     ASSERT_TRUE(backup && other_backup);
     cluster.expect_corruption(member);
     const std::string name = cluster.node(member)->snapshot()->archives.at(0).name();
@@ -235,10 +232,8 @@ TEST_F(OnlineBackupTest, TrimDuringDelayedSnapshotPreventsBackup) {
     const auto snapshot = [&] { return cluster.node(member)->snapshot(); };
     bool is_full = true;
     cluster.storage(member).fault_hook = [&](uint64_t, const DiskCall& call) {
-        return DiskFault{is_full && call.op == DiskOp::write &&
-                                 call.path.find("/state-") != std::string_view::npos
-                             ? ENOSPC
-                             : 0};
+        return DiskFault{
+            is_full && call.op == DiskOp::write && call.path.find("/state-") != std::string_view::npos ? ENOSPC : 0};
     };
     const Index before = snapshot()->at.index, begin = snapshot()->log_start().index;
     run_until([&] { return cluster.node(member)->state().archives().open_first() > before + 1; });
@@ -246,8 +241,8 @@ TEST_F(OnlineBackupTest, TrimDuringDelayedSnapshotPreventsBackup) {
     run_until([&] { return writer->outstanding() == 0; });
     run_for(milliseconds(100));
     pb::Request request;
-    request.mutable_trim()->set_before(
-        raw(snapshot()->archives.at(snapshot()->archives.size() / 2).before.lsn_next) + 1);
+    request.mutable_trim()->set_before(raw(snapshot()->archives.at(snapshot()->archives.size() / 2).before.lsn_next) +
+                                       1);
     ASSERT_TRUE(rpc(connect_to(leader()), leader(), request));
     run_until([&] { return snapshot()->log_start().index > begin; });
     EXPECT_EQ(snapshot()->at.index, before);
@@ -318,8 +313,7 @@ TEST_F(OnlineBackupTest, KeepsActiveSnapshotWhenNextSnapshotFailsRepeatedly) {
     auto backup = begin_backup(raw_client, member, Index{cluster.checker().committed()});
     ASSERT_TRUE(backup);
     cluster.storage(member).fault_hook = [](uint64_t, const DiskCall& call) {
-        return DiskFault{call.op == DiskOp::write && call.path.find("manifest-") != call.path.npos ? ENOSPC
-                                                                                                   : 0};
+        return DiskFault{call.op == DiskOp::write && call.path.find("manifest-") != call.path.npos ? ENOSPC : 0};
     };
     run_for(seconds(40));
     EXPECT_EQ(raw(cluster.node(member)->snapshot()->at.index), backup->index());
@@ -378,8 +372,7 @@ TEST_F(OnlineBackupTest, LimitsConcurrentBackupsAndExpiresIdleOnes) {
     request.mutable_begin_backup()->set_index_min(1);
     auto is_refused = [&](RawClient& client) {
         auto refused = rpc(client, member, request);
-        return refused && refused->has_error() &&
-               static_cast<Errc>(refused->error().code()) == Errc::unavailable;
+        return refused && refused->has_error() && static_cast<Errc>(refused->error().code()) == Errc::unavailable;
     };
     std::vector<uint64_t> ids;
     auto begin_another = [&](RawClient& client) {

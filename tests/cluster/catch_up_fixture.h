@@ -6,15 +6,14 @@
 namespace raftd::sim {
 
 struct CatchUpFixture : SimFixture {
-    explicit CatchUpFixture(uint64_t seed, const ClusterOptions& options = no_log_kept(),
-                            Duration warm_up = seconds(2), uint32_t record_bytes_max = 64)
+    explicit CatchUpFixture(uint64_t seed, const ClusterOptions& options = no_log_kept(), Duration warm_up = seconds(2),
+                            uint32_t record_bytes_max = 64)
         : SimFixture(seed, options) {
         start_loaded(warm_up, record_bytes_max);
     }
     uint64_t install_count() const { return coverage[CoveragePoint::snapshot_installed]; }
     bool needs_snapshot(uint32_t member, Index last) {
-        return member != 0 && cluster.is_up(leader()) &&
-               cluster.node(leader())->core().status().base.index > last;
+        return member != 0 && cluster.is_up(leader()) && cluster.node(leader())->core().status().base.index > last;
     }
     /// Kills the member and waits until the leader's log begins after the end of the member's log.
     void fall_behind(uint32_t member) {

@@ -132,12 +132,10 @@ TEST(SimCatchUp, SucceedsForEveryKindOfLagAndInterruption) {
     uint64_t seed = 200, installed = 0;
     for (uint64_t keep : {uint64_t{0}, uint64_t{2}}) {
         for (LagKind lag : {LagKind::empty_log, LagKind::old_log, LagKind::old_tail}) {
-            for (Interruption interruption :
-                 {Interruption::none, Interruption::leader_change, Interruption::killed,
-                  Interruption::power_loss, Interruption::stopped}) {
-                SCOPED_TRACE("keep " + std::to_string(keep) + " lag " +
-                             std::to_string(static_cast<int>(lag)) + " interruption " +
-                             std::to_string(static_cast<int>(interruption)));
+            for (Interruption interruption : {Interruption::none, Interruption::leader_change, Interruption::killed,
+                                              Interruption::power_loss, Interruption::stopped}) {
+                SCOPED_TRACE("keep " + std::to_string(keep) + " lag " + std::to_string(static_cast<int>(lag)) +
+                             " interruption " + std::to_string(static_cast<int>(interruption)));
                 ClusterOptions options = no_log_kept();
                 options.wal_keep_bytes = keep * options.segment_bytes;
                 options.transfer_part_bytes = 1024;
@@ -215,8 +213,7 @@ TEST(SimCatchUp, InterruptedTransferResendsOnlyChunksInFlight) {
         resent += lost;
         world.cluster.start(member);
     }
-    EXPECT_LE(transfer.bytes_sent(), transfer.bytes_received() + resent + kFilesBegun)
-        << "after the last kill";
+    EXPECT_LE(transfer.bytes_sent(), transfer.bytes_received() + resent + kFilesBegun) << "after the last kill";
     world.expect_all_equal();
     EXPECT_GE(kills, 3u);
     uint64_t bytes = 0, files = 1;

@@ -61,9 +61,7 @@ private:
 struct SimCertificateTest : SimFixture, testing::Test {
     static constexpr uint32_t kHost = 150;
     SimCertificateTest() : SimFixture(53, with_certificates()) {}
-    void set_permissions(const Permissions& permissions) {
-        network.certificates[kHost].permissions = permissions;
-    }
+    void set_permissions(const Permissions& permissions) { network.certificates[kHost].permissions = permissions; }
 };
 
 // The library also registers producers and sends pings, which the append and read permissions must allow.

@@ -21,8 +21,7 @@ public:
     bool turn(io::Handler& handler, Instant until) override {
         handler_ = &handler;
         machine_.network().flush();
-        for (turned_ = false; !turned_ && clock().now() < until;)
-            kernel_.run_until(kernel_.now() + microseconds(100));
+        for (turned_ = false; !turned_ && clock().now() < until;) kernel_.run_until(kernel_.now() + microseconds(100));
         return turned_;
     }
     int wait_fd() override { return -1; }

@@ -26,9 +26,7 @@ struct ClockSkewTest : SimFixture, testing::TestWithParam<int64_t> {
     }
     int64_t true_ms() const { return kWallStartMs + kernel.now().ns / 1'000'000; }
     /// Returns the log's time minus the true time, in milliseconds.
-    int64_t log_time_error_ms() {
-        return static_cast<int64_t>(cluster.checker().committed_time_ms()) - true_ms();
-    }
+    int64_t log_time_error_ms() { return static_cast<int64_t>(cluster.checker().committed_time_ms()) - true_ms(); }
     void jump_clock(uint32_t member) { cluster.clock(member).set_wall_offset(kernel.now(), GetParam()); }
     bool has_alarm(uint32_t member, const std::string& name) const {
         return cluster.dump(member).find("alarm=clock_skew member=" + name + " ") != std::string::npos;

@@ -63,9 +63,7 @@ struct CorruptSourceWorld : CatchUpFixture {
         std::string original;
         ASSERT_EQ(io::read_file(files, path, 16u << 20, original).error, 0);
         std::string bytes = original;
-        auto put = [&bytes](uint64_t at, uint64_t value) {
-            std::memcpy(bytes.data() + at, &value, sizeof value);
-        };
+        auto put = [&bytes](uint64_t at, uint64_t value) { std::memcpy(bytes.data() + at, &value, sizeof value); };
         auto reader = snapshot::ArchiveReader::open(files, path);
         ASSERT_TRUE(reader);
         const std::vector<snapshot::FrameRecord>& frames = reader->frames();
@@ -76,8 +74,7 @@ struct CorruptSourceWorld : CatchUpFixture {
         const uint64_t record = footer - frames.size() * sizeof frame;
         put(record + offsetof(snapshot::FrameRecord, checksum),
             checksum(as_bytes(bytes).first(frame.compressed_bytes)));
-        const uint64_t index = record - sizeof(snapshot::ArchiveHeader),
-                       end = bytes.size() - sizeof(uint64_t);
+        const uint64_t index = record - sizeof(snapshot::ArchiveHeader), end = bytes.size() - sizeof(uint64_t);
         put(end, checksum(as_bytes(bytes).subspan(index, end - index)));
         for (size_t at = 0; at < bytes.size(); ++at)
             for (int bit = 0; bit < 8; ++bit)
@@ -102,8 +99,7 @@ struct CorruptSourceWorld : CatchUpFixture {
         cluster.start(member);
         run_until([&] { return cluster.node(source)->repair_counts().files == 1; });
         run_until([&] { return install_count() == 1; });
-        EXPECT_TRUE(std::any_of(chunks.begin(), chunks.end(),
-                                [](const SentChunk& chunk) { return chunk.code == 3; }));
+        EXPECT_TRUE(std::any_of(chunks.begin(), chunks.end(), [](const SentChunk& chunk) { return chunk.code == 3; }));
         expect_all_equal();
     }
 };
@@ -127,8 +123,8 @@ TEST(SimCorruptSource, SourceDetectsCorruptionInMiddleOfArchive) {
     EXPECT_GT(refused, 0u);
     // Each chunk is sent once, except for the chunks in flight and the one-byte request that identifies the
     // file.
-    EXPECT_LE(sent, archive.file_bytes / kTransferChunkBytes + 1 +
-                        (daemon::FileFetcher::kChunksInFlightMax + 1) * refused);
+    EXPECT_LE(sent,
+              archive.file_bytes / kTransferChunkBytes + 1 + (daemon::FileFetcher::kChunksInFlightMax + 1) * refused);
 }
 
 // A repair and a catch-up on one member can fetch the same file concurrently, so they need different partial

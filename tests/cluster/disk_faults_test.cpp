@@ -47,13 +47,11 @@ TEST(SimDisk, OnlyLongLeaderStallMovesLeadership) {
             EXPECT_EQ(world.leader(), old_leader) << ms;
             EXPECT_EQ(world.term(), term) << ms;
         } else if (ms > 2 * timeout_ms) {
-            world.run_until([&] { return world.leader() != 0 && world.leader() != old_leader; },
-                            world.timeout() * 4);
+            world.run_until([&] { return world.leader() != 0 && world.leader() != old_leader; }, world.timeout() * 4);
         }
         world.expect_more_acked(world.timeout() * 8);
         world.run_for(milliseconds(ms));
-        world.run_until(
-            [&] { return world.cluster.node(old_leader)->core().last() > Index{} && world.leader() != 0; });
+        world.run_until([&] { return world.cluster.node(old_leader)->core().last() > Index{} && world.leader() != 0; });
         world.expect_states_equal();
         EXPECT_LE(world.term(), term + 3) << ms;
     }
@@ -130,8 +128,7 @@ struct FullDiskWorld : SimFixture {
         options.disk_free_min = free_min, options.disk_free_reserve = reserve;
         return options;
     }
-    FullDiskWorld(uint64_t seed, uint32_t free_min, uint32_t reserve)
-        : SimFixture(seed, options(free_min, reserve)) {
+    FullDiskWorld(uint64_t seed, uint32_t free_min, uint32_t reserve) : SimFixture(seed, options(free_min, reserve)) {
         start_all();
         requester = std::make_unique<RequestClient>(*this, 160);
         ClientLoad load;
@@ -142,8 +139,7 @@ struct FullDiskWorld : SimFixture {
     }
     Duration timeouts(int64_t count) const { return cluster.election_timeout() * count; }
     void wait_until_appends_stop() {
-        for (uint64_t before = UINT64_MAX; before != writer->acked(); run_for(seconds(3)))
-            before = writer->acked();
+        for (uint64_t before = UINT64_MAX; before != writer->acked(); run_for(seconds(3))) before = writer->acked();
     }
     /// Verifies that a trim succeeds. Trimming is how an operator frees a full disk.
     void expect_trim(uint64_t before) {
@@ -177,8 +173,7 @@ TEST(SimDisk, StaysOperableWhenAppendsFillAllDisks) {
         Random random(seed);
         const auto free_min = static_cast<uint32_t>(2 + random.below(5));
         FullDiskWorld world(seed, free_min, static_cast<uint32_t>(1 + random.below(free_min)));
-        for (uint32_t i = 1; i <= 3; ++i)
-            world.cluster.storage(i).set_free_bytes((free_min + 6) * (512u << 10));
+        for (uint32_t i = 1; i <= 3; ++i) world.cluster.storage(i).set_free_bytes((free_min + 6) * (512u << 10));
         world.wait_until_appends_stop();
         world.expect_trim(2);
         for (uint64_t round = 1; round <= 3; ++round) {

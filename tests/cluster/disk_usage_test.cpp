@@ -88,8 +88,7 @@ TEST(DiskUse, ATrimFreesADiskWhoseReserveIsSmallerThanAnArchive) {
     SimStorage& storage = world.cluster.storage(1);
     storage.set_capacity(1800u << 10);
     world.start_all();
-    world.start_writer(
-        {.appends_per_second = 50, .bytes_max = 8000, .follow = false, .is_incompressible = true});
+    world.start_writer({.appends_per_second = 50, .bytes_max = 8000, .follow = false, .is_incompressible = true});
     world.run_for(seconds(20));
     world.writer->kill();
     ASSERT_LE(storage.free_bytes(), 4 * options.segment_bytes);
@@ -102,8 +101,7 @@ TEST(DiskUse, ATrimFreesADiskWithoutAnyFreeByte) {
     options.members = 1;
     DiskUsageWorld world(6, options);
     world.start_all();
-    world.start_writer(
-        {.appends_per_second = 50, .bytes_max = 4000, .follow = false, .is_incompressible = true});
+    world.start_writer({.appends_per_second = 50, .bytes_max = 4000, .follow = false, .is_incompressible = true});
     world.run_for(seconds(2));
     world.writer->set_appending(false);
     world.run_for(seconds(2));
@@ -115,8 +113,7 @@ TEST(DiskUse, ATrimFreesADiskWithoutAnyFreeByte) {
 }
 
 TEST(DiskUse, AScrubOfSmallGroupsOnASlowDiskKeepsTheLeader) {
-    ClusterOptions options{
-        .segment_bytes = 16u << 20, .read_bytes_per_second = 8u << 20, .scrub_rate = 64u << 20};
+    ClusterOptions options{.segment_bytes = 16u << 20, .read_bytes_per_second = 8u << 20, .scrub_rate = 64u << 20};
     options.state.archive = {};
     DiskUsageWorld world(4, options);
     world.start_loaded(seconds(16), 16);

@@ -48,8 +48,7 @@ TEST(DurableEnd, CorruptionOfTheLastGroupsIsRefusedUnlessOnlyTheMarkerIsLost) {
                 world.destroy_last_blocks(1, blocks, fill);
                 EXPECT_EQ(world.try_start(1), blocks == 1) << blocks << " blocks, clean stop: " << is_clean;
                 if (blocks == 1) continue;
-                EXPECT_NE(world.cluster.last_exit_message(1).find("it was synced up to entry"),
-                          std::string::npos);
+                EXPECT_NE(world.cluster.last_exit_message(1).find("it was synced up to entry"), std::string::npos);
             }
 }
 
@@ -87,8 +86,7 @@ TEST(DurableEnd, TheCommitIndexSurvivesARestart) {
         world.start_loaded(milliseconds(200));
         const uint32_t member = world.follower();
         world.stop_member(member, is_clean);
-        const Index committed =
-            synced_boots(world.cluster.storage(member), "/data").durable_end.value().commit;
+        const Index committed = synced_boots(world.cluster.storage(member), "/data").durable_end.value().commit;
         EXPECT_GT(committed, Index{20});
         world.isolate(member, true);
         ASSERT_TRUE(world.try_start(member));

@@ -15,12 +15,10 @@ public:
     GatewayProcess(SimFixture& world, uint32_t host, uint64_t seed, Duration timeout = seconds(5))
         : machine_(world.kernel, storage_, disk_, clock_, world.network, host, seed) {
         gateway::GatewayOptions options;
-        for (const std::string& name : world.cluster.names())
-            options.session.endpoints.push_back(name + ":7002");
+        for (const std::string& name : world.cluster.names()) options.session.endpoints.push_back(name + ":7002");
         options.session.timeout = timeout;
         options.session.seed = seed;
-        gateway_ =
-            std::make_unique<gateway::Gateway>(machine_.io().network, machine_.io().clock, http_, options);
+        gateway_ = std::make_unique<gateway::Gateway>(machine_.io().network, machine_.io().clock, http_, options);
         machine_.set_handler(this);
         machine_.io().clock.wake_at(machine_.io().clock.now());
     }
@@ -132,14 +130,12 @@ TEST(SimGateway, SequencedBatchesAreCommittedExactlyOnce) {
     for (uint64_t seed = 1; seed <= 6; ++seed) {
         GatewayWorld world(seed);
         const fakes::FakeResponse opened = world.request_until_ok("POST", "/v1/producers?name=job");
-        const std::string batch = "/v1/records?producer=" + opened.value("id") +
-                                  "&key=" + opened.value("key") + "&epoch=" + opened.value("epoch") +
-                                  "&sequence=";
+        const std::string batch = "/v1/records?producer=" + opened.value("id") + "&key=" + opened.value("key") +
+                                  "&epoch=" + opened.value("epoch") + "&sequence=";
         std::string expected;
         for (int i = 1; i <= 40; ++i) {
             if (world.random.below(5) == 0) world.disrupt_leader();
-            const std::string done =
-                world.request_until_ok("POST", batch + std::to_string(i), std::to_string(i)).body;
+            const std::string done = world.request_until_ok("POST", batch + std::to_string(i), std::to_string(i)).body;
             EXPECT_NE(done.find("\"count\":1,"), std::string::npos) << done;
             expected += std::to_string(i) + "\n";
         }
@@ -170,8 +166,8 @@ GatewayUpload start_upload(GatewayWorld& world, const std::string& name) {
     if (world.random.chance(0.3)) body += "\xff\xff\xff\xff";
     if (world.random.chance(0.2))
         target += "&expect_lsn=" + std::to_string(raw(world.cluster.checker().committed_lsn_end()));
-    upload.id = world.gateway->send("POST", target, body, {{"transfer-encoding", "chunked"}},
-                                    8 + world.random.below(40));
+    upload.id =
+        world.gateway->send("POST", target, body, {{"transfer-encoding", "chunked"}}, 8 + world.random.below(40));
     return upload;
 }
 
@@ -200,8 +196,7 @@ TEST(SimGateway, ResponsesMatchCommittedRecords) {
                 if (response.status == 200) upload.claimed = upload.records;
                 if (response.status == 422) upload.claimed = std::stoull(response.value("committed"));
                 if (response.status != 424) continue;
-                const fakes::FakeResponse resolved =
-                    world.request_until_ok("GET", response.value("resolve").substr(4));
+                const fakes::FakeResponse resolved = world.request_until_ok("GET", response.value("resolve").substr(4));
                 ++outcomes[resolved.value("outcome")];
                 upload.claimed = std::stoull(resolved.value("committed"));
             }
@@ -215,8 +210,7 @@ TEST(SimGateway, ResponsesMatchCommittedRecords) {
             ASSERT_EQ(record, name + ":" + std::to_string(committed[name]++)) << "seed " << seed;
         }
         for (const GatewayUpload& upload : uploads)
-            EXPECT_EQ(committed[upload.name], upload.claimed)
-                << "seed " << seed << ": " << upload.response.body;
+            EXPECT_EQ(committed[upload.name], upload.claimed) << "seed " << seed << ": " << upload.response.body;
     }
     for (const char* result : {"200", "412", "422", "424", "503", "committed", "partial", "never"})
         EXPECT_GT(outcomes[result], 0) << "no upload had the result " << result;
@@ -232,8 +226,7 @@ TEST(SimGateway, PreconditionExpiresAfterChangeOrNewTerm) {
         const auto send = [&](const std::string& precondition) {
             return world.request(change.first, change.second + "precondition=" + precondition);
         };
-        const std::string delayed = send("new").value("precondition"),
-                          used = send("new").value("precondition");
+        const std::string delayed = send("new").value("precondition"), used = send("new").value("precondition");
         EXPECT_LT(send(used).status, 300) << change.second;
         EXPECT_EQ(send(used).value("code"), "precondition_expired");
         EXPECT_EQ(send(delayed).value("code"), "superseded");

@@ -129,8 +129,7 @@ TEST(SimRepair, RepairsLogArchivesAndStateOfTwoMembersUnderLoad) {
             ASSERT_TRUE(group.sealed);
             world.corrupt_group(member, group);
             const auto* snapshot = world.cluster.node(member)->snapshot();
-            const std::string names[2] = {snapshot->archives.at(1 + 2 * round + at).name(),
-                                          snapshot->state.name};
+            const std::string names[2] = {snapshot->archives.at(1 + 2 * round + at).name(), snapshot->state.name};
             for (const std::string& name : names)
                 ASSERT_TRUE(world.cluster.storage(member).flip_bit("/data/snapshot/" + name, 100, 3)) << name;
         }
@@ -228,9 +227,8 @@ TEST(SimRepair, WaitsForPeerWhenHoleHidesConfiguration) {
     added.set_id(2), added.set_name("n2"), added.set_voter(false), added.set_promote(true);
     added.set_peer(world.cluster.peer_address(2)), added.set_client(world.cluster.client_address(2));
     EXPECT_EQ(rpc(request).members_size(), 2);
-    world.run_until([&] {
-        return raft::voters_of(world.cluster.node(1)->core().status().membership.members.current).size() == 2;
-    });
+    world.run_until(
+        [&] { return raft::voters_of(world.cluster.node(1)->core().status().membership.members.current).size() == 2; });
     world.run_for(seconds(1));
     world.stop(1);
     world.stop(2);
@@ -291,8 +289,7 @@ TEST(SimRepair, ExitsAndReportsEntriesLostOnAllMembers) {
         for (const GroupLocation& group : world.group_locations_of(i))
             if (group.first <= lost && lost <= group.last) world.corrupt_group(i, group);
     for (uint32_t i = 1; i <= 3; ++i) world.cluster.start(i);
-    world.run_until(
-        [&] { return !world.cluster.is_up(1) && !world.cluster.is_up(2) && !world.cluster.is_up(3); });
+    world.run_until([&] { return !world.cluster.is_up(1) && !world.cluster.is_up(2) && !world.cluster.is_up(3); });
     for (uint32_t i = 1; i <= 3; ++i) {
         const std::string& line = world.cluster.last_exit_message(i);
         EXPECT_NE(line.find("are missing from this member"), std::string::npos) << line;

@@ -101,9 +101,9 @@ TEST(SimConfigChecker, DetectsInvalidChanges) {
         ConfigLog configs;
         daemon::MemberInfos infos = ConfigLog::infos_of({kThreeVoters, {}, false});
         infos.at(NodeId{1}).name = infos.at(NodeId{3}).name = "n1";
-        EXPECT_NE(configs.append_config({kThreeVoters, {}, false}, infos)
-                      .find("two voters share the name or address n1"),
-                  std::string::npos);
+        EXPECT_NE(
+            configs.append_config({kThreeVoters, {}, false}, infos).find("two voters share the name or address n1"),
+            std::string::npos);
     }
     {
         ConfigLog configs;

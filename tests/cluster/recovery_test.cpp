@@ -199,8 +199,7 @@ TEST(SimReadIndexChecker, RequiresMajorityResponsesToLaterMessages) {
     auto at = [](int64_t seconds_in) { return Instant{} + seconds(seconds_in); };
     auto proven = [&](Term term) {
         size_t count = 0;
-        for (uint32_t follower = 1; follower <= 5; ++follower)
-            count += proof.has_confirmed(1, term, follower, 2, 99);
+        for (uint32_t follower = 1; follower <= 5; ++follower) count += proof.has_confirmed(1, term, follower, 2, 99);
         return count * 2 > 5;
     };
     proof.on_append_sent(1, Term{3}, 7, at(1));
@@ -223,9 +222,8 @@ TEST(SimCoverage, ReportsMissingPoints) {
     EXPECT_NE(coverage.missing(Profile::swarm).find("vote_split"), std::string::npos);
     EXPECT_EQ(coverage.missing(Profile::quiet),
               "leader_elected restarted append_committed read_confirmed states_compared archives_compared");
-    for (auto point :
-         {CoveragePoint::leader_elected, CoveragePoint::restarted, CoveragePoint::append_committed,
-          CoveragePoint::states_compared, CoveragePoint::archives_compared})
+    for (auto point : {CoveragePoint::leader_elected, CoveragePoint::restarted, CoveragePoint::append_committed,
+                       CoveragePoint::states_compared, CoveragePoint::archives_compared})
         coverage.hit(point);
     EXPECT_EQ(coverage.missing(Profile::quiet), "read_confirmed");
     coverage.hit(CoveragePoint::read_confirmed);

@@ -43,8 +43,7 @@ struct RetentionTest : SimFixture, testing::Test {
     }
     void expect_all_equal() {
         expect_states_equal();
-        for (uint32_t i = 1; i <= cluster.count(); ++i)
-            EXPECT_EQ(state(i).first_index(), state(1).first_index());
+        for (uint32_t i = 1; i <= cluster.count(); ++i) EXPECT_EQ(state(i).first_index(), state(1).first_index());
     }
 
     std::unique_ptr<RequestClient> requester;
@@ -63,8 +62,7 @@ pb::Request trim_request(uint64_t before) {
     return request;
 }
 
-pb::Request cursor_request(pb::CursorChange::Op op, const std::string& name, uint64_t lsn,
-                           bool hold = false) {
+pb::Request cursor_request(pb::CursorChange::Op op, const std::string& name, uint64_t lsn, bool hold = false) {
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
     change.set_op(op);
@@ -92,8 +90,7 @@ TEST_F(RetentionTest, IsConsistentOnAllMembersAcrossCrashes) {
         switch (random.below(5)) {
             case 0:
                 held.erase(name);  // the hold is unknown until the response arrives
-                if (!rpc(cursor_request(pb::CursorChange::SET, name, random_lsn, true)).error)
-                    held[name] = random_lsn;
+                if (!rpc(cursor_request(pb::CursorChange::SET, name, random_lsn, true)).error) held[name] = random_lsn;
                 break;
             case 1:
                 held.erase(name);
@@ -141,8 +138,7 @@ TEST_F(FullDiskTest, TrimFreesArchivesWhileSnapshotsFail) {
             call.op == DiskOp::write && call.path.find("/snapshot/archive.tmp") != std::string_view::npos;
         return DiskFault{writes ? ENOSPC : 0, false};
     };
-    run_until([&] { return cluster.node(member)->dump().find("alarm=snapshot") != std::string::npos; },
-              seconds(20));
+    run_until([&] { return cluster.node(member)->dump().find("alarm=snapshot") != std::string::npos; }, seconds(20));
     int error = 0;
     for (const std::string& name : cluster.storage(member).list("/data/snapshot", error))
         EXPECT_NE(name, "archive.tmp");
@@ -208,8 +204,7 @@ struct ArchiveBacklogTest : RetentionTest {
     const snapshot::SnapshotManifest& active_snapshot() const { return *cluster.node(slow)->snapshot(); }
     int64_t state_file_count() {
         int error = 0;
-        return std::ranges::count_if(cluster.storage(slow).list("/data/snapshot", error),
-                                     snapshot::is_state_file_name);
+        return std::ranges::count_if(cluster.storage(slow).list("/data/snapshot", error), snapshot::is_state_file_name);
     }
     /// Runs until a new snapshot is active. Returns the number of entries by which the snapshot advanced.
     uint64_t wait_for_next_snapshot() {
@@ -312,8 +307,7 @@ TEST_F(ArchiveBacklogTest, RequestedSnapshotHasAllArchives) {
     ASSERT_GT(request_snapshot(), requested);  // a second request, after another trim
     ASSERT_LT(active_snapshot().at.index, requested);
     while (active_snapshot().at.index < requested) ASSERT_NO_FATAL_FAILURE(wait_for_next_snapshot());
-    EXPECT_LT(active_snapshot().log_start().index + 1, state(slow).first_index())
-        << "expected a trim in the meantime";
+    EXPECT_LT(active_snapshot().log_start().index + 1, state(slow).first_index()) << "expected a trim in the meantime";
     EXPECT_FALSE(active_snapshot().has_trimmed_archives(false));
     expect_caught_up();
 }
@@ -352,8 +346,7 @@ TEST_F(RetentionTest, CheckpointUploadSurvivesCrashes) {
             EXPECT_TRUE(command.ParseFromArray(body.data(), static_cast<int>(body.size())));
             const pb::CheckpointChunk& stored = command.request().put_checkpoint();
             const ByteView data = as_bytes(stored.data());
-            if (stored.offset() == read_back.size())
-                read_back.insert(read_back.end(), data.begin(), data.end());
+            if (stored.offset() == read_back.size()) read_back.insert(read_back.end(), data.begin(), data.end());
         }
         return read_back.size() >= content.size() || requester->has_tail_failed();
     });

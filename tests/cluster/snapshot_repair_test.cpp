@@ -33,8 +33,7 @@ TEST(SimRepair, RefetchesCorruptSnapshotFiles) {
     const auto archives = world.cluster.node(member)->snapshot()->archives;
     ASSERT_GT(archives.size(), 8u);
     for (size_t i = 1; i < 5; ++i)
-        ASSERT_TRUE(
-            world.cluster.storage(member).flip_bit("/data/snapshot/" + archives[i].name(), 150 + i, 3));
+        ASSERT_TRUE(world.cluster.storage(member).flip_bit("/data/snapshot/" + archives[i].name(), 150 + i, 3));
     world.start_verify(member);
     world.run_until([&] { return world.cluster.node(member)->repair_counts().files == 4; });
     EXPECT_GT(world.oracle.records_acked(), 0u);
@@ -126,9 +125,7 @@ struct LostArchive : testing::Test {
     const uint32_t member = world.leader();
     SimStorage& disk = world.cluster.storage(member);
 
-    const std::vector<snapshot::ArchiveInfo>& archives() {
-        return world.cluster.node(member)->snapshot()->archives;
-    }
+    const std::vector<snapshot::ArchiveInfo>& archives() { return world.cluster.node(member)->snapshot()->archives; }
     std::string path(size_t position) { return "/data/snapshot/" + archives().at(position).name(); }
     void remove_archive(size_t position) {
         world.cluster.expect_corruption(member);
@@ -148,8 +145,7 @@ struct LostArchive : testing::Test {
         world.run_for(seconds(5));
         ASSERT_EQ(world.cluster.node(member)->repair_counts().files, 1u);
         SimFiles files(disk);
-        for (size_t i = 0; i < archives().size(); ++i)
-            EXPECT_TRUE(snapshot::ArchiveReader::open(files, path(i)));
+        for (size_t i = 0; i < archives().size(); ++i) EXPECT_TRUE(snapshot::ArchiveReader::open(files, path(i)));
         world.expect_all_intact();
     }
 };
@@ -200,9 +196,7 @@ TEST_F(LostArchive, IsRefetchedWhenAnotherArchiveIsUnderItsName) {
     SimFiles files(disk);
     std::string other_bytes;
     ASSERT_EQ(io::read_file(files, path(2), 1u << 20, other_bytes).error, 0);
-    ASSERT_EQ(
-        io::write_file_atomically(files, "/data/snapshot", archives()[1].name(), as_bytes(other_bytes)).error,
-        0);
+    ASSERT_EQ(io::write_file_atomically(files, "/data/snapshot", archives()[1].name(), as_bytes(other_bytes)).error, 0);
     world.raw_client.connect_to(Cluster::name_of(member));
     EXPECT_EQ(chain_status_in(1), pb::Chain::CORRUPT);
     expect_repaired();

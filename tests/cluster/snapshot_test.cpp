@@ -27,8 +27,7 @@ struct SnapshotTest : SimFixture, testing::Test {
     /// Makes all later writes to the member's state files fail with `error`.
     void fail_state_writes(uint32_t member, int error) {
         cluster.storage(member).fault_hook = [this, error](uint64_t, const DiskCall& call) {
-            const bool state =
-                call.op == DiskOp::write && call.path.find("/snapshot/state-") != std::string_view::npos;
+            const bool state = call.op == DiskOp::write && call.path.find("/snapshot/state-") != std::string_view::npos;
             failed_writes += state;
             return DiskFault{state ? error : 0};
         };
@@ -282,8 +281,7 @@ TEST(SlowArchivesTest, StalledOrFailingArchivingDoesNotThrottleAppends) {
         world.run_until([&] { return world.has_backlog_alarm(1); });
         world.cluster.disk(1).archive_delay = hangs ? seconds(3600) : Duration{};
         world.cluster.storage(1).fault_hook = [hangs](uint64_t, const DiskCall& call) {
-            return DiskFault{!hangs && call.op == DiskOp::write && call.path.ends_with("archive.tmp") ? EIO
-                                                                                                      : 0};
+            return DiskFault{!hangs && call.op == DiskOp::write && call.path.ends_with("archive.tmp") ? EIO : 0};
         };
         world.run_for(hangs ? daemon::CompactionThrottle::kStallTimeout + seconds(1) : milliseconds(1500));
         EXPECT_GT(world.acked_in(seconds(1)), baseline * 2 / 3) << hangs;

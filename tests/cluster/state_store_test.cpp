@@ -16,8 +16,7 @@ ClusterOptions with_archives_of(uint64_t entries) {
 /// By default no archive ends, so the state can come only from the log or from the store that a clean stop
 /// writes.
 struct StateTest : SimFixture, testing::Test {
-    explicit StateTest(uint64_t archive_entries = UINT64_MAX)
-        : SimFixture(21, with_archives_of(archive_entries)) {}
+    explicit StateTest(uint64_t archive_entries = UINT64_MAX) : SimFixture(21, with_archives_of(archive_entries)) {}
 
     void SetUp() override { start_loaded(seconds(4)); }
 
@@ -115,8 +114,7 @@ TEST_F(StoreTest, WriteErrorRaisesAlarmAndStoreIsReopened) {
         run_for(seconds(5));
         EXPECT_GT(writer->acked(), acked + 100);
         store.fail_at(0, false);
-        run_until(
-            [&] { return cluster.node(member)->dump().find("alarm=state_store") == std::string::npos; });
+        run_until([&] { return cluster.node(member)->dump().find("alarm=state_store") == std::string::npos; });
         run_for(seconds(3));
         Index before = state(member).applied();
         cluster.kill(member);

@@ -66,8 +66,7 @@ TEST_F(TailTest, FindsTimestampInUnsyncedEntries) {
     uint64_t from_ms = cluster.checker().committed_time_ms() + 1;
     kernel.run_until(kernel.now() + milliseconds(200));
 
-    client::TailOptions options{
-        .from = client::StartPosition::time_ms, .value = from_ms, .linearizable = false};
+    client::TailOptions options{.from = client::StartPosition::time_ms, .value = from_ms, .linearizable = false};
     TailReader reader(kernel, network, Cluster::name_of(slow), options);
     run_until([&] { return reader.has_ended(); });
     ASSERT_FALSE(reader.has_failed());
@@ -102,13 +101,11 @@ TEST_F(TailTest, FindsTimestampWhileCommitIndexAdvances) {
     start_loaded(seconds(5));
     writer->set_appending(false);
     run_for(seconds(2));
-    TailReader full_reader(kernel, network, Cluster::name_of(leader()),
-                           {.from = client::StartPosition::first});
+    TailReader full_reader(kernel, network, Cluster::name_of(leader()), {.from = client::StartPosition::first});
     run_until([&] { return full_reader.has_ended(); });
     ASSERT_GT(full_reader.timestamps.size(), 500u);
     const uint64_t from_ms = full_reader.timestamps[full_reader.timestamps.size() / 2];
-    const auto first =
-        std::ranges::lower_bound(full_reader.timestamps, from_ms) - full_reader.timestamps.begin();
+    const auto first = std::ranges::lower_bound(full_reader.timestamps, from_ms) - full_reader.timestamps.begin();
     for (int64_t after_ms = 0; after_ms < 60; after_ms += 2) {
         const uint32_t member = follower();
         cluster.kill(member);
@@ -203,8 +200,7 @@ struct BoundedReads : TailTest {
     }
     /// Returns the last LSN that `member` serves with the given staleness bound, or std::nullopt if the read
     /// fails.
-    std::optional<uint64_t> read_last_lsn(uint32_t member, uint32_t max_lag_ms,
-                                          std::string* error = nullptr) {
+    std::optional<uint64_t> read_last_lsn(uint32_t member, uint32_t max_lag_ms, std::string* error = nullptr) {
         client::TailOptions options{
             .from = client::StartPosition::first, .linearizable = false, .max_lag_ms = max_lag_ms};
         options.member = Cluster::name_of(member);  // prevents the client from failing over
@@ -317,15 +313,13 @@ struct TailRangeTest : SimFixture, testing::Test {
         raw_client.open_tail(open);
         raw_client.received.clear();
         run_until([&] {
-            return !raw_client.received.empty() &&
-                   has_type(raw_client.received.back(), proto::FrameType::tail_end);
+            return !raw_client.received.empty() && has_type(raw_client.received.back(), proto::FrameType::tail_end);
         });
         run_for(seconds(1));
         std::vector<uint64_t> lsns;
         for (const RawClient::ReceivedFrame& frame : raw_client.received) {
             proto::TailData fixed;
-            if (!has_type(frame, proto::FrameType::tail_data) ||
-                !proto::read_fixed(frame.bytes.view(), fixed))
+            if (!has_type(frame, proto::FrameType::tail_data) || !proto::read_fixed(frame.bytes.view(), fixed))
                 continue;
             EntryCursor cursor(frame.bytes.view().subspan(fixed.size));
             while (const EntryHeader* header = cursor.next())

@@ -145,8 +145,7 @@ TEST(Topology, AHungDiskMovesLeadership) {
         ASSERT_TRUE(world.make_leader(2));
         const uint64_t before = world.term();
         world.cluster.disk(2).hung_until = world.kernel.now() + seconds(3600);
-        EXPECT_TRUE(
-            world.until(world.timeouts(5), [&] { return world.leader() != 0 && world.leader() != 2; }));
+        EXPECT_TRUE(world.until(world.timeouts(5), [&] { return world.leader() != 0 && world.leader() != 2; }));
         world.expect_appends(world.timeouts(20));
         EXPECT_NE(world.leader(), 2u);
         EXPECT_LE(world.term(), before + 3);
@@ -160,8 +159,7 @@ TEST(Topology, AFullDiskMovesLeadership) {
         ASSERT_TRUE(world.make_leader(2));
         const uint64_t before = world.term();
         world.cluster.storage(2).set_free_bytes(8u << 10);
-        EXPECT_TRUE(
-            world.until(world.timeouts(5), [&] { return world.leader() != 0 && world.leader() != 2; }));
+        EXPECT_TRUE(world.until(world.timeouts(5), [&] { return world.leader() != 0 && world.leader() != 2; }));
         world.expect_appends(world.timeouts(20));
         EXPECT_NE(world.leader(), 2u);
         EXPECT_LE(world.term(), before + 3);

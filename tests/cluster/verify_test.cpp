@@ -30,13 +30,11 @@ struct SimVerify : SimFixture, testing::Test {
         pb::Request request;
         request.mutable_verify()->set_run(run_id);
         pb::Response response = rpc(member, request);
-        for (int i = 0; i < 1000 && response.has_verify_progress() && !response.verify_progress().done();
-             ++i) {
+        for (int i = 0; i < 1000 && response.has_verify_progress() && !response.verify_progress().done(); ++i) {
             run_for(milliseconds(50));
             response = rpc(member, request);
         }
-        EXPECT_TRUE(response.has_verify_progress() && response.verify_progress().done())
-            << response.error().message();
+        EXPECT_TRUE(response.has_verify_progress() && response.verify_progress().done()) << response.error().message();
         return response.verify_progress();
     }
     pb::Chain query_chain(uint32_t member, uint64_t index) {
@@ -64,8 +62,7 @@ TEST_F(SimVerify, FindsNoCorruptionInHealthyCluster) {
     }
     writer->set_appending(false);
     run_for(seconds(5));
-    const pb::VerifyProgress first = verify_to_end(1, 9), second = verify_to_end(2, 9),
-                             third = verify_to_end(3, 9);
+    const pb::VerifyProgress first = verify_to_end(1, 9), second = verify_to_end(2, 9), third = verify_to_end(3, 9);
     EXPECT_EQ(first.state_index(), second.state_index());
     EXPECT_EQ(first.state_digest(), second.state_digest());
     EXPECT_EQ(first.state_digest(), third.state_digest());

@@ -32,10 +32,7 @@ class CrashStates::Choices final : public sim::CrashChoices {
 public:
     using KeepPart = std::function<bool(size_t number)>;
     Choices(KeepPart keep_part, Random* random = nullptr, double tear_chance = 0, double stale_chance = 0)
-        : keep_part_(std::move(keep_part)),
-          random_(random),
-          tear_chance_(tear_chance),
-          stale_chance_(stale_chance) {}
+        : keep_part_(std::move(keep_part)), random_(random), tear_chance_(tear_chance), stale_chance_(stale_chance) {}
 
     uint64_t choose(Decision kind, uint64_t options) override {
         if (options == 1) return 0;
@@ -106,8 +103,7 @@ bool CrashStates::next_single(sim::SimStorage& disk) {
 bool CrashStates::next_random(sim::SimStorage& disk) {
     for (int draws = 0; draws < kDrawsMax; ++draws) {
         const sim::CrashPolicy policy = sim::CrashPolicy::sample(random_);
-        Choices choices([&](size_t) { return random_.chance(policy.keep_sector); }, &random_, 0.6,
-                        policy.stale);
+        Choices choices([&](size_t) { return random_.chance(policy.keep_sector); }, &random_, 0.6, policy.stale);
         crash_with(disk, choices);
         if (is_new_) return true;
     }

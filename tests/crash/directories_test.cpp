@@ -148,9 +148,7 @@ public:
 private:
     static constexpr const char* kDir = "/data";
 
-    bool is_complete(io::Files& files) override {
-        return snapshot::inspect_data_dir(files, kDir).has_value();
-    }
+    bool is_complete(io::Files& files) override { return snapshot::inspect_data_dir(files, kDir).has_value(); }
     void remove_leftovers(io::Files&) override {}
     std::string member_dir() const override { return kDir; }
 };
@@ -200,8 +198,7 @@ private:
         EXPECT_TRUE(backup && verify_source(files, *backup));
     }
     void expect_member(io::Files& files, const std::string& data_dir) override {
-        const snapshot::DataDir dir =
-            cli::expect_valid_data_dir(files, data_dir, cli::backup_source().log.end);
+        const snapshot::DataDir dir = cli::expect_valid_data_dir(files, data_dir, cli::backup_source().log.end);
         ASSERT_TRUE(dir.current.snapshot);
         auto state = snapshot::StateFile::open(files, dir.path + "/snapshot", dir.current.snapshot->state);
         EXPECT_TRUE(state) << state.error().message;
@@ -244,25 +241,18 @@ Script directory_script(const char* name, double cost = 1) {
             cost};
 }
 
-TEST(CrashDirectories, FirstStartSurvivesPowerLoss) {
-    run_crash_script(directory_script<FirstStart>("first start"));
-}
+TEST(CrashDirectories, FirstStartSurvivesPowerLoss) { run_crash_script(directory_script<FirstStart>("first start")); }
 TEST(CrashDirectories, BootNumberIncreasesAfterKillDuringWrite) {
     run_crash_script(directory_script<KilledInBoots>("killed in boots"));
 }
-TEST(CrashDirectories, RestoreSurvivesPowerLoss) {
-    run_crash_script(directory_script<Restore>("restore", 4));
-}
-TEST(CrashDirectories, RecoverSurvivesPowerLoss) {
-    run_crash_script(directory_script<Recover>("recover", 4));
-}
+TEST(CrashDirectories, RestoreSurvivesPowerLoss) { run_crash_script(directory_script<Restore>("restore", 4)); }
+TEST(CrashDirectories, RecoverSurvivesPowerLoss) { run_crash_script(directory_script<Recover>("recover", 4)); }
 
 // Durability is promised only when the call returns, so only the last sync of each directory matters. Readers
 // also sync a log in case its data is only in the page cache, but the old log here is already durable.
 TEST(CrashDirectories, SlowSkippedSyncsAreDetected) {
-    for (const Script& script :
-         {directory_script<FirstStart>("first start"), directory_script<Restore>("restore", 4),
-          directory_script<Recover>("recover", 4)}) {
+    for (const Script& script : {directory_script<FirstStart>("first start"), directory_script<Restore>("restore", 4),
+                                 directory_script<Recover>("recover", 4)}) {
         const SkippedSyncs skipped = skip_each_sync(script, {.disks = 30, .backwards = true});
         for (const SyncCall& sync : skipped.undetected)
             EXPECT_TRUE(sync.is_directory || sync.path.starts_with("/old/")) << text_of(sync);

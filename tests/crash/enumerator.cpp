@@ -41,9 +41,7 @@ struct Recording {
     std::optional<SyncCall> skipped_sync;
 };
 
-std::string text_of(const DiskCall& call) {
-    return std::string(sim::text_of(call.op)) + " " + std::string(call.path);
-}
+std::string text_of(const DiskCall& call) { return std::string(sim::text_of(call.op)) + " " + std::string(call.path); }
 
 /// Runs the script and records its crash points. If `sync_to_skip` is not 0, that sync has no effect and only
 /// later crash points are recorded.
@@ -165,8 +163,8 @@ bool test_next_state(CrashPoint& point, const Script& script, uint64_t seed, Sta
 void test_kills(const Script& script, Recording& recording, uint64_t seed) {
     Random random(seed);
     for (const CrashPoint& point : recording.crash_points) {
-        SCOPED_TRACE(script.name + ", killed before call " + std::to_string(point.call) + " (" +
-                     point.description + "), restarted, then a power loss");
+        SCOPED_TRACE(script.name + ", killed before call " + std::to_string(point.call) + " (" + point.description +
+                     "), restarted, then a power loss");
         const std::unique_ptr<Subject> subject = point.subject->copy();
         run_catching([&] {
             ASSERT_TRUE(subject->start());
@@ -208,16 +206,15 @@ void test_crash_points(const Script& script, Recording& recording, const Options
 
 void Stats::add(const Stats& other) {
     for (const auto& [kind, count] : other.calls) calls[kind] += count;
-    mutations += other.mutations, crash_points += other.crash_points,
-        exhaustive_points += other.exhaustive_points;
+    mutations += other.mutations, crash_points += other.crash_points, exhaustive_points += other.exhaustive_points;
     disks += other.disks, torn += other.torn, trials += other.trials, starts += other.starts,
         interrupted_starts += other.interrupted_starts;
 }
 
 std::string text_of(const SyncCall& sync) {
     return std::string("sync of ") + (sync.is_directory ? "directory " : "") + sync.path + " after " +
-           sim::text_of(sync.previous_op) + " " + sync.previous_path + " at " + std::to_string(sync.offset) +
-           " of " + std::to_string(sync.bytes) + " bytes";
+           sim::text_of(sync.previous_op) + " " + sync.previous_path + " at " + std::to_string(sync.offset) + " of " +
+           std::to_string(sync.bytes) + " bytes";
 }
 
 Stats enumerate(const Script& script, const Options& options) {

@@ -25,8 +25,7 @@ struct DurableState {
 
 class IsolatedMember {
 public:
-    IsolatedMember(const SimStorage& disk_image, const SimStoreDisk& store_image,
-                   const daemon::NodeOptions& options)
+    IsolatedMember(const SimStorage& disk_image, const SimStoreDisk& store_image, const daemon::NodeOptions& options)
         : disk(disk_image), store(store_image), options_(options) {}
     IsolatedMember(const IsolatedMember& other) : IsolatedMember(other.disk, other.store, other.options_) {
         known = other.known;

@@ -95,8 +95,7 @@ Script roll_script() {
         },
         [](WalRig& rig) {
             const uint64_t rolls = rig.wal->counters().rolls;
-            while (rig.wal->counters().rolls < rolls + 2)
-                ASSERT_TRUE(rig.run_until_durable(rig.append(8, 3000)));
+            while (rig.wal->counters().rolls < rolls + 2) ASSERT_TRUE(rig.run_until_durable(rig.append(8, 3000)));
             rig.append(1);
             rig.run_until_idle();
         });
@@ -147,8 +146,7 @@ Script recycle_script() {
         },
         [](WalRig& rig) {
             const uint64_t rolls = rig.wal->counters().rolls;
-            while (rig.wal->counters().rolls < rolls + 2)
-                ASSERT_TRUE(rig.run_until_durable(rig.append(8, 3000)));
+            while (rig.wal->counters().rolls < rolls + 2) ASSERT_TRUE(rig.run_until_durable(rig.append(8, 3000)));
             ASSERT_TRUE(rig.run_until_durable(rig.append(1)));
             rig.run_until_idle();
         });
@@ -228,8 +226,8 @@ std::string sync_purpose(const SyncCall& sync) {
 TEST(CrashLog, SkippedSyncsAreDetected) {
     uint64_t syncs = 0, detected = 0;
     std::map<std::string, uint64_t> undetected;
-    for (const Script& script : {append_script(), vote_script(), roll_script(), truncate_script(),
-                                 drop_script(), recycle_script(), reset_script(9), restart_script()}) {
+    for (const Script& script : {append_script(), vote_script(), roll_script(), truncate_script(), drop_script(),
+                                 recycle_script(), reset_script(9), restart_script()}) {
         const SkippedSyncs skipped = skip_each_sync(script, {.disks = 200});
         uint64_t markers = 0, names = 0;
         for (const SyncCall& sync : skipped.undetected) {

@@ -50,8 +50,8 @@ void print(const std::string& name, const Stats& stats) {
             for (const auto& [kind, count] : stats.calls) calls += count;
             return calls;
         }(),
-        stats.mutations, stats.disks, stats.torn, stats.starts, stats.interrupted_starts,
-        stats.exhaustive_points, stats.crash_points);
+        stats.mutations, stats.disks, stats.torn, stats.starts, stats.interrupted_starts, stats.exhaustive_points,
+        stats.crash_points);
     for (const auto& [kind, count] : stats.calls) std::printf(" %s %lu", kind.c_str(), count);
     std::printf("\n");
 }
@@ -61,8 +61,7 @@ void write_ledger(const char* path, uint64_t seed, bool failed) {
     if (file == nullptr) return std::perror(path);
     const Stats total = totals().sum();
     std::fprintf(file, "seed=%lu scripts=%zu changes=%lu moments=%lu disks=%lu starts=%lu failed=%d\n", seed,
-                 totals().scripts.size(), total.mutations, total.crash_points, total.disks, total.starts,
-                 failed);
+                 totals().scripts.size(), total.mutations, total.crash_points, total.disks, total.starts, failed);
     std::fclose(file);
 }
 
@@ -88,8 +87,7 @@ int main(int argc, char** argv) {
         else if (option == "--ledger" && value != nullptr)
             ledger = value;
         else
-            return std::fprintf(stderr, "test_crash: unknown option or missing value: %s\n", option.c_str()),
-                   2;
+            return std::fprintf(stderr, "test_crash: unknown option or missing value: %s\n", option.c_str()), 2;
     }
     int failed = RUN_ALL_TESTS();
     for (const auto& [name, stats] : totals().scripts) print(name, stats);

@@ -60,8 +60,8 @@ public:
     }
     sim::SimStorage& disk() override { return world.cluster.storage(member); }
     std::unique_ptr<Subject> copy() override {
-        auto clone = std::make_unique<IsolatedMember>(disk(), world.cluster.store(member),
-                                                      world.cluster.node_options(member));
+        auto clone =
+            std::make_unique<IsolatedMember>(disk(), world.cluster.store(member), world.cluster.node_options(member));
         if (const daemon::Node* node = world.cluster.node(member)) {
             IsolatedMember::record_durable(*node, known);
             if (world.cluster.is_serving(member)) known.boots = std::max(known.boots, clone->boots_written());

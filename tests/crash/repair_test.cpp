@@ -25,9 +25,7 @@ public:
         : rig_(std::move(rig)), injected_(std::move(injected)) {}
 
     sim::SimStorage& disk() override { return rig_->storage; }
-    std::unique_ptr<Subject> copy() override {
-        return std::make_unique<RepairSubject>(rig_->copy(), injected_);
-    }
+    std::unique_ptr<Subject> copy() override { return std::make_unique<RepairSubject>(rig_->copy(), injected_); }
     bool start() override {
         if (!rig_->start_with_holes()) {
             EXPECT_TRUE(rig_->storage.is_down()) << rig_->failure_message();
@@ -123,13 +121,13 @@ TEST(CrashRepair, MiddleSegmentRepairSurvivesPowerLoss) {
     EXPECT_GT(repair_counts.interrupted, 0u);
 }
 TEST(CrashRepair, TwoHoleRepairSurvivesPowerLoss) {
-    run_crash_script(repair_script("repair: two holes",
-                                   [](const auto& groups) { return middle_segment_groups(groups, 2); }));
+    run_crash_script(
+        repair_script("repair: two holes", [](const auto& groups) { return middle_segment_groups(groups, 2); }));
 }
 // The repair first seals the segment and rolls to a new one.
 TEST(CrashRepair, ActiveSegmentRepairSurvivesPowerLoss) {
-    run_crash_script(repair_script(
-        "repair: active", [](const auto& groups) { return std::vector<size_t>{groups.size() - 2}; }));
+    run_crash_script(
+        repair_script("repair: active", [](const auto& groups) { return std::vector<size_t>{groups.size() - 2}; }));
 }
 
 }  // namespace

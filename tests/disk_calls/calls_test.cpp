@@ -16,9 +16,7 @@ struct Call {
     std::string kind, path;
     uint64_t offset = 0, bytes = 0;
     bool operator==(const Call&) const = default;
-    std::string text() const {
-        return kind + " " + path + " " + std::to_string(offset) + "+" + std::to_string(bytes);
-    }
+    std::string text() const { return kind + " " + path + " " + std::to_string(offset) + "+" + std::to_string(bytes); }
 };
 
 /// Appends `call` to `calls` and merges adjacent zero fills, because zeros may be written in chunks of any
@@ -57,8 +55,8 @@ private:
 /// true.
 bool fold_replacement(std::vector<Call>& calls, const Call& call) {
     if (call.kind != "remove") return false;
-    const auto previous = std::find_if(calls.rbegin(), calls.rend(),
-                                       [&](const Call& other) { return other.path == call.path; });
+    const auto previous =
+        std::find_if(calls.rbegin(), calls.rend(), [&](const Call& other) { return other.path == call.path; });
     if (previous == calls.rend() || previous->kind != "rename") return false;
     const Call sync{"sync_dir", call.path.substr(0, call.path.rfind('/'))};
     const auto found = std::find(previous.base(), calls.end(), sync);
@@ -74,8 +72,7 @@ std::vector<Call> trace_simulator(bool files_only) {
     disk.fault_hook = [&](uint64_t, const sim::DiskCall& call) {
         using sim::DiskOp;
         const bool is_read_only = call.op == DiskOp::read || call.op == DiskOp::list;
-        if (is_read_only || (call.op == DiskOp::open && !call.creates) || call.path.empty())
-            return sim::DiskFault{};
+        if (is_read_only || (call.op == DiskOp::open && !call.creates) || call.path.empty()) return sim::DiskFault{};
         const char* kind = call.op == DiskOp::open ? "create" : sim::text_of(call.op);
         append_call(calls, {kind, std::string(call.path), call.offset, call.bytes});
         return sim::DiskFault{};
@@ -84,9 +81,8 @@ std::vector<Call> trace_simulator(bool files_only) {
     Script script(
         world.io(), [&] { return world.step(); }, [](const std::string&) {});
     world.on_event([&](io::Event& event) { script.handle(event); });
-    const bool survived = world.machine().run([&] {
-        EXPECT_EQ(files_only ? script.run_blocking_workload() : script.run_workload(), ScriptExit::done);
-    });
+    const bool survived = world.machine().run(
+        [&] { EXPECT_EQ(files_only ? script.run_blocking_workload() : script.run_workload(), ScriptExit::done); });
     EXPECT_TRUE(survived) << (world.exit_status() ? world.exit_status()->message : "");
     return calls;
 }
@@ -99,10 +95,9 @@ std::vector<Call> trace_real_disk(const char* mode) {
     UnwrittenRanges unwritten;
     for (const std::string& line : result.calls) {
         const size_t a = line.find('|'), b = line.find('|', a + 1), c = line.find('|', b + 1);
-        Call call{line.substr(0, a), line.substr(a + 1, b - a - 1),
-                  std::stoull(line.substr(b + 1, c - b - 1)), std::stoull(line.substr(c + 1))};
-        if (call.kind == "read" || unwritten.is_redundant_fill(call) || fold_replacement(calls, call))
-            continue;
+        Call call{line.substr(0, a), line.substr(a + 1, b - a - 1), std::stoull(line.substr(b + 1, c - b - 1)),
+                  std::stoull(line.substr(c + 1))};
+        if (call.kind == "read" || unwritten.is_redundant_fill(call) || fold_replacement(calls, call)) continue;
         append_call(calls, std::move(call));
     }
     return calls;
@@ -114,8 +109,7 @@ std::map<std::string, std::vector<Call>> group_by_path(const std::vector<Call>& 
     return paths;
 }
 
-void expect_same(const std::vector<Call>& simulated, const std::vector<Call>& real,
-                 const std::string& label) {
+void expect_same(const std::vector<Call>& simulated, const std::vector<Call>& real, const std::string& label) {
     for (size_t i = 0; i < std::max(simulated.size(), real.size()); ++i) {
         const std::string a = i < simulated.size() ? simulated[i].text() : "end of trace";
         const std::string b = i < real.size() ? real[i].text() : "end of trace";
@@ -134,16 +128,14 @@ TEST(DiskCalls, BlockingWorkloadMatchesSimulator) {
 
 // Two threads run concurrently in this workload, so the order is compared per file and per directory.
 TEST(DiskCalls, FullWorkloadMatchesSimulatorPerFile) {
-    const auto simulated = group_by_path(trace_simulator(false)),
-               real = group_by_path(trace_real_disk("--work"));
+    const auto simulated = group_by_path(trace_simulator(false)), real = group_by_path(trace_real_disk("--work"));
     size_t calls = 0;
     for (const auto& [path, path_calls] : simulated) {
         const auto found = real.find(path);
         expect_same(path_calls, found == real.end() ? std::vector<Call>{} : found->second, path);
         calls += path_calls.size();
     }
-    for (const auto& [path, path_calls] : real)
-        EXPECT_TRUE(simulated.contains(path)) << path_calls.front().text();
+    for (const auto& [path, path_calls] : real) EXPECT_TRUE(simulated.contains(path)) << path_calls.front().text();
     printf("full workload: %zu files and directories, %zu identical calls\n", real.size(), calls);
     EXPECT_GT(calls, 100u);
 }

@@ -61,8 +61,7 @@ public:
 }  // namespace
 
 bool ChildResult::has_hit_fault() const {
-    return std::any_of(calls.begin(), calls.end(),
-                       [](const auto& call) { return call.starts_with("fault|"); });
+    return std::any_of(calls.begin(), calls.end(), [](const auto& call) { return call.starts_with("fault|"); });
 }
 
 ChildRunner::ChildRunner(bool in_memory) {
@@ -75,8 +74,7 @@ ChildRunner::ChildRunner(bool in_memory) {
 
 ChildRunner::~ChildRunner() { fs::remove_all(path_); }
 
-void ChildRunner::start(const std::string& mode, const std::string& fault,
-                        const std::vector<std::string>& input) {
+void ChildRunner::start(const std::string& mode, const std::string& fault, const std::vector<std::string>& input) {
     ++runs_;
     const std::string run = run_prefix();
     std::ofstream in(run + ".in");
@@ -142,8 +140,7 @@ int run_signals() {
 int run_small_write() {
     using namespace io::asio;
     const std::string path = std::string(kWorkDir) + "/log";
-    if (::open(path.c_str(), O_RDWR | O_CREAT | O_DIRECT, 0600) < 0)
-        return errno == EINVAL ? kExitUnsupported : errno;
+    if (::open(path.c_str(), O_RDWR | O_CREAT | O_DIRECT, 0600) < 0) return errno == EINVAL ? kExitUnsupported : errno;
     CompletionQueue done;
     ThreadStats stats;
     auto request = std::make_unique<DiskRequest>();

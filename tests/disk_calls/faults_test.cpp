@@ -39,9 +39,7 @@ std::string outcome_of(const ChildResult& result) {
 
 struct Fault {
     std::string kind, effect, duration;
-    std::string spec_at(uint64_t n) const {
-        return kind + ":" + std::to_string(n) + ":" + effect + ":" + duration;
-    }
+    std::string spec_at(uint64_t n) const { return kind + ":" + std::to_string(n) + ":" + effect + ":" + duration; }
 };
 
 /// Returns true if docs/durability.md allows `outcome` as a result of `fault`.
@@ -55,9 +53,7 @@ bool is_documented(const Fault& fault, const std::string& outcome) {
     return (outcome == "waits" || outcome == "refused") && (fails || fault.effect == "HANG");
 }
 
-std::string last_output_line(const ChildResult& result) {
-    return result.output.empty() ? "" : result.output.back();
-}
+std::string last_output_line(const ChildResult& result) { return result.output.empty() ? "" : result.output.back(); }
 
 /// One run with an injected fault, followed by a restart.
 struct Trial {
@@ -101,8 +97,7 @@ std::vector<Fault> all_faults() {
             for (const char* duration : {"once", "lasting"}) {
                 const std::string kind_name = kind, effect_name = effect;
                 if (effect_name == "SHORT" && kind_name != "write" && kind_name != "read") continue;
-                if (effect_name == "KILL" && std::string(duration) == "lasting")
-                    continue;  // there is no second call
+                if (effect_name == "KILL" && std::string(duration) == "lasting") continue;  // there is no second call
                 all.push_back({kind_name, effect_name, duration});
             }
     return all;
@@ -158,14 +153,12 @@ TEST(FaultCheck, DetectsLostData) {
     for (const char* extra_line : {"ask 99 20 1 29 30:12345", "ask 99 20 1 3", "ask 99 20 3 29"}) {
         std::vector<std::string> output = result.output;
         output.insert(output.end(), {extra_line, "durable 99"});
-        EXPECT_EQ(runner.run("--check", "", kTimeoutMs, output).exit_code,
-                  static_cast<int>(ScriptExit::data_lost))
+        EXPECT_EQ(runner.run("--check", "", kTimeoutMs, output).exit_code, static_cast<int>(ScriptExit::data_lost))
             << extra_line;
     }
     std::vector<std::string> output = result.output;
     output.push_back("snapshot 26:1");
-    EXPECT_EQ(runner.run("--check", "", kTimeoutMs, output).exit_code,
-              static_cast<int>(ScriptExit::data_lost));
+    EXPECT_EQ(runner.run("--check", "", kTimeoutMs, output).exit_code, static_cast<int>(ScriptExit::data_lost));
 }
 
 class FaultTest : public testing::TestWithParam<Fault> {};

@@ -23,8 +23,8 @@ namespace {
 void print_outcomes() {
     using raftd::disk_calls::fault_sweep;
     if (fault_sweep().runs == 0) return;
-    std::printf("%-22s %9s %9s %9s %9s %9s %9s\n", "fault", "continues", "waits", "refused", "exit 20",
-                "killed", "hangs");
+    std::printf("%-22s %9s %9s %9s %9s %9s %9s\n", "fault", "continues", "waits", "refused", "exit 20", "killed",
+                "hangs");
     for (const auto& [fault, outcomes] : fault_sweep().outcomes) {
         std::printf("%-22s", fault.c_str());
         for (const char* outcome : {"continues", "waits", "refused", "exit 20", "killed", "hangs"}) {

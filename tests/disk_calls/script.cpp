@@ -15,15 +15,15 @@ namespace {
 
 const std::string kDir = std::string(kWorkDir) + "/data";
 const std::string kSnapshotDir = kDir + "/snapshot";
-constexpr Duration kStallTimeout = milliseconds(700);  // enough to outlast a transient disk fault
+constexpr Duration kStallTimeout = milliseconds(700);                 // enough to outlast a transient disk fault
 constexpr size_t kFirstSnapshotIndex = 6, kSecondSnapshotIndex = 12;  // entries
 
 snapshot::Genesis one_member_genesis() {
     snapshot::Genesis genesis;
     genesis.cluster_id = {1, 2};
     genesis.cluster_name = "calls";
-    genesis.members.push_back({NodeId{1}, "n1", "n1:1", "n1:2",
-                               snapshot::genesis_incarnation(genesis.cluster_id, NodeId{1}), false, 0});
+    genesis.members.push_back(
+        {NodeId{1}, "n1", "n1:1", "n1:2", snapshot::genesis_incarnation(genesis.cluster_id, NodeId{1}), false, 0});
     return genesis;
 }
 
@@ -54,12 +54,8 @@ struct Script::Plan {
     }
 };
 
-Script::Script(io::World& world, std::function<bool()> step,
-               std::function<void(const std::string&)> print_line)
-    : world_(world),
-      step_(std::move(step)),
-      print_line_(std::move(print_line)),
-      genesis_(one_member_genesis()) {}
+Script::Script(io::World& world, std::function<bool()> step, std::function<void(const std::string&)> print_line)
+    : world_(world), step_(std::move(step)), print_line_(std::move(print_line)), genesis_(one_member_genesis()) {}
 
 wal::Options Script::options() const {
     wal::Options options;
@@ -144,16 +140,15 @@ bool Script::write_all(const Plan& plan) {
     if (!write("vote", at, {}, {}, hard)) return false;
     hard = {hard.term + 5, NodeId{}};
     const ArchiveLog& replacement = plan.replacement;
-    return write("cut", replacement.before, Plan::points(replacement, 0, 4),
-                 Plan::entry_bytes(replacement, 0, 4), hard) &&
-           write("behind", replacement.points[3], Plan::points(replacement, 4, 6),
-                 Plan::entry_bytes(replacement, 4, 6), hard);
+    return write("cut", replacement.before, Plan::points(replacement, 0, 4), Plan::entry_bytes(replacement, 0, 4),
+                 hard) &&
+           write("behind", replacement.points[3], Plan::points(replacement, 4, 6), Plan::entry_bytes(replacement, 4, 6),
+                 hard);
 }
 
 Result<void> Script::try_take_snapshot(const Plan& plan, size_t from, size_t upto) {
     TRY(current, snapshot::read_current(world_.files, kSnapshotDir));
-    if (current.snapshot && raw(current.base().index) >= upto)
-        return {};  // an earlier try failed after the rename
+    if (current.snapshot && raw(current.base().index) >= upto) return {};  // an earlier try failed after the rename
     snapshot::SnapshotManifest manifest = current.snapshot.value_or(snapshot::SnapshotManifest{});
     manifest.cluster_id = genesis_.cluster_id;
     manifest.cluster_name = genesis_.cluster_name;
@@ -203,8 +198,7 @@ ScriptExit Script::run_workload() {
     const Plan plan(snapshot::genesis_point(genesis_));
     if (!write_all(plan)) return ScriptExit::stalled;
     take_snapshot(plan, 0, kFirstSnapshotIndex);
-    if (raw(base_.index) == kFirstSnapshotIndex)
-        take_snapshot(plan, kFirstSnapshotIndex, kSecondSnapshotIndex);
+    if (raw(base_.index) == kFirstSnapshotIndex) take_snapshot(plan, kFirstSnapshotIndex, kSecondSnapshotIndex);
     if (raw(base_.index) != 0) wal_->drop_below(base_);
     wal_->begin_close();
     if (!run_until([this] { return wal_->is_closed(); })) return ScriptExit::stalled;
@@ -267,8 +261,7 @@ struct RunReport {
         if (keyword != "ask") return;
         SubmittedWrite next;
         in >> next.id >> next.term >> next.vote >> next.keep;
-        next.log.assign(writes.back().log.begin(),
-                        writes.back().log.begin() + static_cast<std::ptrdiff_t>(next.keep));
+        next.log.assign(writes.back().log.begin(), writes.back().log.begin() + static_cast<std::ptrdiff_t>(next.keep));
         for (std::string point; in >> point;) next.log.push_back(point);
         writes.push_back(std::move(next));
     }
@@ -305,8 +298,7 @@ ScriptExit Script::verify(const std::vector<std::string>& lines) {
         if (submitted.id > acked->id) kept = std::min(kept, submitted.keep);
         hard_state_matches |= HardState{Term{submitted.term}, NodeId{submitted.vote}} == opened->hard_state;
         bool fits = raw(opened->last.index) <= submitted.log.size();
-        for (size_t i = 0; fits && i < log.size(); ++i)
-            fits = text_of(log[i]) == submitted.log[raw(log[i].index) - 1];
+        for (size_t i = 0; fits && i < log.size(); ++i) fits = text_of(log[i]) == submitted.log[raw(log[i].index) - 1];
         log_matches |= fits;
     }
     if (!hard_state_matches) return lost("term and vote");

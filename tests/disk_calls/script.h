@@ -37,8 +37,8 @@ private:
     struct Plan;
     Result<void> create_member();
     Result<wal::RecoveryResult> open();
-    bool write(const std::string& name, const LogPoint& before, const std::vector<LogPoint>& points,
-               ByteView entries, HardState hard);
+    bool write(const std::string& name, const LogPoint& before, const std::vector<LogPoint>& points, ByteView entries,
+               HardState hard);
     bool write_all(const Plan& plan);
     bool run_until(const std::function<bool()>& done);
     void take_snapshot(const Plan& plan, size_t from, size_t upto);

@@ -89,8 +89,7 @@ struct Lock {
 
 void parse_fault(const char* text) {
     char kind[16] = {}, effect[16] = {}, duration[16] = {};
-    if (std::sscanf(text, "%15[a-z]:%d:%15[A-Z]:%15[a-z]", kind, &state.number, effect, duration) != 4)
-        std::abort();
+    if (std::sscanf(text, "%15[a-z]:%d:%15[A-Z]:%15[a-z]", kind, &state.number, effect, duration) != 4) std::abort();
     for (int i = 0; i < kind_count; ++i)
         if (std::strcmp(kind, kKindNames[i]) == 0) state.kind = i;
     state.is_persistent = std::strcmp(duration, "lasting") == 0;
@@ -112,8 +111,8 @@ void init_locked() {
     state.awaited_line = std::getenv("RAFTD_SHIM_FROM");
     state.is_tracing_direct = std::getenv("RAFTD_SHIM_DIRECT") != nullptr;
     if (const char* trace = std::getenv("RAFTD_SHIM_TRACE"))
-        state.trace = static_cast<int>(
-            syscall(SYS_openat, AT_FDCWD, trace, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600));
+        state.trace =
+            static_cast<int>(syscall(SYS_openat, AT_FDCWD, trace, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600));
     if (const char* ms = std::getenv("RAFTD_SHIM_HANG_MS")) state.hang_ms = std::atoi(ms);
     if (const char* fault = std::getenv("RAFTD_SHIM_FAULT")) parse_fault(fault);
 }
@@ -147,8 +146,7 @@ void trace_call(const char* kind, const char* path, uint64_t offset, uint64_t by
     char line[kPathMax + 80];
     const int length = std::snprintf(line, sizeof line, "%s|%s|%lu|%lu\n", kind, path, offset, bytes);
     if (state.trace >= 0) syscall(SYS_write, state.trace, line, static_cast<size_t>(length));
-    if (state.awaited_line != nullptr && fnmatch(state.awaited_line, line, 0) == 0)
-        state.awaited_line = nullptr;
+    if (state.awaited_line != nullptr && fnmatch(state.awaited_line, line, 0) == 0) state.awaited_line = nullptr;
 }
 
 /// Counts a call of this kind and injects the fault if it is due. Returns -1 and sets errno if the call must
@@ -156,8 +154,7 @@ void trace_call(const char* kind, const char* path, uint64_t offset, uint64_t by
 int64_t apply_fault(Kind kind, const char* path, uint64_t bytes) {
     if (state.awaited_line != nullptr) return static_cast<int64_t>(bytes);
     const int count = ++state.counts[kind];
-    const bool hit =
-        kind == state.kind && (count == state.number || (state.is_persistent && count > state.number));
+    const bool hit = kind == state.kind && (count == state.number || (state.is_persistent && count > state.number));
     if (!hit || (state.error == EINTR && ++state.interrupted > kEintrMax)) return static_cast<int64_t>(bytes);
     trace_call("fault", path, 0, static_cast<uint64_t>(count));
     if (state.kills) kill(getpid(), SIGKILL);
@@ -250,8 +247,7 @@ int intercept_sync(long call, int descriptor) {
     Lock lock;
     if (const char* path = path_of(descriptor)) {
         trace_call(state.directory[descriptor] ? "sync_dir" : "sync", path, 0, 0);
-        if (const int64_t allowed = apply_fault(sync_, path, 1); allowed <= 0)
-            return static_cast<int>(allowed);
+        if (const int64_t allowed = apply_fault(sync_, path, 1); allowed <= 0) return static_cast<int>(allowed);
     }
     return static_cast<int>(syscall(call, descriptor));
 }
@@ -349,9 +345,7 @@ ssize_t pwritev(int descriptor, const iovec* parts, int count, off_t offset) {
 ssize_t pwritev64(int descriptor, const iovec* parts, int count, off_t offset) {
     return intercept_write(descriptor, parts, count, offset);
 }
-ssize_t read(int descriptor, void* buffer, size_t bytes) {
-    return intercept_read(descriptor, buffer, bytes, -1);
-}
+ssize_t read(int descriptor, void* buffer, size_t bytes) { return intercept_read(descriptor, buffer, bytes, -1); }
 ssize_t pread(int descriptor, void* buffer, size_t bytes, off_t offset) {
     return intercept_read(descriptor, buffer, bytes, offset);
 }
@@ -369,9 +363,7 @@ int posix_fallocate(int descriptor, off_t offset, off_t bytes) {
                                       static_cast<uint64_t>(bytes), SYS_fallocate);
     return done == 0 ? 0 : errno;
 }
-int posix_fallocate64(int descriptor, off_t offset, off_t bytes) {
-    return posix_fallocate(descriptor, offset, bytes);
-}
+int posix_fallocate64(int descriptor, off_t offset, off_t bytes) { return posix_fallocate(descriptor, offset, bytes); }
 int posix_fadvise(int descriptor, off_t offset, off_t bytes, int advice) noexcept {
     Lock lock;
     if (const char* path = path_of(descriptor); path != nullptr && advice == POSIX_FADV_DONTNEED)

@@ -41,14 +41,12 @@ void read_snapshot(io::Files& files, Baseline& baseline) {
         auto reader = snapshot::ArchiveReader::open(files, snapshots + "/" + archive.name());
         CHECK(reader.has_value());
         std::vector<std::string>& frames = baseline.frames[archive.name()];
-        for (size_t i = 0; i < reader->frames().size(); ++i)
-            frames.emplace_back(as_text(*reader->read_frame(i)));
+        for (size_t i = 0; i < reader->frames().size(); ++i) frames.emplace_back(as_text(*reader->read_frame(i)));
     }
     auto state = snapshot::StateFile::open(files, snapshots, newest.state);
     CHECK(state.has_value());
     const snapshot::Identity& identity = baseline.dir.identity;
-    baseline.states[newest.at.index] = {{identity.cluster_id, identity.incarnation, newest.at},
-                                        keys_of(*state)};
+    baseline.states[newest.at.index] = {{identity.cluster_id, identity.incarnation, newest.at}, keys_of(*state)};
 }
 
 }  // namespace
@@ -65,8 +63,7 @@ wal::Options log_options(const snapshot::DataDir& dir) {
 
 Baseline::Keys keys_of(const snapshot::Store& store) {
     Baseline::Keys keys;
-    auto read =
-        store.for_each([&](std::string_view key, std::string_view value) { keys[std::string(key)] = value; });
+    auto read = store.for_each([&](std::string_view key, std::string_view value) { keys[std::string(key)] = value; });
     if (!read) keys.clear();
     return keys;
 }

@@ -15,8 +15,7 @@ Verdict undetected_corruption(std::string reason) { return {Verdict::undetected,
 /// Returns a verdict of `kind` if the error is Errc::damaged and names the file and offset. Otherwise the
 /// corruption counts as undetected.
 Verdict verdict_of(Verdict::Kind kind, const Error& error, const std::string& path) {
-    if (error.code != Errc::damaged)
-        return undetected_corruption("not reported as corruption: " + error.message);
+    if (error.code != Errc::damaged) return undetected_corruption("not reported as corruption: " + error.message);
     const std::string name = path.substr(path.rfind('/') + 1);
     if (error.message.find(name + " at byte ") == std::string::npos)
         return undetected_corruption("the error lacks the file or offset: " + error.message);
@@ -49,8 +48,7 @@ Verdict Readers::check_boots(const std::string& path) {
     auto parsed = snapshot::parse_boots(as_bytes(text));
     if (!parsed) return verdict_of(Verdict::refused, parsed.error(), path);
     const snapshot::BootState &boots = parsed->boots, &expected = baseline_.dir.boots;
-    if (boots.own != expected.own || boots.previous_nonces != expected.previous_nonces ||
-        boots.peers != expected.peers)
+    if (boots.own != expected.own || boots.previous_nonces != expected.previous_nonces || boots.peers != expected.peers)
         return undetected_corruption("wrong boot state, boot number " + std::to_string(boots.own.number));
     return {Verdict::intact, std::to_string(parsed->current_copies) + " valid copies"};
 }
@@ -61,8 +59,7 @@ Verdict Readers::check_metadata(const std::string& path) {
     if (!parsed) return verdict_of(Verdict::refused, parsed.error(), path);
     const snapshot::Identity &identity = parsed->identity, &expected = baseline_.dir.identity;
     if (identity.cluster_id != expected.cluster_id || identity.cluster_name != expected.cluster_name ||
-        identity.id != expected.id || identity.name != expected.name ||
-        identity.incarnation != expected.incarnation)
+        identity.id != expected.id || identity.name != expected.name || identity.incarnation != expected.incarnation)
         return undetected_corruption("wrong identity");
     if (parsed->base != baseline_.dir.base || !parsed->current.snapshot ||
         snapshot::encode_snapshot_manifest(*parsed->current.snapshot) != baseline_.snapshot ||
@@ -83,8 +80,7 @@ Verdict Readers::check_archive(const std::string& path, uint64_t byte) {
         return undetected_corruption("corrupt data would be sent to another member");
     auto reader = snapshot::ArchiveReader::open(files_, path);
     if (!reader) return verdict_of(Verdict::corrupt, reader.error(), path);
-    if (reader->info().name() != name)
-        return undetected_corruption("wrong archive: " + reader->info().name());
+    if (reader->info().name() != name) return undetected_corruption("wrong archive: " + reader->info().name());
     const std::vector<std::string>& frames = baseline_.frames.at(name);
     for (size_t i = 0; i < reader->frames().size(); ++i) {
         const snapshot::FrameRecord& frame = reader->frames()[i];

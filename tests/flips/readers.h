@@ -36,11 +36,9 @@ private:
     Verdict check_store();
     Verdict check_log(const std::string& path);
     std::string find_difference(const wal::RecoveryResult& recovered, const wal::RecoveredFiles& files) const;
-    bool read(const wal::Segment& segment, wal::ReadRequest::By by, uint64_t value, Index& next,
-              Verdict& verdict);
+    bool read(const wal::Segment& segment, wal::ReadRequest::By by, uint64_t value, Index& next, Verdict& verdict);
     void read_segment(const wal::RecoveredFiles& files, uint64_t id, Verdict& verdict);
-    void scan_for_holes(const wal::RecoveredFiles& files, size_t segment, Index corrupt_index,
-                        Verdict& verdict);
+    void scan_for_holes(const wal::RecoveredFiles& files, size_t segment, Index corrupt_index, Verdict& verdict);
     bool matches_baseline(const wal::Hole& hole) const;
 
     const Baseline& baseline_;

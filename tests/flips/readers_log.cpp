@@ -10,9 +10,9 @@ namespace raftd::flips {
 namespace {
 
 std::string text_of(const wal::Hole& hole) {
-    return hole.message + " (" + std::to_string(raw(hole.from.index)) + ", " +
-           std::to_string(raw(hole.to.index)) + "] to byte " + std::to_string(hole.end_offset) + " group " +
-           std::to_string(hole.group_number) + " " + std::to_string(hole.hard_number) + "\n";
+    return hole.message + " (" + std::to_string(raw(hole.from.index)) + ", " + std::to_string(raw(hole.to.index)) +
+           "] to byte " + std::to_string(hole.end_offset) + " group " + std::to_string(hole.group_number) + " " +
+           std::to_string(hole.hard_number) + "\n";
 }
 
 /// Appends the recovery warnings and the internal state that the running log inherits to `out`.
@@ -40,13 +40,11 @@ void describe(const wal::RecoveryResult& recovered, const wal::RecoveredFiles& f
 
 bool Readers::matches_baseline(const wal::Hole& hole) const {
     const LogPoint *from = baseline_.point_at(hole.from.index), *to = baseline_.point_at(hole.to.index);
-    return from != nullptr && to != nullptr && *from == hole.from && *to == hole.to &&
-           hole.from.index < hole.to.index;
+    return from != nullptr && to != nullptr && *from == hole.from && *to == hole.to && hole.from.index < hole.to.index;
 }
 
 /// Describes how the recovered log differs from the baseline. Returns an empty string if they match.
-std::string Readers::find_difference(const wal::RecoveryResult& recovered,
-                                     const wal::RecoveredFiles& files) const {
+std::string Readers::find_difference(const wal::RecoveryResult& recovered, const wal::RecoveredFiles& files) const {
     if (recovered.hard_state != baseline_.hard)
         return "term " + std::to_string(raw(recovered.hard_state.term)) + ", vote " +
                std::to_string(raw(recovered.hard_state.vote));
@@ -60,9 +58,8 @@ std::string Readers::find_difference(const wal::RecoveryResult& recovered,
     for (const wal::Hole& hole : files.holes)
         if (!matches_baseline(hole)) return "wrong hole boundaries: " + text_of(hole);
     auto is_in_hole = [&](Index index) {
-        return std::any_of(files.holes.begin(), files.holes.end(), [&](const wal::Hole& hole) {
-            return index > hole.from.index && index <= hole.to.index;
-        });
+        return std::any_of(files.holes.begin(), files.holes.end(),
+                           [&](const wal::Hole& hole) { return index > hole.from.index && index <= hole.to.index; });
     };
     size_t at = 0;
     for (const wal::RecoveryResult::Config& config : baseline_.configs) {
@@ -99,8 +96,7 @@ bool Readers::read(const wal::Segment& segment, wal::ReadRequest::By by, uint64_
     wal::ReadJob job;
     job.dir = log_options_.dir;
     job.request = {by, value, read_buffer_.size(), segment.logical_end.index};
-    job.ranges.push_back(
-        {segment.key, segment.base, segment.logical_end.index, segment.end_offset, segment.footer});
+    job.ranges.push_back({segment.key, segment.base, segment.logical_end.index, segment.end_offset, segment.footer});
     job.buffer = read_buffer_;
     job.read(files_);
     if (job.code != wal::ReadCode::ok) {
@@ -124,8 +120,7 @@ void Readers::read_segment(const wal::RecoveredFiles& files, uint64_t id, Verdic
     const wal::Segment& segment = files.segments[at];
     const Index last = segment.logical_end.index;
     Index batch = last;
-    while (batch > segment.base.index &&
-           baseline_.point_at(batch)->lsn_next == baseline_.point_at(batch - 1)->lsn_next)
+    while (batch > segment.base.index && baseline_.point_at(batch)->lsn_next == baseline_.point_at(batch - 1)->lsn_next)
         batch = batch - 1;
     const uint64_t lsn = raw(segment.logical_end.lsn_next) - 1;
     if (batch > segment.base.index && !read(segment, By::lsn, lsn, batch, verdict) &&
@@ -139,8 +134,7 @@ void Readers::read_segment(const wal::RecoveredFiles& files, uint64_t id, Verdic
 }
 
 /// Scans the segment as a member does after a failed read. A hole must cover `corrupt_index`.
-void Readers::scan_for_holes(const wal::RecoveredFiles& files, size_t segment, Index corrupt_index,
-                             Verdict& verdict) {
+void Readers::scan_for_holes(const wal::RecoveredFiles& files, size_t segment, Index corrupt_index, Verdict& verdict) {
     auto job = std::make_unique<wal::CorruptionScanJob>();
     job->dir = log_options_.dir;
     job->segment = files.segments[segment];

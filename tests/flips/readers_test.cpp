@@ -21,8 +21,7 @@ struct FlipChecks : testing::Test {
     std::string last_file_of_kind(const std::string& kind) const {
         std::string path;
         for (const BitSpace::File& file : directory.files())
-            if (kind_of(file.path) == kind && disk.visible_bytes(file.path)[0] != std::byte{0})
-                path = file.path;
+            if (kind_of(file.path) == kind && disk.visible_bytes(file.path)[0] != std::byte{0}) path = file.path;
         return path;
     }
     std::string undetected_reason(const std::string& path, uint64_t byte = 0) {
@@ -66,8 +65,7 @@ TEST_F(FlipChecks, DetectLowerBootNumber) {
 
 // No bit is flipped, so the checks see the same results as if the readers had missed a flip.
 TEST_F(FlipChecks, DetectUnreportedCorruption) {
-    EXPECT_EQ(undetected_reason(last_file_of_kind("archive")),
-              "corrupt data would be sent to another member");
+    EXPECT_EQ(undetected_reason(last_file_of_kind("archive")), "corrupt data would be sent to another member");
     EXPECT_EQ(undetected_reason(last_file_of_kind("state-S")), "a corrupt state file was accepted");
     baseline.states.rbegin()->second.second["f"] += "x";
     EXPECT_EQ(undetected_reason(std::string(kStateDir) + "/CURRENT"), "wrong state");

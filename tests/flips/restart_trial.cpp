@@ -102,15 +102,14 @@ void RestartTrial::find_first_hole() {
 }
 
 std::unique_ptr<snapshot::StoreFactory> RestartTrial::make_store_factory(uint32_t number) {
-    if (number == kVictim && is_in_leveldb_)
-        return std::make_unique<snapshot::LevelDbFactory>(kStateDir, &env_);
+    if (number == kVictim && is_in_leveldb_) return std::make_unique<snapshot::LevelDbFactory>(kStateDir, &env_);
     return std::make_unique<sim::SimStoreFactory>(stores_[number]);
 }
 
 void RestartTrial::start(uint32_t number) {
     Member& member = members_[number];
-    member.machine = std::make_unique<sim::Machine>(kernel_, disks_[number], member.model, member.clock,
-                                                    network_, number, number);
+    member.machine =
+        std::make_unique<sim::Machine>(kernel_, disks_[number], member.model, member.clock, network_, number, number);
     member.store = make_store_factory(number);
     daemon::NodeOptions& options = options_[number];
     options.store_factory = member.store.get();
@@ -166,11 +165,9 @@ void RestartTrial::check_invariants() const {
 /// up.
 bool RestartTrial::is_settled() const {
     const daemon::Node& node = *members_[kVictim].node;
-    if (node.has_holes() || node.core().leader() == NodeId{} || node.core().commit() < original_.last)
-        return false;
+    if (node.has_holes() || node.core().leader() == NodeId{} || node.core().commit() < original_.last) return false;
     const std::string dump = node.dump();
-    return dump.find("alarm=damaged") == std::string::npos &&
-           dump.find("scrub_passes=0\n") == std::string::npos;
+    return dump.find("alarm=damaged") == std::string::npos && dump.find("scrub_passes=0\n") == std::string::npos;
 }
 
 void RestartTrial::compare_with_original(const DiskContent& after) const {

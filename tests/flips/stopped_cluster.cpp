@@ -46,8 +46,7 @@ void copy_state_to_leveldb(SimStorage& from, sim::SimStoreDisk& store, SimStorag
     sim::SimFiles files(from);
     auto dir = snapshot::inspect_data_dir(files, Cluster::kDataDir);
     CHECK(dir.has_value());
-    auto at_snapshot =
-        snapshot::StateFile::open(files, dir->path + "/snapshot", dir->current.snapshot->state);
+    auto at_snapshot = snapshot::StateFile::open(files, dir->path + "/snapshot", dir->current.snapshot->state);
     auto current = sim::SimStoreFactory(store).open();
     CHECK(at_snapshot.has_value() && current.has_value());
     snapshot::StoreBatch first, second;
@@ -58,9 +57,8 @@ void copy_state_to_leveldb(SimStorage& from, sim::SimStoreDisk& store, SimStorag
         second.keys[std::string(key)] = std::nullopt;
     });
     CHECK(read.has_value());
-    read = (*current)->for_each([&](std::string_view key, std::string_view value) {
-        second.keys[std::string(key)] = std::string(value);
-    });
+    read = (*current)->for_each(
+        [&](std::string_view key, std::string_view value) { second.keys[std::string(key)] = std::string(value); });
     CHECK(read.has_value());
     snapshot::SimEnv env(disk);
     auto leveldb_store = snapshot::LevelDbFactory(kStateDir, &env).open();

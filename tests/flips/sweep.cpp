@@ -11,9 +11,7 @@ constexpr uint64_t kSampleOneIn = 4000, kClassBytes = 4096;
 
 /// Returns the restart outcome that the readers' verdict predicts.
 Outcome expected_outcome(Verdict::Kind kind) {
-    return kind == Verdict::refused   ? Outcome::refused
-           : kind == Verdict::corrupt ? Outcome::repaired
-                                      : Outcome::intact;
+    return kind == Verdict::refused ? Outcome::refused : kind == Verdict::corrupt ? Outcome::repaired : Outcome::intact;
 }
 
 uint64_t class_of(const Bit& bit, const Verdict& verdict) {
@@ -57,8 +55,7 @@ Outcome Sweep::run_restart(const Bit& bit, uint64_t seed, const Verdict& verdict
                  kOutcomeNames[static_cast<int>(expected_outcome(verdict.kind))])
         << trial.output() << "\nreader verdict: " << verdict.text;
     const std::string location = bit.path.substr(bit.path.rfind('/') + 1) + " at byte ";
-    EXPECT_TRUE(outcome != Outcome::refused || trial.output().find(location) != std::string::npos)
-        << trial.output();
+    EXPECT_TRUE(outcome != Outcome::refused || trial.output().find(location) != std::string::npos) << trial.output();
     return outcome;
 }
 

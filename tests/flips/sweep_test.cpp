@@ -30,8 +30,7 @@ TEST(Flips, RandomBitsAreHarmlessRepairedOrRejected) {
 TEST(Flips, EachBitInTurn) {
     Sweep sweep;
     const uint64_t bits = sweep.bit_space().bits(), step = env_number("RAFTD_FLIP_STEP", 10007);
-    const uint64_t count = env_number("RAFTD_FLIP_COUNT", bits / step),
-                   from = env_number("RAFTD_FLIP_FROM", 0);
+    const uint64_t count = env_number("RAFTD_FLIP_COUNT", bits / step), from = env_number("RAFTD_FLIP_FROM", 0);
     EXPECT_GE(bits, 8'000'000u);
     for (uint64_t i = 0; i < count && !testing::Test::HasFailure(); ++i) {
         const uint64_t number = (from + i * step) % bits;

@@ -59,8 +59,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     auto reader = ArchiveReader::open(files, "/a");
     if (!reader) return 0;
     std::vector<std::byte> buffer(1024);
-    for (auto by :
-         {ArchiveReadRequest::By::index, ArchiveReadRequest::By::lsn, ArchiveReadRequest::By::time_ms})
+    for (auto by : {ArchiveReadRequest::By::index, ArchiveReadRequest::By::lsn, ArchiveReadRequest::By::time_ms})
         if (auto run = reader->read({by, 1, Index{UINT64_MAX}, 512}, buffer)) check_archive_run(*run, buffer);
     (void)reader->verify();
     return 0;

@@ -22,8 +22,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
         proto::AppendRequest append;
         if (!proto::read_fixed(payload, append)) continue;
         const ByteView body = payload.subspan(proto::fixed_size(payload));
-        if (append.draft.body_bytes != body.size() || check_header_format(append.draft) != EntryError::none)
-            continue;
+        if (append.draft.body_bytes != body.size() || check_header_format(append.draft) != EntryError::none) continue;
         if (check_body(append.draft, body) != EntryError::none) continue;
         RecordReader records(append.draft, body);
         while (records.next()) {

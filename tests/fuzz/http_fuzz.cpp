@@ -15,8 +15,7 @@ struct ParseSummary {
     bool refused = false;
 };
 
-ParseSummary read_requests(std::string_view bytes, size_t chunk_size,
-                           std::vector<io::HttpRequest>* requests) {
+ParseSummary read_requests(std::string_view bytes, size_t chunk_size, std::vector<io::HttpRequest>* requests) {
     io::asio::HttpParser reader(8192);
     std::string text;
     bool has_head = false;
@@ -59,8 +58,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     for (const io::HttpRequest& request : requests) {
         gateway::check_host_and_origin(request, {});
         gateway::ParsedRequest parsed;
-        const auto rejection =
-            gateway::parse_request(request.method, gateway::strip_authority(request.target), parsed);
+        const auto rejection = gateway::parse_request(request.method, gateway::strip_authority(request.target), parsed);
         require(rejection.has_value() || parsed.route != nullptr);
         if (rejection) continue;
         conf::Token token;  // no tokens are configured

@@ -29,9 +29,8 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     }
     require(bytes == decoded->entry_bytes.size());
 
-    const Slice head =
-        daemon::encode_peer_message(decoded->message, static_cast<uint32_t>(decoded->entries.size()), bytes,
-                                    decoded->trailer.value_or(proto::Trailer{}));
+    const Slice head = daemon::encode_peer_message(decoded->message, static_cast<uint32_t>(decoded->entries.size()),
+                                                   bytes, decoded->trailer.value_or(proto::Trailer{}));
     std::vector<std::byte> encoded(head.view().begin() + proto::kFrameHeaderBytes, head.view().end());
     encoded.insert(encoded.end(), decoded->entry_bytes.view().begin(), decoded->entry_bytes.view().end());
     const auto redecoded = daemon::decode_peer_message(frame_of(data[0], Slice::copy_of(encoded)));

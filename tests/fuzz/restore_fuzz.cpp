@@ -52,8 +52,7 @@ struct ValidBackupDir {
 };
 
 /// Adds a state file with the encoded key-value `pairs` to the directory and opens it as a backup.
-Result<BackupReader> open_backup_with_state(fakes::MemoryFiles& files, SnapshotManifest snapshot,
-                                            ByteView pairs) {
+Result<BackupReader> open_backup_with_state(fakes::MemoryFiles& files, SnapshotManifest snapshot, ByteView pairs) {
     const StateFileHeader header{kStateFileMagic, snapshot.at, 0};
     std::string content(reinterpret_cast<const char*>(&header), sizeof header);
     content += as_text(pairs);
@@ -73,8 +72,8 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     if (size == 0) return 0;
     static const ValidBackupDir good;
     fakes::MemoryFiles files = good.files;
-    auto backup = open_backup_with_state(files, good.snapshot,
-                                         ByteView(reinterpret_cast<const std::byte*>(data) + 1, size - 1));
+    auto backup =
+        open_backup_with_state(files, good.snapshot, ByteView(reinterpret_cast<const std::byte*>(data) + 1, size - 1));
     require(backup.has_value());
     if (!backup->verify()) return 0;
     auto id = next_member_id(*backup);

@@ -67,8 +67,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     const std::string_view bytes(reinterpret_cast<const char*>(data) + 1, size - 1);
     switch (data[0]) {
         case 0:
-            if (auto manifest = parse_snapshot_manifest(bytes))
-                require(encode_snapshot_manifest(*manifest) == bytes);
+            if (auto manifest = parse_snapshot_manifest(bytes)) require(encode_snapshot_manifest(*manifest) == bytes);
             break;
         case 1: check_state(bytes); break;
         case 2:

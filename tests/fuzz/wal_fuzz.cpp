@@ -43,8 +43,7 @@ struct ValidLog {
         while (points.size() < 160) require(writer.append(next_entry()).has_value());
         require(writer.finish().has_value());
         int err = 0;
-        for (const std::string& name : disk.list("/wal", err))
-            files["/wal/" + name] = disk.content("/wal/" + name);
+        for (const std::string& name : disk.list("/wal", err)) files["/wal/" + name] = disk.content("/wal/" + name);
         require(files.size() > 2);
     }
 
@@ -111,8 +110,7 @@ void fix_segment_checksums(const std::string& path, std::string& file) {
     auto seal = load_at<Seal>(file, kSealOffset);
     if (seal.magic_version == kSealMagic) {
         if (seal.footer_offset < file.size() && seal.footer_bytes <= file.size() - seal.footer_offset)
-            seal.footer_checksum =
-                checksum(as_bytes(file).subspan(seal.footer_offset, seal.footer_bytes), key.salt);
+            seal.footer_checksum = checksum(as_bytes(file).subspan(seal.footer_offset, seal.footer_bytes), key.salt);
         set_checksum(seal, key);
         store_at(file, kSealOffset, seal);
     }
@@ -160,8 +158,7 @@ bool repair_known_hole(io::Files& files, const RecoveredFiles& recovered_files, 
         job.hole = hole;
         for (const Hole& other : recovered_files.holes)
             if (other.segment_id == hole.segment_id) job.known_holes.push_back(other);
-        for (uint64_t at = raw(hole.from.index) + 1; at <= raw(hole.to.index) && at < log.entries.size();
-             ++at)
+        for (uint64_t at = raw(hole.from.index) + 1; at <= raw(hole.to.index) && at < log.entries.size(); ++at)
             job.entries.push_back(Slice::copy_of(log.entries[at]));
         for (int steps = 0; !job.is_finished; ++steps) {
             require(steps < 100);
@@ -174,8 +171,7 @@ bool repair_known_hole(io::Files& files, const RecoveredFiles& recovered_files, 
 
 void check_log(ByteReader& reader, bool must_match) {
     std::map<std::string, std::string> content = valid_log().files;
-    for (int changes = 0; changes < 16 && !reader.is_at_end() && reader.ok(); ++changes)
-        mutate_files(content, reader);
+    for (int changes = 0; changes < 16 && !reader.is_at_end() && reader.ok(); ++changes) mutate_files(content, reader);
     fakes::MemoryFiles files;
     files.create_dir("/wal");
     for (auto& [path, bytes] : content) {
@@ -190,8 +186,7 @@ void check_log(ByteReader& reader, bool must_match) {
         if (!repair_known_hole(files, *recovered_files, hole) || !must_match) continue;
         RecoveryResult again;
         auto after = recover(files, fuzz_wal_options(), again, RecoveryMode::read_only);
-        require(after.has_value() && again.last == recovered.last &&
-                again.hard_state == recovered.hard_state);
+        require(after.has_value() && again.last == recovered.last && again.hard_state == recovered.hard_state);
         for (const Hole& remaining : after->holes) require(remaining.from != hole.from);
     }
     check_readable_entries(files, must_match);
@@ -224,8 +219,7 @@ void check_group(ByteReader& reader) {
         offset += kEntryHeaderBytes + body;
     }
     header.chain_after = point.chain;
-    if (header.group_bytes % 2 == 0)
-        header.group_bytes = static_cast<uint32_t>(file.size() - kFirstGroupOffset);
+    if (header.group_bytes % 2 == 0) header.group_bytes = static_cast<uint32_t>(file.size() - kFirstGroupOffset);
     set_checksum(header, kKey);
     store_at(file, kFirstGroupOffset, header);
     fakes::MemoryFiles files;
@@ -243,13 +237,11 @@ void check_group(ByteReader& reader) {
 
 void check_footer(ByteReader& reader) {
     const ByteView bytes = reader.remaining();
-    const auto footer =
-        decode_footer(bytes, kKey, {kFirstGroupOffset, bytes.size(), checksum(bytes, kKey.salt)});
+    const auto footer = decode_footer(bytes, kKey, {kFirstGroupOffset, bytes.size(), checksum(bytes, kKey.salt)});
     if (!footer) return;
     const std::vector<std::byte> again = encode_footer(kKey.id, footer->end, footer->index);
     require(again.size() == bytes.size() && footer_bytes(footer->index) == bytes.size());
-    require(decode_footer(again, kKey, {kFirstGroupOffset, again.size(), checksum(again, kKey.salt)})
-                .has_value());
+    require(decode_footer(again, kKey, {kFirstGroupOffset, again.size(), checksum(again, kKey.salt)}).has_value());
     (void)seek_point_for_index(footer->index.seek_points, Index{5});
     (void)seek_point_for_lsn(footer->index.seek_points, Lsn{5});
     (void)seek_point_for_time(footer->index.seek_points, 5);

@@ -64,7 +64,7 @@ HEAVY = {
 
 FILE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 60
-COLUMNS_MAX = 120  # clang-format wraps at 110.
+COLUMNS_MAX = 120
 
 # Symbols that libraft.a must not reference.
 IMPURE = (r"^(clock_gettime|gettimeofday|time|nanosleep|usleep|sleep|pthread_\w+|open|open64|openat|read|write"

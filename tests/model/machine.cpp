@@ -15,8 +15,7 @@ constexpr Instant kNow{seconds(1000).ns};
 
 std::vector<EntryMeta> entry_metas(const std::vector<Entry>& entries) {
     std::vector<EntryMeta> out;
-    for (const Entry& entry : entries)
-        out.push_back({entry.id, 100, entry.members ? &*entry.members : nullptr});
+    for (const Entry& entry : entries) out.push_back({entry.id, 100, entry.members ? &*entry.members : nullptr});
     return out;
 }
 
@@ -44,9 +43,7 @@ void put(ByteWriter& out, std::string_view text_value) {
     out.put(uint64_t{text_value.size()});
     for (char c : text_value) out.put(c);
 }
-Fingerprint fingerprint_of(const ByteWriter& out) {
-    return {checksum(out.view(), 1), checksum(out.view(), 2)};
-}
+Fingerprint fingerprint_of(const ByteWriter& out) { return {checksum(out.view(), 1), checksum(out.view(), 2)}; }
 
 // --- Normalization of counters and timers
 
@@ -94,8 +91,7 @@ Configuration permuted(const Configuration& members, const Permutation& permutat
     Configuration out = members;
     for (auto* voter_set : {&out.current, &out.incoming}) {
         for (Member& member : *voter_set) member.id = permutation[raw(member.id)];
-        std::sort(voter_set->begin(), voter_set->end(),
-                  [](const Member& a, const Member& b) { return a.id < b.id; });
+        std::sort(voter_set->begin(), voter_set->end(), [](const Member& a, const Member& b) { return a.id < b.id; });
     }
     return out;
 }
@@ -137,8 +133,7 @@ void Machine::start(std::vector<SentMessage>& out) {
     std::vector<TermRun> runs;
     std::vector<ConfigEntry> configs{{Index{}, config_.genesis}};
     for (const Entry& entry : durable_) {
-        if (runs.empty() || runs.back().term != entry.id.term)
-            runs.push_back({entry.id.term, entry.id.index});
+        if (runs.empty() || runs.back().term != entry.id.term) runs.push_back({entry.id.term, entry.id.index});
         if (entry.members) configs.push_back({entry.id.index, *entry.members});
     }
     ++boot_;
@@ -209,8 +204,8 @@ void Machine::turn(std::vector<SentMessage>& out) {
             continue;
         }
         for (const Output::FetchRequest& fetch : output.fetch)
-            step(ev::Fetched{fetch.id, fetch.to, fetch.first, core_->last(),
-                             100 * (core_->last() - fetch.first + 1), ev::FetchStatus::ok},
+            step(ev::Fetched{fetch.id, fetch.to, fetch.first, core_->last(), 100 * (core_->last() - fetch.first + 1),
+                             ev::FetchStatus::ok},
                  {});
         if (!output.fetch.empty()) continue;
         if (config_.slow_disk || writes_.empty()) break;
@@ -351,8 +346,7 @@ Machine Machine::permuted(const Permutation& permutation) const {
         std::sort(leader->followers.begin(), leader->followers.end(),
                   [](const Progress& a, const Progress& b) { return a.id < b.id; });
         if (leader->transfer) permute_id(leader->transfer->to);
-        if (auto& pending = leader->write_check)
-            pending->target = model::permuted(pending->target, permutation);
+        if (auto& pending = leader->write_check) pending->target = model::permuted(pending->target, permutation);
     }
     out.core_ = Core(std::move(state));
     return out;

@@ -25,14 +25,12 @@ bool run(const std::string& name, const std::vector<Option>& options, uint64_t s
     for (const Option& option : options)
         if (option.value) bounds.*option.bound = *option.value;
     const SearchResult result = explore(bounds, states_max);
-    const double elapsed_s =
-        std::chrono::duration<double>(std::chrono::steady_clock::now() - started_at).count();
+    const double elapsed_s = std::chrono::duration<double>(std::chrono::steady_clock::now() - started_at).count();
     std::printf(
         "%s: %lu states, %lu transitions, depth %zu, %s; %zu member states, %zu messages; %.1f s, %.0f "
         "states/s\n",
-        name.c_str(), result.states, result.transitions, result.depth,
-        result.is_complete ? "complete" : "incomplete", result.machines, result.messages, elapsed_s,
-        static_cast<double>(result.states) / elapsed_s);
+        name.c_str(), result.states, result.transitions, result.depth, result.is_complete ? "complete" : "incomplete",
+        result.machines, result.messages, elapsed_s, static_cast<double>(result.states) / elapsed_s);
     if (!result.violation.empty()) std::printf("violated: %s", result.violation.c_str());
     std::fflush(stdout);
     return result.violation.empty();

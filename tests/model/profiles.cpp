@@ -11,8 +11,7 @@ Configuration members_of(std::initializer_list<int> voters, std::initializer_lis
     Configuration out;
     for (int id : voters) out.current.push_back({NodeId{static_cast<uint64_t>(id)}, false, false, 0});
     for (int id : learners) out.current.push_back({NodeId{static_cast<uint64_t>(id)}, true, false, 0});
-    std::sort(out.current.begin(), out.current.end(),
-              [](const Member& a, const Member& b) { return a.id < b.id; });
+    std::sort(out.current.begin(), out.current.end(), [](const Member& a, const Member& b) { return a.id < b.id; });
     return out;
 }
 Permutation make_permutation(uint64_t one, uint64_t two, uint64_t three) {
@@ -81,8 +80,7 @@ const Profile kProfiles[] = {
     {"swap",
      [](Bounds& b) {
          b.config.genesis = members_of({1, 2}, {3});
-         b.targets = {members_of({1, 3}), members_of({2, 3}), members_of({1}), members_of({2}),
-                      members_of({3})};
+         b.targets = {members_of({1, 3}), members_of({2, 3}), members_of({1}), members_of({2}), members_of({3})};
          b.symmetries = {make_permutation(1, 2, 3), make_permutation(2, 1, 3)};
          b.terms = 2, b.entries = 4, b.messages = 2;
      }},

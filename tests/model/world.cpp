@@ -17,8 +17,7 @@ uint64_t World::hash() const {
     uint32_t words[kMembers + 2 + kMessagesMax];
     std::copy(members.begin(), members.end(), words);
     words[kMembers] = history;
-    words[kMembers + 1] =
-        crashes | static_cast<uint32_t>(changes) << 8 | static_cast<uint32_t>(duplicates) << 16;
+    words[kMembers + 1] = crashes | static_cast<uint32_t>(changes) << 8 | static_cast<uint32_t>(duplicates) << 16;
     std::copy_n(messages.begin(), message_count, words + kMembers + 2);
     return checksum(std::as_bytes(std::span(words, kMembers + 2 + message_count)));
 }
@@ -109,8 +108,7 @@ StateSpace::Transition StateSpace::compute_transition(uint32_t machine, Action a
         return result;
     }
     result.log_changed = after.log() != before.log();
-    result.commit_raised =
-        after.is_up() && (!before.is_up() || after.core().commit() > before.core().commit());
+    result.commit_raised = after.is_up() && (!before.is_up() || after.core().commit() > before.core().commit());
     for (SentMessage& sent_out : out) {
         const Fingerprint key = fingerprint_of(sent_out);
         result.messages.push_back(messages_.intern(key, std::move(sent_out)));
@@ -122,8 +120,7 @@ StateSpace::Transition StateSpace::compute_transition(uint32_t machine, Action a
 
 const StateSpace::Transition& StateSpace::cached_transition(uint32_t machine, Action action, uint32_t sent) {
     const uint64_t argument = action.kind == Action::change ? action.argument : sent;
-    const uint64_t kind =
-        action.kind == Action::deliver_copy ? uint64_t{Action::deliver} : uint64_t{action.kind};
+    const uint64_t kind = action.kind == Action::deliver_copy ? uint64_t{Action::deliver} : uint64_t{action.kind};
     const uint64_t event = (uint64_t{machine} << 32) | (argument << 4) | kind;
     const auto known = transitions_.find(event);
     if (known != transitions_.end()) return known->second;
@@ -160,12 +157,11 @@ bool StateSpace::add_messages(World& world, const std::vector<uint32_t>& message
 std::optional<World> StateSpace::apply(const World& before, Action action) {
     World world = before;
     uint32_t sent = 0;
-    if (action.kind == Action::deliver || action.kind == Action::deliver_copy ||
-        action.kind == Action::drop) {
+    if (action.kind == Action::deliver || action.kind == Action::deliver_copy || action.kind == Action::drop) {
         sent = world.messages[action.argument];
         if (action.kind != Action::deliver_copy) {
-            std::copy(world.messages.begin() + action.argument + 1,
-                      world.messages.begin() + world.message_count, world.messages.begin() + action.argument);
+            std::copy(world.messages.begin() + action.argument + 1, world.messages.begin() + world.message_count,
+                      world.messages.begin() + action.argument);
             world.messages[--world.message_count] = 0;
         }
     }
@@ -211,8 +207,8 @@ void StateSpace::check_leader(const Machine& machine, History& history, bool& ch
             throw Violation(raft::to_text(machine.id()) + " leads without a committed entry");
 }
 
-void StateSpace::check_commit(const World& world, const Machine& before, const Machine& machine,
-                              History& history, bool& changed) const {
+void StateSpace::check_commit(const World& world, const Machine& before, const Machine& machine, History& history,
+                              bool& changed) const {
     const size_t commit = raw(machine.core().commit());
     for (size_t at = 0; at < std::min(commit, history.committed.size()); ++at)
         if (machine.log()[at] != history.committed[at])
@@ -289,8 +285,7 @@ uint32_t StateSpace::intern(History history) {
     return histories_.intern(key, std::move(history));
 }
 uint32_t StateSpace::permuted_machine(uint32_t machine, size_t symmetry) {
-    if (machines_.permuted_ids[machine][symmetry] != kUnknown)
-        return machines_.permuted_ids[machine][symmetry];
+    if (machines_.permuted_ids[machine][symmetry] != kUnknown) return machines_.permuted_ids[machine][symmetry];
     Machine other = machines_[machine].permuted(bounds_.symmetries[symmetry]);
     const Fingerprint key = other.fingerprint();
     const uint32_t number = machines_.intern(key, std::move(other));
@@ -304,8 +299,7 @@ uint32_t StateSpace::permuted_message(uint32_t sent, size_t symmetry) {
     return messages_.permuted_ids[sent][symmetry] = number;
 }
 uint32_t StateSpace::permuted_history(uint32_t history, size_t symmetry) {
-    if (histories_.permuted_ids[history][symmetry] != kUnknown)
-        return histories_.permuted_ids[history][symmetry];
+    if (histories_.permuted_ids[history][symmetry] != kUnknown) return histories_.permuted_ids[history][symmetry];
     History other = histories_[history];
     for (uint64_t& leader : other.leaders) leader = raw(bounds_.symmetries[symmetry][leader]);
     for (Entry& entry : other.committed) entry = permuted(entry, bounds_.symmetries[symmetry]);
@@ -340,8 +334,7 @@ std::string StateSpace::text(const World& world, Action action) const {
     const NodeId id = machines_[world.members[action.member]].id();
     if (action.kind >= Action::deliver && action.kind <= Action::drop) {
         const SentMessage& sent = messages_[world.messages[action.argument]];
-        out += " " + raft::to_text(sent.from) + " -> " + raft::to_text(sent.to) + " " +
-               raft::to_text(sent.message);
+        out += " " + raft::to_text(sent.from) + " -> " + raft::to_text(sent.to) + " " + raft::to_text(sent.message);
         return out;
     }
     out += " " + raft::to_text(id);

@@ -63,8 +63,7 @@ public:
     void after_command(Cluster& cluster) override {
         if (!cluster.on_step) install_hooks(cluster);
         for (NodeId id : cluster.ids())
-            if (!cluster.member(id).core && up_.erase(id) > 0)
-                history.on_stopped(now_, member_number(id), "crashes");
+            if (!cluster.member(id).core && up_.erase(id) > 0) history.on_stopped(now_, member_number(id), "crashes");
         record_link_changes(cluster);
     }
 
@@ -99,19 +98,18 @@ private:
         history.on_turn(now_, member_number(id), core);
         for (const auto& [read, index] : output.reads)
             history.add({now_, History::Kind::read, member_number(id), 0,
-                         "Read " + std::to_string(raw(read)) + " is confirmed on " + to_text(id) +
-                             " at entry " + std::to_string(raw(index)),
+                         "Read " + std::to_string(raw(read)) + " is confirmed on " + to_text(id) + " at entry " +
+                             std::to_string(raw(index)),
                          "a majority acknowledged the leader after the read began"});
         std::erase_if(pending_, [&](const PendingProposal& proposal) {
             if (proposal.leader != id) return false;
             const bool is_lost = output.in_doubt_after && proposal.last.index > *output.in_doubt_after;
-            const bool is_committed = core.commit() >= proposal.last.index &&
-                                      core.term_at(proposal.last.index) == proposal.last.term;
+            const bool is_committed =
+                core.commit() >= proposal.last.index && core.term_at(proposal.last.index) == proposal.last.term;
             if (is_lost || is_committed)
-                history.on_append_outcome(
-                    now_, member_number(id),
-                    is_committed ? History::Outcome::committed : History::Outcome::unknown,
-                    is_committed ? raw(proposal.first) : 0);
+                history.on_append_outcome(now_, member_number(id),
+                                          is_committed ? History::Outcome::committed : History::Outcome::unknown,
+                                          is_committed ? raw(proposal.first) : 0);
             return is_lost || is_committed;
         });
     }
@@ -151,8 +149,7 @@ private:
 std::string title_of(const std::string& file) {
     std::string title = std::filesystem::path(file).stem().string();
     std::replace(title.begin(), title.end(), '_', ' ');
-    if (!title.empty() && title[0] >= 'a' && title[0] <= 'z')
-        title[0] = static_cast<char>(title[0] - 'a' + 'A');
+    if (!title.empty() && title[0] >= 'a' && title[0] <= 'z') title[0] = static_cast<char>(title[0] - 'a' + 'A');
     return title;
 }
 
@@ -178,8 +175,8 @@ int shrink_run(const ScenarioOptions& arguments) {
     const std::optional<MinimalScenario> minimal = shrink(*run.history);
     if (!minimal) return fail("cannot reproduce the failure as a script: " + run.message);
     std::printf("# %s. Found by raftsim --seed %llu --profile %s: %s\n", minimal->failure.c_str(),
-                static_cast<unsigned long long>(*arguments.seed),
-                std::string(text_of(arguments.profile)).c_str(), run.message.c_str());
+                static_cast<unsigned long long>(*arguments.seed), std::string(text_of(arguments.profile)).c_str(),
+                run.message.c_str());
     for (const std::string& command : minimal->commands) std::printf("(%s)\n", command.c_str());
     std::fprintf(stderr, "reduced %zu commands to %zu\n", minimal->original_size, minimal->commands.size());
     return 0;

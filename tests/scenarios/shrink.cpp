@@ -53,21 +53,19 @@ private:
         using Kind = History::Kind;
         Plan plan;
         for (const History::Event& moment : history_.events)
-            if (moment.kind == Kind::started || moment.kind == Kind::exited ||
-                moment.kind == Kind::pre_vote_started || moment.kind == Kind::config_changed)
+            if (moment.kind == Kind::started || moment.kind == Kind::exited || moment.kind == Kind::pre_vote_started ||
+                moment.kind == Kind::config_changed)
                 plan.emplace_back(moment.at, moment.scenario_line);
         for (const History::Fault& fault : history_.faults) {
             if (fault.peer == 0) continue;
-            plan.emplace_back(fault.from,
-                              "cut " + member_name(fault.node) + " " + member_name(fault.peer) + " oneway");
+            plan.emplace_back(fault.from, "cut " + member_name(fault.node) + " " + member_name(fault.peer) + " oneway");
             if (fault.until != kNever) plan.emplace_back(fault.until, "heal");
         }
         // A simulated leader receives hundreds of proposals, but a few between events are enough.
         for (const History::Event& moment : history_.events)
             if (moment.kind == Kind::elected)
                 plan.emplace_back(moment.at + microseconds(1), "propose " + member_name(moment.node));
-        std::stable_sort(plan.begin(), plan.end(),
-                         [](const auto& a, const auto& b) { return a.first < b.first; });
+        std::stable_sort(plan.begin(), plan.end(), [](const auto& a, const auto& b) { return a.first < b.first; });
         return plan;
     }
     /// Performs a random sequence of deliveries, syncs, reads, proposals and timeouts.
@@ -131,8 +129,7 @@ std::optional<MinimalScenario> shrink(const History& history) {
     sim::install_exit_hooks();
     constexpr uint64_t kTries = 300;
     std::optional<Commands> commands;
-    for (uint64_t seed = 1; seed <= kTries && !commands; ++seed)
-        commands = HistoryReplayer(history, seed).play();
+    for (uint64_t seed = 1; seed <= kTries && !commands; ++seed) commands = HistoryReplayer(history, seed).play();
     if (!commands) return std::nullopt;
     const size_t original_size = commands->size();
     const FailureProbe breaks = [](const Commands& subset) {

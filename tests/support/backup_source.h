@@ -23,8 +23,8 @@ inline Genesis source_genesis() {
     manifest.min_members = 2;
     for (uint64_t id = 1; id <= 3; ++id)
         manifest.members.push_back({NodeId{id}, "n" + std::to_string(id), "h:710" + std::to_string(id),
-                                    "h:720" + std::to_string(id),
-                                    genesis_incarnation(manifest.cluster_id, NodeId{id}), false, 0});
+                                    "h:720" + std::to_string(id), genesis_incarnation(manifest.cluster_id, NodeId{id}),
+                                    false, 0});
     return manifest;
 }
 
@@ -143,19 +143,15 @@ struct BackupSource {
 };
 
 /// Returns the name and content of each file of the current snapshot in `dir`, in backup order.
-inline std::vector<std::pair<std::string, std::string>> backup_files(io::Files& files,
-                                                                     const std::string& dir) {
+inline std::vector<std::pair<std::string, std::string>> backup_files(io::Files& files, const std::string& dir) {
     std::vector<std::pair<std::string, std::string>> contents;
     auto current = read_current(files, dir);
     EXPECT_TRUE(current) << current.error().message;
     if (!current) return contents;
-    std::vector<std::string> names{"CURRENT", current->name, current->genesis_name,
-                                   current->snapshot->state.name};
+    std::vector<std::string> names{"CURRENT", current->name, current->genesis_name, current->snapshot->state.name};
     for (const ArchiveInfo& archive : current->snapshot->archives) names.push_back(archive.name());
     for (const std::string& name : names) {
-        EXPECT_EQ(
-            io::read_file(files, dir + "/" + name, 64u << 20, contents.emplace_back(name, "").second).error,
-            0)
+        EXPECT_EQ(io::read_file(files, dir + "/" + name, 64u << 20, contents.emplace_back(name, "").second).error, 0)
             << name;
     }
     return contents;

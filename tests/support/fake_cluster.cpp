@@ -31,16 +31,13 @@ size_t FakeCluster::connections(uint64_t id) const {
         std::count_if(conns_.begin(), conns_.end(), [&](const auto& conn) { return conn.second == id; }));
 }
 
-void FakeCluster::schedule(std::function<void()> action) {
-    queue_.emplace(now_ + latency, std::move(action));
-}
+void FakeCluster::schedule(std::function<void()> action) { queue_.emplace(now_ + latency, std::move(action)); }
 
 void FakeCluster::deliver_to_client(io::Event event, io::ConnId conn) {
     event.now = now_;
     auto owner = owners_.find(conn);
-    bool is_additional = owner != owners_.end() &&
-                         std::find(additional_handlers_.begin(), additional_handlers_.end(), owner->second) !=
-                             additional_handlers_.end();
+    bool is_additional = owner != owners_.end() && std::find(additional_handlers_.begin(), additional_handlers_.end(),
+                                                             owner->second) != additional_handlers_.end();
     running_ = is_additional ? owner->second : handler_;
     running_->handle(event);
 }
@@ -105,9 +102,8 @@ io::ConnId FakeCluster::connect(io::ConnClass, std::string_view address) {
             return deliver_to_client({now_, io::Opened{conn, io::ConnClass::client, false, text}}, conn);
         conns_.erase(conn);
         const bool denies = reachability == FakeMember::Reachability::denies;
-        deliver_to_client({now_, io::Closed{conn, denies ? io::CloseReason::certificate_rejected
-                                                         : io::CloseReason::refused}},
-                          conn);
+        deliver_to_client(
+            {now_, io::Closed{conn, denies ? io::CloseReason::certificate_rejected : io::CloseReason::refused}}, conn);
     });
     return conn;
 }
@@ -176,12 +172,10 @@ void FakeCluster::respond(FakeMember& member, io::ConnId conn, const Slice& fram
             std::vector<std::byte> payload(sent.begin(), sent.end());
             edit_frame(header.type, header.stream, payload);
             return deliver_to_client(
-                {now_, io::Frame{conn, header.type, header.flags, header.stream, Slice::copy_of(payload)}},
-                conn);
+                {now_, io::Frame{conn, header.type, header.flags, header.stream, Slice::copy_of(payload)}}, conn);
         }
         deliver_to_client(
-            {now_, io::Frame{conn, header.type, header.flags, header.stream, frame.suffix(sizeof header)}},
-            conn);
+            {now_, io::Frame{conn, header.type, header.flags, header.stream, frame.suffix(sizeof header)}}, conn);
     });
 }
 
@@ -217,9 +211,8 @@ void FakeCluster::receive(io::ConnId conn, Slice frame) {
             return;
         }
         case FrameType::tail_close:
-            std::erase_if(to.streams, [&](const auto& tail) {
-                return tail.conn == conn && tail.stream == header.stream;
-            });
+            std::erase_if(to.streams,
+                          [&](const auto& tail) { return tail.conn == conn && tail.stream == header.stream; });
             return;
         case FrameType::request: return on_request(to, conn, header.stream, payload);
         default: std::abort();
@@ -288,8 +281,7 @@ void FakeCluster::on_request(FakeMember& to, io::ConnId conn, uint32_t stream, B
         response.mutable_error()->set_message("stepped down");
     }
     if (to.drops_responses && !response.has_status()) return;
-    respond(to, conn,
-            proto::make_message_frame(FrameType::response, stream, as_bytes(response.SerializeAsString())));
+    respond(to, conn, proto::make_message_frame(FrameType::response, stream, as_bytes(response.SerializeAsString())));
 }
 
 void FakeCluster::on_hello(FakeMember& to, io::ConnId conn, ByteView payload) {
@@ -297,14 +289,12 @@ void FakeCluster::on_hello(FakeMember& to, io::ConnId conn, ByteView payload) {
     pb::Hello hello;
     ByteView message = proto::extract_message(payload);
     hello.ParseFromArray(message.data(), static_cast<int>(message.size()));
-    if (hello.has_cluster_id() &&
-        ClusterId{hello.cluster_id().high(), hello.cluster_id().low()} != to.cluster) {
+    if (hello.has_cluster_id() && ClusterId{hello.cluster_id().high(), hello.cluster_id().low()} != to.cluster) {
         pb::HelloReject reject;
         reject.set_code(pb::HelloReject::WRONG_CLUSTER);
         reject.set_message("this is another cluster");
-        return respond(
-            to, conn,
-            proto::make_message_frame(FrameType::hello_reject, 0, as_bytes(reject.SerializeAsString())));
+        return respond(to, conn,
+                       proto::make_message_frame(FrameType::hello_reject, 0, as_bytes(reject.SerializeAsString())));
     }
     to.run_ended[conn] = true;
     respond(to, conn, make_hello_accept(to));
@@ -329,8 +319,8 @@ Slice FakeCluster::make_hello_accept(const FakeMember& to) const {
     accept.set_batch_bytes_max(1u << 20);
     accept.set_config_index(to.config_index);
     for (const FakeMember& other : members_) {
-        bool is_listed = to.members.empty() ||
-                         std::find(to.members.begin(), to.members.end(), other.id) != to.members.end();
+        bool is_listed =
+            to.members.empty() || std::find(to.members.begin(), to.members.end(), other.id) != to.members.end();
         if (!is_listed) continue;
         pb::MemberInfo* info = accept.add_members();
         info->set_id(other.id);
@@ -363,8 +353,7 @@ void FakeCluster::on_append(FakeMember& to, io::ConnId conn, uint32_t stream, By
         code = to.scripted_codes.front();
         to.scripted_codes.erase(to.scripted_codes.begin());
     }
-    if (check_header_format(append.draft) != EntryError::none ||
-        check_body(append.draft, body) != EntryError::none)
+    if (check_header_format(append.draft) != EntryError::none || check_body(append.draft, body) != EntryError::none)
         code = AppendCode::bad_batch;
     proto::AppendResponseItem item{stream, code, 0, 1, 0};
     uint64_t end = raw(to.log->end().lsn_next);
@@ -386,9 +375,8 @@ void FakeCluster::on_append(FakeMember& to, io::ConnId conn, uint32_t stream, By
         item = {stream, code, is_in_log ? header.lsn_first : end, header.term, header.timestamp_ms};
         serve_tails();
     }
-    bool is_accepted = code == AppendCode::committed || code == AppendCode::unknown ||
-                       code == AppendCode::refused || code == AppendCode::repeated ||
-                       code == AppendCode::repeated_forgotten;
+    bool is_accepted = code == AppendCode::committed || code == AppendCode::unknown || code == AppendCode::refused ||
+                       code == AppendCode::repeated || code == AppendCode::repeated_forgotten;
     bool bad = code == AppendCode::bad_batch || code == AppendCode::too_large;
     if (!bad || append.draft.producer != 0) to.run_ended[conn] = !is_accepted;
     bool depends_on_log = code >= AppendCode::fenced && code <= AppendCode::condition_failed;
@@ -405,8 +393,7 @@ void FakeCluster::on_append(FakeMember& to, io::ConnId conn, uint32_t stream, By
 }
 
 void FakeCluster::release(uint64_t id) {
-    for (const auto& [conn, item] : std::exchange(member(id).held, {}))
-        send_append_done(member(id), conn, item);
+    for (const auto& [conn, item] : std::exchange(member(id).held, {})) send_append_done(member(id), conn, item);
     member(id).holds_responses = false;
 }
 
@@ -417,8 +404,7 @@ void FakeCluster::on_tail_open(FakeMember& to, io::ConnId conn, uint32_t stream,
     to.tail_requests.push_back(open);
     if (to.tail_code) {
         const uint64_t last = raw(to.log->end().lsn_next) - 1;
-        proto::TailEnd end{sizeof end, *to.tail_code,
-                           *to.tail_code == proto::TailCode::end ? last : to.tail_lsn};
+        proto::TailEnd end{sizeof end, *to.tail_code, *to.tail_code == proto::TailCode::end ? last : to.tail_lsn};
         return respond(to, conn, proto::make_frame(FrameType::tail_end, stream, proto::fixed_bytes(end)));
     }
     const FakeLog& log = *to.log;
@@ -434,21 +420,17 @@ void FakeCluster::on_tail_open(FakeMember& to, io::ConnId conn, uint32_t stream,
         case proto::TailFrom::lsn:
             if (open.value > commit_lsn && !follow) {
                 proto::TailEnd end{sizeof end, proto::TailCode::beyond_end, commit_lsn};
-                return respond(to, conn,
-                               proto::make_frame(FrameType::tail_end, stream, proto::fixed_bytes(end)));
+                return respond(to, conn, proto::make_frame(FrameType::tail_end, stream, proto::fixed_bytes(end)));
             }
             next = at_lsn(open.value);
             break;
         case proto::TailFrom::first: next = 0; break;
         case proto::TailFrom::end: next = log.entries.size(); break;
-        case proto::TailFrom::last_n:
-            next = at_lsn(commit_lsn >= open.value ? commit_lsn - open.value + 1 : 1);
-            break;
+        case proto::TailFrom::last_n: next = at_lsn(commit_lsn >= open.value ? commit_lsn - open.value + 1 : 1); break;
         case proto::TailFrom::index:
             if (open.value == 0 || open.value > log.entries.size() + 1) {
                 proto::TailEnd end{sizeof end, proto::TailCode::beyond_end, commit_lsn};
-                return respond(to, conn,
-                               proto::make_frame(FrameType::tail_end, stream, proto::fixed_bytes(end)));
+                return respond(to, conn, proto::make_frame(FrameType::tail_end, stream, proto::fixed_bytes(end)));
             }
             next = open.value - 1;
             break;
@@ -486,13 +468,11 @@ void FakeCluster::serve_tail(FakeMember& to, FakeMember::Tail& tail) {
         }
         tail.announced = true;
         tail.credit -= static_cast<int64_t>(entries.size());
-        if (tail.credit < 0)
-            to.uncredited_max = std::max(to.uncredited_max, static_cast<uint64_t>(-tail.credit));
+        if (tail.credit < 0) to.uncredited_max = std::max(to.uncredited_max, static_cast<uint64_t>(-tail.credit));
         data.flags = tail.next == log.entries.size() ? proto::kTailCaughtUp : 0;
         if (to.edit_entries && !entries.empty()) to.edit_entries(entries);
         if (to.edit_tail_header) to.edit_tail_header(data);
-        respond(to, tail.conn,
-                proto::make_frame(FrameType::tail_data, tail.stream, proto::fixed_bytes(data), entries));
+        respond(to, tail.conn, proto::make_frame(FrameType::tail_data, tail.stream, proto::fixed_bytes(data), entries));
     }
     if (tail.next < tail.stop || tail.stop == SIZE_MAX) return;
     proto::TailEnd end{sizeof end, proto::TailCode::end, 0};

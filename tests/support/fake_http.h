@@ -39,9 +39,8 @@ struct FakeResponse {
 class FakeHttp final : public io::Http {
 public:
     /// Injects a request. The body is delivered on demand in chunks of `chunk_bytes`.
-    io::HttpId send_request(const std::string& method, const std::string& target,
-                            const std::string& body = {}, io::HttpHeaders headers = {},
-                            size_t chunk_bytes = SIZE_MAX) {
+    io::HttpId send_request(const std::string& method, const std::string& target, const std::string& body = {},
+                            io::HttpHeaders headers = {}, size_t chunk_bytes = SIZE_MAX) {
         io::HttpRequest request;
         request.method = method;
         request.target = target;
@@ -54,8 +53,7 @@ public:
         }
         return send_request(std::move(request), body, chunk_bytes);
     }
-    io::HttpId send_request(io::HttpRequest request, const std::string& body = {},
-                            size_t chunk_bytes = SIZE_MAX) {
+    io::HttpId send_request(io::HttpRequest request, const std::string& body = {}, size_t chunk_bytes = SIZE_MAX) {
         const io::HttpId id{++last_};
         bodies_[id] = {body, chunk_bytes};
         responses[id];
@@ -100,8 +98,7 @@ public:
     void abort_response(io::HttpId id) override { responses.at(id).aborted = true; }
     uint64_t queued_bytes(io::HttpId id) override {
         const FakeResponse& response = responses.at(id);
-        return response.queued + response.body.size() -
-               std::min<uint64_t>(response.body.size(), response.window);
+        return response.queued + response.body.size() - std::min<uint64_t>(response.body.size(), response.window);
     }
 
     std::map<io::HttpId, FakeResponse> responses;

@@ -46,8 +46,7 @@ bool FakeLog::is_next_in_sequence(const EntryHeader& draft) const {
                                    found->second.last + 1 == draft.sequence);
 }
 
-AppendCode FakeLog::add_sequenced(const EntryHeader& draft, ByteView body, EntryHeader& header,
-                                  uint64_t& value) {
+AppendCode FakeLog::add_sequenced(const EntryHeader& draft, ByteView body, EntryHeader& header, uint64_t& value) {
     auto found = producers.find(draft.producer);
     if (found == producers.end()) return AppendCode::expired;
     FakeProducer& producer = found->second;
@@ -59,8 +58,7 @@ AppendCode FakeLog::add_sequenced(const EntryHeader& draft, ByteView body, Entry
         auto batch = producer.batches.find(draft.sequence);
         if (batch == producer.batches.end()) return AppendCode::repeated_forgotten;
         header = batch->second;
-        return header.body_checksum == draft.body_checksum ? AppendCode::repeated
-                                                           : AppendCode::sequence_reused;
+        return header.body_checksum == draft.body_checksum ? AppendCode::repeated : AppendCode::sequence_reused;
     }
     header = add(draft, body);
     producer.last = draft.sequence;

@@ -33,8 +33,7 @@ struct FakeLog {
     /// Handles a sequenced batch like a leader. Returns `committed` if the batch was appended. Sets `header`
     /// if the log contains a batch with this sequence number. Sets `value` to the producer's epoch if the
     /// batch is fenced, and otherwise to the previous last sequence number.
-    proto::AppendCode add_sequenced(const EntryHeader& draft, ByteView body, EntryHeader& header,
-                                    uint64_t& value);
+    proto::AppendCode add_sequenced(const EntryHeader& draft, ByteView body, EntryHeader& header, uint64_t& value);
     /// Creates the producer or increments its epoch. Returns nullptr if `id` is nonzero and unknown.
     FakeProducer* open_producer(const std::string& name, uint64_t id);
     FakeProducer* find_producer(const std::string& name, uint64_t id);

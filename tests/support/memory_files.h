@@ -102,8 +102,8 @@ public:
     }
     io::FileResult sync(io::FileId file) override {
         if (should_fail() || is_out_of_changes()) return {EIO, 0};
-        sync_growth_max = std::max(sync_growth_max,
-                                   std::ssize(open_.at(file)->content) - std::ssize(open_.at(file)->synced));
+        sync_growth_max =
+            std::max(sync_growth_max, std::ssize(open_.at(file)->content) - std::ssize(open_.at(file)->synced));
         open_.at(file)->synced = open_.at(file)->content;
         dirty_bytes_max = std::max(dirty_bytes_max, std::exchange(dirty_bytes_, 0));
         return {};
@@ -145,8 +145,7 @@ public:
         auto self = names_.find(std::string(dir));
         error = should_fail() ? EIO : self == names_.end() ? ENOENT : self->second ? ENOTDIR : 0;
         for (const auto& [name, file] : names_)
-            if (error == 0 && name != dir && parent(name) == dir)
-                found.push_back(name.substr(name.rfind('/') + 1));
+            if (error == 0 && name != dir && parent(name) == dir) found.push_back(name.substr(name.rfind('/') + 1));
         return found;
     }
 

@@ -20,8 +20,7 @@ public:
     }
     Result<void> flush() override { return {}; }
     Result<std::optional<AppliedMarker>> marker() const override { return last_marker; }
-    Result<void> for_each(
-        const std::function<void(std::string_view, std::string_view)>& visit) const override {
+    Result<void> for_each(const std::function<void(std::string_view, std::string_view)>& visit) const override {
         for (const auto& [key, value] : keys) visit(key, value);
         return {};
     }

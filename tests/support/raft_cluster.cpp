@@ -60,9 +60,8 @@ void recover(DiskImage& disk) {
     if (disk.snapshot.index <= disk.base.index) return;
     const std::optional<Entry> boundary = disk.at(disk.snapshot.index);
     if (boundary && boundary->id == disk.snapshot)
-        disk.entries.erase(
-            disk.entries.begin(),
-            disk.entries.begin() + static_cast<std::ptrdiff_t>(disk.snapshot.index - disk.base.index));
+        disk.entries.erase(disk.entries.begin(),
+                           disk.entries.begin() + static_cast<std::ptrdiff_t>(disk.snapshot.index - disk.base.index));
     else
         disk.entries.clear();
     disk.base = disk.snapshot;
@@ -90,8 +89,7 @@ void Cluster::start(NodeId id) {
     std::vector<TermRun> runs;
     std::vector<ConfigEntry> configs{member.disk.base_config};
     for (const Entry& entry : member.disk.entries) {
-        if (runs.empty() || runs.back().term != entry.id.term)
-            runs.push_back({entry.id.term, entry.id.index});
+        if (runs.empty() || runs.back().term != entry.id.term) runs.push_back({entry.id.term, entry.id.index});
         if (entry.membership) configs.push_back({entry.id.index, *entry.membership});
     }
     member.log = member.disk.entries;
@@ -145,8 +143,7 @@ void Cluster::step(NodeId id, const std::vector<Entry>& entries, Event event) {
         if (predicted && *predicted != result.keep_upto)
             throw Violation(to_text(id) + " contradicted the result of preview_append()");
         for (const Entry& entry : entries)
-            if (entry.id.index > result.keep_upto && entry.id.index <= result.last)
-                member.log.push_back(entry);
+            if (entry.id.index > result.keep_upto && entry.id.index <= result.last) member.log.push_back(entry);
     }
     if (member.last() != member.core->last()) throw Violation(to_text(id) + " log and core differ in length");
     if (member.last() > member.log_base.index &&
@@ -210,8 +207,7 @@ void Cluster::turn(NodeId id) {
         if (!turn_output.proposal) break;
         EntryId next = member.core->next_id();
         Entry entry{next, 100, next_value_++, std::nullopt};
-        if (turn_output.proposal->kind == EntryKind::membership)
-            entry.membership = turn_output.proposal->membership;
+        if (turn_output.proposal->kind == EntryKind::membership) entry.membership = turn_output.proposal->membership;
         if (!values_.emplace(next, entry.value).second)
             throw Violation(to_text(id) + " created two entries with the same ID");
         step(id, {entry}, {now, ev::Propose{}});
@@ -224,8 +220,7 @@ void Cluster::perform(TestNode& member, Output& output) {
         std::vector<std::string> lines = to_text(output);
         lines.pop_back();  // drops the commit/durable line; the commit index is traced only when it advances
         for (const std::string& line : lines) add_trace(member, line);
-        if (output.commit > member.commit_seen)
-            add_trace(member, "commit " + std::to_string(raw(output.commit)));
+        if (output.commit > member.commit_seen) add_trace(member, "commit " + std::to_string(raw(output.commit)));
     }
     if (output.write) {
         TestNode::Write write{*output.write, output.reset, {}, {}};
@@ -246,15 +241,13 @@ void Cluster::perform(TestNode& member, Output& output) {
     if (output.transfer) member.transfer = output.transfer;
     for (const auto& [read, index] : output.reads) {
         auto begun = member.reads_pending.find(read);
-        if (begun == member.reads_pending.end())
-            throw Violation(to_text(member.id) + " completed a read twice");
+        if (begun == member.reads_pending.end()) throw Violation(to_text(member.id) + " completed a read twice");
         if (index < begun->second) throw Violation(to_text(member.id) + " served a stale read");
         member.reads_pending.erase(begun);
         member.reads_done.emplace_back(read, index);
     }
     for (ReadId read : output.reads_failed) {
-        if (member.reads_pending.erase(read) == 0)
-            throw Violation(to_text(member.id) + " failed a read twice");
+        if (member.reads_pending.erase(read) == 0) throw Violation(to_text(member.id) + " failed a read twice");
         member.reads_failed.push_back(read);
     }
     for (const Output::FetchRequest& request : output.fetch) fetches.emplace_back(member.id, request);
@@ -264,13 +257,11 @@ void Cluster::perform(TestNode& member, Output& output) {
 void Cluster::send(TestNode& member, const OutgoingMessage& send) {
     if (const auto* response = std::get_if<msg::VoteResponse>(&send.message);
         response != nullptr && response->granted && !response->pre_vote) {
-        if (checks_vote_durability &&
-            (member.disk.hard.term < response->term ||
-             (member.disk.hard.term == response->term && member.disk.hard.vote != send.to)))
+        if (checks_vote_durability && (member.disk.hard.term < response->term ||
+                                       (member.disk.hard.term == response->term && member.disk.hard.vote != send.to)))
             throw Violation(to_text(member.id) + " sent a vote that is not durable");
         auto [vote, is_new] = votes_.emplace(std::pair{member.id, response->term}, send.to);
-        if (!is_new && vote->second != send.to)
-            throw Violation(to_text(member.id) + " voted twice in a term");
+        if (!is_new && vote->second != send.to) throw Violation(to_text(member.id) + " voted twice in a term");
     }
     if (const auto* response = std::get_if<msg::AppendAck>(&send.message))
         if (response->match > member.disk.end())
@@ -278,8 +269,7 @@ void Cluster::send(TestNode& member, const OutgoingMessage& send) {
     Packet packet{member.id, send.to, send.message, {}};
     if (const auto* append = std::get_if<msg::AppendEntries>(&send.message)) {
         ++append_messages;
-        for (Index at = append->prev.index + 1; at <= append->last; ++at)
-            packet.entries.push_back(member.at(at));
+        for (Index at = append->prev.index + 1; at <= append->last; ++at) packet.entries.push_back(member.at(at));
     }
     if (on_send) on_send(packet);
     if (members_.count(send.to) != 0 && blocked_links.count({member.id, send.to}) == 0)
@@ -302,8 +292,8 @@ size_t Cluster::persist(NodeId id, size_t count) {
         member.parked.pop_front();
         const Term message_term = std::visit([](const auto& any) { return any.term; }, ready.message);
         const bool is_current = message_term >= member.core->term();
-        add_trace(member, (is_current ? "sent to " : "forgot, to ") + to_text(ready.to) + ": " +
-                              to_text(ready.message));
+        add_trace(member,
+                  (is_current ? "sent to " : "forgot, to ") + to_text(ready.to) + ": " + to_text(ready.message));
         if (is_current) send(member, ready);
     }
     turn(id);
@@ -317,9 +307,8 @@ bool Cluster::deliver(NodeId from, NodeId to, size_t position, bool keep_a_copy)
     if (!keep_a_copy) packets.erase(packets.begin() + static_cast<std::ptrdiff_t>(position));
     if (members_.at(to)->core) {
         const std::vector<EntryMeta> held = metadata_of(packet.entries);
-        add_trace(*members_.at(to),
-                  "< " + to_text(from) + " " + to_text(packet.message) +
-                      (held.empty() ? "" : " " + to_text(std::span<const EntryMeta>(held))));
+        add_trace(*members_.at(to), "< " + to_text(from) + " " + to_text(packet.message) +
+                                        (held.empty() ? "" : " " + to_text(std::span<const EntryMeta>(held))));
     }
     step(to, packet.entries, {now, ev::Message{from, packet.message, {}}});
     turn(to);
@@ -334,8 +323,7 @@ void Cluster::compact(NodeId id) {
     const EntryId at = member.at(upto).id;
     step(id, {}, {now, ev::Compacted{at}});
     for (const Entry& entry : member.log)
-        if (entry.membership && entry.id.index <= upto)
-            member.base_config = {entry.id.index, *entry.membership};
+        if (entry.membership && entry.id.index <= upto) member.base_config = {entry.id.index, *entry.membership};
     auto drop_to = [&](std::vector<Entry>& entries, Index base) {
         entries.erase(entries.begin(), entries.begin() + static_cast<std::ptrdiff_t>(upto - base));
     };
@@ -370,12 +358,11 @@ void Cluster::install(TestNode& member, const Output::InstallRequest& request) {
     if (sender == members_.end() || !sender->second->core) return;
     const TestNode& from = *sender->second;
     if (from.log_base.index < request.last_included.index || !member.core->can_install(from.log_base)) return;
-    const bool keeps_log = member.core->term_at(from.log_base.index) == from.log_base.term &&
-                           from.log_base.index > member.log_base.index;
+    const bool keeps_log =
+        member.core->term_at(from.log_base.index) == from.log_base.term && from.log_base.index > member.log_base.index;
     if (keeps_log) {
-        member.log.erase(
-            member.log.begin(),
-            member.log.begin() + static_cast<std::ptrdiff_t>(from.log_base.index - member.log_base.index));
+        member.log.erase(member.log.begin(),
+                         member.log.begin() + static_cast<std::ptrdiff_t>(from.log_base.index - member.log_base.index));
     } else {
         member.log.clear();
     }

@@ -17,8 +17,7 @@ void Cluster::check_change(const TestNode& member, const ConfigEntry& before, co
         throw Violation(to_text(member.id) + " changed the membership before committing in its term");
     const Configuration& after = *change.membership;
     if (!is_well_formed(after) || !is_valid_transition(before.members, after))
-        throw Violation(to_text(member.id) + " appended " + to_text(after) + " after " +
-                        to_text(before.members));
+        throw Violation(to_text(member.id) + " appended " + to_text(after) + " after " + to_text(before.members));
     for (const auto* voter_set : {&after.current, &after.incoming})
         for (const Member& listed : *voter_set)
             if (!is_member(before.members, listed.id) && ids_committed_.count(listed.id) != 0)
@@ -40,15 +39,13 @@ void Cluster::check_config(const TestNode& member) const {
     if (held.members != *newest)
         throw Violation(to_text(member.id) + " uses " + to_text(held.members) + ", but its log has " +
                         to_text(*newest));
-    if (uncommitted_configs(member) > 1)
-        throw Violation(to_text(member.id) + " has two uncommitted configurations");
+    if (uncommitted_configs(member) > 1) throw Violation(to_text(member.id) + " has two uncommitted configurations");
 }
 
 void Cluster::check_leader(TestNode& member) {
     if (member.core->role() != Role::leader) return;
     auto [first, is_new] = leaders_.emplace(member.core->term(), member.id);
-    if (first->second != member.id)
-        throw Violation("two leaders in term " + std::to_string(raw(member.core->term())));
+    if (first->second != member.id) throw Violation("two leaders in term " + std::to_string(raw(member.core->term())));
     if (!is_new) return;
     // Leader Completeness: a new leader has every entry that was committed in an earlier term.
     for (size_t at = 0; at < committed_log_.size(); ++at) {
@@ -85,16 +82,14 @@ void Cluster::check_commit(TestNode& member, Index commit) {
         }
         const Entry& agreed = committed_log_.at(raw(at) - committed_base_ - 1);
         if (agreed.id != entry.id || agreed.value != entry.value)
-            throw Violation(to_text(member.id) + " committed a different entry at index " +
-                            std::to_string(raw(at)));
+            throw Violation(to_text(member.id) + " committed a different entry at index " + std::to_string(raw(at)));
     }
     if (commit > member.commit_seen && member.core->role() == Role::leader) {
         const Entry& newest = member.at(commit);
         if (newest.id.term != member.core->term())
             throw Violation(to_text(member.id) + " committed an entry of an older term by counting replicas");
         const Configuration members = member.core->status().membership.members;
-        if (quorum_value(members, [&](NodeId id) -> uint64_t { return is_durable_on(id, newest) ? 1 : 0; }) !=
-            1)
+        if (quorum_value(members, [&](NodeId id) -> uint64_t { return is_durable_on(id, newest) ? 1 : 0; }) != 1)
             throw Violation(to_text(member.id) + " committed without a durable majority");
     }
     member.commit_seen = commit;

@@ -49,8 +49,7 @@ struct ScriptRun::Impl {
             const TestNode& member = c.member(id);
             if (member.core->commit() != c.member(*leader).core->last())
                 throw ScriptError(to_text(id) + " did not catch up: " + to_text(member.core->status()));
-            if (!member.reads_pending.empty())
-                throw ScriptError(to_text(id) + " has a read that never completed");
+            if (!member.reads_pending.empty()) throw ScriptError(to_text(id) + " has a read that never completed");
         }
     }
     bool has_cluster() const { return cluster_ != nullptr; }
@@ -79,11 +78,9 @@ private:
         options.min_members = static_cast<uint32_t>(command.number("min", 0));
         options.members_max = static_cast<uint32_t>(command.number("max", options.members_max));
         options.voters_max = static_cast<uint32_t>(command.number("voters_max", options.voters_max));
-        for (uint64_t id = 1; id <= voters + learners; ++id)
-            members.push_back({NodeId{id}, id > voters, false, 0});
+        for (uint64_t id = 1; id <= voters + learners; ++id) members.push_back({NodeId{id}, id > voters, false, 0});
         if (command.options.count("members") != 0) members = parse_members(command.options.at("members"));
-        cluster_ = std::make_unique<Cluster>(members, options, command.number("seed", 1),
-                                             command.number("spares", 0));
+        cluster_ = std::make_unique<Cluster>(members, options, command.number("seed", 1), command.number("spares", 0));
         cluster_->trace = &trace_;
     }
     void do_log(const Command& command) {
@@ -105,9 +102,7 @@ private:
             cluster().start(id);
         }
     }
-    void do_crash(const Command& command) {
-        cluster().crash(parse_node(command.word(1)), command.number("keep", 0));
-    }
+    void do_crash(const Command& command) { cluster().crash(parse_node(command.word(1)), command.number("keep", 0)); }
     void do_gone(const Command& command) { gone_.insert(parse_node(command.word(1))); }
     void do_wait(const Command& command) {
         cluster().now = cluster().now + milliseconds(static_cast<int64_t>(std::stoull(command.word(1))));
@@ -158,9 +153,7 @@ private:
     /// advance.
     void do_stabilize(const Command& command) {
         const std::vector<NodeId> among = nodes(command, 1);
-        auto is_included = [&](NodeId id) {
-            return std::find(among.begin(), among.end(), id) != among.end();
-        };
+        auto is_included = [&](NodeId id) { return std::find(among.begin(), among.end(), id) != among.end(); };
         for (int rounds = 0;; ++rounds) {
             if (rounds > 1000) throw ScriptError("the members never stop sending messages");
             bool moved = false;
@@ -189,8 +182,7 @@ private:
     void do_propose(const Command& command) {
         const NodeId id = parse_node(command.word(1));
         const uint64_t count = command.words.size() > 2 ? std::stoull(command.word(2)) : 1;
-        if (!cluster().propose(id, count, static_cast<uint32_t>(command.number("bytes", 100))))
-            print("refused");
+        if (!cluster().propose(id, count, static_cast<uint32_t>(command.number("bytes", 100)))) print("refused");
         cluster().turn(id);
     }
     void do_read(const Command& command) {
@@ -227,8 +219,7 @@ private:
     void do_change(const Command& command) {
         Configuration target;
         target.current = parse_members(command.options.at("to"));
-        if (!cluster().member(parse_node(command.word(1))).core)
-            throw ScriptError(command.word(1) + " is down");
+        if (!cluster().member(parse_node(command.word(1))).core) throw ScriptError(command.word(1) + " is down");
         if (const auto refused = cluster().member(parse_node(command.word(1))).core->check_change(target))
             return print("refused: " + to_text(*refused));
         send_event(command, ev::ProposeMembership{target});
@@ -242,8 +233,7 @@ private:
     /// Partitions a member from all others and drops the messages in flight.
     void do_isolate(const Command& command) {
         const NodeId a = parse_node(command.word(1));
-        for (NodeId b : cluster().ids())
-            cluster().blocked_links.insert({a, b}), cluster().blocked_links.insert({b, a});
+        for (NodeId b : cluster().ids()) cluster().blocked_links.insert({a, b}), cluster().blocked_links.insert({b, a});
         for (NodeId b : cluster().ids()) cluster().link(a, b).clear(), cluster().link(b, a).clear();
     }
     void do_heal(const Command&) { cluster().blocked_links.clear(); }
@@ -251,8 +241,8 @@ private:
     void do_fetch(const Command& command) {
         const NodeId id = parse_node(command.word(1));
         auto& fetches = cluster().fetches;
-        const auto found = std::find_if(fetches.begin(), fetches.end(),
-                                        [&](const auto& pending) { return pending.first == id; });
+        const auto found =
+            std::find_if(fetches.begin(), fetches.end(), [&](const auto& pending) { return pending.first == id; });
         if (found == fetches.end()) return print("nothing is asked for");
         const auto pending = *found;
         fetches.erase(found);
@@ -297,8 +287,7 @@ private:
             if (name == "last") actual = std::to_string(raw(view.last));
             if (name == "accepting") actual = view.accepts_proposals ? "1" : "0";
             if (name == "members") actual = compact_text(view.membership.members);
-            if (actual != value)
-                throw ScriptError(to_text(id) + " has " + name + "=" + actual + ", not " + value);
+            if (actual != value) throw ScriptError(to_text(id) + " has " + name + "=" + actual + ", not " + value);
         }
     }
     static std::string compact_text(const Configuration& members) {
@@ -309,8 +298,7 @@ private:
     }
     /// `contradicted n1 n2 5` tells n1 that n2 has different bytes at index 5.
     void do_contradicted(const Command& command) {
-        send_event(command,
-                   ev::ChainMismatch{parse_node(command.word(2)), Index{std::stoull(command.word(3))}});
+        send_event(command, ev::ChainMismatch{parse_node(command.word(2)), Index{std::stoull(command.word(3))}});
     }
     /// Injects a forged message, for example `forge n1 n2 append term=1 prev=0@0 entries=1@1,2@1 commit=0`.
     void do_forge(const Command& command) {
@@ -331,15 +319,13 @@ private:
             packet.message = msg::AppendEntries{term, prev, prev.index + packet.entries.size(),
                                                 Index{command.number("commit", 0)}, round};
         } else if (kind == "append-ok") {
-            packet.message =
-                msg::AppendAck{term, Index{command.number("match", 0)}, round, command.has("readers")};
+            packet.message = msg::AppendAck{term, Index{command.number("match", 0)}, round, command.has("readers")};
         } else if (kind == "append-no") {
-            packet.message = msg::AppendReject{
-                term, id_of("hint"), Index{command.number("last", 0)}, round,
-                command.has("no-room") ? msg::RejectReason::disk_full : msg::RejectReason::conflict};
-        } else if (kind == "vote" || kind == "pre-vote") {
             packet.message =
-                msg::RequestVote{term, id_of("last"), kind == "pre-vote", command.has("transfer")};
+                msg::AppendReject{term, id_of("hint"), Index{command.number("last", 0)}, round,
+                                  command.has("no-room") ? msg::RejectReason::disk_full : msg::RejectReason::conflict};
+        } else if (kind == "vote" || kind == "pre-vote") {
+            packet.message = msg::RequestVote{term, id_of("last"), kind == "pre-vote", command.has("transfer")};
         } else if (kind == "vote-ok" || kind == "pre-vote-ok") {
             packet.message = msg::VoteResponse{term, command.has("granted"), kind == "pre-vote-ok", index};
         } else if (kind == "snapshot") {
@@ -424,13 +410,11 @@ ScriptResult run_script(const std::string& source, ScriptObserver* observer) {
                     const std::string& expected = lines[++number];
                     if (result.failure.empty() && (at >= actual_lines.size() || actual_lines[at] != expected))
                         result.failure = "line " + std::to_string(number + 1) + ": expected\n  " + expected +
-                                         "\ngot\n  " +
-                                         (at < actual_lines.size() ? actual_lines[at] : "nothing more");
+                                         "\ngot\n  " + (at < actual_lines.size() ? actual_lines[at] : "nothing more");
                     ++at;
                 }
                 if (result.failure.empty() && at < actual_lines.size())
-                    result.failure =
-                        "line " + std::to_string(number + 1) + ": more came:\n  " + actual_lines[at];
+                    result.failure = "line " + std::to_string(number + 1) + ": more came:\n  " + actual_lines[at];
                 for (const std::string& out : actual_lines) result.rewritten += out + "\n";
                 actual_lines.clear();
                 continue;

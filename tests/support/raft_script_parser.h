@@ -35,9 +35,7 @@ struct Command {
         if (at >= words.size()) throw ScriptError("missing argument");
         return words[at];
     }
-    bool has(const std::string& word) const {
-        return std::find(words.begin(), words.end(), word) != words.end();
-    }
+    bool has(const std::string& word) const { return std::find(words.begin(), words.end(), word) != words.end(); }
     uint64_t number(const std::string& name, uint64_t fallback) const {
         const auto found = options.find(name);
         return found == options.end() ? fallback : std::stoull(found->second);
@@ -67,10 +65,9 @@ inline std::vector<Member> parse_members(const std::string& words) {
     std::vector<Member> out;
     for (const std::string& word : split(words, ',')) {
         const size_t star = word.find('*');
-        out.push_back(
-            {NodeId{std::stoull(word)}, word.find('?') != std::string::npos,
-             word.find('!') != std::string::npos,
-             static_cast<uint8_t>(star == std::string::npos ? 0 : std::stoul(word.substr(star + 1)))});
+        out.push_back({NodeId{std::stoull(word)}, word.find('?') != std::string::npos,
+                       word.find('!') != std::string::npos,
+                       static_cast<uint8_t>(star == std::string::npos ? 0 : std::stoul(word.substr(star + 1)))});
     }
     return out;
 }

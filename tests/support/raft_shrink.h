@@ -40,8 +40,7 @@ inline void merge_commands(Commands& commands, const FailureProbe& probe) {
     for (size_t at = 1; at < commands.size(); ++at) {
         const size_t word = commands[at].find(' ');
         const std::string node = word == std::string::npos ? " n1" : commands[at].substr(word, 3);
-        for (const std::string& replacement :
-             {std::string("start"), "elect" + node, std::string("stabilize")}) {
+        for (const std::string& replacement : {std::string("start"), "elect" + node, std::string("stabilize")}) {
             if (at >= commands.size()) return;
             Commands shorter = commands;
             shorter[at] = replacement;

@@ -53,8 +53,7 @@ public:
     }
 
     void handle(io::Event& event) override {
-        if (auto* opened = std::get_if<io::Opened>(&event.payload);
-            opened != nullptr && opened->conn == conn_) {
+        if (auto* opened = std::get_if<io::Opened>(&event.payload); opened != nullptr && opened->conn == conn_) {
             opened_ = true;
             for (const Slice& frame : waiting_) machine_.io().network.send(conn_, {&frame, 1});
             waiting_.clear();

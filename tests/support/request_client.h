@@ -25,8 +25,7 @@ public:
         std::array<client::Record, 16> records;
         while (tail_) {
             size_t count = session_->tail(*tail_).next(records);
-            for (size_t i = 0; i < count; ++i)
-                bodies.emplace_back(records[i].data.begin(), records[i].data.end());
+            for (size_t i = 0; i < count; ++i) bodies.emplace_back(records[i].data.begin(), records[i].data.end());
             if (count == 0) break;
         }
     }

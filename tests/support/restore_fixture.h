@@ -93,8 +93,7 @@ inline std::map<uint64_t, std::string> read_archived_records(io::Files& files, c
             while (const EntryHeader* header = cursor.next()) {
                 if (header->kind != EntryKind::batch) continue;
                 RecordReader in(*header, cursor.body());
-                for (uint64_t lsn = header->lsn_first; auto record = in.next(); ++lsn)
-                    records[lsn] = as_text(*record);
+                for (uint64_t lsn = header->lsn_first; auto record = in.next(); ++lsn) records[lsn] = as_text(*record);
             }
         }
     }
@@ -102,8 +101,7 @@ inline std::map<uint64_t, std::string> read_archived_records(io::Files& files, c
 }
 
 /// Verifies that a member can start from `path`: the genesis, the snapshot and the empty log must agree.
-inline snapshot::DataDir expect_valid_data_dir(io::Files& files, const std::string& path,
-                                               const LogPoint& end) {
+inline snapshot::DataDir expect_valid_data_dir(io::Files& files, const std::string& path, const LogPoint& end) {
     auto dir = snapshot::inspect_data_dir(files, path);
     EXPECT_TRUE(dir) << dir.error().message;
     if (!dir) return {};

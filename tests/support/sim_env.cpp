@@ -12,8 +12,7 @@ namespace {
 
 Status status_of(int error, const std::string& name) {
     if (error == 0) return Status::OK();
-    return error == ENOENT ? Status::NotFound(name, std::strerror(error))
-                           : Status::IOError(name, std::strerror(error));
+    return error == ENOENT ? Status::NotFound(name, std::strerror(error)) : Status::IOError(name, std::strerror(error));
 }
 
 }  // namespace
@@ -37,8 +36,7 @@ public:
     Status Read(uint64_t offset, size_t bytes, leveldb::Slice* result, char* scratch) const override {
         std::lock_guard lock(env_.mutex_);
         uint64_t bytes_read = 0;
-        const int error =
-            env_.disk_.read(*file_, offset, {reinterpret_cast<std::byte*>(scratch), bytes}, bytes_read);
+        const int error = env_.disk_.read(*file_, offset, {reinterpret_cast<std::byte*>(scratch), bytes}, bytes_read);
         *result = leveldb::Slice(scratch, error == 0 ? bytes_read : 0);
         return status_of(error, file_->path);
     }

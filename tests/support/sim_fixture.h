@@ -70,8 +70,7 @@ struct SimFixture : SimContext {
         writer->set_appending(false);
         run_until([&] {
             for (uint32_t i = 1; i <= cluster.count(); ++i)
-                if (!cluster.is_up(i) || state(i).applied() != Index{cluster.checker().committed()})
-                    return false;
+                if (!cluster.is_up(i) || state(i).applied() != Index{cluster.checker().committed()}) return false;
             return writer->outstanding() == 0;
         });
         for (uint32_t i = 1; i <= cluster.count(); ++i) {

@@ -35,8 +35,8 @@ public:
         return add(EntryKind::command, {body.begin(), body.end()});
     }
     LoggedEntry add_request(const pb::Request& request) { return add(command_of(request)); }
-    LoggedEntry open_producer(const std::string& name = {}, const std::vector<uint64_t>& forget = {},
-                              uint64_t id = 0, uint64_t last = 0) {
+    LoggedEntry open_producer(const std::string& name = {}, const std::vector<uint64_t>& forget = {}, uint64_t id = 0,
+                              uint64_t last = 0) {
         pb::Command command;
         command.mutable_request()->mutable_open_producer()->set_name(name);
         command.mutable_request()->mutable_open_producer()->set_id(id);
@@ -86,8 +86,8 @@ public:
         change.set_records(records);
         return change_retention(change);
     }
-    LoggedEntry set_cursor(const std::string& name, uint64_t lsn, bool hold = false,
-                           uint64_t hold_bytes_max = 0, pb::CursorChange::Op op = pb::CursorChange::SET) {
+    LoggedEntry set_cursor(const std::string& name, uint64_t lsn, bool hold = false, uint64_t hold_bytes_max = 0,
+                           pb::CursorChange::Op op = pb::CursorChange::SET) {
         pb::Request request;
         pb::CursorChange& change = *request.mutable_change_cursor();
         change.set_op(op);
@@ -137,8 +137,6 @@ public:
     }
 };
 
-inline ApplyResult apply(State& state, const LoggedEntry& entry) {
-    return state.apply(entry.header, entry.body);
-}
+inline ApplyResult apply(State& state, const LoggedEntry& entry) { return state.apply(entry.header, entry.body); }
 
 }  // namespace raftd::daemon

@@ -27,7 +27,7 @@ struct ModelWrite {
 };
 
 struct WalModel {
-    std::vector<ModelWrite> writes;  // since the last recovery, whose result is the first element
+    std::vector<ModelWrite> writes;                      // since the last recovery, whose result is the first element
     std::map<uint64_t, std::vector<std::byte>> entries;  // every entry ever created, by chain value
     WriteId acked{};
     const std::vector<LogPoint>& log() const { return writes.back().log; }
@@ -117,9 +117,9 @@ public:
     /// terms for its consistency check.
     void check_terms() const {
         for (uint64_t i = raw(recovered.base.index) + 1; i <= raw(recovered.last.index); ++i) {
-            const bool is_in_hole = std::any_of(
-                wal->holes().begin(), wal->holes().end(),
-                [i](const Hole& hole) { return i > raw(hole.from.index) && i < raw(hole.to.index); });
+            const bool is_in_hole = std::any_of(wal->holes().begin(), wal->holes().end(), [i](const Hole& hole) {
+                return i > raw(hole.from.index) && i < raw(hole.to.index);
+            });
             const auto next_run = std::find_if(recovered.term_runs.begin(), recovered.term_runs.end(),
                                                [i](const TermRun& run) { return raw(run.first) > i; });
             ASSERT_NE(next_run, recovered.term_runs.begin()) << i;
@@ -159,8 +159,8 @@ public:
             if (requested.id < acked->id) continue;
             if (requested.id > acked->id) kept = std::min(kept, raw(requested.keep));
             hard_known |= requested.hard == recovered.hard_state;
-            bool same = last <= requested.log.size() &&
-                        (last == 0 ? LogPoint{} : requested.log[last - 1]) == recovered.last;
+            bool same =
+                last <= requested.log.size() && (last == 0 ? LogPoint{} : requested.log[last - 1]) == recovered.last;
             if (same && !log_known)
                 recovered_log.assign(requested.log.begin(), requested.log.begin() + static_cast<long>(last));
             log_known |= same;

@@ -34,8 +34,7 @@ struct Connection {
     /// Returns true for an accepted connection that has not finished the TLS handshake or sent its first
     /// frame.
     bool is_unidentified() const {
-        return accepted &&
-               (state == State::handshaking || (state == State::open && !reader.has_first_frame()));
+        return accepted && (state == State::handshaking || (state == State::open && !reader.has_first_frame()));
     }
     /// Returns true if reading is suspended because the client is not reading its responses.
     bool is_backpressured() const { return above_high_water && is_client(); }
@@ -57,12 +56,12 @@ struct Connection {
     bool needs_flush = false;                                       // in the flush list
     bool paused = false;
     bool above_high_water = false;
-    uint64_t accounted_bytes = 0;       // this connection's share of the bytes queued for clients
-    Instant sent_at{};                  // when the queue last made progress or became non-empty
-    uint32_t reserved_bytes = 0;        // receive quota held for the current large frame
-    bool is_waiting_for_quota = false;  // reading is suspended until quota is free
-    bool has_partial_frame = false;     // in the list of connections with an incomplete frame
-    Instant last_received_at{};         // when that frame last grew
+    uint64_t accounted_bytes = 0;                      // this connection's share of the bytes queued for clients
+    Instant sent_at{};                                 // when the queue last made progress or became non-empty
+    uint32_t reserved_bytes = 0;                       // receive quota held for the current large frame
+    bool is_waiting_for_quota = false;                 // reading is suspended until quota is free
+    bool has_partial_frame = false;                    // in the list of connections with an incomplete frame
+    Instant last_received_at{};                        // when that frame last grew
     uint32_t stalled_checks = 0, reserved_checks = 0;  // checks since the frame grew, and since it got quota
     Instant started_at{};                              // when accepted, or when the handshake finished
     int send_error = 0;                                // sending failed; the receive path reports the close

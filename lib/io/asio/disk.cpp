@@ -40,8 +40,7 @@ PoolThread& RealDisk::pool_thread(WorkQueue work_queue) {
 }
 
 FileThread& RealDisk::file_thread() {
-    if (!file_thread_)
-        file_thread_ = std::make_unique<FileThread>(completions_, table_, remover_, stats_, data_dir_);
+    if (!file_thread_) file_thread_ = std::make_unique<FileThread>(completions_, table_, remover_, stats_, data_dir_);
     return *file_thread_;
 }
 
@@ -63,9 +62,7 @@ void RealDisk::release_request(DiskRequestPtr request) {
     free_requests_.push_back(std::move(request));
 }
 
-FileId RealDisk::open(std::string_view path, int& error) {
-    return files_.open(path, OpenMode::read_write, error);
-}
+FileId RealDisk::open(std::string_view path, int& error) { return files_.open(path, OpenMode::read_write, error); }
 
 void RealDisk::write(FileId file, uint64_t offset, std::span<const Slice> parts, Token token) {
     DiskRequestPtr request = acquire_request(DiskRequest::Kind::write, token);
@@ -82,8 +79,8 @@ void RealDisk::create(std::string_view path, uint64_t bytes, Token token) {
     file_thread().enqueue(std::move(request));
 }
 
-void RealDisk::recycle(std::string_view old_path, std::string_view path, uint64_t bytes,
-                       uint64_t zeroed_bytes, Token token) {
+void RealDisk::recycle(std::string_view old_path, std::string_view path, uint64_t bytes, uint64_t zeroed_bytes,
+                       Token token) {
     DiskRequestPtr request = acquire_request(DiskRequest::Kind::create, token);
     request->old_path = old_path;
     request->path = path;
@@ -106,9 +103,7 @@ void RealDisk::close(FileId file) {
 
 uint64_t RealDisk::free_bytes() { return stats_.free_space.bytes.load(std::memory_order_relaxed); }
 bool RealDisk::has_free_inodes() { return stats_.free_space.has_inodes.load(std::memory_order_relaxed); }
-bool RealDisk::directory_exists() {
-    return stats_.free_space.directory_exists.load(std::memory_order_relaxed);
-}
+bool RealDisk::directory_exists() { return stats_.free_space.directory_exists.load(std::memory_order_relaxed); }
 
 void RealDisk::refresh_free_bytes(Instant now) {
     if (is_refresh_in_flight_ || data_dir_.empty()) return;

@@ -7,9 +7,7 @@
 
 namespace raftd::io::asio {
 
-CompletionQueue::CompletionQueue() : descriptor_(::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)) {
-    CHECK_GE(descriptor_, 0);
-}
+CompletionQueue::CompletionQueue() : descriptor_(::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)) { CHECK_GE(descriptor_, 0); }
 
 CompletionQueue::~CompletionQueue() { ::close(descriptor_); }
 

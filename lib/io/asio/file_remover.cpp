@@ -19,8 +19,7 @@ constexpr int64_t kShrinkPauseFactor = 3, kShrinkPauseMinNs = 2'000'000;
 /// Tests for other users by taking a write lease, which only a file's sole user can get. A concurrent open()
 /// signals the lease holder, so the lease uses a signal that is ignored.
 bool is_open_elsewhere(int descriptor) {
-    if (::fcntl(descriptor, F_SETSIG, SIGURG) != 0 || ::fcntl(descriptor, F_SETLEASE, F_WRLCK) != 0)
-        return true;
+    if (::fcntl(descriptor, F_SETSIG, SIGURG) != 0 || ::fcntl(descriptor, F_SETLEASE, F_WRLCK) != 0) return true;
     ::fcntl(descriptor, F_SETLEASE, F_UNLCK);
     return false;
 }
@@ -39,16 +38,14 @@ FileRemover::~FileRemover() {
 int FileRemover::remove(const std::string& path) {
     UnlinkedFile unlinked;
     int ignored = 0;
-    if (const int descriptor =
-            is_log_active() && has_capacity() ? posix::open_file(path, O_WRONLY, ignored) : -1;
+    if (const int descriptor = is_log_active() && has_capacity() ? posix::open_file(path, O_WRONLY, ignored) : -1;
         descriptor >= 0) {
         unlinked.file = std::make_unique<OpenFile>(descriptor, path);
         unlinked.bytes = posix::size_of(descriptor).bytes;
     }
     if (::unlink(path.c_str()) != 0) return errno;
     // The files awaiting truncation may hold at most a quarter of the free space in total.
-    if (unlinked.bytes <= kTruncateStepBytes || unlinked.bytes > stats_.free_space.bytes / (4 * kFilesMax))
-        return 0;
+    if (unlinked.bytes <= kTruncateStepBytes || unlinked.bytes > stats_.free_space.bytes / (4 * kFilesMax)) return 0;
     if (!posix::is_unlinked(unlinked.file->descriptor)) return 0;
     // Without the sync, a power loss could bring the name back with a truncated file.
     if (posix::sync_dir(posix::parent_of(path)) == 0) enqueue(unlinked);

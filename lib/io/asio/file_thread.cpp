@@ -26,8 +26,8 @@ constexpr int64_t kSecondNs = 1'000'000'000;
 
 }  // namespace
 
-FileThread::FileThread(CompletionQueue& completions, FileTable& table, FileRemover& remover,
-                       ThreadStats& stats, std::string data_dir)
+FileThread::FileThread(CompletionQueue& completions, FileTable& table, FileRemover& remover, ThreadStats& stats,
+                       std::string data_dir)
     : completions_(completions),
       table_(table),
       remover_(remover),
@@ -47,8 +47,7 @@ FileThread::~FileThread() {
 void FileThread::enqueue(DiskRequestPtr request) {
     {
         std::lock_guard lock(mutex_);
-        if (request->kind == DiskRequest::Kind::create)
-            is_expedited_ = false;  // applied to the previous file
+        if (request->kind == DiskRequest::Kind::create) is_expedited_ = false;  // applied to the previous file
         queue_.push_back(std::move(request));
     }
     work_available_.notify_one();
@@ -86,8 +85,7 @@ void FileThread::execute(DiskRequest& request) {
             request.error = remover_.remove(request.path);
             // A missing file may have been removed by an earlier attempt whose sync failed.
             if (request.error == 0 || request.error == ENOENT)
-                if (const int error_number = posix::sync_dir(posix::parent_of(request.path));
-                    error_number != 0)
+                if (const int error_number = posix::sync_dir(posix::parent_of(request.path)); error_number != 0)
                     request.error = error_number;
             break;
         case DiskRequest::Kind::free_bytes: break;
@@ -110,10 +108,8 @@ bool FileThread::recycle(DiskRequest& request) {
     int error_number = 0;
     const int descriptor = posix::open_file(request.old_path, O_RDWR, error_number);
     if (descriptor >= 0) request.file = std::make_shared<OpenFile>(descriptor, request.path);
-    if (error_number == 0 && !posix::has_size_and_single_link(descriptor, request.bytes))
-        error_number = EINVAL;
-    if (error_number == 0 && std::rename(request.old_path.c_str(), unfinished.c_str()) != 0)
-        error_number = errno;
+    if (error_number == 0 && !posix::has_size_and_single_link(descriptor, request.bytes)) error_number = EINVAL;
+    if (error_number == 0 && std::rename(request.old_path.c_str(), unfinished.c_str()) != 0) error_number = errno;
     if (error_number == 0) error_number = posix::sync_dir(dir);
     if (error_number == 0)
         error_number = posix::write_at(descriptor, 0, posix::zeros().first(request.zeroed_bytes)).error;
@@ -182,8 +178,7 @@ void FileThread::preallocate(DiskRequest& request) {
 int FileThread::write_zeros(DiskRequest& request, uint64_t bytes) {
     int descriptor = request.file->descriptor;
     ByteView piece = posix::zeros().first(bytes);
-    const int error_number =
-        bytes % kDirectAlign == 0 ? request.file->write_direct(request.bytes_done, piece) : EINVAL;
+    const int error_number = bytes % kDirectAlign == 0 ? request.file->write_direct(request.bytes_done, piece) : EINVAL;
     if (error_number != EINVAL) return error_number;
     request.file->disable_direct_io();
     if (int error = posix::write_at(descriptor, request.bytes_done, piece).error; error != 0) return error;
@@ -199,8 +194,7 @@ int64_t FileThread::next_due(int64_t due_ns, uint64_t piece_bytes) {
     const int64_t now = monotonic_ns();
     if (const int64_t elapsed_ns = now - rate_window_start_ns_; elapsed_ns > kRateWindowNs) {
         const uint64_t written = stats_.write_bytes;
-        bytes_per_second_ =
-            (written - rate_window_start_bytes_) * kSecondNs / static_cast<uint64_t>(elapsed_ns);
+        bytes_per_second_ = (written - rate_window_start_bytes_) * kSecondNs / static_cast<uint64_t>(elapsed_ns);
         rate_window_start_ns_ = now;
         rate_window_start_bytes_ = written;
     }

@@ -21,8 +21,7 @@ int OpenFile::write_direct(uint64_t offset, ByteView bytes) {
     if (is_direct_unsupported_) return EINVAL;
     if (!is_direct_) is_direct_ = posix::set_direct(descriptor, true);
     const int error_number = is_direct_ ? posix::write_at(descriptor, offset, bytes).error : EINVAL;
-    is_direct_unsupported_ =
-        error_number == EINVAL;  // some file systems accept O_DIRECT but reject the writes
+    is_direct_unsupported_ = error_number == EINVAL;  // some file systems accept O_DIRECT but reject the writes
     return error_number;
 }
 
@@ -98,8 +97,8 @@ FileResult PosixFiles::write_through(FileId file, uint64_t offset, ByteView byte
     // Only start writeback. With other flags, the call would block and consume errors meant for the next
     // sync.
     if (result.error == 0)
-        (void)::sync_file_range(open_file->descriptor, static_cast<off_t>(offset),
-                                static_cast<off_t>(bytes.size()), SYNC_FILE_RANGE_WRITE);
+        (void)::sync_file_range(open_file->descriptor, static_cast<off_t>(offset), static_cast<off_t>(bytes.size()),
+                                SYNC_FILE_RANGE_WRITE);
     return result;
 }
 
@@ -111,9 +110,7 @@ FileResult PosixFiles::sync(FileId file) {
 
 FileResult PosixFiles::sync_dir(std::string_view path) { return {posix::sync_dir(path), 0}; }
 
-FileResult PosixFiles::rename(std::string_view from, std::string_view to) {
-    return {posix::rename_file(from, to), 0};
-}
+FileResult PosixFiles::rename(std::string_view from, std::string_view to) { return {posix::rename_file(from, to), 0}; }
 
 FileResult PosixFiles::rename_no_replace(std::string_view from, std::string_view to) {
     return {posix::rename_no_replace(from, to), 0};
@@ -124,9 +121,7 @@ FileResult PosixFiles::remove(std::string_view path) {
     return result_of(::unlink(std::string(path).c_str()));
 }
 
-FileResult PosixFiles::create_dir(std::string_view path) {
-    return result_of(::mkdir(std::string(path).c_str(), 0700));
-}
+FileResult PosixFiles::create_dir(std::string_view path) { return result_of(::mkdir(std::string(path).c_str(), 0700)); }
 
 FileResult PosixFiles::size(FileId file) {
     auto open_file = table_.find(file);

@@ -13,8 +13,7 @@ public:
     PosixFiles() : table_(own_table_) {}
     /// Uses the `shared` table of open files. If `remover` is set, large files are freed gradually so that
     /// they do not delay syncs of the log.
-    explicit PosixFiles(FileTable& shared, FileRemover* remover = nullptr)
-        : table_(shared), remover_(remover) {}
+    explicit PosixFiles(FileTable& shared, FileRemover* remover = nullptr) : table_(shared), remover_(remover) {}
 
     FileId open(std::string_view path, OpenMode mode, int& error) override;
     void close(FileId file) override;

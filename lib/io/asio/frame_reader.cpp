@@ -58,8 +58,7 @@ void FrameReader::move_to(Slice block) {
 
 uint32_t FrameReader::default_block_bytes() const {
     // Leave room for one chunk of entries plus the frame overhead.
-    return options_.is_peer_link && has_first_frame_ ? kChunkBytes + proto::kFrameSlackBytes
-                                                     : BlockPool::kBlockBytes;
+    return options_.is_peer_link && has_first_frame_ ? kChunkBytes + proto::kFrameSlackBytes : BlockPool::kBlockBytes;
 }
 
 Slice FrameReader::new_block(uint32_t bytes) {
@@ -97,8 +96,7 @@ FrameReader::Status FrameReader::next(proto::FrameHeader& header, Slice& payload
     if (pending_bytes() < sizeof header) return Status::need_more;
     const std::byte* frame = block_.data() + begin_;
     std::memcpy(&header, frame, sizeof header);
-    error_ = proto::check_header(
-        header, has_first_frame_ ? options_.frame_bytes_max : options_.first_frame_bytes_max);
+    error_ = proto::check_header(header, has_first_frame_ ? options_.frame_bytes_max : options_.first_frame_bytes_max);
     if (error_ != proto::FrameError::none) return Status::invalid;
     if (pending_bytes() < header.length) {
         frame_bytes_ = header.length;

@@ -50,8 +50,7 @@ struct HealthProbe::Request {
         ERR_clear_error();
         int result = is_request_written ? 1 : SSL_write(tls, text.data(), static_cast<int>(text.size()));
         is_request_written = result > 0;
-        while (result > 0 && response.size() < sizeof buffer &&
-               (result = SSL_read(tls, buffer, sizeof buffer)) > 0)
+        while (result > 0 && response.size() < sizeof buffer && (result = SSL_read(tls, buffer, sizeof buffer)) > 0)
             response.append(buffer, static_cast<size_t>(result));
         const bool has_failed = SSL_get_error(tls, result) == SSL_ERROR_SSL;
         ERR_clear_error();
@@ -102,8 +101,7 @@ std::optional<std::string> HealthProbe::poll() {
         const Resolution resolution = last_resolution(request.address);
         if (resolution.addresses.empty() && resolution.completed_lookups == request.earlier_lookups)
             return std::nullopt;
-        if (resolution.addresses.empty())
-            return "cannot resolve " + request.address.host + ": " + resolution.error;
+        if (resolution.addresses.empty()) return "cannot resolve " + request.address.host + ": " + resolution.error;
         failure = request.connect(resolution.addresses[request.attempt % resolution.addresses.size()]);
     }
     if (failure == 0) failure = request.transfer();

@@ -22,13 +22,11 @@ std::string chunk_header(size_t bytes) {
 size_t send_parts(int socket, std::initializer_list<std::string_view> parts) {
     std::array<iovec, 3> iovecs{};
     size_t count = 0;
-    for (const std::string_view part : parts)
-        iovecs.at(count++) = {const_cast<char*>(part.data()), part.size()};
+    for (const std::string_view part : parts) iovecs.at(count++) = {const_cast<char*>(part.data()), part.size()};
     msghdr message{};
     message.msg_iov = iovecs.data();
     message.msg_iovlen = count;
-    return static_cast<size_t>(
-        std::max<ssize_t>(::sendmsg(socket, &message, MSG_DONTWAIT | MSG_NOSIGNAL), 0));
+    return static_cast<size_t>(std::max<ssize_t>(::sendmsg(socket, &message, MSG_DONTWAIT | MSG_NOSIGNAL), 0));
 }
 
 }  // namespace
@@ -36,8 +34,7 @@ size_t send_parts(int socket, std::initializer_list<std::string_view> parts) {
 void HttpConnection::write_body(std::string_view chunk) {
     const std::string prefix = is_chunked ? chunk_header(chunk.size()) : std::string();
     const std::string_view suffix = is_chunked ? "\r\n" : "";
-    size_t sent_bytes =
-        is_flushed() && !tls ? send_parts(socket.native_handle(), {prefix, chunk, suffix}) : 0;
+    size_t sent_bytes = is_flushed() && !tls ? send_parts(socket.native_handle(), {prefix, chunk, suffix}) : 0;
     for (const std::string_view part : {std::string_view(prefix), chunk, suffix}) {
         const size_t skipped = std::min(sent_bytes, part.size());
         output += part.substr(skipped);

@@ -52,17 +52,13 @@ struct HttpConnection {
     HttpOwners::iterator owner;
 
     bool is_authenticated() const { return owner->first.first; }
-    size_t queued_bytes() const {
-        return output.size() - output_offset + (tls ? tls->pending_output().size() : 0);
-    }
+    size_t queued_bytes() const { return output.size() - output_offset + (tls ? tls->pending_output().size() : 0); }
     /// Sets whether closing the socket resets the connection. This also applies if the process is killed.
     void set_abortive(bool is_on);
     /// Decrypts `ciphertext` and feeds the result to the parser. Requires `tls`; check tls->failure()
     /// afterwards.
     void decrypt(std::string_view ciphertext);
-    bool is_flushed() const {
-        return output_offset == output.size() && (!tls || tls->pending_output().empty());
-    }
+    bool is_flushed() const { return output_offset == output.size() && (!tls || tls->pending_output().empty()); }
     /// Sends part of a streamed body. Only the data that the socket does not accept immediately is copied and
     /// queued.
     void write_body(std::string_view chunk);

@@ -36,9 +36,7 @@ struct HttpParser::BeastParser : http::request_parser<http::buffer_body> {
     beast::error_code code;
 };
 
-HttpParser::HttpParser(uint32_t header_bytes_max) : header_bytes_max_(header_bytes_max) {
-    start_next_request();
-}
+HttpParser::HttpParser(uint32_t header_bytes_max) : header_bytes_max_(header_bytes_max) { start_next_request(); }
 HttpParser::~HttpParser() = default;
 
 void HttpParser::start_next_request() {
@@ -92,13 +90,12 @@ bool HttpParser::parse_headers(HttpRequest& into) {
         header_bytes_ += consumed;
         if (!check_lines(consumed)) parser_->code = http::error::bad_line_ending;
         const bool needs_more = parser_->code == http::error::need_more;
-        const bool is_too_large = header_bytes_ + (needs_more ? unparsed_bytes() : 0) > header_bytes_max_ ||
-                                  lines_ > kHeaderLinesMax;
+        const bool is_too_large =
+            header_bytes_ + (needs_more ? unparsed_bytes() : 0) > header_bytes_max_ || lines_ > kHeaderLinesMax;
         if (needs_more && !is_too_large) return false;
         if (parser_->code || is_too_large) {
             has_failed_ = true;
-            into.parse_error =
-                is_too_large ? HttpParseError::headers_too_large : to_parse_error(parser_->code);
+            into.parse_error = is_too_large ? HttpParseError::headers_too_large : to_parse_error(parser_->code);
             parser_->get().clear();
             return true;
         }
@@ -112,10 +109,9 @@ bool HttpParser::parse_headers(HttpRequest& into) {
     is_http10_ = message.version() < 11;
     expects_continue_ = !is_http10_ && to_lower(into.header("expect")) == "100-continue";
     const bool has_transfer_encoding = message.count(http::field::transfer_encoding) != 0;
-    const bool is_unambiguous =
-        !has_transfer_encoding ||
-        (parser_->chunked() && !is_http10_ && to_lower(into.header("transfer-encoding")) == "chunked" &&
-         message.count(http::field::content_length) == 0);
+    const bool is_unambiguous = !has_transfer_encoding || (parser_->chunked() && !is_http10_ &&
+                                                           to_lower(into.header("transfer-encoding")) == "chunked" &&
+                                                           message.count(http::field::content_length) == 0);
     if (!is_unambiguous || message.version() > 11) {
         has_failed_ = true;
         into.parse_error = HttpParseError::malformed;
@@ -138,8 +134,7 @@ bool HttpParser::parse_body(HttpBodyChunk& into, size_t bytes_max) {
     while (!parser_->is_done() && !has_failed_) {
         if (unparsed_bytes() == 0 || used >= bytes_max) return shrink();
         // Beast asserts if it sees the last chunk twice with fewer than the five bytes of an empty body.
-        if (parser_->chunked() && !has_parsed_body_ && unparsed_bytes() < 5 && input_[parsed_] == '0')
-            return shrink();
+        if (parser_->chunked() && !has_parsed_body_ && unparsed_bytes() < 5 && input_[parsed_] == '0') return shrink();
         into.bytes.resize(bytes_max);
         auto& body = parser_->get().body();
         body.data = into.bytes.data() + used;
@@ -150,14 +145,11 @@ bool HttpParser::parse_body(HttpBodyChunk& into, size_t bytes_max) {
         const bool is_data = std::exchange(used, bytes_max - body.size) != bytes_max - body.size;
         has_parsed_body_ |= consumed > 0;
         lines_ = 0;
-        if (!is_data && (!check_lines(consumed) || lines_ > kHeaderLinesMax))
-            parser_->code = http::error::bad_chunk;
+        if (!is_data && (!check_lines(consumed) || lines_ > kHeaderLinesMax)) parser_->code = http::error::bad_chunk;
         parser_->get().clear();
-        const bool needs_input =
-            parser_->code == http::error::need_more || parser_->code == http::error::need_buffer;
-        has_failed_ =
-            (parser_->code && !needs_input) || (consumed == 0 && unparsed_bytes() > kChunkHeaderBytesMax &&
-                                                parser_->code == http::error::need_more);
+        const bool needs_input = parser_->code == http::error::need_more || parser_->code == http::error::need_buffer;
+        has_failed_ = (parser_->code && !needs_input) || (consumed == 0 && unparsed_bytes() > kChunkHeaderBytesMax &&
+                                                          parser_->code == http::error::need_more);
         if (!has_failed_ && consumed == 0) return shrink();
     }
     shrink();

@@ -111,8 +111,7 @@ bool has_pending_connection(int listener) {
 std::string peer_name(const SocketAddress& address) {
     char text[INET6_ADDRSTRLEN];
     if (address.storage.ss_family == AF_INET)
-        return ::inet_ntop(AF_INET, &reinterpret_cast<const sockaddr_in*>(address.get())->sin_addr, text,
-                           sizeof text);
+        return ::inet_ntop(AF_INET, &reinterpret_cast<const sockaddr_in*>(address.get())->sin_addr, text, sizeof text);
     in6_addr host = reinterpret_cast<const sockaddr_in6*>(address.get())->sin6_addr;
     if (IN6_IS_ADDR_V4MAPPED(&host)) return ::inet_ntop(AF_INET, host.s6_addr + 12, text, sizeof text);
     if (IN6_IS_ADDR_LOOPBACK(&host)) return "::1";
@@ -124,13 +123,11 @@ std::string peer_name(const SocketAddress& address) {
 enum class EvictionRank : uint8_t { unauthenticated, idle, in_reserve, responding, stalled_upload, never };
 
 EvictionRank eviction_rank(const HttpConnection& conn, Instant now, bool is_reserve_full) {
-    if (!conn.is_authenticated())
-        return is_reserve_full ? EvictionRank::unauthenticated : EvictionRank::in_reserve;
+    if (!conn.is_authenticated()) return is_reserve_full ? EvictionRank::unauthenticated : EvictionRank::in_reserve;
     if (conn.phase == HttpConnection::Phase::flushing)
         return now - conn.last_write_at >= kEvictionStallTime ? EvictionRank::idle : EvictionRank::responding;
     if (conn.phase != HttpConnection::Phase::handling) return EvictionRank::idle;
-    const bool is_stalled =
-        conn.is_body_requested && now - conn.wait_started_at + conn.body_wait >= kEvictionStallTime;
+    const bool is_stalled = conn.is_body_requested && now - conn.wait_started_at + conn.body_wait >= kEvictionStallTime;
     return is_stalled ? EvictionRank::stalled_upload : EvictionRank::never;
 }
 
@@ -216,10 +213,9 @@ bool HttpServer::Impl::decrypt(const Ptr& conn, std::string_view ciphertext) {
 void HttpServer::Impl::send_tls_required(const Ptr& conn) {
     const std::string& text = options.tls_required_body;
     conn->tls.reset();
-    conn->output =
-        format_response_head({400, {{"Content-Type", "application/json"}}},
-                             {{"Connection", "close"}, {"Content-Length", std::to_string(text.size())}}) +
-        text;
+    conn->output = format_response_head({400, {{"Content-Type", "application/json"}}},
+                                        {{"Connection", "close"}, {"Content-Length", std::to_string(text.size())}}) +
+                   text;
     conn->keep_alive = false;
     conn->phase = Phase::flushing;
     flush(conn);
@@ -247,8 +243,7 @@ void HttpServer::Impl::parse_input(const Ptr& conn) {
     if (conn->phase == Phase::reading_headers) {
         HttpRequest request;
         if (conn->parser.parse_headers(request)) return dispatch_request(conn, std::move(request));
-        if (!std::exchange(conn->has_request_begun, conn->parser.has_request_begun()) &&
-            conn->has_request_begun)
+        if (!std::exchange(conn->has_request_begun, conn->parser.has_request_begun()) && conn->has_request_begun)
             conn->wait_started_at = now();
         return wait_to_read(conn);
     }
@@ -342,8 +337,7 @@ void HttpServer::Impl::sweep() {
 
 void HttpServer::Impl::check_timeouts(const Ptr& conn, Instant at) {
     if (conn->tls && conn->tls->is_peer_expired()) return close_connection(conn);
-    if (!conn->is_flushed() && at > conn->last_write_at + options.write_timeout)
-        return drop(conn, "not_reading");
+    if (!conn->is_flushed() && at > conn->last_write_at + options.write_timeout) return drop(conn, "not_reading");
     switch (conn->phase) {
         case Phase::reading_headers:
             if (conn->tls && !conn->tls->is_established()) {
@@ -363,8 +357,7 @@ void HttpServer::Impl::check_timeouts(const Ptr& conn, Instant at) {
             if (!conn->is_body_requested && !conn->is_waiting_readable &&
                 has_peer_closed(conn->socket.native_handle(), conn->is_streaming))
                 return close_connection(conn);
-            if (!conn->is_body_requested ||
-                conn->body_wait + (at - conn->wait_started_at) <= options.body_timeout)
+            if (!conn->is_body_requested || conn->body_wait + (at - conn->wait_started_at) <= options.body_timeout)
                 return;
             conn->is_body_requested = conn->keep_alive = false;
             events.emplace_back(HttpBodyChunk{conn->id, {}, false, HttpParseError::timed_out});
@@ -436,12 +429,10 @@ void HttpServer::stop_listening() {
 }
 
 bool HttpServer::has_events() const {
-    return !impl_->events.empty() || !impl_->deferred.empty() ||
-           impl_->accepts_this_turn >= Impl::kAcceptsPerTurn;
+    return !impl_->events.empty() || !impl_->deferred.empty() || impl_->accepts_this_turn >= Impl::kAcceptsPerTurn;
 }
 bool HttpServer::is_idle() const {
-    return std::ranges::all_of(impl_->connections,
-                               [](const Ptr& conn) { return conn->phase == Phase::lingering; });
+    return std::ranges::all_of(impl_->connections, [](const Ptr& conn) { return conn->phase == Phase::lingering; });
 }
 
 bool HttpServer::take_event(HttpEvent& into) {
@@ -491,8 +482,7 @@ void HttpServer::respond(HttpId id, const HttpResponse& response, std::string bo
 void HttpServer::begin_response(HttpId id, const HttpResponse& response) {
     const Ptr conn = impl_->find(id);
     if (!conn || conn->is_streaming) return;
-    const bool is_sized =
-        std::ranges::count(response.headers, "Content-Length", &HttpHeaders::value_type::first) != 0;
+    const bool is_sized = std::ranges::count(response.headers, "Content-Length", &HttpHeaders::value_type::first) != 0;
     conn->is_chunked = !is_sized && !conn->parser.is_http10();
     // An HTTP/1.0 response ends with its connection, so only a reset distinguishes an abort from the end.
     conn->set_abortive(!is_sized && !conn->is_chunked);
@@ -541,12 +531,11 @@ uint64_t HttpServer::queued_bytes(HttpId id) {
 
 void HttpServer::Impl::wait_to_accept() {
     if (std::exchange(is_waiting_to_accept, true)) return;
-    acceptor.async_wait(Descriptor::wait_read,
-                        [this, is_alive = alive](const boost::system::error_code& error) {
-                            if (!*is_alive) return;
-                            is_waiting_to_accept = false;
-                            if (!error && is_listening) accept();
-                        });
+    acceptor.async_wait(Descriptor::wait_read, [this, is_alive = alive](const boost::system::error_code& error) {
+        if (!*is_alive) return;
+        is_waiting_to_accept = false;
+        if (!error && is_listening) accept();
+    });
 }
 
 void HttpServer::Impl::accept() {
@@ -559,8 +548,7 @@ void HttpServer::Impl::accept() {
             if (errno == EMFILE && !has_pending_connection(acceptor.native_handle())) break;
             if (errno == EMFILE && evict_connection()) continue;
             // Without free descriptors the listener stays readable, so leave the retry to the next sweep.
-            if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM)
-                return schedule_sweep();
+            if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) return schedule_sweep();
             if (errno == EAGAIN || errno == EWOULDBLOCK) break;
             continue;
         }

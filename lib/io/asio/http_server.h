@@ -22,13 +22,12 @@ struct HttpOptions {
     uint32_t body_chunk_bytes = 64u << 10;  // maximum size of an HttpBodyChunk
     uint32_t connections_max = 1024;        // beyond this, a new connection evicts another connection
     uint64_t unread_bytes_max = 8u << 20;   // total of complete responses that wait for their clients
-    Duration header_timeout =
-        seconds(10);                       // for all headers from their first byte, and for the TLS handshake
-    uint32_t body_step_bytes = 16u << 10;  // a body of known length must advance this much per body_timeout
-    Duration body_timeout = seconds(30);   // a chunked body must advance by at least one byte
-    Duration idle_timeout = seconds(75);   // between requests
-    Duration write_timeout = seconds(60);  // while the client reads nothing
-    Duration linger = seconds(2);          // time for the client to read the last response before closing
+    Duration header_timeout = seconds(10);  // for all headers from their first byte, and for the TLS handshake
+    uint32_t body_step_bytes = 16u << 10;   // a body of known length must advance this much per body_timeout
+    Duration body_timeout = seconds(30);    // a chunked body must advance by at least one byte
+    Duration idle_timeout = seconds(75);    // between requests
+    Duration write_timeout = seconds(60);   // while the client reads nothing
+    Duration linger = seconds(2);           // time for the client to read the last response before closing
     /// The JSON body of the 400 response to a plain HTTP request on a TLS port.
     std::string tls_required_body = {};
 };

@@ -21,8 +21,7 @@ struct EventBuffer final : Handler {
 };
 
 /// Blocks until a socket can be bound to `address`. Returns false if the process was asked to stop.
-bool wait_for_listen_address(Loop& loop, EventBuffer& buffer, const std::string& text,
-                             const Address& address) {
+bool wait_for_listen_address(Loop& loop, EventBuffer& buffer, const std::string& text, const Address& address) {
     World& world = loop.world();
     for (std::string logged; !buffer.is_stopping;) {
         const Resolution resolution = resolve_blocking(address, kListenRetryInterval);
@@ -30,8 +29,7 @@ bool wait_for_listen_address(Loop& loop, EventBuffer& buffer, const std::string&
         const bool has_own = own != resolution.addresses.end();
         const std::optional<std::string> delay_reason = reason_to_delay_listen(
             {.name = address.host,
-             .address =
-                 resolution.addresses.empty() ? "" : host_of(has_own ? *own : resolution.addresses.front()),
+             .address = resolution.addresses.empty() ? "" : host_of(has_own ? *own : resolution.addresses.front()),
              .lookup_error = resolution.error,
              .is_own_address = has_own});
         if (!delay_reason) {
@@ -56,8 +54,7 @@ bool wait_for_listen_address(Loop& loop, EventBuffer& buffer, const std::string&
 
 }  // namespace
 
-std::optional<std::vector<Event>> wait_for_listen_addresses(Loop& loop,
-                                                            const std::vector<std::string>& addresses) {
+std::optional<std::vector<Event>> wait_for_listen_addresses(Loop& loop, const std::vector<std::string>& addresses) {
     EventBuffer buffer;
     for (const std::string& text : addresses) {
         Address address;

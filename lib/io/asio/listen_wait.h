@@ -16,7 +16,6 @@ namespace raftd::io::asio {
 ///
 /// Returns the events that arrived in the meantime, which the caller must pass to its handler. Returns
 /// std::nullopt if the process was asked to stop.
-std::optional<std::vector<Event>> wait_for_listen_addresses(Loop& loop,
-                                                            const std::vector<std::string>& addresses);
+std::optional<std::vector<Event>> wait_for_listen_addresses(Loop& loop, const std::vector<std::string>& addresses);
 
 }  // namespace raftd::io::asio

@@ -54,8 +54,7 @@ bool parse_log_level(std::string_view name, LogLevel& level) {
 
 std::string format_log_line(bool json, int64_t wall_ms, LogLevel level, std::string_view line) {
     const std::string_view level_name = kLevelNames[static_cast<size_t>(level)];
-    const std::string text =
-        format_timestamp(wall_ms).append(" ").append(level_name).append(" ").append(line);
+    const std::string text = format_timestamp(wall_ms).append(" ").append(level_name).append(" ").append(line);
     return (json ? LogRecord::parse(text).to_json() : text) + "\n";
 }
 
@@ -86,8 +85,7 @@ int LogFile::open_locked() {
     if (options_.path.empty()) {
         struct stat info {};
         const bool shared = ::fstat(2, &info) == 0 && (S_ISFIFO(info.st_mode) || S_ISCHR(info.st_mode));
-        if (int stderr_fd = shared ? ::open("/proc/self/fd/2", kFlags) : -1; stderr_fd >= 0)
-            set_descriptor(stderr_fd);
+        if (int stderr_fd = shared ? ::open("/proc/self/fd/2", kFlags) : -1; stderr_fd >= 0) set_descriptor(stderr_fd);
         return 0;
     }
     const char* path = options_.path.c_str();
@@ -138,8 +136,7 @@ void LogFile::flush_dropped_count() {
 
 /// Logs the number of dropped lines, if any. Returns false if the output is still blocked.
 bool LogFile::report_dropped_lines() {
-    if (dropped_lines_ != 0 &&
-        try_write_line(LogLevel::warn, "log_lines_lost count=" + std::to_string(dropped_lines_)))
+    if (dropped_lines_ != 0 && try_write_line(LogLevel::warn, "log_lines_lost count=" + std::to_string(dropped_lines_)))
         dropped_lines_ = 0;
     return dropped_lines_ == 0;
 }
@@ -148,9 +145,9 @@ bool LogFile::report_dropped_lines() {
 bool LogFile::try_write_line(LogLevel level, std::string_view line) {
     unwritten_.erase(0, write_nonblocking(unwritten_));
     if (!unwritten_.empty()) return false;
-    int64_t wall_ms = std::chrono::duration_cast<std::chrono::milliseconds>(
-                          std::chrono::system_clock::now().time_since_epoch())
-                          .count();
+    int64_t wall_ms =
+        std::chrono::duration_cast<std::chrono::milliseconds>(std::chrono::system_clock::now().time_since_epoch())
+            .count();
     std::string text = format_log_line(options_.json, wall_ms, level, line);
     if (is_regular_file_ && bytes_ > 0 && bytes_ + text.size() > options_.bytes_max) rotate();
     const size_t written = write_nonblocking(text);

@@ -98,13 +98,7 @@ struct Loop::Impl {
         : clock(context),
           disk(options.data_dir),
           network(context, options, log, counters),
-          world{clock,
-                disk,
-                network,
-                disk,
-                disk.files(),
-                log,
-                options.seed != 0 ? options.seed : random_seed()},
+          world{clock, disk, network, disk, disk.files(), log, options.seed != 0 ? options.seed : random_seed()},
           completions(context, disk.descriptor()),
           signals(context),
           trims_heap(options.trims_heap) {
@@ -154,12 +148,11 @@ void Loop::Impl::watch_signals() {
 
 void Loop::Impl::wait_for_completions() {
     is_waiting_for_completions = true;
-    completions.async_wait(boost::asio::posix::stream_descriptor::wait_read,
-                           [this](boost::system::error_code error) {
-                               if (error) return;
-                               is_waiting_for_completions = false;
-                               disk.take_completions(completed);
-                           });
+    completions.async_wait(boost::asio::posix::stream_descriptor::wait_read, [this](boost::system::error_code error) {
+        if (error) return;
+        is_waiting_for_completions = false;
+        disk.take_completions(completed);
+    });
 }
 
 void Loop::Impl::dispatch(Handler& handler, TurnBudget& budget, Event event) {

@@ -31,8 +31,7 @@ CloseReason reason_of(int error) {
 }  // namespace
 
 Instant RealNetwork::now() {
-    return {std::chrono::duration_cast<std::chrono::nanoseconds>(
-                std::chrono::steady_clock::now().time_since_epoch())
+    return {std::chrono::duration_cast<std::chrono::nanoseconds>(std::chrono::steady_clock::now().time_since_epoch())
                 .count()};
 }
 
@@ -49,8 +48,8 @@ void RealNetwork::send(ConnId id, std::span<const Slice> parts) {
     for (const Slice& part : parts) conn->queue.push(part);
     if (queued_bytes(id) >= high_water(*conn)) conn->above_high_water = true;
     if (conn->queue.bytes() > options_.queued_bytes_max) {
-        LogLine(log_, LogLevel::warn, "connection_dropped")("why", "the send queue is too long")(
-            "bytes", conn->queue.bytes());
+        LogLine(log_, LogLevel::warn, "connection_dropped")("why", "the send queue is too long")("bytes",
+                                                                                                 conn->queue.bytes());
         disconnect(*conn, CloseReason::timed_out);
         return;
     }
@@ -175,8 +174,7 @@ bool RealNetwork::receive(Connection& conn, Handler& handler, TurnBudget& budget
         continue_handshake(conn);
         return false;
     }
-    if (!dispatch_frames(conn, handler, budget))
-        return conn.state == Connection::State::open && conn.can_read();
+    if (!dispatch_frames(conn, handler, budget)) return conn.state == Connection::State::open && conn.can_read();
     if (!try_reserve_quota(conn)) return false;
     MutableBytes buffer = conn.reader.prepare();
     bool has_more = false;
@@ -195,8 +193,7 @@ bool RealNetwork::receive(Connection& conn, Handler& handler, TurnBudget& budget
         counters_.recv_bytes += static_cast<uint64_t>(received);
         conn.reader.commit(static_cast<uint32_t>(received));
         conn.stalled_checks = 0;
-        if (!dispatch_frames(conn, handler, budget))
-            return conn.state == Connection::State::open && conn.can_read();
+        if (!dispatch_frames(conn, handler, budget)) return conn.state == Connection::State::open && conn.can_read();
         if (has_more) return true;
     }
     if (has_more) {  // TLS produced no plaintext yet, but more input is available
@@ -231,12 +228,11 @@ bool RealNetwork::dispatch_frames(Connection& conn, Handler& handler, TurnBudget
         FrameReader::Status status = conn.reader.next(header, payload);
         if (status == FrameReader::Status::need_more) return true;
         if (status == FrameReader::Status::invalid) {
-            const bool is_tls =
-                conn.accepted && conn.tls == nullptr &&
-                is_tls_record_start({reinterpret_cast<const std::byte*>(&header), sizeof header});
-            LogLine(log_, LogLevel::warn, "bad_frame")(
-                "why", is_tls ? "the peer uses TLS, but this member has no certificate"
-                              : proto::text_of(conn.reader.last_error()))(
+            const bool is_tls = conn.accepted && conn.tls == nullptr &&
+                                is_tls_record_start({reinterpret_cast<const std::byte*>(&header), sizeof header});
+            LogLine(log_, LogLevel::warn, "bad_frame")("why",
+                                                       is_tls ? "the peer uses TLS, but this member has no certificate"
+                                                              : proto::text_of(conn.reader.last_error()))(
                 "peer", text_of(remote_address(conn.socket.native_handle())));
             if (is_tls) {
                 conn.queue.push(options_.tls_mismatch_frame);

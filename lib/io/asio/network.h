@@ -31,8 +31,7 @@ struct TurnBudget {
 /// Manages the listeners and connections of a Loop. Use it only on the loop thread.
 class RealNetwork final : public Network {
 public:
-    RealNetwork(boost::asio::io_context& context, const LoopOptions& options, LogSink& log,
-                LoopCounters& counters);
+    RealNetwork(boost::asio::io_context& context, const LoopOptions& options, LogSink& log, LoopCounters& counters);
     ~RealNetwork() override;
 
     ConnId connect(ConnClass kind, std::string_view address) override;

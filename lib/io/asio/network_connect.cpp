@@ -249,8 +249,7 @@ void RealNetwork::accept_connections(Listener& listener) {
             pause_accepting(listener, kPauseAtLimit, "too many clients have not completed the handshake");
             return;
         }
-        int socket =
-            ::accept4(listener.socket.native_handle(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        int socket = ::accept4(listener.socket.native_handle(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC);
         if (socket < 0) {
             if (errno == EAGAIN || errno == EWOULDBLOCK) break;
             if (errno == EINTR || errno == ECONNABORTED || errno == EPROTO) continue;
@@ -302,14 +301,12 @@ void RealNetwork::set_timer(Connection& conn, Duration after) {
         if (connection == nullptr || connection->timer.expiry() > std::chrono::steady_clock::now()) return;
         if (connection->state == Connection::State::connecting && connection->resolving)
             return connect_resolved(*connection, CloseReason::timed_out);
-        const bool is_unreported =
-            connection->accepted && connection->state == Connection::State::handshaking;
+        const bool is_unreported = connection->accepted && connection->state == Connection::State::handshaking;
         if (connection->state == Connection::State::connecting ||
             (connection->state == Connection::State::handshaking && !is_unreported))
             disconnect(*connection, CloseReason::timed_out);
         if (is_unreported) destroy(*connection);
-        if (connection->state == Connection::State::draining ||
-            connection->state == Connection::State::half_closed)
+        if (connection->state == Connection::State::draining || connection->state == Connection::State::half_closed)
             destroy(*connection);
     });
 }
@@ -326,16 +323,15 @@ void RealNetwork::disconnect(Connection& conn, CloseReason reason, const std::st
     if (conn.tls != nullptr)
         notices_.push_back(Closed{conn.id, reason, conn.tls->failure_message(), conn.tls->expiry_reason()});
     else
-        notices_.push_back(Closed{conn.id, reason, detail,
-                                  detail.empty() ? Reason::none : reason_of_errno(conn.connect_error)});
+        notices_.push_back(
+            Closed{conn.id, reason, detail, detail.empty() ? Reason::none : reason_of_errno(conn.connect_error)});
 }
 
 void RealNetwork::close(ConnId id) {
     Connection* conn = find(id);
     if (conn == nullptr) return;
     if (conn->state != Connection::State::open || conn->send_error != 0) {
-        if (conn->state != Connection::State::draining && conn->state != Connection::State::half_closed)
-            destroy(*conn);
+        if (conn->state != Connection::State::draining && conn->state != Connection::State::half_closed) destroy(*conn);
         return;
     }
     conn->state = Connection::State::draining;

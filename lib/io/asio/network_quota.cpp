@@ -31,8 +31,7 @@ uint64_t RealNetwork::high_water(const Connection& conn) const {
 /// Updates the total of the bytes queued for clients.
 void RealNetwork::update_queued_total(Connection& conn) {
     if (!is_quota_limited(conn)) return;
-    const bool is_closed =
-        conn.state == Connection::State::disconnected || conn.state == Connection::State::destroyed;
+    const bool is_closed = conn.state == Connection::State::disconnected || conn.state == Connection::State::destroyed;
     const uint64_t ciphertext = conn.tls == nullptr ? 0 : conn.tls->pending_output().size();
     const uint64_t queued = is_closed ? 0 : conn.queue.bytes() + ciphertext;
     client_queued_bytes_ += queued - conn.accounted_bytes;
@@ -48,14 +47,12 @@ void RealNetwork::drop_slowest_reader() {
     };
     Connection* slowest = nullptr;
     for (const auto& [id, conn] : connections_)
-        if (conn->accounted_bytes > 0 &&
-            (slowest == nullptr || backlog_score(*conn) > backlog_score(*slowest)))
+        if (conn->accounted_bytes > 0 && (slowest == nullptr || backlog_score(*conn) > backlog_score(*slowest)))
             slowest = conn.get();
     if (slowest == nullptr) return;
     LogLine(log_, LogLevel::warn, "connection_dropped")("why", "the client is not reading its responses")(
         "client", slowest->address)("bytes", slowest->accounted_bytes);
-    slowest->state == Connection::State::open ? disconnect(*slowest, CloseReason::timed_out)
-                                              : destroy(*slowest);
+    slowest->state == Connection::State::open ? disconnect(*slowest, CloseReason::timed_out) : destroy(*slowest);
 }
 
 /// Returns true if the frame fits the budget. A frame always fits if no other has a reservation.
@@ -119,8 +116,7 @@ void RealNetwork::drop_oldest_partial_frame() {
         Connection* conn = find(id);
         if (conn == nullptr || conn->state != Connection::State::open) return true;
         conn->has_partial_frame = conn->reader.pending_bytes() > 0;
-        if (conn->has_partial_frame &&
-            (oldest == nullptr || conn->last_received_at < oldest->last_received_at))
+        if (conn->has_partial_frame && (oldest == nullptr || conn->last_received_at < oldest->last_received_at))
             oldest = conn;
         return !conn->has_partial_frame;
     });

@@ -62,8 +62,7 @@ void RealNetwork::handle_completed_lookups() {
         state.awaited_after.reset();
         log_lookup(host, result);
         for (const auto& [id, conn] : connections_)
-            if (conn->state == Connection::State::connecting && conn->resolving &&
-                conn->resolving->host == host)
+            if (conn->state == Connection::State::connecting && conn->resolving && conn->resolving->host == host)
                 connect_resolved(*conn, CloseReason::unresolved);
     }
 }
@@ -75,8 +74,7 @@ void RealNetwork::connect_resolved(Connection& conn, CloseReason failure) {
     Resolution result = last_resolution(address);
     if (!result.error.empty()) log_lookup(address.host, result);
     if (result.addresses.empty())
-        return disconnect(conn, failure,
-                          std::string(io::text_of(CloseReason::unresolved)) + ": " + result.error);
+        return disconnect(conn, failure, std::string(io::text_of(CloseReason::unresolved)) + ": " + result.error);
     conn.untried_addresses = std::move(result.addresses);
     set_timer(conn, options_.connect_timeout);
     try_next_address(conn);
@@ -87,8 +85,8 @@ void RealNetwork::log_lookup(const std::string& host, const Resolution& result) 
     const bool is_failing = !result.error.empty();
     if (std::exchange(hosts_.at(host).is_failing, is_failing) == is_failing) return;
     if (is_failing)
-        LogLine(log_, LogLevel::warn, "lookup_failed")("host", host)("why", result.error)(
-            "uses_last_address", !result.addresses.empty());
+        LogLine(log_, LogLevel::warn, "lookup_failed")("host", host)("why", result.error)("uses_last_address",
+                                                                                          !result.addresses.empty());
     else
         LogLine(log_, LogLevel::info, "lookup_recovered")("host", host);
 }

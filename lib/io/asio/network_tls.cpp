@@ -32,9 +32,7 @@ CloseReason reason_of(TlsSession::Failure failure) {
 void RealNetwork::start_handshake(Connection& conn) {
     using Role = TlsSession::Role;
     const bool client = conn.kind == ConnClass::client || conn.kind == ConnClass::admin;
-    const Role role = !conn.accepted ? Role::connects
-                      : client       ? Role::accepts_clients
-                                     : Role::accepts_members;
+    const Role role = !conn.accepted ? Role::connects : client ? Role::accepts_clients : Role::accepts_members;
     conn.tls = std::make_unique<TlsSession>(tls_, role);
     conn.state = Connection::State::handshaking;
     if (conn.accepted) set_timer(conn, kHandshakeTimeout);  // outgoing ones use the connect timeout
@@ -107,8 +105,8 @@ ssize_t RealNetwork::receive_decrypted(Connection& conn, MutableBytes into, bool
         conn.tls->feed(ByteView(ciphertext_).first(static_cast<size_t>(received)));
         plaintext_bytes = conn.tls->read(into);
     }
-    has_more = plaintext_bytes == into.size() || !conn.is_socket_drained ||
-               conn.tls->failure() != TlsSession::Failure::none;
+    has_more =
+        plaintext_bytes == into.size() || !conn.is_socket_drained || conn.tls->failure() != TlsSession::Failure::none;
     if (plaintext_bytes > 0) return static_cast<ssize_t>(plaintext_bytes);
     if (conn.tls->failure() != TlsSession::Failure::none) disconnect(conn, reason_of(conn.tls->failure()));
     errno = EAGAIN;

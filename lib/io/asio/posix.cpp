@@ -27,15 +27,13 @@ auto retry_on_eintr(Call call) {
     }
 }
 
-bool is_file_system_failure(int error) {
-    return error == EIO || error == EROFS || error == ENOSPC || error == EDQUOT;
-}
+bool is_file_system_failure(int error) { return error == EIO || error == EROFS || error == ENOSPC || error == EDQUOT; }
 
 bool are_different_regular_files(const std::string& path_a, const std::string& path_b) {
     struct stat first {
     }, second{};
-    return ::lstat(path_a.c_str(), &first) == 0 && ::lstat(path_b.c_str(), &second) == 0 &&
-           S_ISREG(first.st_mode) && S_ISREG(second.st_mode) && first.st_ino != second.st_ino;
+    return ::lstat(path_a.c_str(), &first) == 0 && ::lstat(path_b.c_str(), &second) == 0 && S_ISREG(first.st_mode) &&
+           S_ISREG(second.st_mode) && first.st_ino != second.st_ino;
 }
 
 }  // namespace
@@ -43,8 +41,8 @@ bool are_different_regular_files(const std::string& path_a, const std::string& p
 int open_file(std::string_view path, int flags, int& error) {
     std::string name(path);
     // O_NONBLOCK: opening a pipe in the file's place would block until the pipe has another end.
-    int descriptor = retry_on_eintr(
-        [&] { return ::open(name.c_str(), flags | O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK, 0600); });
+    int descriptor =
+        retry_on_eintr([&] { return ::open(name.c_str(), flags | O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK, 0600); });
     error = descriptor < 0 ? errno : 0;
     return descriptor;
 }
@@ -53,8 +51,7 @@ FileResult read_at(int descriptor, uint64_t offset, MutableBytes into) {
     uint64_t done = 0;
     while (done < into.size()) {
         ssize_t count = retry_on_eintr([&] {
-            return ::pread(descriptor, into.data() + done, into.size() - done,
-                           static_cast<off_t>(offset + done));
+            return ::pread(descriptor, into.data() + done, into.size() - done, static_cast<off_t>(offset + done));
         });
         if (count < 0) return {errno, done};
         if (count == 0) break;
@@ -67,8 +64,7 @@ FileResult write_at(int descriptor, uint64_t offset, ByteView bytes) {
     uint64_t done = 0;
     while (done < bytes.size()) {
         ssize_t written = retry_on_eintr([&] {
-            return ::pwrite(descriptor, bytes.data() + done, bytes.size() - done,
-                            static_cast<off_t>(offset + done));
+            return ::pwrite(descriptor, bytes.data() + done, bytes.size() - done, static_cast<off_t>(offset + done));
         });
         if (written < 0) return {errno, done};
         if (written == 0) return {ENOSPC, done};
@@ -105,16 +101,15 @@ bool returns_sync_errors = false;
 
 int on_sync_failed(std::string_view operation, std::string_view path, int error) {
     if (returns_sync_errors) return error;
-    fatal(ExitCode::sync_failed, std::string(operation) + " failed for " + std::string(path) + ": " +
-                                     std::generic_category().message(error));
+    fatal(ExitCode::sync_failed,
+          std::string(operation) + " failed for " + std::string(path) + ": " + std::generic_category().message(error));
 }
 }  // namespace
 
 void return_sync_errors() { returns_sync_errors = true; }
 
 int sync_data(int descriptor, std::string_view path) {
-    return retry_on_eintr([&] { return ::fdatasync(descriptor); }) == 0 ? 0
-                                                                        : on_sync_failed("sync", path, errno);
+    return retry_on_eintr([&] { return ::fdatasync(descriptor); }) == 0 ? 0 : on_sync_failed("sync", path, errno);
 }
 
 namespace {
@@ -170,8 +165,7 @@ int rename_file(std::string_view from, std::string_view to) {
             ::unlink(old_name.c_str());
             return 0;
         }
-        if (const int error = errno; is_file_system_failure(error))
-            return on_sync_failed("rename", to, error);
+        if (const int error = errno; is_file_system_failure(error)) return on_sync_failed("rename", to, error);
     }
     if (std::rename(old_name.c_str(), new_name.c_str()) == 0) return 0;
     const int error = errno;
@@ -215,8 +209,7 @@ AlignedBuffer::AlignedBuffer(size_t bytes) {
 AlignedBuffer::~AlignedBuffer() { ::munmap(mapped_.data(), mapped_.size()); }
 
 ByteView zeros() {
-    static const AlignedBuffer* const kZeros =
-        new AlignedBuffer(kHugePageBytes);  // other threads may outlive main()
+    static const AlignedBuffer* const kZeros = new AlignedBuffer(kHugePageBytes);  // other threads may outlive main()
     return kZeros->bytes().first(1u << 20);
 }
 

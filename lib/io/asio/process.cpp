@@ -36,9 +36,7 @@ std::string read_text(int descriptor) {
 
 int write_text(int descriptor, std::string_view text) {
     const auto size = static_cast<ssize_t>(text.size());
-    return ::ftruncate(descriptor, 0) == 0 && ::pwrite(descriptor, text.data(), text.size(), 0) == size
-               ? 0
-               : errno;
+    return ::ftruncate(descriptor, 0) == 0 && ::pwrite(descriptor, text.data(), text.size(), 0) == size ? 0 : errno;
 }
 
 /// Returns true if the process is gone or its main thread has exited. Its files are closed only when its last
@@ -57,8 +55,7 @@ int lock_with_retry(int descriptor, std::string& holder) {
         const int error_number = errno;
         holder = read_text(descriptor);
         holder.resize(std::min(holder.find('\n'), holder.size()));
-        if (error_number != EWOULDBLOCK || waited_ms >= kExitWaitMs || !is_exiting(holder))
-            return error_number;
+        if (error_number != EWOULDBLOCK || waited_ms >= kExitWaitMs || !is_exiting(holder)) return error_number;
         ::poll(nullptr, 0, kLockRetryMs);
     }
     return 0;
@@ -82,13 +79,11 @@ Result<DirectoryLock> DirectoryLock::acquire(const std::string& directory) {
         ::close(descriptor);
         if (error_number != EWOULDBLOCK)
             return error(Errc::io, "cannot lock " + path + ": " + error_text(error_number));
-        return error(
-            Errc::conflict,
-            "data directory " + directory + " is in use" + (holder.empty() ? "" : " by process " + holder),
-            "stop that process first");
+        return error(Errc::conflict,
+                     "data directory " + directory + " is in use" + (holder.empty() ? "" : " by process " + holder),
+                     "stop that process first");
     }
-    DirectoryLock lock(descriptor, path,
-                       {false, existed, read_text(descriptor), {info.st_atim, info.st_mtim}});
+    DirectoryLock lock(descriptor, path, {false, existed, read_text(descriptor), {info.st_atim, info.st_mtim}});
     struct stat lock_info {};
     // Another process unlinked the file after a failed start. A lock on the unlinked file would exclude no
     // one.
@@ -146,8 +141,8 @@ bool notify_service_manager(std::string_view state) {
     auto bytes = static_cast<socklen_t>(offsetof(sockaddr_un, sun_path) + length);
     // Block only for READY, which the manager waits for. A stalled manager must not block a running member.
     const int wait = state.starts_with("READY=1") ? 0 : MSG_DONTWAIT;
-    ::sendto(socket, state.data(), state.size(), MSG_NOSIGNAL | wait,
-             reinterpret_cast<const sockaddr*>(&address), bytes);
+    ::sendto(socket, state.data(), state.size(), MSG_NOSIGNAL | wait, reinterpret_cast<const sockaddr*>(&address),
+             bytes);
     ::close(socket);
     return true;
 }
@@ -192,9 +187,8 @@ Result<void> raise_descriptor_limit() {
 bool is_stderr_file(const std::string& path) {
     struct stat stderr_info {
     }, path_info{};
-    return ::fstat(2, &stderr_info) == 0 && ::stat(path.c_str(), &path_info) == 0 &&
-           S_ISREG(stderr_info.st_mode) && stderr_info.st_dev == path_info.st_dev &&
-           stderr_info.st_ino == path_info.st_ino;
+    return ::fstat(2, &stderr_info) == 0 && ::stat(path.c_str(), &path_info) == 0 && S_ISREG(stderr_info.st_mode) &&
+           stderr_info.st_dev == path_info.st_dev && stderr_info.st_ino == path_info.st_ino;
 }
 
 void write_file_best_effort(const std::string& path, std::string_view bytes) {

@@ -35,9 +35,7 @@ HostTable& host_table() {
     return *table;
 }
 
-Instant steady_now() {
-    return {std::chrono::nanoseconds(std::chrono::steady_clock::now().time_since_epoch()).count()};
-}
+Instant steady_now() { return {std::chrono::nanoseconds(std::chrono::steady_clock::now().time_since_epoch()).count()}; }
 
 /// Calls getaddrinfo(), which blocks unless `flags` contains AI_NUMERICHOST. Each address in the result holds
 /// the bytes of a sockaddr.
@@ -102,8 +100,8 @@ Resolution with_host_table(const Address& address, const Action& action) {
 }  // namespace
 
 Resolution last_resolution(const Address& address) {
-    return with_host_table(
-        address, [&](HostTable& table, auto&) { return table.lookups.find(address.host, steady_now()); });
+    return with_host_table(address,
+                           [&](HostTable& table, auto&) { return table.lookups.find(address.host, steady_now()); });
 }
 
 Resolution start_lookup(const Address& address) {

@@ -197,8 +197,7 @@ int listen_on(const Address& address, int& error) {
         int socket = new_socket(candidate.storage.ss_family, error);
         if (socket < 0) continue;
         set_option(socket, SOL_SOCKET, SO_REUSEADDR, 1);
-        if (::bind(socket, candidate.get(), candidate.bytes) == 0 && ::listen(socket, kBacklog) == 0)
-            return socket;
+        if (::bind(socket, candidate.get(), candidate.bytes) == 0 && ::listen(socket, kBacklog) == 0) return socket;
         close_with_error(socket, errno, error);
     }
     return -1;

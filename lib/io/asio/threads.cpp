@@ -46,8 +46,7 @@ void lower_thread_priority() {
 }  // namespace
 
 int64_t monotonic_ns() {
-    return std::chrono::duration_cast<std::chrono::nanoseconds>(
-               std::chrono::steady_clock::now().time_since_epoch())
+    return std::chrono::duration_cast<std::chrono::nanoseconds>(std::chrono::steady_clock::now().time_since_epoch())
         .count();
 }
 
@@ -141,8 +140,7 @@ void DiskThread::execute(DiskRequest& request) {
 FileResult DiskThread::write(OpenFile& file, uint64_t offset, std::span<iovec> parts) {
     uint64_t bytes = 0;
     for (const iovec& part : parts) bytes += part.iov_len;
-    const bool is_small = bytes <= kDirectWriteBytesMax,
-               is_first_write = offset + bytes > file.unwritten.from;
+    const bool is_small = bytes <= kDirectWriteBytesMax, is_first_write = offset + bytes > file.unwritten.from;
     if (is_first_write) file.unwritten.from = offset + bytes;
     const int error_number = is_small ? direct_writer_.write(file, offset, parts) : EINVAL;
     if (error_number == 0 && is_first_write) zero_fill_ahead(file);

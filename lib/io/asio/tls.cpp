@@ -175,8 +175,8 @@ void TlsSession::set_certificate(const ServerCertificate& certificate) {
     STACK_OF(X509)* intermediates = nullptr;
     SSL_CTX_get0_chain_certs(source, &intermediates);
     SSL_certs_clear(impl_->ssl.get());  // OpenSSL would otherwise keep one certificate for each key type
-    CHECK_EQ(SSL_use_cert_and_key(impl_->ssl.get(), SSL_CTX_get0_certificate(source),
-                                  SSL_CTX_get0_privatekey(source), intermediates, 1),
+    CHECK_EQ(SSL_use_cert_and_key(impl_->ssl.get(), SSL_CTX_get0_certificate(source), SSL_CTX_get0_privatekey(source),
+                                  intermediates, 1),
              1);
 }
 
@@ -267,8 +267,7 @@ bool TlsSession::is_trusted_by(const TlsKeys& keys) const {
     if (certificate == nullptr) return true;
     const auto& key_data = *keys.impl_;
     SSL_CTX* context = impl_->peer.is_member ? key_data.members.get() : key_data.clients.get();
-    std::unique_ptr<X509_STORE_CTX, void (*)(X509_STORE_CTX*)> chain(X509_STORE_CTX_new(),
-                                                                     X509_STORE_CTX_free);
+    std::unique_ptr<X509_STORE_CTX, void (*)(X509_STORE_CTX*)> chain(X509_STORE_CTX_new(), X509_STORE_CTX_free);
     CHECK(chain != nullptr);
     return X509_STORE_CTX_init(chain.get(), SSL_CTX_get_cert_store(context), certificate, nullptr) == 1 &&
            X509_verify_cert(chain.get()) == 1;

@@ -54,8 +54,7 @@ class ServerCertificate {
 public:
     /// Loads two PEM files. `chain` starts with the server's certificate. Returns bad_input if a file is
     /// unreadable or if the key does not match the certificate.
-    static Result<std::shared_ptr<const ServerCertificate>> load(const std::string& chain,
-                                                                 const std::string& key);
+    static Result<std::shared_ptr<const ServerCertificate>> load(const std::string& chain, const std::string& key);
     ~ServerCertificate();
 
 private:

@@ -37,8 +37,7 @@ Error load_error(const std::string& path) {
 
 Result<Certificate> read_certificate(const std::string& path) {
     std::unique_ptr<FILE, int (*)(FILE*)> file(std::fopen(path.c_str(), "re"), std::fclose);
-    if (file == nullptr)
-        return os_error(errno == ENOENT ? Errc::not_found : Errc::denied, path, errno, kTlsInitHint);
+    if (file == nullptr) return os_error(errno == ENOENT ? Errc::not_found : Errc::denied, path, errno, kTlsInitHint);
     ERR_clear_error();
     Certificate certificate(PEM_read_X509(file.get(), nullptr, nullptr, nullptr));
     if (certificate == nullptr) return bad_file_error(path, "no certificate: " + last_ssl_error());
@@ -85,11 +84,10 @@ bool has_host_name(X509* certificate) {
 
 std::string check_peer_identity(const TlsPeer& expected, const std::optional<Principal>& actual) {
     if (!actual) return "its certificate does not identify a member or client";
-    if (actual->cluster != expected.cluster)
-        return "its certificate belongs to another cluster: " + uri_of(*actual);
+    if (actual->cluster != expected.cluster) return "its certificate belongs to another cluster: " + uri_of(*actual);
     if ((actual->member != NodeId{}) != expected.is_member)
-        return "its certificate belongs to a " + std::string(expected.is_member ? "client" : "member") +
-               ": " + uri_of(*actual);
+        return "its certificate belongs to a " + std::string(expected.is_member ? "client" : "member") + ": " +
+               uri_of(*actual);
     return {};
 }
 
@@ -133,8 +131,7 @@ Result<SslContext> make_ssl_context(const TlsFiles& files, const std::string& ca
     ERR_clear_error();
     if (SSL_CTX_use_certificate_file(raw, files.certificate.c_str(), SSL_FILETYPE_PEM) != 1)
         return load_error(files.certificate);
-    if (SSL_CTX_use_PrivateKey_file(raw, files.key.c_str(), SSL_FILETYPE_PEM) != 1)
-        return load_error(files.key);
+    if (SSL_CTX_use_PrivateKey_file(raw, files.key.c_str(), SSL_FILETYPE_PEM) != 1) return load_error(files.key);
     if (SSL_CTX_load_verify_file(raw, ca_path.c_str()) != 1) return load_error(ca_path);
     return context;
 }
@@ -180,8 +177,7 @@ int64_t TlsKeys::expiry_s() const { return impl_->expiry_s; }
 
 Result<void> TlsKeys::check_trusted(bool checks_expiry) const {
     SSL_CTX* context = impl_->members.get();
-    std::unique_ptr<X509_STORE_CTX, void (*)(X509_STORE_CTX*)> chain(X509_STORE_CTX_new(),
-                                                                     X509_STORE_CTX_free);
+    std::unique_ptr<X509_STORE_CTX, void (*)(X509_STORE_CTX*)> chain(X509_STORE_CTX_new(), X509_STORE_CTX_free);
     if (chain == nullptr || X509_STORE_CTX_init(chain.get(), SSL_CTX_get_cert_store(context),
                                                 SSL_CTX_get0_certificate(context), nullptr) != 1)
         return error(Errc::failed, "TLS: " + last_ssl_error());
@@ -189,18 +185,17 @@ Result<void> TlsKeys::check_trusted(bool checks_expiry) const {
     if (!checks_expiry) X509_STORE_CTX_set_flags(chain.get(), X509_V_FLAG_NO_CHECK_TIME);
     if (X509_verify_cert(chain.get()) == 1) return {};
     const int verify_error = X509_STORE_CTX_get_error(chain.get());
-    return error(Errc::bad_input,
-                 impl_->path + ": peers would not trust this certificate: " +
-                     X509_verify_cert_error_string(verify_error),
-                 "raftctl tls renew issues new certificates");
+    return error(
+        Errc::bad_input,
+        impl_->path + ": peers would not trust this certificate: " + X509_verify_cert_error_string(verify_error),
+        "raftctl tls renew issues new certificates");
 }
 
 Result<std::shared_ptr<const TlsKeys>> TlsKeys::load(const TlsFiles& files) {
     auto impl = std::make_unique<Impl>();
     TRY(own, read_certificate(files.certificate));
     const auto principal = principal_of(own.get());
-    if (!principal)
-        return bad_file_error(files.certificate, "the certificate does not identify a member or client");
+    if (!principal) return bad_file_error(files.certificate, "the certificate does not identify a member or client");
     impl->principal = *principal;
     impl->path = files.certificate;
     impl->expiry_s = expiry_of(own.get());

@@ -23,8 +23,7 @@ std::vector<LogEvent> parse_events(const std::vector<EventEntry>& entries, std::
                        LogRecord::parse_event(entry.line)};
         uint64_t& term = terms[event.node];
         event.term = term = std::max(term, event.number_field("term"));
-        if (event.name() == "following" && event.field("leader") != "none")
-            intern_node(event.field("leader"), names);
+        if (event.name() == "following" && event.field("leader") != "none") intern_node(event.field("leader"), names);
         events.push_back(std::move(event));
     }
     return events;
@@ -75,8 +74,7 @@ std::optional<int64_t> find_disconnect_time(const std::vector<LogEvent>& events,
     std::map<uint32_t, int64_t> lost;
     for (const LogEvent& event : events) {
         const bool linked = event.name() == "peer_linked";
-        if (event.time_ms < from_ms || event.time_ms > to_ms || (!linked && event.name() != "peer_lost"))
-            continue;
+        if (event.time_ms < from_ms || event.time_ms > to_ms || (!linked && event.name() != "peer_lost")) continue;
         if (event.field("peer") != name) continue;
         if (linked)
             lost.erase(event.node);
@@ -104,11 +102,8 @@ void add_silence_events(std::vector<LogEvent>& events, const ClusterView& view, 
         const NodeState state = has_events ? states[node] : NodeState{true, INT64_MIN, 0};
         const auto lost_ms = find_disconnect_time(events, names[node - 1], state.last_ms, until_ms);
         if (state.is_running && (has_events || lost_ms))
-            silences.push_back({lost_ms.value_or(state.last_ms),
-                                node,
-                                state.term,
-                                "",
-                                {.event = std::string(kSilenceEvent)}});
+            silences.push_back(
+                {lost_ms.value_or(state.last_ms), node, state.term, "", {.event = std::string(kSilenceEvent)}});
     };
     for (const LogEvent& event : events) {
         const bool starts = event.name() == "recovered";

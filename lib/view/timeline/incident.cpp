@@ -37,8 +37,7 @@ constexpr EventDescription kEventDescriptions[] = {
     {"repair_failed", Kind::fault, "cannot repair corrupt data"},
     {"repair_waits", Kind::fault, "does not have enough disk space to repair corrupt data"},
     {"repaired", Kind::note, "has repaired corrupt data"},
-    {"snapshot_installed", Kind::snapshot,
-     "installs a snapshot because its log is too far behind the leader's"},
+    {"snapshot_installed", Kind::snapshot, "installs a snapshot because its log is too far behind the leader's"},
     {"states_differ", Kind::fault, "has replicated state that differs from another member's"},
     {"trimmed", Kind::note, "old records are trimmed", true},
     {"verify_damage", Kind::fault, "finds a corrupt file"},
@@ -264,10 +263,8 @@ void TimelineBuilder::on_leader_elected(const LogEvent& event, uint32_t node) {
         set_role(event_time(event), leader_, Role::non_member, event.term);
     const uint64_t commit = event.number_field("commit");
     std::string cause;
-    if (leaderless_since_ != kNever)
-        cause = "no leader for " + format_duration(event_time(event) - leaderless_since_);
-    if (commit > 0)
-        cause += fmt::format("{}entries up to {} were committed", cause.empty() ? "" : "; ", commit);
+    if (leaderless_since_ != kNever) cause = "no leader for " + format_duration(event_time(event) - leaderless_since_);
+    if (commit > 0) cause += fmt::format("{}entries up to {} were committed", cause.empty() ? "" : "; ", commit);
     if (node != event.node) {
         cause += fmt::format("{}reported by {}, because the leader's own events are no longer available",
                              cause.empty() ? "" : "; ", node_name(event.node));
@@ -296,8 +293,7 @@ void TimelineBuilder::on_alarm(const LogEvent& event) {
         return;
     }
     const AlarmInfo* info = find_alarm(alarm);
-    add(event, Kind::fault,
-        member_name + (info != nullptr ? " " + std::string(info->description) : ": " + alarm),
+    add(event, Kind::fault, member_name + (info != nullptr ? " " + std::string(info->description) : ": " + alarm),
         std::string(parts.detail));
     if (it == raised.end()) raised[alarm] = timeline_.faults.size();
     timeline_.faults.push_back({event_time(event), kNever, event.node, 0, label});
@@ -336,11 +332,9 @@ void TimelineBuilder::on_configuration(const LogEvent& event) {
 
 void TimelineBuilder::on_other_event(const LogEvent& event) {
     const EventDescription* description = find_description(event.name());
-    if (description == nullptr || (description->is_cluster_wide && !seen_events_.insert(event.line).second))
-        return;
+    if (description == nullptr || (description->is_cluster_wide && !seen_events_.insert(event.line).second)) return;
     const std::string ms = event.field("ms");
-    const std::string cause =
-        event.name() == "disk_slow" ? fmt::format("a write took {} ms", ms) : event.field("why");
+    const std::string cause = event.name() == "disk_slow" ? fmt::format("a write took {} ms", ms) : event.field("why");
     const std::string text =
         description->is_cluster_wide ? description->text : node_name(event.node) + " " + description->text;
     if (std::exchange(states_[event.node].last_message, text + cause) == text + cause) return;
@@ -367,8 +361,8 @@ void TimelineBuilder::add_messages(std::vector<ReceivedMessage> messages) {
         const auto from = std::ranges::find(view_.members, message.from, &MemberView::id);
         const Instant received_at{(message.time_us - timeline_.begin_ms * 1000) * 1000};
         if (from != view_.members.end() && received_at >= Instant{})
-            timeline_.messages.push_back({received_at, received_at, find_node(from->name),
-                                          find_node(message.member), std::move(message.text)});
+            timeline_.messages.push_back(
+                {received_at, received_at, find_node(from->name), find_node(message.member), std::move(message.text)});
     }
 }
 
@@ -380,8 +374,8 @@ bool is_timeline_event(const EventEntry& event) {
            std::ranges::count(kStateChangeEvents, kind) != 0;
 }
 
-Incident build_incident(const ClusterView& view, std::vector<EventEntry> events,
-                        std::vector<ReceivedMessage> messages, int64_t now_ms) {
+Incident build_incident(const ClusterView& view, std::vector<EventEntry> events, std::vector<ReceivedMessage> messages,
+                        int64_t now_ms) {
     Incident incident;
     auto& names = incident.timeline.names;
     for (const MemberView& member : view.members) names.push_back(member.name);
@@ -389,8 +383,8 @@ Incident build_incident(const ClusterView& view, std::vector<EventEntry> events,
     const OrderedEvents ordered = order_events(events, view, now_ms, names);
     for (const auto& [node, ms] : ordered.clock_lag_ms)
         if (constexpr int64_t kClockLagMinMs = 100; ms >= kClockLagMinMs)
-            incident.clock_notes.push_back(fmt::format("{}'s clock was behind by at least {}.",
-                                                       names[node - 1], format_duration(milliseconds(ms))));
+            incident.clock_notes.push_back(fmt::format("{}'s clock was behind by at least {}.", names[node - 1],
+                                                       format_duration(milliseconds(ms))));
     TimelineBuilder builder(view, incident.timeline);
     builder.add_events(ordered.events, now_ms);
     builder.add_messages(std::move(messages));

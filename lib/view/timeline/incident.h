@@ -30,7 +30,7 @@ struct Incident {
 };
 /// Builds a timeline from logged events and received messages. Each member's events must be in the order in
 /// which they were logged. `now_ms` is the caller's wall-clock time when the members were queried.
-Incident build_incident(const ClusterView& view, std::vector<EventEntry> events,
-                        std::vector<ReceivedMessage> messages, int64_t now_ms);
+Incident build_incident(const ClusterView& view, std::vector<EventEntry> events, std::vector<ReceivedMessage> messages,
+                        int64_t now_ms);
 
 }  // namespace raftd::view

@@ -119,8 +119,8 @@ private:
         json_.key("moments").open('[');
         for (const Timeline::Event& item : timeline_.events)
             json_.open('[')
-                .write_values(to_us(item.at), static_cast<int>(item.kind), item.node, item.term, item.text,
-                              item.cause, item.raw, item.scenario_line)
+                .write_values(to_us(item.at), static_cast<int>(item.kind), item.node, item.term, item.text, item.cause,
+                              item.raw, item.scenario_line)
                 .close(']');
         json_.close(']').key("troubles").open('[');
         for (const Timeline::Fault& item : timeline_.faults)
@@ -135,8 +135,7 @@ private:
     void write_members() {
         json_.key("stands").open('[');
         for (const Timeline::MemberState& item : timeline_.member_states)
-            json_.write_values(to_us(item.at), item.node, static_cast<int>(item.role), item.term,
-                               item.leader);
+            json_.write_values(to_us(item.at), item.node, static_cast<int>(item.role), item.term, item.leader);
         json_.close(']').key("terms").open('[');
         for (const Timeline::LogTerms& item : timeline_.terms) {
             json_.open('[').write_values(to_us(item.at), item.node, item.base);
@@ -150,8 +149,7 @@ private:
         size_t remaining = timeline_.extents.size();
         for (const Timeline::LogExtent& item : timeline_.extents) {
             // Downsample the older part of a long run.
-            if (--remaining > kDetailedExtentsMax && item.at - written[item.node] < milliseconds(50))
-                continue;
+            if (--remaining > kDetailedExtentsMax && item.at - written[item.node] < milliseconds(50)) continue;
             written[item.node] = item.at;
             auto& [last, durable, commit] = encoders[item.node];
             json_.write_values(at(to_us(item.at)), item.node, last(item.last), durable(item.durable),
@@ -195,8 +193,8 @@ private:
             std::vector<DeltaEncoder>& last = encoders[template_id];
             last.resize(numbers.size());
             json_.write_values(sent(to_us(item.sent_at)),
-                               item.received_at == kNever ? -1 : (item.received_at - item.sent_at).ns / 1000,
-                               item.from, item.to, template_id);
+                               item.received_at == kNever ? -1 : (item.received_at - item.sent_at).ns / 1000, item.from,
+                               item.to, template_id);
             for (size_t i = 0; i < numbers.size(); ++i) json_.write_values(last[i](numbers[i]));
         }
         json_.close(']').key("words").open('[');
@@ -207,9 +205,8 @@ private:
         json_.key("appends").open('[');
         DeltaEncoder from, first;
         for (const Timeline::Append& item : timeline_.appends)
-            json_.write_values(from(to_us(item.from)),
-                               item.until == kNever ? -1 : (item.until - item.from).ns / 1000, item.client,
-                               item.count, static_cast<int>(item.outcome), first(item.first_lsn));
+            json_.write_values(from(to_us(item.from)), item.until == kNever ? -1 : (item.until - item.from).ns / 1000,
+                               item.client, item.count, static_cast<int>(item.outcome), first(item.first_lsn));
         json_.close(']');
     }
 

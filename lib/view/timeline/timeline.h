@@ -47,16 +47,7 @@ struct Timeline {
         std::string scenario_line{};  // the equivalent scenario command (tests/scenarios/raft/README.md)
     };
     /// A member's Raft role, extended with states that Raft does not model, such as `down` and `paused`.
-    enum class Role : uint8_t {
-        down,
-        paused,
-        non_member,
-        learner,
-        follower,
-        pre_candidate,
-        candidate,
-        leader
-    };
+    enum class Role : uint8_t { down, paused, non_member, learner, follower, pre_candidate, candidate, leader };
     /// A member's role and term from time `at` until its next MemberState.
     struct MemberState {
         Instant at{};

@@ -40,8 +40,7 @@ bool are_upper_halves_in_use() {
 
 bool can_query_register_state() {
     unsigned features = 0, b = 0, c = 0, d = 0;
-    if (!__builtin_cpu_supports("avx2") || __get_cpuid_count(0xd, 1, &features, &b, &c, &d) == 0)
-        return false;
+    if (!__builtin_cpu_supports("avx2") || __get_cpuid_count(0xd, 1, &features, &b, &c, &d) == 0) return false;
     if ((features & 4) == 0) return false;
     asm volatile("vzeroupper");
     return !are_upper_halves_in_use();

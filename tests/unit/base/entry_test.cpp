@@ -9,8 +9,7 @@
 namespace raftd {
 namespace {
 
-std::vector<std::byte> encode_batch_entry(LogPoint& point, Term term,
-                                          const std::vector<std::string>& records) {
+std::vector<std::byte> encode_batch_entry(LogPoint& point, Term term, const std::vector<std::string>& records) {
     std::vector<ByteView> views;
     uint64_t payload = 0;
     for (const auto& record : records) {

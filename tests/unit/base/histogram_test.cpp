@@ -22,10 +22,8 @@ TEST(Histogram, QuantilesAreWithinTwoPercent) {
     }
     std::sort(samples.begin(), samples.end());
     for (double fraction : {0.0, 0.01, 0.5, 0.9, 0.99, 0.999, 1.0}) {
-        auto rank =
-            std::min(samples.size() - 1, static_cast<size_t>(fraction * static_cast<double>(samples.size())));
-        auto exact = static_cast<double>(samples[rank]),
-             actual = static_cast<double>(histogram.quantile(fraction).ns);
+        auto rank = std::min(samples.size() - 1, static_cast<size_t>(fraction * static_cast<double>(samples.size())));
+        auto exact = static_cast<double>(samples[rank]), actual = static_cast<double>(histogram.quantile(fraction).ns);
         EXPECT_GE(actual, exact) << fraction;
         EXPECT_LE(actual, exact * 1.02 + 1) << fraction;
     }

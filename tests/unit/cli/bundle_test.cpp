@@ -61,8 +61,7 @@ TEST_F(BundleTest, KeepsLastCompleteLinesOfLongLog) {
 }
 
 TEST_F(BundleTest, IncludesNewestBlackBoxes) {
-    for (int i = 1; i <= 3; ++i)
-        write("blackbox-170000000" + std::to_string(i) + ".bin", "box\n" + std::to_string(i));
+    for (int i = 1; i <= 3; ++i) write("blackbox-170000000" + std::to_string(i) + ".bin", "box\n" + std::to_string(i));
     Bundle bundle;
     bundle.add_black_boxes(member_);
     EXPECT_EQ(part_text(bundle, "n1.blackbox-1700000003.bin"), "box\n3");

@@ -31,8 +31,7 @@ const KeyPair& test_clients_ca() {
 
 using X509Pointer = std::unique_ptr<X509, decltype(&X509_free)>;
 X509Pointer parse_pem(const std::string& pem) {
-    std::unique_ptr<BIO, decltype(&BIO_free)> text(BIO_new_mem_buf(pem.data(), static_cast<int>(pem.size())),
-                                                   BIO_free);
+    std::unique_ptr<BIO, decltype(&BIO_free)> text(BIO_new_mem_buf(pem.data(), static_cast<int>(pem.size())), BIO_free);
     return {PEM_read_bio_X509(text.get(), nullptr, nullptr, nullptr), X509_free};
 }
 
@@ -42,8 +41,7 @@ std::string openssl_verify(const std::string& certificate, const std::string& ca
     std::unique_ptr<X509_STORE, decltype(&X509_STORE_free)> store(X509_STORE_new(), X509_STORE_free);
     X509_STORE_add_cert(store.get(), issuer.get());
     X509_STORE_set_flags(store.get(), X509_V_FLAG_X509_STRICT);
-    std::unique_ptr<X509_STORE_CTX, decltype(&X509_STORE_CTX_free)> chain(X509_STORE_CTX_new(),
-                                                                          X509_STORE_CTX_free);
+    std::unique_ptr<X509_STORE_CTX, decltype(&X509_STORE_CTX_free)> chain(X509_STORE_CTX_new(), X509_STORE_CTX_free);
     X509_STORE_CTX_init(chain.get(), store.get(), leaf.get(), nullptr);
     X509_STORE_CTX_set_purpose(chain.get(), purpose);
     X509_verify_cert(chain.get());
@@ -65,18 +63,12 @@ std::string subject_alt_names(const std::string& certificate) {
 TEST(CertificateAuthority, CertificatesAreValidOnlyForTheirPurpose) {
     const KeyPair member = *issue_certificate(test_members_ca(), kFirstMember, "demo member n1", 365);
     const KeyPair client = *issue_certificate(test_clients_ca(), kIngestClient, "demo client ingest-2", 365);
-    EXPECT_EQ(openssl_verify(member.certificate, test_members_ca().certificate, X509_PURPOSE_SSL_SERVER),
-              "ok");
-    EXPECT_EQ(openssl_verify(member.certificate, test_members_ca().certificate, X509_PURPOSE_SSL_CLIENT),
-              "ok");
-    EXPECT_EQ(openssl_verify(client.certificate, test_clients_ca().certificate, X509_PURPOSE_SSL_CLIENT),
-              "ok");
-    EXPECT_NE(openssl_verify(client.certificate, test_clients_ca().certificate, X509_PURPOSE_SSL_SERVER),
-              "ok");
-    EXPECT_NE(openssl_verify(member.certificate, test_clients_ca().certificate, X509_PURPOSE_SSL_SERVER),
-              "ok");
-    EXPECT_NE(openssl_verify(client.certificate, test_members_ca().certificate, X509_PURPOSE_SSL_CLIENT),
-              "ok");
+    EXPECT_EQ(openssl_verify(member.certificate, test_members_ca().certificate, X509_PURPOSE_SSL_SERVER), "ok");
+    EXPECT_EQ(openssl_verify(member.certificate, test_members_ca().certificate, X509_PURPOSE_SSL_CLIENT), "ok");
+    EXPECT_EQ(openssl_verify(client.certificate, test_clients_ca().certificate, X509_PURPOSE_SSL_CLIENT), "ok");
+    EXPECT_NE(openssl_verify(client.certificate, test_clients_ca().certificate, X509_PURPOSE_SSL_SERVER), "ok");
+    EXPECT_NE(openssl_verify(member.certificate, test_clients_ca().certificate, X509_PURPOSE_SSL_SERVER), "ok");
+    EXPECT_NE(openssl_verify(client.certificate, test_members_ca().certificate, X509_PURPOSE_SSL_CLIENT), "ok");
 }
 
 TEST(CertificateAuthority, WritesExactlyOneSubjectAltName) {
@@ -96,8 +88,7 @@ TEST(CertificateAuthority, RejectsInvalidClientNames) {
     for (const char* name : {"", "a/b", "a,URI:raftd://x", "a b", "\xc3\xa4"}) {
         Principal principal = kIngestClient;
         principal.name = name;
-        EXPECT_EQ(issue_certificate(test_clients_ca(), principal, "x", 365).error().code, Errc::bad_input)
-            << name;
+        EXPECT_EQ(issue_certificate(test_clients_ca(), principal, "x", 365).error().code, Errc::bad_input) << name;
     }
     Principal no_permissions = kIngestClient;
     no_permissions.permissions = {};
@@ -106,10 +97,8 @@ TEST(CertificateAuthority, RejectsInvalidClientNames) {
 
 TEST(CertificateAuthority, IssuedCertificateCannotSign) {
     const KeyPair member = *issue_certificate(test_members_ca(), kFirstMember, "demo member n1", 365);
-    const KeyPair issued_by_member =
-        *issue_certificate(member, {kOurClusterId, NodeId{2}}, "demo member n2", 365);
-    EXPECT_NE(openssl_verify(issued_by_member.certificate, member.certificate, X509_PURPOSE_SSL_SERVER),
-              "ok");
+    const KeyPair issued_by_member = *issue_certificate(member, {kOurClusterId, NodeId{2}}, "demo member n2", 365);
+    EXPECT_NE(openssl_verify(issued_by_member.certificate, member.certificate, X509_PURPOSE_SSL_SERVER), "ok");
 }
 
 TEST(CertificateAuthority, VerificationReportsTheCause) {
@@ -121,10 +110,8 @@ TEST(CertificateAuthority, VerificationReportsTheCause) {
         return checked ? std::string("good") : checked.error().message;
     };
     EXPECT_NE(check_result(good, test_clients_ca().certificate, kFirstMember), "good");
-    EXPECT_NE(check_result(good, ca, {kOtherClusterId, NodeId{1}}).find("was issued to raftd://"),
-              std::string::npos);
-    EXPECT_NE(check_result({good.certificate, test_members_ca().key}, ca, kFirstMember).find("key"),
-              std::string::npos);
+    EXPECT_NE(check_result(good, ca, {kOtherClusterId, NodeId{1}}).find("was issued to raftd://"), std::string::npos);
+    EXPECT_NE(check_result({good.certificate, test_members_ca().key}, ca, kFirstMember).find("key"), std::string::npos);
     EXPECT_NE(check_result({}, ca, kFirstMember), "good");
     const KeyPair expired = *issue_certificate(test_members_ca(), kFirstMember, "demo member n1", -1);
     EXPECT_EQ(check_result(expired, ca, kFirstMember), "certificate has expired");
@@ -176,9 +163,7 @@ protected:
         builder.commit();
         return *result;
     }
-    std::string file_text(const std::string& file) const {
-        return *conf::read_text_file((dir_ / file).string());
-    }
+    std::string file_text(const std::string& file) const { return *conf::read_text_file((dir_ / file).string()); }
     unsigned file_mode(const std::string& file) const {
         struct stat info {};
         EXPECT_EQ(::stat((dir_ / file).c_str(), &info), 0) << file;
@@ -199,8 +184,7 @@ TEST_F(TlsFiles, CreatesAllFilesOfCluster) {
                                    {kOurClusterId, NodeId{2}}));
     EXPECT_TRUE(verify_certificate({file_text("tls/client.pem"), file_text("tls/client.key")}, clients,
                                    {kOurClusterId, {}, Permissions::all(), "admin"}));
-    for (const char* copy : {"tls/members-ca.pem", "n1/tls/members-ca.pem"})
-        EXPECT_EQ(file_text(copy), members);
+    for (const char* copy : {"tls/members-ca.pem", "n1/tls/members-ca.pem"}) EXPECT_EQ(file_text(copy), members);
     EXPECT_EQ(file_text("n1/tls/clients-ca.pem"), clients);
     EXPECT_EQ(conf::load_node_settings((dir_ / "n1/raftd.toml").string())->tls.folder,
               (dir_ / "n1/tls").lexically_normal().string());
@@ -240,10 +224,8 @@ TEST_F(TlsFiles, NewClientCaKeepsMemberCertificates) {
     const KeyPair stolen{file_text("tls/client.pem"), file_text("tls/client.key")};
     const std::string member = file_text("n1/tls/member.pem");
     fs::create_directories(dir_ / "ingest-tls");
-    for (const char* file : {"client.pem", "client.key"})
-        fs::copy(dir_ / "tls" / file, dir_ / "ingest-tls" / file);
-    for (const char* file : {"tls/authority/clients-ca.pem", "tls/authority/clients-ca.key"})
-        fs::remove(dir_ / file);
+    for (const char* file : {"client.pem", "client.key"}) fs::copy(dir_ / "tls" / file, dir_ / "ingest-tls" / file);
+    for (const char* file : {"tls/authority/clients-ca.pem", "tls/authority/clients-ca.key"}) fs::remove(dir_ / file);
     secure();
     const Principal admin{kOurClusterId, {}, Permissions::all(), "admin"};
     EXPECT_EQ(file_text("n1/tls/clients-ca.pem"), file_text("tls/authority/clients-ca.pem"));

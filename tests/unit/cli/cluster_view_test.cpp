@@ -30,8 +30,7 @@ MemberResponse status_from(uint64_t id, const char* role, uint64_t term) {
     status.set_last_lsn(5);
     status.set_last_index(7);
     status.set_has_committed_in_term(std::string_view(role) == "leader");
-    for (auto set :
-         {&pb::Status::set_commit_index, &pb::Status::set_applied_index, &pb::Status::set_durable_index})
+    for (auto set : {&pb::Status::set_commit_index, &pb::Status::set_applied_index, &pb::Status::set_durable_index})
         (status.*set)(7);
     for (const auto& member : three_member_spec().members) {
         if (std::string_view(role) == "leader" && raw(member.id) != id) {
@@ -59,9 +58,9 @@ MemberResponse failure_from(uint64_t id, const char* failure) {
 }
 
 TEST(ClusterView, IsHealthyWhenAllMembersRespond) {
-    ClusterView view = build_cluster_view(
-        {status_from(1, "follower", 2), status_from(2, "leader", 2), status_from(3, "follower", 2)},
-        three_member_spec());
+    ClusterView view =
+        build_cluster_view({status_from(1, "follower", 2), status_from(2, "leader", 2), status_from(3, "follower", 2)},
+                           three_member_spec());
     EXPECT_EQ(view.state, ClusterState::healthy);
     EXPECT_EQ(format_summary(view), "demo is healthy: leader n2 (term 2), 3 of 3 members up, 5 records");
 }
@@ -115,10 +114,7 @@ TEST(ClusterView, IsHealthyOnlyIfAppendsAreAcceptedAndAllCanWrite) {
               degraded,
               "; appends are refused: not enough disk space on n1, n2, n3"},
              {"disk_full", {{}, {"disk_full"}, {"disk_full"}}, degraded, "not enough disk space on n2, n3"},
-             {"disk_full",
-              {{"disk_full no_inodes"}},
-              degraded,
-              "; appends are refused: no free inodes on n1"},
+             {"disk_full", {{"disk_full no_inodes"}}, degraded, "; appends are refused: no free inodes on n1"},
              {"disk_stalled", {{"disk_stalled"}}, degraded, "refused: disk writes are stalled on n1"},
              {"log_removed", {{"log_removed"}}, degraded, "refused: the data directory is missing on n1"},
              {"stopping", {}, degraded, "refused: n1 is transferring leadership"},
@@ -149,15 +145,15 @@ TEST(ClusterView, UsesClusterOfFirstResponse) {
 TEST(ClusterView, ReportsLeaderWithoutMajority) {
     MemberResponse leader = status_from(1, "leader", 2);
     for (int i : {0, 1}) leader.response->mutable_status()->mutable_followers(i)->set_connected(false);
-    ClusterView view = build_cluster_view(
-        {leader, status_from(2, "follower", 2), status_from(3, "follower", 2)}, three_member_spec());
+    ClusterView view =
+        build_cluster_view({leader, status_from(2, "follower", 2), status_from(3, "follower", 2)}, three_member_spec());
     EXPECT_EQ(view.refusal_name, "no_majority");
     // A joint configuration needs a majority of both the old and the new voters.
     leader = status_from(1, "leader", 2);
     leader.response->mutable_status()->set_config_joint(true);
     for (uint64_t id : {4, 5}) leader.response->mutable_status()->add_next_voters(id);
-    view = build_cluster_view({leader, status_from(2, "follower", 2), status_from(3, "follower", 2)},
-                              three_member_spec());
+    view =
+        build_cluster_view({leader, status_from(2, "follower", 2), status_from(3, "follower", 2)}, three_member_spec());
     EXPECT_EQ(view.refusal_name, "no_majority");
 }
 
@@ -186,16 +182,13 @@ TEST(ClusterView, ListsBothVoterSetsOfJointConfiguration) {
     for (uint64_t id : {1, 3}) status.add_next_voters(id);
     const std::string json =
         to_json(build_cluster_view({leader, status_from(2, "follower", 2)}, three_member_spec())).text();
-    EXPECT_NE(json.find("\"voters\":[\"n1\",\"n2\"],\"next_voters\":[\"n1\",\"n3\"]"), std::string::npos)
-        << json;
+    EXPECT_NE(json.find("\"voters\":[\"n1\",\"n2\"],\"next_voters\":[\"n1\",\"n3\"]"), std::string::npos) << json;
 }
 
 TEST(ClusterView, IncludesAddressesOfDownMembers) {
     const std::string json =
-        to_json(build_cluster_view({status_from(1, "leader", 2), failure_from(2, "x")}, three_member_spec()))
-            .text();
-    for (const char* address :
-         {"\"peer\":\"127.0.0.1:7102\",\"client\":\"127.0.0.1:7202\"", "127.0.0.1:7101"})
+        to_json(build_cluster_view({status_from(1, "leader", 2), failure_from(2, "x")}, three_member_spec())).text();
+    for (const char* address : {"\"peer\":\"127.0.0.1:7102\",\"client\":\"127.0.0.1:7202\"", "127.0.0.1:7101"})
         EXPECT_NE(json.find(address), std::string::npos) << json;
 }
 
@@ -216,8 +209,7 @@ TEST(ClusterView, ColorsOnlyUnhealthyStates) {
                     .starts_with("demo is \x1b[33mdegraded\x1b[0m: "));
     EXPECT_TRUE(line({status_from(1, "follower", 2)}).starts_with("demo is \x1b[31munavailable\x1b[0m: "));
     EXPECT_EQ(
-        line({status_from(1, "leader", 2), status_from(2, "follower", 2), status_from(3, "follower", 2)})
-            .find('\x1b'),
+        line({status_from(1, "leader", 2), status_from(2, "follower", 2), status_from(3, "follower", 2)}).find('\x1b'),
         std::string::npos);
 }
 
@@ -253,8 +245,7 @@ TEST(ClusterView, ReportsMissingMember) {
 // A deposed leader that has not yet seen the new term must not be shown as the leader.
 TEST(ClusterView, SelectsLeaderOfNewestTerm) {
     ClusterView view = build_cluster_view(
-        {status_from(1, "leader", 3), status_from(2, "leader", 4), status_from(3, "follower", 4)},
-        three_member_spec());
+        {status_from(1, "leader", 3), status_from(2, "leader", 4), status_from(3, "follower", 4)}, three_member_spec());
     ASSERT_NE(view.leader, nullptr);
     EXPECT_EQ(view.leader->name, "n2");
 }
@@ -264,8 +255,8 @@ TEST(ClusterView, IsUnavailableWithoutLeaderAndUnknownWithoutResponses) {
         {status_from(1, "candidate", 9), failure_from(2, "x"), failure_from(3, "x")}, three_member_spec());
     EXPECT_EQ(leaderless.state, ClusterState::unavailable);
     EXPECT_EQ(format_summary(leaderless), "demo is unavailable: no leader, 1 of 3 members up");
-    ClusterView unreachable = build_cluster_view(
-        {failure_from(1, "x"), failure_from(2, "x"), failure_from(3, "x")}, three_member_spec());
+    ClusterView unreachable =
+        build_cluster_view({failure_from(1, "x"), failure_from(2, "x"), failure_from(3, "x")}, three_member_spec());
     EXPECT_EQ(unreachable.state, ClusterState::unknown);
     EXPECT_EQ(unreachable.members.size(), 3u);
     EXPECT_EQ(format_summary(unreachable), "the status of demo is unknown: no member is responding");
@@ -292,8 +283,7 @@ TEST(ClusterView, IsUnknownIfPossibleLeaderDeniesAccess) {
     EXPECT_EQ(format_summary(with_leader), "the status of demo is unknown: access denied by n2");
     EXPECT_EQ(cluster_error_code(with_leader), Errc::denied);
     follower.response->mutable_status()->set_leader(0);
-    const ClusterView undetermined =
-        build_cluster_view({follower, denied_by(2), denied_by(3)}, three_member_spec());
+    const ClusterView undetermined = build_cluster_view({follower, denied_by(2), denied_by(3)}, three_member_spec());
     EXPECT_EQ(format_summary(undetermined), "the status of demo is unknown: access denied by n2, n3");
     const ClusterView leaderless =
         build_cluster_view({follower, denied_by(2), failure_from(3, "x")}, three_member_spec());
@@ -312,8 +302,8 @@ TEST(ClusterView, LearnsMembersFromResponse) {
 TEST(ClusterView, IsDegradedWhileMemberIsDisconnectedFromLeader) {
     MemberResponse leader = status_from(1, "leader", 2);
     leader.response->mutable_status()->mutable_followers(0)->set_connected(false);
-    ClusterView view = build_cluster_view(
-        {leader, status_from(2, "follower", 2), status_from(3, "follower", 2)}, three_member_spec());
+    ClusterView view =
+        build_cluster_view({leader, status_from(2, "follower", 2), status_from(3, "follower", 2)}, three_member_spec());
     EXPECT_EQ(view.state, ClusterState::degraded);
     EXPECT_EQ(view.members[1].failure, "not connected to the leader");
     EXPECT_TRUE(view.members[2].is_connected);
@@ -324,8 +314,8 @@ TEST(ClusterView, IsDegradedWhileMemberDoesNotRespondToLeader) {
     MemberResponse leader = status_from(1, "leader", 2);
     leader.response->mutable_status()->set_election_timeout_ms(1000);
     leader.response->mutable_status()->mutable_followers(0)->set_heard_ago_ms(1001);
-    ClusterView view = build_cluster_view(
-        {leader, status_from(2, "follower", 2), status_from(3, "follower", 2)}, three_member_spec());
+    ClusterView view =
+        build_cluster_view({leader, status_from(2, "follower", 2), status_from(3, "follower", 2)}, three_member_spec());
     EXPECT_EQ(view.state, ClusterState::degraded);
     EXPECT_EQ(view.members[1].failure, "not responding to the leader");
 }
@@ -341,14 +331,12 @@ TEST(ClusterView, IgnoresTheLeadersContactWithAPreviousProcess) {
     EXPECT_EQ(view.state, ClusterState::degraded);
     EXPECT_EQ(view.members[1].failure, "not connected to the leader");
     restarted.response->mutable_status()->set_leader(1);
-    EXPECT_EQ(build_cluster_view({leader, restarted, other}, three_member_spec()).state,
-              ClusterState::healthy);
+    EXPECT_EQ(build_cluster_view({leader, restarted, other}, three_member_spec()).state, ClusterState::healthy);
 }
 
 TEST(ClusterView, AGatewayOnTheLoopbackOfAnotherMachineIsNotChecked) {
     conf::ClusterSpec spec = three_member_spec();
-    for (conf::MemberSpec& member : spec.members)
-        member.peer = "10.0.0.2:7101", member.client = "10.0.0.2:7201";
+    for (conf::MemberSpec& member : spec.members) member.peer = "10.0.0.2:7101", member.client = "10.0.0.2:7201";
     spec.members[0].http = "127.0.0.1:7301";
     spec.members[1].http = "0.0.0.0:7301";
     spec.members[2].http = "off";
@@ -376,8 +364,8 @@ TEST(ClusterView, ComputesLagFromLeaderStatus) {
     pb::FollowerStatus& follower = *leader.response->mutable_status()->mutable_followers(1);
     follower.set_match_lsn(2);
     follower.set_match_index(4);
-    ClusterView view = build_cluster_view({leader, failure_from(2, "x"), status_from(3, "follower", 2)},
-                                          three_member_spec());
+    ClusterView view =
+        build_cluster_view({leader, failure_from(2, "x"), status_from(3, "follower", 2)}, three_member_spec());
     EXPECT_EQ(view.members[0].lag_records, 0u);
     EXPECT_FALSE(view.members[1].lag_records);
     EXPECT_EQ(view.members[2].lag_records, 3u);

@@ -13,8 +13,7 @@ TEST(Json, KeepsOrderAndNestsAndEscapes) {
     members.add(Json::object().add("id", 1).add("name", "n\"1\n"));
     Json json = Json::object();
     json.add("schema", 1).add("ok", true).add_null("error").add("members", members).add("p99", 0.25);
-    EXPECT_EQ(json.text(),
-              R"({"schema":1,"ok":true,"error":null,"members":[{"id":1,"name":"n\"1\n"}],"p99":0.25})");
+    EXPECT_EQ(json.text(), R"({"schema":1,"ok":true,"error":null,"members":[{"id":1,"name":"n\"1\n"}],"p99":0.25})");
 }
 
 TEST(Json, WritesNullForMissingValues) {
@@ -56,9 +55,8 @@ TEST(Printable, EscapesEveryMessage) {
     {
         const OutputCapture printed;
         fail({}, error(Errc::failed, "cursor " + name + "; its log:\n    a line", name));
-        EXPECT_EQ(
-            printed.text(),
-            "raftctl: cursor a\\x1b[2J\\x0ahint: rm; its log:\n    a line\nhint: a\\x1b[2J\\x0ahint: rm\n");
+        EXPECT_EQ(printed.text(),
+                  "raftctl: cursor a\\x1b[2J\\x0ahint: rm; its log:\n    a line\nhint: a\\x1b[2J\\x0ahint: rm\n");
     }
     const OutputCapture printed;
     write_text("one\x1b\ntwo\n");
@@ -92,16 +90,12 @@ TEST(Text, QuotesShellWords) {
 
 // `start` and `why` show the daemon's exit reason and hint, but never those of an earlier run.
 TEST(ExitReason, UsesOnlyTheLastRun) {
-    ExitReason reason =
-        find_exit_reason({"T info recovered member=n1",
-                          "T error start_failed why=\"no room\" hint=\"make \\\"room\\\"\" exit=20"});
+    ExitReason reason = find_exit_reason(
+        {"T info recovered member=n1", "T error start_failed why=\"no room\" hint=\"make \\\"room\\\"\" exit=20"});
     EXPECT_EQ(reason.message, "no room (exit code 20)");
     EXPECT_EQ(reason.hint, "make \"room\"");
-    EXPECT_EQ(
-        find_exit_reason({"T error fatal why=\"no room\" exit=20", "T info recovered member=n1"}).message,
-        "");
-    EXPECT_EQ(find_exit_reason({"T error check_failed left=1 right=2"}).message,
-              "check_failed left=1 right=2");
+    EXPECT_EQ(find_exit_reason({"T error fatal why=\"no room\" exit=20", "T info recovered member=n1"}).message, "");
+    EXPECT_EQ(find_exit_reason({"T error check_failed left=1 right=2"}).message, "check_failed left=1 right=2");
     EXPECT_EQ(find_exit_reason({}).message, "");
 }
 
@@ -117,8 +111,7 @@ TEST(ExitReason, IsTheSameInBothLogFormats) {
         EXPECT_EQ(find_exit_reason({fatal}).hint, "mount");
         EXPECT_EQ(find_exit_reason({fatal, format("recovered member=n1")}).message, "");
         EXPECT_EQ(find_exit_reason({format("reload_failed why=\"a fatal typo\"")}).message, "");
-        EXPECT_EQ(find_exit_reason({format("check_failed right=2 level=1")}).message,
-                  "check_failed right=2 level=1");
+        EXPECT_EQ(find_exit_reason({format("check_failed right=2 level=1")}).message, "check_failed right=2 level=1");
         const std::string refused = format("refused_by_peer why=\"another cluster\"");
         EXPECT_EQ(find_peer_refusal({refused}).message, "another cluster");
         EXPECT_EQ(find_peer_refusal({refused, format("peer_linked peer=n2")}).message, "");

@@ -32,13 +32,12 @@ TEST(DiskProbe, FindsTheMountOfAPath) {
 }
 
 TEST(DiskProbe, ReportsDurabilityRisks) {
-    for (const char* type : {"tmpfs", "ramfs", "nfs", "nfs4", "cifs", "smb3", "9p", "virtiofs", "fuse",
-                             "fuse.sshfs", "overlay", "ceph"})
+    for (const char* type :
+         {"tmpfs", "ramfs", "nfs", "nfs4", "cifs", "smb3", "9p", "virtiofs", "fuse", "fuse.sshfs", "overlay", "ceph"})
         EXPECT_TRUE(durability_risk({"/", type, "rw"})) << type;
     for (const char* type : {"ext4", "xfs", "btrfs", "zfs", "fuseblk"})
         EXPECT_FALSE(durability_risk({"/", type, "rw,relatime"})) << type;
-    EXPECT_NE(durability_risk({"/", "overlay", "rw,volatile"})->find("syncs have no effect"),
-              std::string::npos);
+    EXPECT_NE(durability_risk({"/", "overlay", "rw,volatile"})->find("syncs have no effect"), std::string::npos);
     EXPECT_TRUE(durability_risk({"/", "xfs", "rw,nobarrier"}));
     EXPECT_TRUE(durability_risk({"/", "ext4", "rw,barrier=0,x"}));
     EXPECT_FALSE(durability_risk({"/", "ext4", "rw,barrier=01"}));
@@ -72,8 +71,7 @@ TEST(DiskProbe, MeasuresSyncsAndRemovesTemporaryFile) {
     times = measure_syncs(dir + "/no such folder", 10, seconds(3600), seconds(3600));
     EXPECT_TRUE(times.sorted.empty());
     EXPECT_NE(times.failure, "");
-    EXPECT_EQ(measure_syncs(dir, 10, Duration{}, seconds(3600)).sorted.size(), 0u)
-        << "the time limit also applies";
+    EXPECT_EQ(measure_syncs(dir, 10, Duration{}, seconds(3600)).sorted.size(), 0u) << "the time limit also applies";
 }
 
 }  // namespace

@@ -54,9 +54,7 @@ struct FakeMemberLogs {
         Comparison comparison;
         compare_chains(
             members(), from,
-            [this](const MemberReport& member, const pb::ChainRequest& request) {
-                return query(member, request);
-            },
+            [this](const MemberReport& member, const pb::ChainRequest& request) { return query(member, request); },
             comparison);
         return comparison;
     }
@@ -103,9 +101,7 @@ TEST(Divergence, EmptyComparisonIsNotSuccess) {
         comparison.target_index = end;
         compare_chains(
             logs.members(), 0,
-            [&](const MemberReport& member, const pb::ChainRequest& request) {
-                return logs.query(member, request);
-            },
+            [&](const MemberReport& member, const pb::ChainRequest& request) { return logs.query(member, request); },
             comparison);
         return comparison;
     };
@@ -126,8 +122,7 @@ TEST(Divergence, ReportsDivergenceInTrimmedEntries) {
     const Comparison comparison = logs.compare();
     ASSERT_EQ(comparison.differences.size(), 1u);
     EXPECT_EQ(comparison.differences.front().index, 300u);
-    EXPECT_NE(comparison.differences.front().what.find("in entries that cannot be compared"),
-              std::string::npos);
+    EXPECT_NE(comparison.differences.front().what.find("in entries that cannot be compared"), std::string::npos);
 }
 
 TEST(Divergence, SearchStartsAtGivenLsn) {
@@ -167,17 +162,17 @@ MemberReport member_with_archives(const std::string& name,
 
 TEST(Divergence, ReportsArchiveThatDiffersFromMajority) {
     Comparison comparison;
-    compare_archives({member_with_archives("n1", {{1, 20, 'b'}, {21, 40, 'c'}}),
-                      member_with_archives("n2", {{1, 20, 'a'}, {21, 40, 'c'}}),
-                      member_with_archives("n3", {{1, 20, 'a'}})},
-                     0, comparison);
+    compare_archives(
+        {member_with_archives("n1", {{1, 20, 'b'}, {21, 40, 'c'}}),
+         member_with_archives("n2", {{1, 20, 'a'}, {21, 40, 'c'}}), member_with_archives("n3", {{1, 20, 'a'}})},
+        0, comparison);
     ASSERT_EQ(comparison.differences.size(), 1u);
     EXPECT_EQ(comparison.differences[0].member, "n1");
     EXPECT_EQ(comparison.differences[0].index, 1u);
     EXPECT_EQ(comparison.differences[0].file, "snapshot/1-20-" + std::string(32, 'b') + ".zst");
     Comparison later;
-    compare_archives({member_with_archives("n1", {{1, 20, 'b'}}), member_with_archives("n2", {{1, 20, 'a'}})},
-                     21, later);
+    compare_archives({member_with_archives("n1", {{1, 20, 'b'}}), member_with_archives("n2", {{1, 20, 'a'}})}, 21,
+                     later);
     EXPECT_TRUE(later.differences.empty());
 }
 
@@ -192,18 +187,18 @@ MemberReport member_with_state(const std::string& name, uint64_t index, uint64_t
 
 TEST(Divergence, ComparesOnlyStatesAtSameIndex) {
     Comparison comparison;
-    compare_read_back({member_with_state("n1", 20, 1, 31), member_with_state("n2", 20, 2, 32),
-                       member_with_state("n3", 20, 1, 33)},
-                      comparison);
+    compare_read_back(
+        {member_with_state("n1", 20, 1, 31), member_with_state("n2", 20, 2, 32), member_with_state("n3", 20, 1, 33)},
+        comparison);
     ASSERT_EQ(comparison.differences.size(), 1u);
     EXPECT_EQ(comparison.differences[0].member, "n2");
     EXPECT_EQ(comparison.differences[0].file, "snapshot/state-20");
     EXPECT_TRUE(comparison.not_compared.empty());
 
     Comparison different_index;
-    compare_read_back({member_with_state("n1", 20, 1, 31), member_with_state("n2", 20, 1, 32),
-                       member_with_state("n3", 40, 9, 45)},
-                      different_index);
+    compare_read_back(
+        {member_with_state("n1", 20, 1, 31), member_with_state("n2", 20, 1, 32), member_with_state("n3", 40, 9, 45)},
+        different_index);
     EXPECT_TRUE(different_index.differences.empty());
     ASSERT_EQ(different_index.not_compared.size(), 1u);
     EXPECT_EQ(different_index.not_compared[0].member, "n3");

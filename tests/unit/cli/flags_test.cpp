@@ -20,8 +20,8 @@ Result<ExitCode> record_options(const Context&, const StopTestOptions& options) 
 class Flags : public testing::Test {
 protected:
     Flags() {
-        Command& stop = raftctl_.add_subcommand(
-            {.name = "stop", .summary = "stops", .examples = "raftctl stop\nraftctl stop n1"});
+        Command& stop =
+            raftctl_.add_subcommand({.name = "stop", .summary = "stops", .examples = "raftctl stop\nraftctl stop n1"});
         StopTestOptions& options = stop.set_handler(record_options, {.nodes = {}, .port = 9, .kill = false});
         stop.add_string("NODE", options.nodes, "members");
         stop.add_number("--port N", options.port, "a port", {1});
@@ -50,8 +50,7 @@ TEST_F(Flags, ResetsOptionsBetweenRuns) {
 // Records are passed as arguments and may contain any bytes, including syntax that the parser could mistake
 // for a list, a terminator or a flag.
 TEST_F(Flags, PassesArgumentsVerbatim) {
-    const std::vector<std::string> before_dashes{"[1,2]", "[]", "++",   "",    "{}",
-                                                 "%%",    "@x", "stop", "a,b", "-"},
+    const std::vector<std::string> before_dashes{"[1,2]", "[]", "++", "", "{}", "%%", "@x", "stop", "a,b", "-"},
         after_dashes{"-x", "--port", "--port=5", "--", "[-1]", "--help"};
     std::vector<std::string> args{"stop"}, expected = before_dashes;
     args.insert(args.end(), before_dashes.begin(), before_dashes.end());
@@ -76,9 +75,8 @@ TEST_F(Flags, RejectsOutOfRangeAndRepeatedNumbers) {
               "raftctl: --port: `65536` is not a number between 1 and 65535\nhint: raftctl stop --help\n");
     EXPECT_EQ(raftctl_.run({}, {"stop", "--port", "65535"}), ExitCode::success);
     EXPECT_NE(usage_output({"stop", "--port", "0"}).find("`0` is not"), std::string::npos);
-    EXPECT_NE(
-        usage_output({"stop", "--port", "5", "--port", "6"}).find("--port was specified more than once"),
-        std::string::npos);
+    EXPECT_NE(usage_output({"stop", "--port", "5", "--port", "6"}).find("--port was specified more than once"),
+              std::string::npos);
 }
 
 }  // namespace

@@ -28,8 +28,7 @@ struct FakeStoreFactory final : snapshot::StoreFactory {
         Result<void> write(const snapshot::StoreBatch&) override { return error(Errc::io, "read-only"); }
         Result<void> flush() override { return {}; }
         Result<std::optional<snapshot::AppliedMarker>> marker() const override { return target.marker(); }
-        Result<void> for_each(
-            const std::function<void(std::string_view, std::string_view)>& visit) const override {
+        Result<void> for_each(const std::function<void(std::string_view, std::string_view)>& visit) const override {
             return target.for_each(visit);
         }
     };
@@ -62,9 +61,9 @@ struct FsckMember {
         EXPECT_TRUE(snapshot::begin_data_dir(files, kFsckDir));
         cluster.write_snapshot(files, std::string(kFsckDir) + "/snapshot");
         const snapshot::GenesisMember& self = cluster.genesis.members.front();
-        EXPECT_TRUE(snapshot::finish_data_dir(files, kFsckDir,
-                                              {cluster.genesis.cluster_id, cluster.genesis.cluster_name,
-                                               self.id, self.name, self.incarnation}));
+        EXPECT_TRUE(snapshot::finish_data_dir(
+            files, kFsckDir,
+            {cluster.genesis.cluster_id, cluster.genesis.cluster_name, self.id, self.name, self.incarnation}));
         store.content.last_marker = {cluster.genesis.cluster_id, self.incarnation, cluster.log.end};
         for (int i = 0; i < 200; ++i) cluster.write_records(2, 0, 0);
         last = cluster.log.end;
@@ -153,9 +152,7 @@ TEST(Fsck, ReportsEachCorruptionWithFileAndOffset) {
         std::string expected;
     };
     auto flip = [](std::string file, uint64_t at) {
-        return [file, at](FsckMember& member) {
-            ASSERT_TRUE(member.storage.flip_bit(member.path(file), at, 2));
-        };
+        return [file, at](FsckMember& member) { ASSERT_TRUE(member.storage.flip_bit(member.path(file), at, 2)); };
     };
     const std::string segment = first_segment();
     const std::vector<Case> cases = {
@@ -176,8 +173,7 @@ TEST(Fsck, ReportsEachCorruptionWithFileAndOffset) {
         {"group header", flip(segment, wal::kFirstGroupOffset + 20), "damaged log " + segment + " 8192"},
         {"entry", flip(segment, wal::kFirstGroupOffset + wal::kGroupHeaderBytes + 10),
          "damaged log " + segment + " 8320"},
-        {"archive", [&](FsckMember& m) { flip(m.find_file("snapshot", "1-"), 30)(m); },
-         "damaged snapshot snapshot/1-"},
+        {"archive", [&](FsckMember& m) { flip(m.find_file("snapshot", "1-"), 30)(m); }, "damaged snapshot snapshot/1-"},
         {"archive missing",
          [](FsckMember& m) {
              m.storage.remove(m.path(m.find_file("snapshot", "1-")));
@@ -186,13 +182,10 @@ TEST(Fsck, ReportsEachCorruptionWithFileAndOffset) {
          "damaged snapshot snapshot/1-"},
         {"state file", [&](FsckMember& m) { flip(m.find_file("snapshot", "state-"), 70)(m); },
          "damaged snapshot snapshot/state-"},
-        {"manifest", [&](FsckMember& m) { flip(m.find_file("snapshot", "manifest-", 1), 70)(m); },
-         "damaged snapshot "},
-        {"store",
-         [](FsckMember& m) { m.store.open_error = error(Errc::damaged, "state: checksum mismatch"); },
+        {"manifest", [&](FsckMember& m) { flip(m.find_file("snapshot", "manifest-", 1), 70)(m); }, "damaged snapshot "},
+        {"store", [](FsckMember& m) { m.store.open_error = error(Errc::damaged, "state: checksum mismatch"); },
          "repairable state state"},
-        {"store ahead of the log",
-         [](FsckMember& m) { m.store.content.last_marker->applied.index = m.last.index + 1; },
+        {"store ahead of the log", [](FsckMember& m) { m.store.content.last_marker->applied.index = m.last.index + 1; },
          "damaged log wal"},
         {"store of another history", [](FsckMember& m) { m.store.content.last_marker->applied.chain ^= 1; },
          "damaged log wal"},
@@ -265,15 +258,13 @@ TEST(Fsck, RepairsOnlyRebuildableData) {
 
 TEST(Fsck, DeletesOnlyFilesThatAreMarkedRemovable) {
     FsckMember member;
-    for (const char* file : {"notes.txt", "boots.tmp", "wal/notes.txt", "wal/x.tmp"})
-        member.write_file(file, "x");
+    for (const char* file : {"notes.txt", "boots.tmp", "wal/notes.txt", "wal/x.tmp"}) member.write_file(file, "x");
     const FsckReport report = member.fsck(true);
     ASSERT_EQ(report.findings.size(), 4u);
     const auto paths = member.storage.paths();
     for (const FsckFinding& finding : report.findings) {
         EXPECT_EQ(finding.is_removable, finding.file.ends_with(".tmp")) << finding.file;
-        EXPECT_EQ(std::ranges::count(paths, member.path(finding.file)) == 0, finding.is_removable)
-            << finding.file;
+        EXPECT_EQ(std::ranges::count(paths, member.path(finding.file)) == 0, finding.is_removable) << finding.file;
     }
 }
 
@@ -338,8 +329,7 @@ TEST(Fsck, DetectsEveryHarmfulBitFlip) {
         detected += report.count_corruptions() != 0;
         EXPECT_TRUE(!is_harmful || report.count_corruptions() != 0) << path << " at byte " << at;
         for (const FsckFinding& finding : report.findings)
-            EXPECT_TRUE(!is_log || finding.severity == Severity::leftover ||
-                        member.path(finding.file) == path);
+            EXPECT_TRUE(!is_log || finding.severity == Severity::leftover || member.path(finding.file) == path);
     }
     EXPECT_GT(harmful, 300u);
     EXPECT_GE(detected, harmful);

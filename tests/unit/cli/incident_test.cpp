@@ -37,8 +37,7 @@ std::vector<EventEntry> parse_test_events(const std::vector<std::string>& lines)
     std::vector<EventEntry> events;
     for (const std::string& line : lines) {
         const size_t name = line.find(' ') + 1, event = line.find(' ', name) + 1;
-        events.push_back(
-            {kEightOClockMs + std::stoll(line), line.substr(name, event - name - 1), line.substr(event)});
+        events.push_back({kEightOClockMs + std::stoll(line), line.substr(name, event - name - 1), line.substr(event)});
     }
     return events;
 }
@@ -74,12 +73,11 @@ std::vector<std::string> after_startup(const std::vector<std::string>& lines) {
 
 // A killed process logs nothing. Its peers report the lost connection, and its next start confirms the exit.
 TEST(Incident, InfersKilledLeaderFromLostConnections) {
-    const Timeline timeline =
-        make_timeline(cluster_with_members_up(3),
-                      after_startup({"2000 n2 peer_lost peer=n1 id=1", "2003 n3 peer_lost peer=n1 id=1",
-                                     "2900 n2 became_leader term=2 leader=n2 commit=9 last=9",
-                                     "2901 n3 following term=2 leader=n2 commit=9 last=10",
-                                     "5000 n1 recovered term=1 last=9 boot=2"}));
+    const Timeline timeline = make_timeline(
+        cluster_with_members_up(3), after_startup({"2000 n2 peer_lost peer=n1 id=1", "2003 n3 peer_lost peer=n1 id=1",
+                                                   "2900 n2 became_leader term=2 leader=n2 commit=9 last=9",
+                                                   "2901 n3 following term=2 leader=n2 commit=9 last=10",
+                                                   "5000 n1 recovered term=1 last=9 boot=2"}));
     EXPECT_EQ(timeline_summary(timeline, 200),
               "2000: n1 stops responding\n2900: n2 becomes leader (term 2)\n5000: n1 restarts\n");
     const auto& moments = timeline.events;
@@ -92,12 +90,12 @@ TEST(Incident, InfersKilledLeaderFromLostConnections) {
 
 // A paused leader must not be drawn as a second leader.
 TEST(Incident, InfersPausedLeaderFromItsSuccessor) {
-    const Timeline timeline = make_timeline(
-        cluster_with_members_up(3), after_startup({"3000 n2 became_leader term=2 leader=n2 commit=9 last=9",
-                                                   "3001 n3 following term=2 leader=n2 commit=9 last=10",
-                                                   "9000 n1 following term=2 leader=n2 commit=9 last=9",
-                                                   "9500 n3 became_leader term=3 leader=n3 commit=9 last=9",
-                                                   "9501 n2 following term=3 leader=n3 commit=9 last=10"}));
+    const Timeline timeline = make_timeline(cluster_with_members_up(3),
+                                            after_startup({"3000 n2 became_leader term=2 leader=n2 commit=9 last=9",
+                                                           "3001 n3 following term=2 leader=n2 commit=9 last=10",
+                                                           "9000 n1 following term=2 leader=n2 commit=9 last=9",
+                                                           "9500 n3 became_leader term=3 leader=n3 commit=9 last=9",
+                                                           "9501 n2 following term=3 leader=n3 commit=9 last=10"}));
     EXPECT_EQ(timeline_summary(timeline, 200),
               "3000: n1 is unresponsive\n3000: n2 becomes leader (term 2)\n9000: n1 resumes\n"
               "9500: n3 becomes leader (term 3)\n9501: n2 steps down\n");
@@ -108,9 +106,8 @@ TEST(Incident, InfersPausedLeaderFromItsSuccessor) {
 TEST(Incident, InfersEventsOfDownMemberFromPeers) {
     const ClusterView view = cluster_with_members_up(2);  // n3 is down, and its log is on another machine
     const Timeline timeline = make_timeline(
-        view,
-        {"0 n1 following term=3 leader=n3 commit=5 last=5", "1 n2 following term=3 leader=n3 commit=5 last=5",
-         "50 n1 peer_lost peer=n3 id=3", "90 n1 became_leader term=4 leader=n1 commit=5 last=5"});
+        view, {"0 n1 following term=3 leader=n3 commit=5 last=5", "1 n2 following term=3 leader=n3 commit=5 last=5",
+               "50 n1 peer_lost peer=n3 id=3", "90 n1 became_leader term=4 leader=n1 commit=5 last=5"});
     EXPECT_EQ(timeline.names, (std::vector<std::string>{"n1", "n2", "n3"}));
     EXPECT_EQ(timeline_summary(timeline),
               "0: n3 becomes leader (term 3)\n50: n3 stops responding\n90: n1 becomes leader (term 4)\n");
@@ -124,18 +121,17 @@ TEST(Incident, DoesNotInferPauseWithoutLeaderEvents) {
         make_timeline(cluster_with_members_up(2), {"0 n1 following term=3 leader=n3 commit=5 last=5",
                                                    "1 n2 following term=3 leader=n3 commit=5 last=5",
                                                    "9000 n1 became_leader term=4 leader=n1 commit=5 last=5"});
-    EXPECT_EQ(timeline_summary(timeline),
-              "0: n3 becomes leader (term 3)\n9000: n1 becomes leader (term 4)\n");
+    EXPECT_EQ(timeline_summary(timeline), "0: n3 becomes leader (term 3)\n9000: n1 becomes leader (term 4)\n");
 }
 
 TEST(Incident, CorrectsClockSkewSoElectionPrecedesFollowers) {
     ClusterView view = cluster_with_members_up(3);
     const Incident incident = build_incident(
         view,
-        parse_test_events(
-            {"0 n1 recovered term=0 last=0 boot=1", "5000 n1 became_leader term=1 leader=n1 commit=0 last=0",
-             "1000 n2 following term=1 leader=n1 commit=0 last=1", "1500 n2 alarm_raised alarm=disk_full",
-             "5002 n3 following term=1 leader=n1 commit=0 last=1"}),
+        parse_test_events({"0 n1 recovered term=0 last=0 boot=1",
+                           "5000 n1 became_leader term=1 leader=n1 commit=0 last=0",
+                           "1000 n2 following term=1 leader=n1 commit=0 last=1", "1500 n2 alarm_raised alarm=disk_full",
+                           "5002 n3 following term=1 leader=n1 commit=0 last=1"}),
         {}, kEightOClockMs + 10'000);
     EXPECT_EQ(role_at(incident.timeline, 2, 4999), Timeline::Role::non_member);
     EXPECT_EQ(role_at(incident.timeline, 2, 5000), Timeline::Role::follower);
@@ -155,21 +151,21 @@ TEST(Incident, BackwardClockJumpDoesNotStretchTimeline) {
 }
 
 TEST(Incident, IgnoresBriefLinkLoss) {
-    const Timeline timeline = make_timeline(
-        cluster_with_members_up(3),
-        after_startup({"1000 n2 peer_lost peer=n3 id=3", "1100 n2 peer_linked peer=n3 id=3",
-                       "2000 n2 peer_lost peer=n3 id=3", "2000 n3 peer_lost peer=n2 id=2",
-                       "4500 n3 peer_linked peer=n2 id=2", "4500 n2 peer_linked peer=n3 id=3"}));
+    const Timeline timeline =
+        make_timeline(cluster_with_members_up(3),
+                      after_startup({"1000 n2 peer_lost peer=n3 id=3", "1100 n2 peer_linked peer=n3 id=3",
+                                     "2000 n2 peer_lost peer=n3 id=3", "2000 n3 peer_lost peer=n2 id=2",
+                                     "4500 n3 peer_linked peer=n2 id=2", "4500 n2 peer_linked peer=n3 id=3"}));
     EXPECT_EQ(timeline_summary(timeline, 200), "2000: n2 and n3 lose their connection\n");
     ASSERT_EQ(timeline.faults.size(), 1u);
     EXPECT_EQ(timeline.faults[0].until - timeline.faults[0].from, milliseconds(2500));
 }
 
 TEST(Incident, AlarmLastsUntilClearedOrProcessExits) {
-    const Timeline timeline = make_timeline(
-        cluster_with_members_up(3),
-        after_startup({"1000 n2 alarm_raised alarm=disk_full", "2000 n2 alarm_cleared alarm=disk_full",
-                       "3000 n3 alarm_raised alarm=disk_stalled", "4000 n3 stopping leading=false"}));
+    const Timeline timeline =
+        make_timeline(cluster_with_members_up(3),
+                      after_startup({"1000 n2 alarm_raised alarm=disk_full", "2000 n2 alarm_cleared alarm=disk_full",
+                                     "3000 n3 alarm_raised alarm=disk_stalled", "4000 n3 stopping leading=false"}));
     ASSERT_EQ(timeline.faults.size(), 2u);
     EXPECT_EQ(timeline.faults[0].until, Instant{} + milliseconds(2000));
     EXPECT_EQ(timeline.faults[1].until, Instant{} + milliseconds(4000));
@@ -226,14 +222,12 @@ TEST_F(MemberHistoryTest, ReadsOlderEventsFromLogFiles) {
 
 // Only black boxes record messages. Their monotonic timestamps must be converted to wall-clock time.
 TEST_F(MemberHistoryTest, ReadsMessagesFromBlackBox) {
-    static const std::vector<ConfigEntry> configs{
-        {Index{0}, Configuration{{{NodeId{1}}, {NodeId{2}}}, {}, false}}};
+    static const std::vector<ConfigEntry> configs{{Index{0}, Configuration{{{NodeId{1}}, {NodeId{2}}}, {}, false}}};
     const raft::RecoveredState recovered{
         .hard = {}, .base = {}, .runs = {}, .last = {}, .configs = configs, .health = {}, .boot = 1};
     const raft::Core core(raft::Options{}, NodeId{2}, recovered, 7, Instant{});
     daemon::BlackBox box(true);
-    box.record_step(
-        core, {Instant{} + seconds(500), raft::ev::Message{NodeId{1}, raft::msg::TimeoutNow{Term{3}}, {}}});
+    box.record_step(core, {Instant{} + seconds(500), raft::ev::Message{NodeId{1}, raft::msg::TimeoutNow{Term{3}}, {}}});
     box.record_collect(core);
     box.record_step(core, {Instant{} + seconds(502), raft::ev::Tick{}});
     write("blackbox-1800000009.bin", as_text(box.bytes()));

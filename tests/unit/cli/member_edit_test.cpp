@@ -47,8 +47,8 @@ std::string summarize_members(const TargetMembers& members) {
 std::string summarize_steps(const TargetMembers& current, MemberEdit edit) {
     const std::string first = summarize_members(members_after_joins(make_member_list(current), edit));
     return first + " | " +
-           summarize_members(members_after_edit(
-               make_member_list(members_after_joins(make_member_list(current), edit)), edit));
+           summarize_members(
+               members_after_edit(make_member_list(members_after_joins(make_member_list(current), edit)), edit));
 }
 conf::MemberSpec voter_spec(uint64_t id, const std::string& name) {
     return to_member_spec(make_member_info(id, name, true));
@@ -74,8 +74,7 @@ TEST(MemberEdit, OneVoterIsPromotedByTheLeader) {
 
 // Otherwise, the cluster would temporarily have two voters and tolerate no failure.
 TEST(MemberEdit, SeveralVotersArePromotedTogether) {
-    EXPECT_EQ(summarize_steps({n1}, {{voter_spec(2, "n2"), voter_spec(3, "n3")}, {}}),
-              "1n1+ 2n2 3n3 | 1n1+ 2n2+ 3n3+");
+    EXPECT_EQ(summarize_steps({n1}, {{voter_spec(2, "n2"), voter_spec(3, "n3")}, {}}), "1n1+ 2n2 3n3 | 1n1+ 2n2+ 3n3+");
     EXPECT_EQ(summarize_steps({n1, n2}, {{voter_spec(3, "n3"), learner_spec(4, "n4")}, {NodeId{1}}}),
               "1n1+ 2n2+ 3n3 4n4 | 2n2+ 3n3+ 4n4");
 }
@@ -92,9 +91,9 @@ TEST(MemberEdit, ReplacementJoinsBeforeOldMemberLeaves) {
     EXPECT_EQ(summarize_steps({n1, make_member_info(2, "n2", false)}, {{learner_spec(3, "n2")}, {NodeId{2}}}),
               "1n1+ 3n2 | 1n1+ 3n2");
     // The replacement that an earlier call added has been lost too.
-    EXPECT_EQ(summarize_steps({n1, n2, make_member_info(3, "n2", false)},
-                              {{voter_spec(4, "n2")}, {NodeId{2}, NodeId{3}}}),
-              "1n1+ 2n2+ 4n2 | 1n1+ 4n2+");
+    EXPECT_EQ(
+        summarize_steps({n1, n2, make_member_info(3, "n2", false)}, {{voter_spec(4, "n2")}, {NodeId{2}, NodeId{3}}}),
+        "1n1+ 2n2+ 4n2 | 1n1+ 4n2+");
 }
 
 // If a call is interrupted while the new member is a learner, the next call must reuse that member. Adding
@@ -107,10 +106,8 @@ TEST(MemberEdit, ResumesUnfinishedJoin) {
     EXPECT_FALSE(is_unfinished_join(partial, voter_spec(2, "n2"), kListed));
     const auto replaced = make_member_list({n1, make_member_info(3, "n2", true)});
     EXPECT_TRUE(is_unfinished_join(replaced, voter_spec(3, "n2"), kListed)) << "cluster.toml was not updated";
-    EXPECT_FALSE(is_unfinished_join(replaced, voter_spec(3, "n2"), NodeId{3}))
-        << "this is the member to replace";
-    EXPECT_FALSE(is_unfinished_join(replaced, voter_spec(1, "n2"), kListed))
-        << "the ID belongs to another member";
+    EXPECT_FALSE(is_unfinished_join(replaced, voter_spec(3, "n2"), NodeId{3})) << "this is the member to replace";
+    EXPECT_FALSE(is_unfinished_join(replaced, voter_spec(1, "n2"), kListed)) << "the ID belongs to another member";
 }
 
 TEST(MemberEdit, IsDerivedFromClusterFile) {
@@ -122,9 +119,8 @@ TEST(MemberEdit, IsDerivedFromClusterFile) {
     ASSERT_TRUE(edit);
     EXPECT_EQ(edit->upserts.size(), 2u);
     EXPECT_EQ(edit->removals, std::set{NodeId{3}});
-    EXPECT_EQ(
-        describe_edit(make_member_list({n1, n2, n3}), *edit),
-        (std::vector<std::string>{"~ n2: priority 0 -> 4", "+ n9 (voter, peer h:0)", "- n3 (id 3, voter)"}));
+    EXPECT_EQ(describe_edit(make_member_list({n1, n2, n3}), *edit),
+              (std::vector<std::string>{"~ n2: priority 0 -> 4", "+ n9 (voter, peer h:0)", "- n3 (id 3, voter)"}));
     EXPECT_TRUE(diff_members(make_member_list({n1, n2}), make_cluster_spec({n1, n2}))->empty());
     file = make_cluster_spec({n1});
     file.members[0].name = "other";
@@ -136,22 +132,20 @@ TEST(MemberEdit, WarnsAboutLossOfFaultTolerance) {
     EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3}), {{learner_spec(3, "n3")}, {}}), "")
         << "a learner can be promoted again";
     EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3, n4}), {{}, {NodeId{3}}}), "");
-    EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3}), {{voter_spec(4, "n4")}, {NodeId{3}}}),
-              "");
+    EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3}), {{voter_spec(4, "n4")}, {NodeId{3}}}), "");
     EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2}), {{}, {NodeId{2}}}), "")
         << "two voters already tolerate no failure";
 }
 
 TEST(MemberEdit, AnImpairedVoterDoesNotCountTowardFaultTolerance) {
     const Impairments impaired{{NodeId{2}, "n2 is down"}};
-    EXPECT_EQ(
-        describe_tolerance_loss(make_member_list({n1, n2, n3, n4}), {{}, {NodeId{3}}}, impaired),
-        "leave 3 voters, of which 2 can accept appends (n2 is down): the cluster can no longer tolerate "
-        "a voter failure");
+    EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3, n4}), {{}, {NodeId{3}}}, impaired),
+              "leave 3 voters, of which 2 can accept appends (n2 is down): the cluster can no longer tolerate "
+              "a voter failure");
     EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3, n4}), {{}, {NodeId{2}}}, impaired), "");
-    EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3, n4}),
-                                      {{voter_spec(5, "n5")}, {NodeId{3}}}, impaired),
-              "");
+    EXPECT_EQ(
+        describe_tolerance_loss(make_member_list({n1, n2, n3, n4}), {{voter_spec(5, "n5")}, {NodeId{3}}}, impaired),
+        "");
 }
 
 // The membership has changed since the file last matched `before`.
@@ -177,10 +171,8 @@ TEST(StaleClusterFile, AllowsResumingInterruptedChange) {
     const TargetMembers before{n1, n2};
     const pb::MemberInfo joining = make_member_info(3, "n3", false);
     EXPECT_TRUE(
-        find_reverted_changes(before, make_member_list({n1, n2, joining}), make_cluster_spec({n1, n3}))
-            .empty());
-    EXPECT_TRUE(
-        find_reverted_changes(before, make_member_list({n1, n2}), make_cluster_spec({n1, n3})).empty())
+        find_reverted_changes(before, make_member_list({n1, n2, joining}), make_cluster_spec({n1, n3})).empty());
+    EXPECT_TRUE(find_reverted_changes(before, make_member_list({n1, n2}), make_cluster_spec({n1, n3})).empty())
         << "the membership has not changed";
 }
 

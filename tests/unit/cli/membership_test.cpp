@@ -31,8 +31,7 @@ struct FakeMembershipLeader {
     pb::Response conflict_response() const {
         pb::Response response;
         response.mutable_error()->set_code(static_cast<uint32_t>(Errc::conflict));
-        response.mutable_error()->set_message("configuration " + std::to_string(list.config_index()) +
-                                              " is current");
+        response.mutable_error()->set_message("configuration " + std::to_string(list.config_index()) + " is current");
         return response;
     }
 

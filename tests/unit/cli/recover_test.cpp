@@ -7,8 +7,7 @@
 namespace raftd::cli {
 namespace {
 
-constexpr LogLayout kLogLayouts[] = {LogLayout::no_snapshot, LogLayout::overlaps_archives,
-                                     LogLayout::after_archives};
+constexpr LogLayout kLogLayouts[] = {LogLayout::no_snapshot, LogLayout::overlaps_archives, LogLayout::after_archives};
 
 std::map<std::string, std::string> read_tree(const sim::SimStorage& storage, const std::string& dir) {
     std::map<std::string, std::string> contents;
@@ -37,11 +36,9 @@ TEST(Recover, EveryNewMemberHasAllData) {
         EXPECT_EQ(spec.config_index, raw(old.cluster.log.end.index) + 1);
         EXPECT_EQ(read_tree(old.storage, "/old"), before);
         if (log != LogLayout::no_snapshot) {
-            const daemon::State state =
-                load_snapshot_state(files, *snapshot::inspect_data_dir(files, "/new/m2/data"));
+            const daemon::State state = load_snapshot_state(files, *snapshot::inspect_data_dir(files, "/new/m2/data"));
             EXPECT_NE(state.find("job"), nullptr) << "producers are preserved";
-            EXPECT_EQ(state.retention().cursors().size(), 6u)
-                << "later cursors appear when the log is applied";
+            EXPECT_EQ(state.retention().cursors().size(), 6u) << "later cursors appear when the log is applied";
         }
         // The result is an ordinary data directory, so it can be recovered again.
         RestoredCluster next = restore_plan(1);
@@ -77,8 +74,7 @@ TEST(Recover, RestoresToEveryBatchBoundary) {
             SCOPED_TRACE(upto);
             sim::SimStorage storage = old.storage;
             sim::SimFiles files(storage);
-            auto genesis =
-                recover(files, restore_plan(1), "/old/data", RestoreTarget{RestoreTarget::By::lsn, upto});
+            auto genesis = recover(files, restore_plan(1), "/old/data", RestoreTarget{RestoreTarget::By::lsn, upto});
             ASSERT_TRUE(genesis) << genesis.error().message;
             auto member = open_and_verify(files, "/new/m1/data");
             ASSERT_TRUE(member) << member.error().message;
@@ -88,8 +84,7 @@ TEST(Recover, RestoresToEveryBatchBoundary) {
         sim::SimStorage storage = old.storage;
         sim::SimFiles files(storage);
         const uint64_t beyond = old.cluster.batch_ends.back() + 1;
-        auto genesis =
-            recover(files, restore_plan(1), "/old/data", RestoreTarget{RestoreTarget::By::lsn, beyond});
+        auto genesis = recover(files, restore_plan(1), "/old/data", RestoreTarget{RestoreTarget::By::lsn, beyond});
         ASSERT_FALSE(genesis);
         EXPECT_EQ(genesis.error().code, Errc::not_found);
     }
@@ -110,14 +105,12 @@ TEST(Recover, RefusesEarlierPointIfCheckpointArchiveWasDeleted) {
     for (const bool released : {false, true}) {
         sim::SimStorage storage = old.storage;
         sim::SimFiles files(storage);
-        snapshot::SnapshotManifest manifest =
-            *snapshot::inspect_data_dir(files, "/old/data").value().current.snapshot;
+        snapshot::SnapshotManifest manifest = *snapshot::inspect_data_dir(files, "/old/data").value().current.snapshot;
         manifest.archives.erase(manifest.archives.begin(), manifest.archives.end() - (released ? 1 : 2));
         manifest.revision = released;
         ASSERT_EQ(manifest.log_start().index < old.cluster.state.first_index(), !released);
         ASSERT_TRUE(snapshot::publish(files, "/old/data/snapshot", manifest));
-        auto genesis =
-            recover(files, restore_plan(1), "/old/data", RestoreTarget{RestoreTarget::By::lsn, first + 2});
+        auto genesis = recover(files, restore_plan(1), "/old/data", RestoreTarget{RestoreTarget::By::lsn, first + 2});
         EXPECT_EQ(genesis ? Errc::ok : genesis.error().code, released ? Errc::conflict : Errc::ok);
     }
 }

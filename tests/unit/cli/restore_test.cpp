@@ -42,8 +42,8 @@ TEST(Restore, PreservesRecordsProducersCursorsAndCheckpoints) {
         EXPECT_EQ(state.archives().marks(), source_state.archives().marks());
         ASSERT_EQ(state.configs().size(), 1u) << "only the new configuration remains";
         EXPECT_EQ(state.configs().begin()->first, dir.base.index);
-        EXPECT_EQ(state.used_ids(), (std::set<NodeId>{NodeId{1}, NodeId{2}, NodeId{3}, NodeId{6}, NodeId{7},
-                                                      NodeId{8}, NodeId{9}}));
+        EXPECT_EQ(state.used_ids(),
+                  (std::set<NodeId>{NodeId{1}, NodeId{2}, NodeId{3}, NodeId{6}, NodeId{7}, NodeId{8}, NodeId{9}}));
     }
 }
 
@@ -78,10 +78,10 @@ TEST(Restore, DifferentPlanYieldsDifferentGenesis) {
         if (i == 2) cluster.spec.members[0].peer = "elsewhere:1";
         // Restoring up to the last record omits only the final snapshot entry, but it yields a different
         // state, without producers.
-        auto genesis = restore(
-            files, cluster,
-            i == 3 ? std::optional(RestoreTarget{RestoreTarget::By::lsn, backup_source().batch_ends.back()})
-                   : std::nullopt);
+        auto genesis =
+            restore(files, cluster,
+                    i == 3 ? std::optional(RestoreTarget{RestoreTarget::By::lsn, backup_source().batch_ends.back()})
+                           : std::nullopt);
         ASSERT_TRUE(genesis) << genesis.error().message;
         geneses.insert(snapshot::genesis_hash(*genesis));
     }
@@ -105,24 +105,21 @@ TEST(Restore, TargetLsnKeepsOnlyCompleteBatches) {
         const auto next_end =
             std::upper_bound(backup_source().batch_ends.begin(), backup_source().batch_ends.end(), upto);
         const uint64_t kept = *std::prev(next_end);
-        snapshot::DataDir dir =
-            expect_valid_data_dir(files, "/new/m1/data",
-                                  {genesis->at.index, genesis->at.term, genesis->chain_before, Lsn{kept + 1},
-                                   genesis->timestamp_ms});
+        snapshot::DataDir dir = expect_valid_data_dir(
+            files, "/new/m1/data",
+            {genesis->at.index, genesis->at.term, genesis->chain_before, Lsn{kept + 1}, genesis->timestamp_ms});
         const auto records = read_archived_records(files, dir);
         ASSERT_EQ(records.size(), kept);
         for (const auto& [lsn, record] : records) EXPECT_EQ(record, backup_source().records.at(lsn).text);
         daemon::State state = load_snapshot_state(files, dir);
         EXPECT_EQ(state.producer_count(), 0u);
-        EXPECT_TRUE(state.evicted_producers().is_incomplete())
-            << "`job` must not restart from its first record";
+        EXPECT_TRUE(state.evicted_producers().is_incomplete()) << "`job` must not restart from its first record";
         EXPECT_EQ(state.retention().cursors().size(), 0u);
         EXPECT_EQ(state.archives().open_first(), dir.base.index + 1);
         uint64_t bytes = 0;
         for (const auto& archive : dir.current.snapshot->archives) bytes += archive.content_bytes;
         EXPECT_EQ(state.archives().bytes_total(), bytes);
-        for (const auto& [id, checkpoint] : state.retention().checkpoints())
-            EXPECT_LE(raw(checkpoint.upto), kept);
+        for (const auto& [id, checkpoint] : state.retention().checkpoints()) EXPECT_LE(raw(checkpoint.upto), kept);
         if (HasFailure()) return;
     }
 }
@@ -150,8 +147,8 @@ TEST(Restore, TargetTimeKeepsEarlierRecords) {
 TEST(Restore, RefusesTargetBeyondEnd) {
     sim::SimStorage storage = machine_with_backup();
     sim::SimFiles files(storage);
-    auto genesis = restore(files, restore_plan(),
-                           RestoreTarget{RestoreTarget::By::lsn, backup_source().records.size() + 1});
+    auto genesis =
+        restore(files, restore_plan(), RestoreTarget{RestoreTarget::By::lsn, backup_source().records.size() + 1});
     ASSERT_FALSE(genesis);
     EXPECT_EQ(genesis.error().code, Errc::not_found);
     EXPECT_NE(genesis.error().message.find("beyond the end"), std::string::npos) << genesis.error().message;
@@ -169,16 +166,14 @@ TEST(Restore, RestoredClusterCanBeBackedUpAndRestored) {
         // Generation 3 is restored to the point where generation 2 began, and generation 4 to an earlier
         // point.
         std::optional<RestoreTarget> upto;
-        if (generation >= 3)
-            upto = {RestoreTarget::By::lsn, backup_source().records.size() - (generation - 3) * 40};
+        if (generation >= 3) upto = {RestoreTarget::By::lsn, backup_source().records.size() - (generation - 3) * 40};
         auto genesis = restore(files, cluster, upto);
         ASSERT_TRUE(genesis) << genesis.error().message;
         auto dir = snapshot::inspect_data_dir(files, cluster.dir + "/m1/data");
         ASSERT_TRUE(dir) << dir.error().message;
         EXPECT_EQ(load_snapshot_state(files, *dir).point(), dir->base);
         read_archived_records(files, *dir);
-        snapshot::put_file(files, "/save",
-                           snapshot::make_tar(snapshot::backup_files(files, dir->path + "/snapshot")));
+        snapshot::put_file(files, "/save", snapshot::make_tar(snapshot::backup_files(files, dir->path + "/snapshot")));
     }
 }
 
@@ -282,8 +277,7 @@ TEST(Restore, MemberDirectoryMustBeDirectChildOfTarget) {
     auto no_local_member = restore(files, restore_plan(3, 0));
     ASSERT_FALSE(no_local_member);
     EXPECT_EQ(no_local_member.error().code, Errc::bad_input);
-    for (const std::string& path : storage.paths())
-        EXPECT_TRUE(path == "/save" || path.starts_with("/member")) << path;
+    for (const std::string& path : storage.paths()) EXPECT_TRUE(path == "/save" || path.starts_with("/member")) << path;
 }
 
 }  // namespace

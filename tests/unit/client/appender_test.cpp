@@ -47,9 +47,8 @@ struct ClientAppend : ::testing::Test {
         return records;
     }
     size_t count(Outcome outcome) const {
-        return static_cast<size_t>(
-            std::count_if(completed.begin(), completed.end(),
-                          [&](const AppendResult& result) { return result.outcome == outcome; }));
+        return static_cast<size_t>(std::count_if(
+            completed.begin(), completed.end(), [&](const AppendResult& result) { return result.outcome == outcome; }));
     }
 };
 
@@ -91,8 +90,7 @@ TEST_F(ClientAppend, FollowsMembershipChangesAfterAllInitialMembersAreGone) {
     cluster.run_for(milliseconds(1));  // avoid sending on the closed connection (outcome unknown)
     submit_many(6, 10);
     ASSERT_TRUE(wait_for(10));
-    for (const AppendResult& result : completed)
-        EXPECT_EQ(result.outcome, Outcome::committed) << result.error->message;
+    for (const AppendResult& result : completed) EXPECT_EQ(result.outcome, Outcome::committed) << result.error->message;
     EXPECT_EQ(count(Outcome::committed), 10u);
     EXPECT_EQ(cluster.log().records(), numbered_records(1, 10));
 }
@@ -125,8 +123,7 @@ TEST_F(ClientAppend, FollowsRedirectWithoutBackoff) {
 // A deferral must end the pipelined run. Otherwise a later batch that is already in flight would be committed
 // first once the member has capacity again.
 TEST_F(ClientAppend, DeferredBatchIsNotOvertaken) {
-    for (AppendCode code :
-         {AppendCode::busy, AppendCode::retry, AppendCode::disk_full, AppendCode::not_leader}) {
+    for (AppendCode code : {AppendCode::busy, AppendCode::retry, AppendCode::disk_full, AppendCode::not_leader}) {
         cluster.log() = {};
         completed.clear();
         start();
@@ -169,9 +166,7 @@ TEST_F(ClientAppend, InFlightBatchesAreUnknownAndNotResentAfterDisconnect) {
     for (size_t i = 0; i < completed.size(); ++i) {
         bool sent_to_old_leader = i >= 1 && i <= 10;
         EXPECT_EQ(completed[i].outcome, sent_to_old_leader ? Outcome::unknown : Outcome::committed) << i;
-        EXPECT_EQ(completed[i].error != nullptr && completed[i].error->code == Errc::unknown,
-                  sent_to_old_leader)
-            << i;
+        EXPECT_EQ(completed[i].error != nullptr && completed[i].error->code == Errc::unknown, sent_to_old_leader) << i;
     }
     EXPECT_EQ(cluster.log().records(), numbered_records(1, 14));  // each was in fact committed once
 }
@@ -241,8 +236,7 @@ TEST_F(ClientAppend, ReportsUnreachableWhenAllMembersAreDown) {
     ASSERT_TRUE(wait_for(1));
     EXPECT_EQ(completed[0].outcome, Outcome::refused);
     EXPECT_EQ(completed[0].error->code, Errc::unreachable);
-    EXPECT_NE(completed[0].error->message.find("connection refused"), std::string::npos)
-        << completed[0].error->message;
+    EXPECT_NE(completed[0].error->message.find("connection refused"), std::string::npos) << completed[0].error->message;
 }
 
 TEST_F(ClientAppend, FailFastDoesNotWaitWhenEachEndpointRefuses) {
@@ -398,14 +392,10 @@ TEST_F(ClientAppend, OutcomesAreCorrectUnderRandomFaults) {
             uint64_t leader = random.between(1, 3);
             switch (random.below(8)) {
                 case 0: fake_cluster.set_leader(leader); break;
-                case 1:
-                    fake_cluster.member(leader).scripted_codes = {AppendCode::committed, AppendCode::busy};
-                    break;
+                case 1: fake_cluster.member(leader).scripted_codes = {AppendCode::committed, AppendCode::busy}; break;
                 case 2: fake_cluster.disconnect(leader, FakeMember::Reachability::up); break;
                 case 3: fake_cluster.member(leader).holds_responses = true; break;
-                case 4:
-                    fake_cluster.member(leader).scripted_codes = {AppendCode::retry, AppendCode::not_leader};
-                    break;
+                case 4: fake_cluster.member(leader).scripted_codes = {AppendCode::retry, AppendCode::not_leader}; break;
                 case 5: fake_cluster.member(1).leader = random.below(4); break;
                 default: break;
             }
@@ -420,16 +410,13 @@ TEST_F(ClientAppend, OutcomesAreCorrectUnderRandomFaults) {
             fake_cluster.member(id).reachability = FakeMember::Reachability::up;
             fake_cluster.release(id);
         }
-        ASSERT_TRUE(fake_cluster.run_until([&] {
-            return collect(), results.size() == static_cast<size_t>(submitted);
-        })) << "seed "
-            << seed << ": " << results.size() << " of " << submitted;
+        ASSERT_TRUE(fake_cluster.run_until([&] { return collect(), results.size() == static_cast<size_t>(submitted); }))
+            << "seed " << seed << ": " << results.size() << " of " << submitted;
         std::vector<std::string> log_records = fake_cluster.log().records();
         std::vector<int> order;
         for (const std::string& text : log_records) order.push_back(std::stoi(text));
         EXPECT_TRUE(std::is_sorted(order.begin(), order.end())) << "seed " << seed;
-        EXPECT_EQ(std::adjacent_find(order.begin(), order.end()), order.end())
-            << "duplicate record, seed " << seed;
+        EXPECT_EQ(std::adjacent_find(order.begin(), order.end()), order.end()) << "duplicate record, seed " << seed;
         resent += client.appender().resent_count();
         for (size_t i = 0; i < results.size(); ++i) {
             committed += results[i].outcome == Outcome::committed;

@@ -78,8 +78,7 @@ TEST_F(ClientApi, EmptyBatchIsRefusedInSubmissionOrder) {
     Client client = open();
     const std::span<const std::string_view> no_records;
     EXPECT_EQ(client.append(no_records).outcome, Outcome::refused);
-    const uint64_t before = client.submit("one"), empty = client.submit(no_records),
-                   after = client.submit("two");
+    const uint64_t before = client.submit("one"), empty = client.submit(no_records), after = client.submit("two");
     EXPECT_NE(empty, 0u);
     AppendResult results[8];
     size_t count = 0;
@@ -125,8 +124,7 @@ TEST_F(ClientApi, AppendWaitsWhenWindowIsFull) {
     EXPECT_EQ(client.submit("refused"), 0u);
     const Instant before = cluster.now();
     EXPECT_EQ(client.append("three").first_lsn, Lsn{3});
-    EXPECT_LT(cluster.now() - before, milliseconds(500))
-        << "append() kept waiting after the window had space";
+    EXPECT_LT(cluster.now() - before, milliseconds(500)) << "append() kept waiting after the window had space";
 }
 
 TEST_F(ClientApi, TailReadsAndFollows) {

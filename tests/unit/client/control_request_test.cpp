@@ -83,8 +83,7 @@ TEST_F(ClientControlRequest, CallEachLimitsConcurrentConnections) {
     };
     const std::vector<Reply> replies = open(large, options).call_each(status);
     ASSERT_EQ(replies.size(), 150u);
-    for (size_t i = 0; i < replies.size(); ++i)
-        EXPECT_EQ(replies[i].member, NodeId{i + 1}) << replies[i].failure;
+    for (size_t i = 0; i < replies.size(); ++i) EXPECT_EQ(replies[i].member, NodeId{i + 1}) << replies[i].failure;
     EXPECT_GT(max_connections, 10u);
     EXPECT_LE(max_connections, 64u);
 }

@@ -20,8 +20,7 @@ void mangle_bytes(Random& random, std::vector<std::byte>& payload) {
             if (payload.size() < 8) return;
             uint64_t extremes[] = {0, 1, UINT32_MAX, UINT64_MAX, UINT64_MAX - 1, 1ull << 63, 7};
             uint64_t value = extremes[random.below(std::size(extremes))];
-            std::memcpy(payload.data() + random.below(payload.size() - 7), &value,
-                        random.chance(0.5) ? 4 : 8);
+            std::memcpy(payload.data() + random.below(payload.size() - 7), &value, random.chance(0.5) ? 4 : 8);
             return;
         }
         default:
@@ -76,8 +75,7 @@ TEST(ClientMalformedResponse, CausesNoCrashOrWrongRecord) {
             }
         }
         // An attacker could forge a matching chain and checksums, but random corruption does not.
-        for (size_t i = 0; i < std::min(received.size(), texts.size()); ++i)
-            ASSERT_EQ(received[i], texts[i]) << seed;
+        for (size_t i = 0; i < std::min(received.size(), texts.size()); ++i) ASSERT_EQ(received[i], texts[i]) << seed;
 
         cluster.edit_frame = nullptr;
         cluster.run_for(seconds(25));
@@ -85,8 +83,7 @@ TEST(ClientMalformedResponse, CausesNoCrashOrWrongRecord) {
         while (session.take_result(result)) {
         }
         uint64_t ticket = session.submit(Batch::encode(as_bytes("after")));
-        ASSERT_TRUE(cluster.run_until([&] { return session.take_result(result) && result.ticket == ticket; }))
-            << seed;
+        ASSERT_TRUE(cluster.run_until([&] { return session.take_result(result) && result.ticket == ticket; })) << seed;
         EXPECT_TRUE(!is_handshake_intact || result.outcome == Outcome::committed)
             << "seed " << seed << ": " << (result.error ? result.error->message : "");
     }

@@ -29,8 +29,7 @@ struct RandomFaults {
             case 4: member.scripted_codes = {AppendCode::retry, AppendCode::not_leader}; break;
             case 5: cluster.member(1).leader = random.below(4); break;
             case 6:
-                cluster.disconnect_with_late_delivery(leader,
-                                                      milliseconds(static_cast<int64_t>(random.below(40))));
+                cluster.disconnect_with_late_delivery(leader, milliseconds(static_cast<int64_t>(random.below(40))));
                 break;
             case 7: member.scripted_codes = {AppendCode::unknown, AppendCode::out_of_order}; break;
             case 8: member.scripted_codes = {AppendCode::too_large}; break;
@@ -102,8 +101,7 @@ TEST(ClientProducerFaults, OutcomesAreCorrectAndNeverUnknown) {
         std::vector<int> order;
         for (const std::string& text : log_records) order.push_back(std::stoi(text));
         EXPECT_TRUE(std::is_sorted(order.begin(), order.end())) << "seed " << seed;
-        EXPECT_EQ(std::adjacent_find(order.begin(), order.end()), order.end())
-            << "duplicate record, seed " << seed;
+        EXPECT_EQ(std::adjacent_find(order.begin(), order.end()), order.end()) << "duplicate record, seed " << seed;
         for (size_t i = 0; i < writer.results.size(); ++i) {
             const AppendResult& result = writer.results[i];
             bool is_in_log = std::binary_search(order.begin(), order.end(), static_cast<int>(i));
@@ -141,8 +139,7 @@ TEST(ClientProducerFaults, SessionsSharingANameGetCorrectOutcomes) {
             for (int round = 0; round < 25; ++round) {
                 size_t writer_id = faults.random.below(writers.size());
                 faults.cluster.attach(writers[0]->session);
-                for (size_t i = 1; i < writers.size(); ++i)
-                    faults.cluster.attach_additional(writers[i]->session);
+                for (size_t i = 1; i < writers.size(); ++i) faults.cluster.attach_additional(writers[i]->session);
                 for (uint64_t n = faults.random.below(4); n > 0; --n)
                     if (writers[writer_id]->submit(std::to_string(writer_id) + ":" +
                                                    std::to_string(submitted[writer_id])) != 0)
@@ -167,8 +164,7 @@ TEST(ClientProducerFaults, SessionsSharingANameGetCorrectOutcomes) {
                 std::string text = std::to_string(writer_id) + ":" + std::to_string(i);
                 auto occurrences = std::count(log_records.begin(), log_records.end(), text);
                 EXPECT_LE(occurrences, 1) << "seed " << seed << " " << text;
-                EXPECT_EQ(occurrences == 1, result.outcome == Outcome::committed)
-                    << "seed " << seed << " " << text;
+                EXPECT_EQ(occurrences == 1, result.outcome == Outcome::committed) << "seed " << seed << " " << text;
                 if (result.outcome == Outcome::committed && result.first_lsn != Lsn{}) {
                     EXPECT_EQ(log_records[raw(result.first_lsn) - 1], text) << "seed " << seed;
                 }

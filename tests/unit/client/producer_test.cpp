@@ -88,8 +88,7 @@ TEST_F(ClientProducer, LeavesUnresponsiveLeaderWhenAnotherIsElected) {
     cluster.member(1).mute = true;
     writer->submit_many(2, 500);
     cluster.run_for(milliseconds(700));
-    EXPECT_EQ(cluster.connections(2) + cluster.connections(3), 1u)
-        << "expected a connection to one other member";
+    EXPECT_EQ(cluster.connections(2) + cluster.connections(3), 1u) << "expected a connection to one other member";
     cluster.leader_term = 2;
     cluster.set_leader(3);
     cluster.announce_members(2);

@@ -131,12 +131,10 @@ TEST_F(ClientTail, FollowFromEndSkipsNothingAcrossReconnect) {
     fill(3);
     start({.from = StartPosition::end, .follow = true});
     cluster.run_for(milliseconds(50));
-    for (uint64_t member = 1; member <= 3; ++member)
-        cluster.disconnect(member, FakeMember::Reachability::refuses);
+    for (uint64_t member = 1; member <= 3; ++member) cluster.disconnect(member, FakeMember::Reachability::refuses);
     cluster.run_for(seconds(2));
     cluster.log().add_text({"t10"});
-    for (uint64_t member = 1; member <= 3; ++member)
-        cluster.member(member).reachability = FakeMember::Reachability::up;
+    for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).reachability = FakeMember::Reachability::up;
     ASSERT_TRUE(read(1));
     expect_records(10, 10);
 }
@@ -148,8 +146,7 @@ TEST_F(ClientTail, FollowSurvivesOutageButEndsWhenDenied) {
     options.fail_fast = true;
     start({.from = StartPosition::first, .follow = true});
     ASSERT_TRUE(read(9));
-    for (uint64_t member = 1; member <= 3; ++member)
-        cluster.disconnect(member, FakeMember::Reachability::refuses);
+    for (uint64_t member = 1; member <= 3; ++member) cluster.disconnect(member, FakeMember::Reachability::refuses);
     cluster.run_for(seconds(600));
     EXPECT_FALSE(tail().has_ended());
     for (uint64_t member = 1; member <= 2; ++member)
@@ -204,9 +201,7 @@ TEST_F(ClientTail, CorruptDataIsNotDelivered) {
 TEST_F(ClientTail, FailsWhenAllMembersSendCorruptData) {
     fill(3);
     for (uint64_t member = 1; member <= 3; ++member)
-        cluster.member(member).edit_entries = [](std::vector<std::byte>& bytes) {
-            bytes.back() ^= std::byte{1};
-        };
+        cluster.member(member).edit_entries = [](std::vector<std::byte>& bytes) { bytes.back() ^= std::byte{1}; };
     start({.from = StartPosition::first, .follow = true});
     ASSERT_TRUE(read_to_end());
     ASSERT_TRUE(tail().failure());
@@ -217,8 +212,7 @@ TEST_F(ClientTail, FailsWhenAllMembersSendCorruptData) {
 // Members repair their logs from each other, so a reader waits for the repair or reads from another member.
 TEST_F(ClientTail, WaitsForRepairOfCorruption) {
     fill(3);
-    for (uint64_t member = 1; member <= 3; ++member)
-        cluster.member(member).tail_code = proto::TailCode::damaged;
+    for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).tail_code = proto::TailCode::damaged;
     start({.from = StartPosition::first});
     cluster.run_for(seconds(5));  // the client must also try the third member
     EXPECT_FALSE(tail().has_ended());
@@ -230,8 +224,7 @@ TEST_F(ClientTail, WaitsForRepairOfCorruption) {
 
 TEST_F(ClientTail, UnrepairedCorruptionFailsEvenWhenFollowing) {
     fill(3);
-    for (uint64_t member = 1; member <= 3; ++member)
-        cluster.member(member).tail_code = proto::TailCode::damaged;
+    for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).tail_code = proto::TailCode::damaged;
     for (const bool follow : {false, true}) {
         start({.from = StartPosition::first, .follow = follow});
         const Instant before = cluster.now();
@@ -312,8 +305,7 @@ TEST_F(ClientTail, TimesOutWhenClusterIsUnresponsive) {
 // Repeated `unavailable` responses must not count as progress.
 TEST_F(ClientTail, TimesOutWhenNoLeaderConfirmsRead) {
     fill(3);
-    for (uint64_t member = 1; member <= 3; ++member)
-        cluster.member(member).tail_code = proto::TailCode::unavailable;
+    for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).tail_code = proto::TailCode::unavailable;
     start({.from = StartPosition::first});
     Instant before = cluster.now();
     ASSERT_TRUE(read_to_end());
@@ -385,8 +377,7 @@ TEST_F(ClientTail, NotCaughtUpWhileDisconnected) {
     ASSERT_TRUE(read(9));
     cluster.run_for(seconds(1));
     EXPECT_TRUE(tail().is_caught_up());
-    for (uint64_t member = 1; member <= 3; ++member)
-        cluster.disconnect(member, FakeMember::Reachability::silent);
+    for (uint64_t member = 1; member <= 3; ++member) cluster.disconnect(member, FakeMember::Reachability::silent);
     cluster.run_for(seconds(60));
     EXPECT_FALSE(tail().is_caught_up());
 }

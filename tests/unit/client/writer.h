@@ -48,9 +48,8 @@ struct Writer {
         return cluster.run_until([&] { return collect(), results.size() >= count; }, limit);
     }
     size_t count(Outcome outcome) const {
-        return static_cast<size_t>(
-            std::count_if(results.begin(), results.end(),
-                          [&](const AppendResult& result) { return result.outcome == outcome; }));
+        return static_cast<size_t>(std::count_if(
+            results.begin(), results.end(), [&](const AppendResult& result) { return result.outcome == outcome; }));
     }
 };
 

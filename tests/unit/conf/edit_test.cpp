@@ -110,9 +110,9 @@ TEST(ClusterFileEdit, FillsInOmittedKeysOfNewMember) {
     EXPECT_EQ(*edit_cluster_toml(text, spec), text);
     spec.members.back().id = NodeId{4};
     std::string expected = replace_first(text, "name = \"n4\"", "id = 4\nname = \"n4\"");
-    expected = replace_first(
-        expected, "peer = \"127.0.0.1:7104\"\n",
-        "peer = \"127.0.0.1:7104\"\nclient = \"127.0.0.1:7204\"\nrole = \"voter\"\npriority = 0\n");
+    expected =
+        replace_first(expected, "peer = \"127.0.0.1:7104\"\n",
+                      "peer = \"127.0.0.1:7104\"\nclient = \"127.0.0.1:7204\"\nrole = \"voter\"\npriority = 0\n");
     EXPECT_EQ(*edit_cluster_toml(text, spec), expected);
 }
 
@@ -121,8 +121,8 @@ TEST(ClusterFileEdit, HandlesUtf8AndPreservesLineEndings) {
     ClusterSpec spec = parse_valid_spec(text);
     spec.members[0].data = "n1-2";
     spec.members[0].learner = true;
-    EXPECT_EQ(*edit_cluster_toml(text, spec), replace_first(replace_first(text, "\"dürr\"", "\"n1-2\""),
-                                                            "role = \"voter\"", "role = \"learner\""));
+    EXPECT_EQ(*edit_cluster_toml(text, spec),
+              replace_first(replace_first(text, "\"dürr\"", "\"n1-2\""), "role = \"voter\"", "role = \"learner\""));
 }
 
 TEST(ClusterFileEdit, RejectsUneditableLayout) {
@@ -140,8 +140,7 @@ TEST(ClusterFileEdit, ReplacementMemberReusesBlock) {
     spec.members[0].id = NodeId{4};
     spec.members[0].data = "n1-2";
     std::string expected = replace_first(kClusterFile, "id = 1\n", "id = 4\n");
-    EXPECT_EQ(*edit_cluster_toml(kClusterFile, spec),
-              replace_first(expected, "data = \"n1\"", "data = \"n1-2\""));
+    EXPECT_EQ(*edit_cluster_toml(kClusterFile, spec), replace_first(expected, "data = \"n1\"", "data = \"n1-2\""));
 }
 
 constexpr const char* kMemberFile = R"(format = 1  # of this file
@@ -173,16 +172,14 @@ TEST(NodeFileEdit, AddsMissingSection) {
     const std::string without_section = replace_first(kMemberFile, "[tls]\n", ""),
                       section = "\n[tls]\nfolder = \"tls\"\n";
     EXPECT_EQ(*edit_node_toml(without_section, kTlsDirSetting), without_section + section);
-    const std::string ends_with_section =
-        replace_first(kMemberFile, "\n[logging]\nlevel = \"debug\"\n", "[logging]");
+    const std::string ends_with_section = replace_first(kMemberFile, "\n[logging]\nlevel = \"debug\"\n", "[logging]");
     EXPECT_EQ(*edit_node_toml(ends_with_section, {"logging", "level", "warn"}),
               ends_with_section + "\nlevel = \"warn\"\n");
     EXPECT_EQ(edit_node_toml("[tls", kTlsDirSetting).error().code, Errc::bad_input);
 }
 
 TEST(ClusterFileEdit, RejectsInvalidToml) {
-    EXPECT_EQ(edit_cluster_toml("format = 1\n[cluster", parse_valid_spec(kClusterFile)).error().code,
-              Errc::bad_input);
+    EXPECT_EQ(edit_cluster_toml("format = 1\n[cluster", parse_valid_spec(kClusterFile)).error().code, Errc::bad_input);
 }
 
 }  // namespace

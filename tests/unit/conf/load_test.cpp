@@ -47,10 +47,8 @@ TEST(NodeSettings, SuggestsClosestSetting) {
     EXPECT_EQ(first_node_problem("[raft]\nheartbeat_intervall = \"1s\"\n"),
               "n1/raftd.toml:6:1: raft.heartbeat_intervall: unknown setting; did you mean "
               "raft.heartbeat_interval?");
-    EXPECT_EQ(first_node_problem("[raff]\nx = 1\n"),
-              "n1/raftd.toml:5:2: raff: unknown table; did you mean raft?");
-    EXPECT_EQ(first_node_problem("[raft]\nzzzzzzzzz = 1\n"),
-              "n1/raftd.toml:6:1: raft.zzzzzzzzz: unknown setting");
+    EXPECT_EQ(first_node_problem("[raff]\nx = 1\n"), "n1/raftd.toml:5:2: raff: unknown table; did you mean raft?");
+    EXPECT_EQ(first_node_problem("[raft]\nzzzzzzzzz = 1\n"), "n1/raftd.toml:6:1: raft.zzzzzzzzz: unknown setting");
 }
 
 TEST(NodeSettings, SuggestsUnitForBareNumber) {
@@ -75,17 +73,15 @@ TEST(NodeSettings, RejectsInvalidTypesUnitsAndRanges) {
               "n1/raftd.toml:6:9: logging.level: \"loud\" must be error, warn, info or debug");
     EXPECT_EQ(first_node_problem("[log]\nrecord_bytes_max = \"17MiB\"\n"),
               "n1/raftd.toml:6:20: log.record_bytes_max: must be 1 to 16MiB");
-    EXPECT_EQ(first_node_problem("raft = 3\n"),
-              "n1/raftd.toml:5:8: raft: must be a table, written as [raft]");
+    EXPECT_EQ(first_node_problem("raft = 3\n"), "n1/raftd.toml:5:8: raft: must be a table, written as [raft]");
     EXPECT_NE(first_node_problem("[raft\n"), "");
 }
 
 TEST(NodeSettings, ExplainsSyntaxErrors) {
     EXPECT_EQ(first_node_problem("[logging]\nlevel = info  # for now\n"),
               "n1/raftd.toml:6:12: strings must be quoted: \"info\"");
-    EXPECT_NE(
-        first_node_problem("peer = 127.0.0.1:7101\n").find("strings must be quoted: \"127.0.0.1:7101\""),
-        std::string::npos);
+    EXPECT_NE(first_node_problem("peer = 127.0.0.1:7101\n").find("strings must be quoted: \"127.0.0.1:7101\""),
+              std::string::npos);
     EXPECT_NE(first_node_problem("[member]\n[[member]]\n").find("use [[ ]] for both"), std::string::npos);
     for (const char* toml : {"name = \"n1\n", "x = 1\nx = 2\n", "[[member]\n"}) {
         const std::string message = first_node_problem(toml);
@@ -124,8 +120,7 @@ TEST(NodeSettings, RenderedFileRoundTrips) {
     settings.log.segment_bytes = 1u << 20;
     std::vector<Problem> problems;
     std::vector<std::string> explicit_keys;
-    NodeSettings reparsed =
-        parse_node_settings(render_node_toml(settings), "/x/raftd.toml", problems, &explicit_keys);
+    NodeSettings reparsed = parse_node_settings(render_node_toml(settings), "/x/raftd.toml", problems, &explicit_keys);
     ASSERT_TRUE(problems.empty()) << problems.front().message;
     settings.data_dir = "/x/da\"ta";
     for (const Setting& setting : settings_table())
@@ -137,8 +132,8 @@ TEST(NodeSettings, RenderedFileRoundTrips) {
 TEST(SettingsTable, DefaultsAreInRange) {
     for (const Setting& setting : settings_table()) {
         if (setting.is_required || setting.section == "listen") continue;
-        EXPECT_EQ(first_node_problem("[" + std::string(setting.section) + "]\n" + std::string(setting.key) +
-                                     " = " + format_setting_default(setting) + "\n"),
+        EXPECT_EQ(first_node_problem("[" + std::string(setting.section) + "]\n" + std::string(setting.key) + " = " +
+                                     format_setting_default(setting) + "\n"),
                   "")
             << setting_path(setting);
     }
@@ -160,8 +155,7 @@ TEST(SettingsTable, WarnsAboutRiskySettings) {
     EXPECT_EQ(settings_with_warnings("[log]\nsegment_bytes = \"4MiB\"\ndisk_free_min = \"16MiB\"\n"
                                      "disk_free_reserve = \"8MiB\"\n"),
               "");
-    EXPECT_EQ(settings_with_warnings("[log]\nsegment_bytes = \"1GiB\"\n"),
-              "log.disk_free_reserve log.disk_free_min ");
+    EXPECT_EQ(settings_with_warnings("[log]\nsegment_bytes = \"1GiB\"\n"), "log.disk_free_reserve log.disk_free_min ");
     EXPECT_EQ(settings_with_warnings("[log]\ndisk_free_min = \"128MiB\"\n"), "log.disk_free_min ");
     EXPECT_EQ(settings_with_warnings("[limits]\nappend_queue_bytes_max = \"1MiB\"\n"),
               "limits.append_queue_bytes_max ");
@@ -221,9 +215,8 @@ TEST(ClusterSpec, RejectsDuplicateOrInvalidMemberFields) {
     EXPECT_EQ(first_cluster_problem(member("2", "n2", "127.0.0.1", "127.0.0.1:7202")),
               "cluster.toml:14:8: member.peer: \"127.0.0.1\" is not an address like \"127.0.0.1:7101\"");
     EXPECT_EQ(first_cluster_problem("[[member]]\nidd = 2\n"), "cluster.toml:11:1: member.name: missing");
-    EXPECT_EQ(
-        first_cluster_problem(member("2", "n 2", "127.0.0.1:7102", "127.0.0.1:7202")),
-        "cluster.toml:13:8: member.name: \"n 2\" is not a valid name; use letters, digits, '.', '_' and '-'");
+    EXPECT_EQ(first_cluster_problem(member("2", "n 2", "127.0.0.1:7102", "127.0.0.1:7202")),
+              "cluster.toml:13:8: member.name: \"n 2\" is not a valid name; use letters, digits, '.', '_' and '-'");
 }
 
 TEST(ClusterSpec, RequiresAVoter) {

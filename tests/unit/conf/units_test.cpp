@@ -44,8 +44,8 @@ TEST(HostPort, RejectsMalformedAddresses) {
     EXPECT_EQ(v6->host, "::1");
     EXPECT_EQ(format_host_port(*v6), "[::1]:7101");
     EXPECT_EQ(parse_host_port("db.example.net:80")->port, 80);
-    for (const char* bad : {"", ":1", "a", "a:", "a:0", "a:65536", "a:1x", "::1:7", "a b:1", "a:-1", "a:+1",
-                            "a\nb:1", "[localhost]:1", "[a:1]:1"})
+    for (const char* bad : {"", ":1", "a", "a:", "a:0", "a:65536", "a:1x", "::1:7", "a b:1", "a:-1", "a:+1", "a\nb:1",
+                            "[localhost]:1", "[a:1]:1"})
         EXPECT_FALSE(parse_host_port(bad)) << bad;
     EXPECT_TRUE(parse_host_port(std::string(253, 'a') + ":1"));
     EXPECT_FALSE(parse_host_port(std::string(254, 'a') + ":1"));
@@ -62,8 +62,7 @@ TEST(ClosestMatch, MatchesTyposButNotUnrelatedWords) {
 TEST(Names, AreSafeInPathsAndFiles) {
     EXPECT_TRUE(is_valid_name("n1"));
     EXPECT_TRUE(is_valid_name("eu-west.db_1"));
-    for (const char* bad : {"", ".", "..", "-n", "a/b", "a b", "a\"b", "\xc3\xa9"})
-        EXPECT_FALSE(is_valid_name(bad));
+    for (const char* bad : {"", ".", "..", "-n", "a/b", "a b", "a\"b", "\xc3\xa9"}) EXPECT_FALSE(is_valid_name(bad));
     EXPECT_FALSE(is_valid_name(std::string(64, 'a')));
 }
 

@@ -20,9 +20,9 @@ struct AdminRequestsTest : RequestFixture, testing::Test {
     }
     /// Accepts or refuses the most recent probe of member `id`.
     void respond_to_probe(uint64_t id, bool is_present) {
-        const auto dial = std::find_if(
-            harness.dials.rbegin(), harness.dials.rend(),
-            [&](const auto& attempt) { return attempt.address == "n" + std::to_string(id) + ":7001"; });
+        const auto dial = std::find_if(harness.dials.rbegin(), harness.dials.rend(), [&](const auto& attempt) {
+            return attempt.address == "n" + std::to_string(id) + ":7001";
+        });
         ASSERT_NE(dial, harness.dials.rend());
         NodeHarness::FakePeer peer;
         peer.id = NodeId{id};
@@ -34,8 +34,8 @@ struct AdminRequestsTest : RequestFixture, testing::Test {
         EXPECT_TRUE(response.has_faults()) << response.error().message();
         std::string text;
         for (const pb::ActiveFault& fault : response.faults().faults())
-            text += pb::FaultRequest::Kind_Name(fault.kind()) + (fault.outgoing() ? " to " : " from ") +
-                    fault.peer() + ", ";
+            text += pb::FaultRequest::Kind_Name(fault.kind()) + (fault.outgoing() ? " to " : " from ") + fault.peer() +
+                    ", ";
         return text;
     }
 };
@@ -70,8 +70,7 @@ TEST_F(AdminRequestsTest, EventsResumeOnlyWithinSameBoot) {
 TEST_F(AdminRequestsTest, RejectsFaultsUnlessEnabled) {
     harness.options.settings.debug.faults = false;
     start_as_leader();
-    EXPECT_TRUE(is_error(rpc("fault { kind: DISCONNECT for_ms: 1000 }"), Errc::denied,
-                         "fault injection is disabled"));
+    EXPECT_TRUE(is_error(rpc("fault { kind: DISCONNECT for_ms: 1000 }"), Errc::denied, "fault injection is disabled"));
     append(1);
 }
 
@@ -80,8 +79,7 @@ TEST_F(AdminRequestsTest, ListsActiveFaultsUntilCleared) {
     EXPECT_EQ(apply_fault("kind: DROP per_million: 1000000 to: 'n3'"), "DROP to n3, ");
     EXPECT_EQ(apply_fault("kind: CLEAR"), "");
     EXPECT_EQ(apply_fault("kind: DUPLICATE per_million: 1"), "DUPLICATE to , DUPLICATE from , ");
-    EXPECT_TRUE(
-        is_error(rpc("fault { kind: DUPLICATE for_ms: 1000 }"), Errc::bad_input, "percentage of messages"));
+    EXPECT_TRUE(is_error(rpc("fault { kind: DUPLICATE for_ms: 1000 }"), Errc::bad_input, "percentage of messages"));
     EXPECT_EQ(apply_fault("kind: CLEAR"), "");
     EXPECT_EQ(apply_fault("kind: DELAY delay_us: 5 from: 'n2'"), "DELAY from n2, ");
     EXPECT_EQ(apply_fault("kind: DISCONNECT to: 'n3'"), "DISCONNECT to n3, DELAY from n2, ");
@@ -113,8 +111,7 @@ TEST_F(AdminRequestsTest, DryRunReturnsPlanWithoutChanges) {
     EXPECT_EQ(plan.steps(0).members(), "n1 n2 n3 -> n1 n2");
     EXPECT_EQ(plan.steps(0).needs(1), "2 of 2");
     EXPECT_EQ(plan.refused(), "");
-    EXPECT_NE(harness.rpc(change_request({}, true)).member_plan().refused().find("no voter"),
-              std::string::npos);
+    EXPECT_NE(harness.rpc(change_request({}, true)).member_plan().refused().find("no voter"), std::string::npos);
 
     const uint32_t stream = harness.send_request(change_request({1, 2, 3, 4, 5}, true));
     respond_to_probe(5, false);
@@ -149,17 +146,15 @@ TEST_F(AdminRequestsTest, IgnoresProbeResultAfterChangeWasRejected) {
 TEST_F(AdminRequestsTest, ChangeThatNeedsImpairedMemberReportsCause) {
     start_as_leader();
     const Index before = last();
-    for (const auto& [flag, cause] :
-         {std::pair{proto::kTrailerDiskFull, "n2 has too little disk space"},
-          {proto::kTrailerDiskStalled, "n2 has a disk that is not completing writes"},
-          {proto::kTrailerCorrupt, "n2 is repairing a corrupt log"},
-          {proto::kTrailerStopping, "n2 is shutting down"},
-          {proto::kTrailerDirRemoved, "n2 cannot write because its data directory"}}) {
+    for (const auto& [flag, cause] : {std::pair{proto::kTrailerDiskFull, "n2 has too little disk space"},
+                                      {proto::kTrailerDiskStalled, "n2 has a disk that is not completing writes"},
+                                      {proto::kTrailerCorrupt, "n2 is repairing a corrupt log"},
+                                      {proto::kTrailerStopping, "n2 is shutting down"},
+                                      {proto::kTrailerDirRemoved, "n2 cannot write because its data directory"}}) {
         harness.peer(2).trailer_flags = flag;
         harness.run_for(milliseconds(300));
         EXPECT_TRUE(is_error(harness.rpc(change_request({1, 2}, false)), Errc::conflict, cause));
-        EXPECT_NE(harness.rpc(change_request({1, 2}, true)).member_plan().refused().find(cause),
-                  std::string::npos);
+        EXPECT_NE(harness.rpc(change_request({1, 2}, true)).member_plan().refused().find(cause), std::string::npos);
     }
     EXPECT_EQ(last(), before);
 }
@@ -169,8 +164,7 @@ TEST_F(AdminRequestsTest, FailedWriteCheckNamesMemberAndKeepsMembership) {
     harness.peer(2).acks_upto = last();
     const uint32_t stream = harness.send_request(change_request({1, 2}, false));
     EXPECT_FALSE(rpc("list_members {}").member_list().settled());
-    EXPECT_TRUE(
-        is_error(wait_for_response(stream), Errc::conflict, "write check: n2 did not sync a test entry"));
+    EXPECT_TRUE(is_error(wait_for_response(stream), Errc::conflict, "write check: n2 did not sync a test entry"));
     const pb::MemberList list = rpc("list_members {}").member_list();
     EXPECT_TRUE(list.settled());
     EXPECT_EQ(list.members_size(), 3);
@@ -197,8 +191,7 @@ TEST_F(AdminRequestsTest, ReportsLostLeadershipDuringWriteCheck) {
 
 TEST_F(AdminRequestsTest, ErrorIdentifiesUnnamedMemberById) {
     start_as_leader();
-    EXPECT_TRUE(
-        is_error(rpc("change_members { target {} }"), Errc::bad_input, "member 0: the member ID is missing"));
+    EXPECT_TRUE(is_error(rpc("change_members { target {} }"), Errc::bad_input, "member 0: the member ID is missing"));
 }
 
 // While one member replaces another, the cluster has one member too many. A second change must report the
@@ -214,8 +207,8 @@ TEST_F(AdminRequestsTest, AllowsReplacingMemberAtMemberLimit) {
     const pb::MemberList list = rpc("list_members {}").member_list();
     ASSERT_TRUE(list.joint());
     EXPECT_FALSE(list.members(0).promote());
-    EXPECT_TRUE(is_error(harness.rpc(harness.change_members_request({1, 2, 3}, {4})), Errc::conflict,
-                         "change is in progress"));
+    EXPECT_TRUE(
+        is_error(harness.rpc(harness.change_members_request({1, 2, 3}, {4})), Errc::conflict, "change is in progress"));
 }
 
 }  // namespace

@@ -35,8 +35,7 @@ struct AdmissionTest : testing::Test {
     }
     /// While `is_on`, the followers keep responding but acknowledge no new entries.
     void hold_acks(bool is_on) {
-        for (uint64_t id : {2, 3})
-            harness.peer(id).acks_upto = is_on ? harness.node().core().last() : Index{~0ull};
+        for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = is_on ? harness.node().core().last() : Index{~0ull};
     }
     /// Puts all members below disk_free_min, or restores their free space. If only n1 were full, it would
     /// transfer leadership.
@@ -210,8 +209,7 @@ TEST_F(AdmissionTest, JointConfigurationNeedsDiskSpaceInBothMajorities) {
     for (uint64_t id : {4, 5}) harness.peer(id).trailer_flags = proto::kTrailerDiskFull;
     harness.run_for(milliseconds(300));
     ASSERT_TRUE(harness.node().core().status().membership.members.is_joint());
-    EXPECT_EQ(append_code(AppendDraft::of({"a"})), AppendCode::disk_full)
-        << "three of five voters are not enough";
+    EXPECT_EQ(append_code(AppendDraft::of({"a"})), AppendCode::disk_full) << "three of five voters are not enough";
     harness.peer(5).trailer_flags = 0;
     harness.run_for(milliseconds(300));
     uint32_t accepted = harness.send_append(AppendDraft::of({"a"}));
@@ -341,8 +339,8 @@ TEST_F(AdmissionTest, DefersRejectionUntilPrecedingEntriesCommit) {
     harness.run_for(milliseconds(300));  // the followers still confirm the leadership
     EXPECT_FALSE(has_response(first) || has_response(matching) || has_response(stale));
     hold_acks(false);
-    ASSERT_TRUE(harness.run_until(
-        [&] { return has_response(first) && has_response(matching) && has_response(stale); }));
+    ASSERT_TRUE(
+        harness.run_until([&] { return has_response(first) && has_response(matching) && has_response(stale); }));
     EXPECT_EQ(harness.responses.appends[matching].code, AppendCode::committed);
     EXPECT_EQ(harness.responses.appends[stale].code, AppendCode::condition_failed);
     EXPECT_EQ(harness.responses.appends[stale].lsn_first, 4u);
@@ -354,18 +352,16 @@ TEST_F(AdmissionTest, UnconfirmedLeaderTurnsRejectionsIntoRetry) {
     open_producer();
     ASSERT_EQ(append_code(sequenced_batch("a", 1)), AppendCode::committed);
     mute_followers(true);
-    std::vector<AppendDraft> drafts = {AppendDraft::of({"b"}).with_expected_lsn(7),
-                                       sequenced_batch("other", 1), sequenced_batch("c", 5),
+    std::vector<AppendDraft> drafts = {AppendDraft::of({"b"}).with_expected_lsn(7), sequenced_batch("other", 1),
+                                       sequenced_batch("c", 5),
                                        AppendDraft::of({"d"}).with_producer(producer, epoch + 1, 1),
                                        AppendDraft::of({"e"}).with_producer(producer + 9, 1, 1)};
     std::vector<uint32_t> streams;
     for (const AppendDraft& draft : drafts) streams.push_back(harness.send_append(draft));
     harness.run_for(milliseconds(100));
-    for (uint32_t stream : streams)
-        EXPECT_FALSE(has_response(stream)) << "no member has confirmed its leadership";
+    for (uint32_t stream : streams) EXPECT_FALSE(has_response(stream)) << "no member has confirmed its leadership";
     ASSERT_TRUE(harness.run_until([&] {
-        return std::all_of(streams.begin(), streams.end(),
-                           [&](uint32_t stream) { return has_response(stream); });
+        return std::all_of(streams.begin(), streams.end(), [&](uint32_t stream) { return has_response(stream); });
     }));
     EXPECT_NE(harness.node().core().role(), raft::Role::leader);
     for (uint32_t stream : streams) EXPECT_EQ(harness.responses.appends[stream].code, AppendCode::retry);

@@ -232,15 +232,13 @@ TEST_F(ApplierTest, StartupExitsIfSnapshotStateIsForDifferentEntry) {
     const State earlier(options.state_limits, write(log.records(1, 4)), 1);
     snapshot::MemoryStore content;
     ASSERT_TRUE(content.write(earlier.encode()));
-    dir.current.snapshot.emplace().state =
-        snapshot::write_state_file(files(), "d/snapshot", end, content).value();
+    dir.current.snapshot.emplace().state = snapshot::write_state_file(files(), "d/snapshot", end, content).value();
     dir.base = end;
     EXPECT_EQ(load().state.point(), end);
     dir.base = write(log.records(1, 4));
     ASSERT_FALSE(rig.world->machine().run([&] { load(); }));
     EXPECT_EQ(rig.world->exit_status()->code, ExitCode::damaged);
-    EXPECT_NE(rig.failure_message().find("the state file corresponds to a different log entry"),
-              std::string::npos)
+    EXPECT_NE(rig.failure_message().find("the state file corresponds to a different log entry"), std::string::npos)
         << rig.failure_message();
 }
 

@@ -33,8 +33,7 @@ TEST(ArchiveBounds, ArchiveEndsAtByteLimit) {
 TEST(ArchiveBounds, ArchiveEndsAtEntryLimit) {
     StateLog log;
     State state(kBoundsLimits, LogPoint{}, 1);
-    for (int i = 1; i <= 16; ++i)
-        EXPECT_EQ(apply(state, log.add(EntryKind::noop, {})).ends_archive, i % 8 == 0) << i;
+    for (int i = 1; i <= 16; ++i) EXPECT_EQ(apply(state, log.add(EntryKind::noop, {})).ends_archive, i % 8 == 0) << i;
 }
 
 TEST(ArchiveBounds, SnapshotCommandEndsOnlyArchiveWithChanges) {
@@ -84,11 +83,10 @@ TEST(ArchiveBounds, MatchesReferenceModelAcrossRestarts) {
         BoundsModel model;
         for (int i = 0; i < 1000; ++i) {
             log.now_ms += random.below(3);
-            LoggedEntry entry = random.below(12) == 0 ? log.take_snapshot()
-                                : random.below(12) == 0
-                                    ? log.add(EntryKind::noop, {})
-                                    : log.records(1 + static_cast<uint32_t>(random.below(3)),
-                                                  static_cast<uint32_t>(random.below(300)));
+            LoggedEntry entry = random.below(12) == 0   ? log.take_snapshot()
+                                : random.below(12) == 0 ? log.add(EntryKind::noop, {})
+                                                        : log.records(1 + static_cast<uint32_t>(random.below(3)),
+                                                                      static_cast<uint32_t>(random.below(300)));
             size_t before = model.ends.size();
             model.add(entry.header, limits.archive);
             ASSERT_EQ(apply(state, entry).ends_archive, model.ends.size() > before) << seed << " " << i;

@@ -59,8 +59,7 @@ TEST_F(AutoTrimTest, RetriesTrimOverwrittenByAnotherLeader) {
     ASSERT_TRUE(harness.run_until([&] { return harness.node().core().last() == common_end.index + 6; }));
     ScriptedLog other_log(common_end);
     const Term term = harness.node().core().term() + 1;
-    other_log.buffer.append(AppendDraft::of({"a"}).header, AppendDraft::of({"a"}).body, term,
-                            common_end.timestamp_ms);
+    other_log.buffer.append(AppendDraft::of({"a"}).header, AppendDraft::of({"a"}).body, term, common_end.timestamp_ms);
     harness.send_append_as(harness.peer(2), {term, common_end.id(), other_log.last(), Index{}, 1}, 1,
                            other_log.bytes(other_log.last(), other_log.last()));
     ASSERT_EQ(harness.node().core().last(), other_log.last());

@@ -28,9 +28,7 @@ struct BackupRequestsTest : RequestFixture, testing::Test {
     testing::AssertionResult has_ended() {
         return is_error(rpc(read_request(0)), Errc::not_found, "is no longer active");
     }
-    std::string archive_path() const {
-        return "/data/snapshot/" + harness.node().snapshot()->archives.front().name();
-    }
+    std::string archive_path() const { return "/data/snapshot/" + harness.node().snapshot()->archives.front().name(); }
     /// Requests a snapshot whose entry is appended but not committed. Returns the request's stream.
     uint32_t request_stalled_snapshot() {
         hold_acks(true);
@@ -80,15 +78,13 @@ TEST_F(BackupRequestsTest, LimitsPendingSnapshotRequests) {
 
 TEST_F(BackupRequestsTest, ReportsCauseOfFailedSnapshot) {
     harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
-        return DiskFault{call.op == DiskOp::write && call.path.find("manifest-") != call.path.npos ? ENOSPC
-                                                                                                   : 0};
+        return DiskFault{call.op == DiskOp::write && call.path.find("manifest-") != call.path.npos ? ENOSPC : 0};
     };
     ASSERT_TRUE(rpc("take_snapshot {}").has_snapshot_started());
     harness.run_for(milliseconds(200));
     const pb::Response response = rpc("begin_backup {}");
     EXPECT_TRUE(is_error(response, Errc::unavailable, "no snapshot"));
-    EXPECT_NE(response.error().hint().find(std::strerror(ENOSPC)), std::string::npos)
-        << response.error().hint();
+    EXPECT_NE(response.error().hint().find(std::strerror(ENOSPC)), std::string::npos) << response.error().hint();
 }
 
 // The running job removes the older snapshot's files, and it is too late to pin them.
@@ -96,8 +92,7 @@ TEST_F(BackupRequestsTest, RejectsBackupWhileNewerSnapshotIsCommitted) {
     take_snapshot();
     append(1);
     harness.storage.fault_hook = [this](uint64_t, const DiskCall& call) {
-        if (call.op == DiskOp::rename && call.path.ends_with(snapshot::ArchiveWriter::kTempName))
-            hang_disk(true);
+        if (call.op == DiskOp::rename && call.path.ends_with(snapshot::ArchiveWriter::kTempName)) hang_disk(true);
         return DiskFault{};
     };
     const uint64_t newer = rpc("take_snapshot {}").snapshot_started().index();
@@ -118,8 +113,7 @@ TEST_F(BackupRequestsTest, PausesReadsUnderBackpressure) {
     EXPECT_FALSE(has_response(state));
     harness.backpressured.clear();
     EXPECT_EQ(wait_for_response(state).backup_chunk().data().size(), harness.node().snapshot()->state.bytes);
-    EXPECT_EQ(wait_for_response(archive).backup_chunk().data().size(),
-              harness.storage.size_of(archive_path()));
+    EXPECT_EQ(wait_for_response(archive).backup_chunk().data().size(), harness.storage.size_of(archive_path()));
 }
 
 TEST_F(BackupRequestsTest, TooManyQueuedReadsEndBackupAndFailEachRead) {
@@ -128,8 +122,8 @@ TEST_F(BackupRequestsTest, TooManyQueuedReadsEndBackupAndFailEachRead) {
     std::vector<uint32_t> streams;  // the first read is running and the others are queued
     for (size_t i = 0; i <= daemon::BackupRequests::kQueuedReadsMax; ++i)
         streams.push_back(post(read_request(kArchiveFile)));
-    ASSERT_TRUE(is_error(wait_for_response(post(read_request(kArchiveFile))), Errc::bad_input,
-                         "invalid backup read request"));
+    ASSERT_TRUE(
+        is_error(wait_for_response(post(read_request(kArchiveFile))), Errc::bad_input, "invalid backup read request"));
     for (uint32_t stream : streams)
         EXPECT_TRUE(is_error(wait_for_response(stream), Errc::not_found, "is no longer active"));
 }
@@ -178,8 +172,8 @@ TEST_F(BackupRequestsTest, UnreadableFileEndsBackup) {
     begin_backup();
     int failed = 0;
     ASSERT_EQ(harness.storage.resize(*harness.storage.open(path, false, false, false, failed), 10), 0);
-    EXPECT_TRUE(is_error(rpc(read_request(kArchiveFile)), Errc::damaged,
-                         "is shorter than its size in the snapshot manifest"));
+    EXPECT_TRUE(
+        is_error(rpc(read_request(kArchiveFile)), Errc::damaged, "is shorter than its size in the snapshot manifest"));
     EXPECT_TRUE(has_ended());
 }
 

@@ -51,8 +51,7 @@ TEST(BlackBox, ReplaysToTheSameState) {
     node.run(3000);
     ASSERT_GT(node.replica().core().commit(), Index{100});
     std::vector<std::string> lines;
-    auto replayed =
-        replay(node.replica().black_box().bytes(), [&](const std::string& line) { lines.push_back(line); });
+    auto replayed = replay(node.replica().black_box().bytes(), [&](const std::string& line) { lines.push_back(line); });
     ASSERT_TRUE(replayed) << replayed.error().message;
     EXPECT_GT(lines.size(), 1000u);
     EXPECT_GE(*replayed, lines.size());

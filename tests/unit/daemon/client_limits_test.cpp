@@ -39,11 +39,9 @@ struct ClientLimitsTest : testing::Test {
     }
     /// Opens a tail. Returns the code with which it ended, or std::nullopt if it is still open.
     std::optional<proto::TailCode> open_tail(io::ConnId conn, uint32_t stream) {
-        const proto::TailOpen open{sizeof open, proto::kTailFollow, proto::TailFrom::first, 0, 0, 0,
-                                   1u << 20};
+        const proto::TailOpen open{sizeof open, proto::kTailFollow, proto::TailFrom::first, 0, 0, 0, 1u << 20};
         harness.unhandled.clear();
-        harness.deliver(conn, proto::make_frame(FrameType::tail_open, stream, proto::fixed_bytes(open)),
-                        false);
+        harness.deliver(conn, proto::make_frame(FrameType::tail_open, stream, proto::fixed_bytes(open)), false);
         harness.run_for(milliseconds(2));
         proto::TailEnd end{};
         for (const NodeHarness::SentFrame& sent : harness.unhandled)
@@ -82,8 +80,7 @@ TEST_F(ClientLimitsTest, EnforcesTailsMax) {
     EXPECT_EQ(open_tail(harness.connect_client({}, io::ConnClass::admin), 1), std::nullopt);
     const proto::TailClose close{sizeof close, 0};
     for (uint32_t i = 1; i <= 2; ++i)
-        harness.deliver(greedy, proto::make_frame(FrameType::tail_close, i, proto::fixed_bytes(close)),
-                        false);
+        harness.deliver(greedy, proto::make_frame(FrameType::tail_close, i, proto::fixed_bytes(close)), false);
     EXPECT_EQ(open_tail(fourth, 2), std::nullopt);
 }
 
@@ -117,8 +114,7 @@ TEST_F(ClientLimitsTest, OneCertificateCannotUseAllConnections) {
     harness.options.settings.limits.connections_max = 8;
     start();
     std::vector<std::string> rejections;
-    for (int i = 0; i < 6; ++i)
-        rejections.push_back(reject_message(harness.connect_client(make_principal("ingest"))));
+    for (int i = 0; i < 6; ++i) rejections.push_back(reject_message(harness.connect_client(make_principal("ingest"))));
     EXPECT_EQ(std::count(rejections.begin(), rejections.end(), ""), 4);
     EXPECT_EQ(rejections.back(), "has too many connections");
     EXPECT_EQ(reject_message(harness.connect_client(make_principal("other"))), "");
@@ -262,8 +258,7 @@ TEST(StartupCertificate, RejectsCertificateOfDifferentIdentity) {
     EXPECT_EQ(check_error({.cluster = cluster, .member = NodeId{2}}),
               "/n1/tls: the certificate belongs to the member with id 2, but this member is n1 with id 1");
     EXPECT_EQ(check_error({.cluster = {1, 3}, .member = NodeId{1}}).find("accepted"), std::string::npos);
-    EXPECT_NE(check_error({.cluster = {1, 3}, .member = NodeId{1}}).find("of another cluster"),
-              std::string::npos);
+    EXPECT_NE(check_error({.cluster = {1, 3}, .member = NodeId{1}}).find("of another cluster"), std::string::npos);
     EXPECT_NE(check_error({.cluster = cluster, .name = "ingest"}).find("client ingest"), std::string::npos);
 }
 
@@ -294,8 +289,7 @@ TEST_F(ClientLimitsTest, AppendDoesNotRetainOversizedFrame) {
     std::memcpy(fixed.data(), &size, sizeof size);
     const uint64_t before = Chunk::live_bytes();
     for (uint32_t i = 0; i < 20; ++i)
-        harness.deliver(harness.client(), proto::make_frame(FrameType::append, 100 + i, fixed, draft.body),
-                        false);
+        harness.deliver(harness.client(), proto::make_frame(FrameType::append, 100 + i, fixed, draft.body), false);
     harness.run_for(milliseconds(20));
     ASSERT_EQ(harness.responses.appends[119].code, proto::AppendCode::committed);
     EXPECT_LT(Chunk::live_bytes(), before + (10u << 20));

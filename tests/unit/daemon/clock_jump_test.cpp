@@ -16,9 +16,7 @@ struct ClockJumpTest : testing::Test {
         harness.start();
         ASSERT_TRUE(harness.wait_for_leadership());
     }
-    void append() {
-        ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, proto::AppendCode::committed);
-    }
+    void append() { ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, proto::AppendCode::committed); }
     void set_clock(int64_t ahead_ms) { harness.clock.set_wall_offset(harness.kernel.now(), ahead_ms); }
     std::string current_alarm() {
         harness.run_for(milliseconds(200));

@@ -21,15 +21,12 @@ std::optional<ExitCode> exit_code_for_entry(EntryKind kind, const std::string& b
     EXPECT_TRUE(leader.has_acked(last));
     leader.commit = last;
     leader.send(last + 1, last);
-    harness.run_until(
-        [&] { return harness.exit_status().has_value() || harness.node().state().applied() == last; });
+    harness.run_until([&] { return harness.exit_status().has_value() || harness.node().state().applied() == last; });
     if (!harness.exit_status()) return std::nullopt;
     return harness.exit_status()->code;
 }
 
-std::string serialize_command(const pb::Request& request) {
-    return daemon::command_of(request).SerializeAsString();
-}
+std::string serialize_command(const pb::Request& request) { return daemon::command_of(request).SerializeAsString(); }
 
 TEST(Commands, UnsupportedEntryStopsMember) {
     pb::Request known, higher, query;
@@ -40,8 +37,7 @@ TEST(Commands, UnsupportedEntryStopsMember) {
     query.mutable_status();
     EXPECT_EQ(exit_code_for_entry(EntryKind::command, serialize_command(query)), ExitCode::too_new);
     // An empty request with field number 999.
-    EXPECT_EQ(exit_code_for_entry(EntryKind::command, std::string("\x0a\x03\xba\x3e\x00", 5)),
-              ExitCode::too_new);
+    EXPECT_EQ(exit_code_for_entry(EntryKind::command, std::string("\x0a\x03\xba\x3e\x00", 5)), ExitCode::too_new);
     EXPECT_EQ(exit_code_for_entry(EntryKind::command, "nonsense"), ExitCode::too_new);
     EXPECT_EQ(exit_code_for_entry(EntryKind{5}, ""), ExitCode::too_new);
 }
@@ -63,8 +59,7 @@ std::vector<pb::Command> sample_commands() {
     cursor.set_op(pb::CursorChange::ADVANCE), cursor.set_name("audit"), cursor.set_lsn(1042);
     cursor.set_hold(true), cursor.set_hold_bytes_max(4096);
     pb::CheckpointChunk& part = *add().mutable_put_checkpoint();
-    part.set_upto(1042), part.set_size(5), part.set_sha256("digest"), part.set_offset(2),
-        part.set_data("abc");
+    part.set_upto(1042), part.set_size(5), part.set_sha256("digest"), part.set_offset(2), part.set_data("abc");
     add().mutable_take_snapshot()->set_covers(99);
     add().mutable_raise_feature()->set_to(2);
     return commands;

@@ -69,8 +69,7 @@ TEST_F(CompactionThrottleTest, BacklogLimitsWritesToHalfOfArchivedBytes) {
     archive_piece(kPieceBytes);
     EXPECT_EQ(budget_with(kBacklogMax - 1), UINT64_MAX);
     EXPECT_EQ(budget_with(kBacklogMax), 0u);
-    EXPECT_EQ(archive_piece(kPieceBytes / 4, milliseconds(1)), Duration{})
-        << "clients are waiting for compaction";
+    EXPECT_EQ(archive_piece(kPieceBytes / 4, milliseconds(1)), Duration{}) << "clients are waiting for compaction";
     EXPECT_EQ(budget_with(kBacklogMax), kPieceBytes / 4);
     for (uint64_t excess : {CompactionThrottle::kDebtBytesMax, 100 * kPieceBytes}) {
         log.written += budget_with(kBacklogMax) + excess;

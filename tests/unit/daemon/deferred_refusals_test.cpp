@@ -67,14 +67,12 @@ TEST_F(DeferredRefusalsTest, BecomeRetryWhenLeaderIsDeposed) {
     uint32_t fenced = requester.send_append(fence);
     wait_for_new_leader();
     // This append expects the true end of the log, which the old leader does not know.
-    uint32_t stale =
-        requester.send_append(AppendDraft::of({"c"})
-                                  .with_producer(producer, 2, 1)
-                                  .with_expected_lsn(raw(cluster.checker().committed_lsn_end())));
+    uint32_t stale = requester.send_append(AppendDraft::of({"c"})
+                                               .with_producer(producer, 2, 1)
+                                               .with_expected_lsn(raw(cluster.checker().committed_lsn_end())));
     run_for(milliseconds(300));
     ASSERT_TRUE(is_leader(old_leader)) << "the test requires that the old leader has not stepped down";
-    for (uint32_t stream : {condition, fenced, stale})
-        EXPECT_FALSE(requester.responses.appends.contains(stream));
+    for (uint32_t stream : {condition, fenced, stale}) EXPECT_FALSE(requester.responses.appends.contains(stream));
 
     network.heal_all();
     for (uint32_t stream : {condition, fenced, stale}) EXPECT_EQ(await_code(stream), AppendCode::retry);

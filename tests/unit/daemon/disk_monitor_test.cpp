@@ -33,8 +33,7 @@ struct FollowerDiskTest : testing::Test {
             if (auto* vote = std::get_if<msg::VoteResponse>(&message.message)) response = *vote;
             return true;
         };
-        harness.send_as(harness.peer(3),
-                        msg::RequestVote{term, leader.log.id(leader.log.last()), false, true});
+        harness.send_as(harness.peer(3), msg::RequestVote{term, leader.log.id(leader.log.last()), false, true});
         harness.run_for(milliseconds(200));
         harness.peer(3).intercept = nullptr;
         return response;
@@ -55,8 +54,7 @@ TEST_F(FollowerDiskTest, GrantsPreVoteDelayedBySync) {
         if (auto* vote = std::get_if<msg::VoteResponse>(&message.message)) response = *vote;
         return true;
     };
-    harness.send_as(harness.peer(3),
-                    msg::RequestVote{leader.term + 1, leader.log.id(leader.log.last()), true, false});
+    harness.send_as(harness.peer(3), msg::RequestVote{leader.term + 1, leader.log.id(leader.log.last()), true, false});
     harness.run_for(milliseconds(300));
     ASSERT_TRUE(response);
     EXPECT_TRUE(response->granted && response->pre_vote);
@@ -208,12 +206,10 @@ struct DiskMonitorTest : testing::Test {
 
 TEST_F(DiskMonitorTest, ShortStallsLogNoEvents) {
     for (int64_t ms : {1, 10, 100, 200}) hang_for(milliseconds(ms));
-    for (const char* kind : {"disk_slow", "disk_stalled", "disk_moves_again"})
-        EXPECT_FALSE(event_ms(kind)) << kind;
+    for (const char* kind : {"disk_slow", "disk_stalled", "disk_moves_again"}) EXPECT_FALSE(event_ms(kind)) << kind;
     EXPECT_GE(status().sync_max_ms(), 200);
     EXPECT_LT(status().sync_max_ms(), 260);
-    EXPECT_GE(status().sync_p99_ms(), 100)
-        << "there are few samples, and the histogram must not saturate at 57 ms";
+    EXPECT_GE(status().sync_p99_ms(), 100) << "there are few samples, and the histogram must not saturate at 57 ms";
     EXPECT_EQ(status().unsynced_ms(), 0u);
 }
 
@@ -289,9 +285,8 @@ TEST_F(DiskMonitorTest, SeparatesQueueWaitFromSyncTime) {
     pb::Request request;
     request.mutable_times();
     const pb::Response response = harness.rpc(request);
-    for (const auto& [label, ms, min_ms] :
-         {std::tuple{"waits", histogram_max_ms(response.times().log_waits()), 100},
-          {"syncs", histogram_max_ms(response.times().log_syncs()), 400}}) {
+    for (const auto& [label, ms, min_ms] : {std::tuple{"waits", histogram_max_ms(response.times().log_waits()), 100},
+                                            {"syncs", histogram_max_ms(response.times().log_syncs()), 400}}) {
         EXPECT_GE(ms, min_ms) << label;
         EXPECT_LT(ms, min_ms * 5 / 4 + 20) << label;
     }
@@ -316,8 +311,7 @@ TEST_F(DiskMonitorTest, DistinguishesSlowFollowerDiskFromSlowNetwork) {
     ASSERT_EQ(times.followers_size(), 2);
     for (const auto& follower : times.followers()) {
         EXPECT_NEAR(histogram_max_ms(follower.ack_latencies()), 212, 14) << follower.id();
-        EXPECT_NEAR(histogram_max_ms(follower.round_trips()), follower.id() == 2 ? 10 : 212, 14)
-            << follower.id();
+        EXPECT_NEAR(histogram_max_ms(follower.round_trips()), follower.id() == 2 ? 10 : 212, 14) << follower.id();
     }
     ASSERT_TRUE(harness.run_until([&] { return harness.responses.appends.contains(stream); }));
     EXPECT_EQ(harness.responses.held.ns / 10'000'000, 20) << "the response must also report the wait";
@@ -365,11 +359,10 @@ TEST(HungDisk, LeaderStepsDownWhenLogReadHangs) {
     ASSERT_EQ(harness.node().core().role(), raft::Role::leader);
     harness.disk.hung_until = harness.kernel.now() + seconds(1000);
     harness.run_for(seconds(5));
-    ASSERT_EQ(harness.node().core().role(), raft::Role::leader)
-        << "an idle leader does not notice the hung disk";
+    ASSERT_EQ(harness.node().core().role(), raft::Role::leader) << "an idle leader does not notice the hung disk";
     const proto::TailOpen open{sizeof open, 0, proto::TailFrom::first, 0, 0, 0, 1u << 20};
-    harness.deliver(harness.client(),
-                    proto::make_frame(proto::FrameType::tail_open, 7, proto::fixed_bytes(open)), false);
+    harness.deliver(harness.client(), proto::make_frame(proto::FrameType::tail_open, 7, proto::fixed_bytes(open)),
+                    false);
     EXPECT_TRUE(harness.run_until([&] { return harness.node().core().role() != raft::Role::leader; }));
 }
 

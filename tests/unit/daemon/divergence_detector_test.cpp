@@ -56,8 +56,7 @@ TEST_F(DivergenceDetectorTest, IgnoresUncommittedEntries) {
         NodeHarness::FakePeer& peer = harness.peer(id);
         peer.claimed_point = ahead;  // written by the leader of an earlier term
         harness.send_as(
-            peer,
-            msg::AppendReject{harness.node().core().term() - 1, {}, Index{}, 1, msg::RejectReason::conflict});
+            peer, msg::AppendReject{harness.node().core().term() - 1, {}, Index{}, 1, msg::RejectReason::conflict});
         peer.claimed_point.reset();
     }
     harness.run_for(milliseconds(100));
@@ -94,8 +93,8 @@ struct FollowerDivergenceTest : DivergenceDetectorTest {
     /// Returns true if the last response reported a chain mismatch at `at`.
     bool is_disputing(Index at) {
         const auto& trailer = leader.trailer;
-        return trailer && (trailer->flags & proto::kTrailerChainMismatch) != 0 &&
-               trailer->chain_index == raw(at) && trailer->chain == harness.node().log_at(at)->chain;
+        return trailer && (trailer->flags & proto::kTrailerChainMismatch) != 0 && trailer->chain_index == raw(at) &&
+               trailer->chain == harness.node().log_at(at)->chain;
     }
 };
 
@@ -113,8 +112,7 @@ TEST_F(FollowerDivergenceTest, ReportsMismatchForEntryOfDifferentChain) {
     leader.log.append("two", leader.term);
     leader.send(Index{2}, Index{2});
     EXPECT_TRUE(leader.has_acked(Index{2}));
-    EXPECT_EQ(leader.trailer->flags & proto::kTrailerChainMismatch, 0u)
-        << "a matching entry must clear the mismatch";
+    EXPECT_EQ(leader.trailer->flags & proto::kTrailerChainMismatch, 0u) << "a matching entry must clear the mismatch";
     EXPECT_FALSE(harness.exit_status().has_value());
 }
 
@@ -271,8 +269,7 @@ TEST_F(LeaderChainMismatchTest, IgnoresMismatchFromEarlierTerm) {
         peer.claimed_point = divergent;
         peer.trailer_flags = proto::kTrailerChainMismatch;
         harness.send_as(
-            peer,
-            msg::AppendReject{harness.node().core().term() - 1, {}, Index{}, 1, msg::RejectReason::conflict});
+            peer, msg::AppendReject{harness.node().core().term() - 1, {}, Index{}, 1, msg::RejectReason::conflict});
         peer.claimed_point.reset();
         peer.trailer_flags = 0;
     }

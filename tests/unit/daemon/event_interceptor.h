@@ -18,8 +18,7 @@ public:
         machine = &wrapped;
         held_.clear();
         io::World& real = machine->io();
-        return world_.emplace(
-            io::World{real.clock, real.disk, *this, *this, real.files, real.log, real.seed});
+        return world_.emplace(io::World{real.clock, real.disk, *this, *this, real.files, real.log, real.seed});
     }
 
     /// Holds back all further jobs of `lane`.
@@ -50,9 +49,7 @@ private:
         if (held_.contains(lane)) return held_[lane].push_back(std::move(job));
         machine->io().worker.enqueue(lane, std::move(job));
     }
-    io::ConnId connect(io::ConnClass kind, std::string_view to) override {
-        return real_network().connect(kind, to);
-    }
+    io::ConnId connect(io::ConnClass kind, std::string_view to) override { return real_network().connect(kind, to); }
     int listen(io::ConnClass kind, std::string_view at) override { return real_network().listen(kind, at); }
     void send(io::ConnId conn, std::span<const Slice> parts) override { real_network().send(conn, parts); }
     uint64_t queued_bytes(io::ConnId) override { return queued; }

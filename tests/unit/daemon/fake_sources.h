@@ -89,8 +89,8 @@ struct FakeSources {
     /// Sends n1 its missing entries through `upto`, each in a separate write.
     void feed(Index upto, bool committed = true) {
         for (Index at = node().core().last() + 1; at <= upto; at = at + 1) {
-            const raft::msg::AppendEntries append{term, reference.points.at(at - 1).id(), at,
-                                                  committed ? at : Index{}, 0};
+            const raft::msg::AppendEntries append{term, reference.points.at(at - 1).id(), at, committed ? at : Index{},
+                                                  0};
             harness.send_append_as(harness.peer(2), append, 1, as_bytes(reference.entries.at(at)));
             run_for(milliseconds(2));
             run_until([&] { return node().core().status().durable >= std::min(at, node().core().last()); });
@@ -111,8 +111,7 @@ struct FakeSources {
                                log.bytes(keep + 1, keep + 1));
     }
     void disconnect(io::ConnId conn) {
-        interceptor.machine->post({harness.kernel.now(), io::Closed{conn, io::CloseReason::reset}},
-                                  Inbox::kPeers);
+        interceptor.machine->post({harness.kernel.now(), io::Closed{conn, io::CloseReason::reset}}, Inbox::kPeers);
         interceptor.machine->process_inbox();
     }
     void disconnect_all() {
@@ -122,8 +121,7 @@ struct FakeSources {
     void request_file(io::ConnId conn, const std::string& name, uint64_t offset = 0) {
         proto::FileRequest request{sizeof request, 1u << 20, 1, offset, 0, {}};
         std::memcpy(request.name, name.data(), name.size());
-        harness.deliver(
-            conn, proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request)), true);
+        harness.deliver(conn, proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request)), true);
     }
     std::vector<Reply> replies;  // n1's replies to request_file()
 
@@ -132,18 +130,14 @@ struct FakeSources {
         request.mutable_status();
         return harness.rpc(request).status();
     }
-    bool has_alarm(const std::string& alarm) const {
-        return node().dump().find("alarm=" + alarm) != std::string::npos;
-    }
+    bool has_alarm(const std::string& alarm) const { return node().dump().find("alarm=" + alarm) != std::string::npos; }
     void verify() {
         pb::Request request;
         request.mutable_verify()->set_run(++verify_runs_);
         harness.send_request(request);
     }
     static std::string path(const std::string& name) { return std::string(kSnapshotDir) + "/" + name; }
-    bool has_file(const std::string& name) const {
-        return std::ranges::count(harness.storage.paths(), path(name));
-    }
+    bool has_file(const std::string& name) const { return std::ranges::count(harness.storage.paths(), path(name)); }
     void put_file(const std::string& name, const std::string& content) {
         SimFiles files(harness.storage);
         EXPECT_EQ(io::write_file_atomically(files, kSnapshotDir, name, as_bytes(content)).error, 0);
@@ -194,8 +188,7 @@ private:
             harness.accept_dial(source, dial.conn);
         }
         for (const NodeHarness::SentFrame& sent : std::exchange(harness.unhandled, {})) {
-            if (sent.type() == proto::FrameType::file_request && accepted.contains(sent.conn))
-                serve_file_request(sent);
+            if (sent.type() == proto::FrameType::file_request && accepted.contains(sent.conn)) serve_file_request(sent);
             if (sent.type() == proto::FrameType::file_chunk) record_reply(sent.payload());
         }
     }
@@ -205,8 +198,7 @@ private:
         const LogPoint& genesis = reference.points.begin()->second;
         harness.send_append_as(harness.peer(2), {term, genesis.id(), genesis.index, Index{}, 0}, 0, {});
         if (offers_snapshot)
-            harness.send_as(harness.peer(2),
-                            raft::msg::InstallSnapshot{term, source_snapshot.manifest.at.id()});
+            harness.send_as(harness.peer(2), raft::msg::InstallSnapshot{term, source_snapshot.manifest.at.id()});
     }
     void record_reply(const Slice& payload) {
         Reply& reply = replies.emplace_back(Reply{1, {}});
@@ -221,9 +213,8 @@ private:
         if (const auto range = daemon::parse_range_name(reply.name)) {
             reply.set(reference.entries.at(range->first));
         } else if (reply.name.empty() || source_snapshot.files.contains(reply.name)) {
-            const std::string file = reply.name.empty()
-                                         ? snapshot::encode_snapshot_manifest(source_snapshot.manifest)
-                                         : source_snapshot.files.at(reply.name);
+            const std::string file = reply.name.empty() ? snapshot::encode_snapshot_manifest(source_snapshot.manifest)
+                                                        : source_snapshot.files.at(reply.name);
             reply.chunk.file_bytes = file.size();
             reply.set(file.substr(request.offset, request.bytes_max));
         } else {
@@ -232,8 +223,7 @@ private:
         if (edit_reply) edit_reply(reply);
         proto::FileChunkWithTerm extended{reply.chunk, raw(reply.term)};
         extended.chunk.size = sizeof extended;
-        const ByteView fixed =
-            reply.term == Term{} ? proto::fixed_bytes(reply.chunk) : proto::fixed_bytes(extended);
+        const ByteView fixed = reply.term == Term{} ? proto::fixed_bytes(reply.chunk) : proto::fixed_bytes(extended);
         const Slice frame = proto::make_frame(reply.type, 0, fixed, as_bytes(reply.bytes));
         for (int i = 0; i < reply.times; ++i) harness.deliver(sent.conn, frame, true);
         if (reply.disconnects) accepted.erase(sent.conn), disconnect(sent.conn);

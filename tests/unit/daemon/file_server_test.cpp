@@ -34,8 +34,7 @@ struct FileServerTest : testing::Test {
         request.request_id = 7;
         std::memcpy(request.name, name.data(), name.size());
         harness.unhandled.clear();
-        harness.deliver(
-            conn, proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request)), true);
+        harness.deliver(conn, proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request)), true);
         EXPECT_TRUE(harness.run_until([&] { return !harness.unhandled.empty(); })) << name;
         if (harness.unhandled.empty()) return {};
         const Slice payload = harness.unhandled.front().payload();
@@ -51,15 +50,14 @@ TEST_F(FileServerTest, ServesSnapshotFiles) {
     const snapshot::SnapshotManifest& snapshot = *harness.node().snapshot();
     EXPECT_EQ(request_file("").bytes, snapshot::encode_snapshot_manifest(snapshot));
     EXPECT_EQ(request_file(snapshot.state.name).bytes.size(), snapshot.state.bytes);
-    EXPECT_EQ(request_file(snapshot.archives.front().name()).bytes.size(),
-              snapshot.archives.front().file_bytes);
+    EXPECT_EQ(request_file(snapshot.archives.front().name()).bytes.size(), snapshot.archives.front().file_bytes);
 }
 
 // The simulated disk does not normalize paths, so each of these names is a readable file.
 TEST_F(FileServerTest, RejectsPathsOutsideSnapshot) {
     SimFiles files(harness.storage);
-    for (const std::string name : {"../identity.toml", "../tls/member.key", "../../etc/passwd", "./CURRENT",
-                                   ".hidden", "etc/passwd", "a/../../identity.toml"}) {
+    for (const std::string name : {"../identity.toml", "../tls/member.key", "../../etc/passwd", "./CURRENT", ".hidden",
+                                   "etc/passwd", "a/../../identity.toml"}) {
         const std::string path = "/data/snapshot/" + name;
         for (size_t end = path.find('/', 1); end != std::string::npos; end = path.find('/', end + 1))
             harness.storage.make_dir(path.substr(0, end));
@@ -71,9 +69,8 @@ TEST_F(FileServerTest, RejectsPathsOutsideSnapshot) {
 }
 
 TEST_F(FileServerTest, ClosesConnectionOnMalformedRequest) {
-    harness.deliver(
-        conn, proto::make_frame(proto::FrameType::file_request, 0, as_bytes(std::string_view("short..."))),
-        true);
+    harness.deliver(conn, proto::make_frame(proto::FrameType::file_request, 0, as_bytes(std::string_view("short..."))),
+                    true);
     EXPECT_TRUE(harness.run_until([&] { return harness.closed.contains(conn); }));
 }
 
@@ -101,9 +98,7 @@ struct FileFetchTest : testing::Test {
         offer_snapshot();
     }
     NodeHarness::FakePeer& leader() { return harness.peer(2); }
-    void offer_snapshot() {
-        harness.send_as(leader(), raft::msg::InstallSnapshot{Term{9}, {Term{8}, Index{1000}}});
-    }
+    void offer_snapshot() { harness.send_as(leader(), raft::msg::InstallSnapshot{Term{9}, {Term{8}, Index{1000}}}); }
     /// Answers n1's manifest request with `text`. If `text` is empty, sends a chunk of the maximum size.
     void serve_manifest(std::string text, const ChunkEditor& edit) {
         ASSERT_TRUE(harness.run_until([&] { return offer_snapshot(), !harness.dials.empty(); }));
@@ -116,15 +111,13 @@ struct FileFetchTest : testing::Test {
         };
         ASSERT_TRUE(harness.run_until([&] { return std::ranges::any_of(harness.unhandled, is_request); }));
         proto::FileRequest request{};
-        ASSERT_TRUE(proto::read_fixed(std::ranges::find_if(harness.unhandled, is_request)->payload().view(),
-                                      request));
+        ASSERT_TRUE(proto::read_fixed(std::ranges::find_if(harness.unhandled, is_request)->payload().view(), request));
         if (text.empty()) text.assign(request.bytes_max, 'x');
         const ByteView bytes = as_bytes(text);
         proto::FileChunk part{sizeof part, 0, request.request_id, 0, bytes.size(), 7, checksum(bytes)};
         edit(part);
         harness.deliver(source.conn,
-                        proto::make_frame(proto::FrameType::file_chunk, 0, proto::fixed_bytes(part), bytes),
-                        true);
+                        proto::make_frame(proto::FrameType::file_chunk, 0, proto::fixed_bytes(part), bytes), true);
         harness.run_for(milliseconds(5));
     }
 };
@@ -138,12 +131,10 @@ TEST_F(FileFetchTest, RejectsInvalidResponses) {
         status.mutable_status();
         return harness.rpc(status).status().install().why();
     };
-    EXPECT_EQ(install_error("x", [](auto& part) { ++part.request_id; }),
-              "unexpected response from the source");
+    EXPECT_EQ(install_error("x", [](auto& part) { ++part.request_id; }), "unexpected response from the source");
     EXPECT_EQ(install_error("x", [](auto& part) { ++part.checksum; }), "checksum mismatch in a chunk");
     EXPECT_EQ(install_error("x", [](auto& part) { ++part.offset; }), "received chunks of different files");
-    EXPECT_EQ(install_error("x", [](auto& part) { ++part.file_bytes; }),
-              "received a chunk of unexpected length");
+    EXPECT_EQ(install_error("x", [](auto& part) { ++part.file_bytes; }), "received a chunk of unexpected length");
     EXPECT_EQ(install_error("", [](auto& part) { part.file_bytes = 1ull << 40; }),
               "the manifest exceeds the maximum size");
     EXPECT_EQ(install_error("no manifest", [](auto&) {}), "the source has no snapshot yet");

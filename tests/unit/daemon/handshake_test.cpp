@@ -15,9 +15,7 @@ struct HandshakeTest : testing::Test {
     using Type = proto::FrameType;
     ObservedHarness harness;
 
-    static Slice garbled_frame(Type type) {
-        return proto::make_message_frame(type, 0, as_bytes("\xff\xff\xff"));
-    }
+    static Slice garbled_frame(Type type) { return proto::make_message_frame(type, 0, as_bytes("\xff\xff\xff")); }
     static NodeHarness::FakePeer make_peer(uint64_t id) {
         NodeHarness::FakePeer peer;
         peer.id = NodeId{id};
@@ -80,12 +78,10 @@ TEST_F(HandshakeTest, UnexpectedFrameOnlyClosesConnection) {
     const Slice hello_accept = message_frame(Type::hello_accept, 0, pb::HelloAccept{});
     EXPECT_TRUE(closes(open_inbound(), garbled_frame(Type::hello)));
     EXPECT_TRUE(closes(open_inbound(), message_frame(Type::hello, 0, foreign)));
-    EXPECT_TRUE(closes(open_inbound(), message_frame(Type::hello, 0, client_hello())))
-        << "a client at the wrong port";
+    EXPECT_TRUE(closes(open_inbound(), message_frame(Type::hello, 0, client_hello()))) << "a client at the wrong port";
     EXPECT_TRUE(closes(open_inbound(), hello_accept));
     EXPECT_TRUE(closes(harness.peer(2).conn, hello)) << "a second Hello";
-    for (const Slice& response :
-         {hello, garbled_frame(Type::hello_accept), garbled_frame(Type::hello_reject)})
+    for (const Slice& response : {hello, garbled_frame(Type::hello_accept), garbled_frame(Type::hello_reject)})
         EXPECT_TRUE(closes(accept_dial("n2:7001"), response));
     harness.accept_dial(harness.peer(2), harness.wait_for_dial("n2:7001"));
     EXPECT_TRUE(closes(harness.peer(2).conn, hello_accept)) << "a second HelloAccept";
@@ -100,10 +96,9 @@ TEST_F(HandshakeTest, ProbeFailsOnAnyInvalidResponse) {
     ASSERT_TRUE(harness.wait_for_leadership());
     pb::Request request = harness.change_members_request({1, 2, 3}, {4});
     request.mutable_change_members()->mutable_target(3)->clear_incarnation();
-    for (const Slice& response :
-         {message_frame(Type::hello, 0, make_hello(1)), garbled_frame(Type::hello_accept),
-          garbled_frame(Type::hello_reject), garbled_frame(Type::request_vote),
-          message_frame(Type::hello_accept, 0, pb::HelloAccept{})}) {
+    for (const Slice& response : {message_frame(Type::hello, 0, make_hello(1)), garbled_frame(Type::hello_accept),
+                                  garbled_frame(Type::hello_reject), garbled_frame(Type::request_vote),
+                                  message_frame(Type::hello_accept, 0, pb::HelloAccept{})}) {
         const uint32_t stream = harness.send_request(request);
         harness.deliver(accept_dial("n4:7001"), response, true);
         ASSERT_TRUE(harness.run_until([&] { return harness.responses.control.contains(stream); }));
@@ -118,8 +113,7 @@ TEST_F(HandshakeTest, RejectionIncludesReason) {
     older.set_version_min(0), older.set_version_max(0);
     EXPECT_EQ(reject_for(older, open_inbound()).code(), pb::HelloReject::VERSION);
     no_cluster.clear_cluster_id();
-    EXPECT_EQ(reject_for(no_cluster, open_inbound()).message(),
-              "a member's handshake must include a cluster ID");
+    EXPECT_EQ(reject_for(no_cluster, open_inbound()).message(), "a member's handshake must include a cluster ID");
     wrong_cluster.mutable_cluster_id()->set_low(99);
     pb::Hello foreign = wrong_cluster;
     foreign.set_node_id(2);
@@ -177,8 +171,7 @@ TEST_F(HandshakeTest, BulkConnectionMayCloseDuringFileRead) {
 // Truncated to one byte, this code from a newer version would be read as WRONG_INCARNATION.
 TEST_F(HandshakeTest, UnknownRejectionCodeDoesNotStopMember) {
     harness.start();
-    const Slice reject =
-        message_frame(Type::hello_reject, 0, make_reject(256 | pb::HelloReject::WRONG_INCARNATION));
+    const Slice reject = message_frame(Type::hello_reject, 0, make_reject(256 | pb::HelloReject::WRONG_INCARNATION));
     for (uint64_t id : {2, 3}) harness.deliver(harness.peer(id).conn, reject, true);
     EXPECT_FALSE(harness.exit_status());
 }
@@ -228,8 +221,7 @@ TEST_F(HandshakeTest, HandlesBulkRejectionFromForgottenPeer) {
     harness.inject_event(io::Opened{conn, io::ConnClass::peer_bulk, false, "played"});
     harness.disconnect(leader);
     harness.add_peer(10);
-    harness.deliver(conn, message_frame(Type::hello_reject, 0, make_reject(pb::HelloReject::STALE_BOOT)),
-                    true);
+    harness.deliver(conn, message_frame(Type::hello_reject, 0, make_reject(pb::HelloReject::STALE_BOOT)), true);
     EXPECT_TRUE(harness.closed.contains(conn));
     EXPECT_FALSE(harness.exit_status());
 }
@@ -239,13 +231,12 @@ struct DialerHandshakeTest : HandshakeTest {
     void SetUp() override {
         SimFiles files(harness.storage);
         ASSERT_TRUE(snapshot::create_data_dir(files, "/data", harness.genesis, NodeId{3}));
-        ASSERT_TRUE(
-            wal::create_first_segment(files, {.dir = "/data/wal",
-                                              .cluster_id = harness.genesis.cluster_id,
-                                              .incarnation = harness.genesis.members[2].incarnation,
-                                              .base = snapshot::genesis_point(harness.genesis),
-                                              .first_segment_bytes = harness.options.first_segment_bytes,
-                                              .segment_bytes = harness.options.settings.log.segment_bytes}));
+        ASSERT_TRUE(wal::create_first_segment(files, {.dir = "/data/wal",
+                                                      .cluster_id = harness.genesis.cluster_id,
+                                                      .incarnation = harness.genesis.members[2].incarnation,
+                                                      .base = snapshot::genesis_point(harness.genesis),
+                                                      .first_segment_bytes = harness.options.first_segment_bytes,
+                                                      .segment_bytes = harness.options.settings.log.segment_bytes}));
         harness.options.settings.name = "n3";
         harness.start();
     }
@@ -255,8 +246,7 @@ struct DialerHandshakeTest : HandshakeTest {
 TEST_F(DialerHandshakeTest, GenesisMismatchMessageIsSameOnBothSides) {
     pb::Hello hello = make_hello(2);
     hello.set_genesis(7);
-    EXPECT_TRUE(
-        reject_for(hello, open_inbound()).message().starts_with("n2 (genesis 0000000000000007) and n3"));
+    EXPECT_TRUE(reject_for(hello, open_inbound()).message().starts_with("n2 (genesis 0000000000000007) and n3"));
 }
 
 // Otherwise, with a slow disk, the two members would keep replacing each other's connections.

@@ -30,8 +30,8 @@ TEST(EntryRanges, AcceptsOnlyMatchingEntries) {
     std::string corrupt = valid;
     corrupt[kEntryHeaderBytes + 10] ^= 1;
     daemon::EntryRange range(reference.points.at(first - 1), reference.points.at(last));
-    for (const std::string& invalid : {reference.bytes(first, last + 1), reference.bytes(first + 1, last),
-                                       corrupt, valid.substr(0, valid.size() - 1)}) {
+    for (const std::string& invalid : {reference.bytes(first, last + 1), reference.bytes(first + 1, last), corrupt,
+                                       valid.substr(0, valid.size() - 1)}) {
         EXPECT_FALSE(range.append(range_slice(invalid)));
         EXPECT_EQ(range.at, reference.points.at(first - 1));
         EXPECT_TRUE(range.slices.empty() && range.runs.empty());
@@ -56,8 +56,7 @@ TEST(EntryRanges, SkipsUndecodableConfiguration) {
 // Otherwise the number of requests per round would multiply with each member.
 TEST(EntryRanges, SearchQueriesEachSourceOncePerPosition) {
     const ReferenceLog& reference = reference_log();
-    const daemon::EntryRange empty(reference.points.at(reference.end(1)),
-                                   reference.points.at(reference.end(2)));
+    const daemon::EntryRange empty(reference.points.at(reference.end(1)), reference.points.at(reference.end(2)));
     daemon::EntryRange partial = empty;
     ASSERT_TRUE(partial.append(range_slice(reference.entries.at(reference.end(1) + 1))));
     daemon::RangeSearch search(empty);
@@ -108,9 +107,7 @@ TEST(HoleRepair, InvalidReplyDoesNotProveLoss) {
     for (size_t i = 0; i < edits.size(); ++i) {
         SCOPED_TRACE(i);
         FakeSources sources;
-        sources.edit_reply = [&](HoleReply& reply) {
-            reply.from == 2 + i % 2 ? edits[i](reply) : reply.refuse();
-        };
+        sources.edit_reply = [&](HoleReply& reply) { reply.from == 2 + i % 2 ? edits[i](reply) : reply.refuse(); };
         start_with_hole(sources);
         ASSERT_TRUE(sources.run_until([&] { return sources.dial_count > 14; }));
         EXPECT_TRUE(sources.node().has_holes());
@@ -120,10 +117,8 @@ TEST(HoleRepair, InvalidReplyDoesNotProveLoss) {
 }
 
 std::string wait_for_hole_exit(FakeSources& sources) {
-    if (!sources.run_until([&] { return sources.harness.exit_status().has_value(); }))
-        return "the member did not exit";
-    EXPECT_EQ(sources.harness.exit_status()->code, ExitCode::damaged)
-        << sources.harness.exit_status()->message;
+    if (!sources.run_until([&] { return sources.harness.exit_status().has_value(); })) return "the member did not exit";
+    EXPECT_EQ(sources.harness.exit_status()->code, ExitCode::damaged) << sources.harness.exit_status()->message;
     return sources.harness.exit_status()->message;
 }
 
@@ -136,8 +131,7 @@ TEST(HoleRepair, ReportsOnlyUnavailableEntriesAsLost) {
     start_with_hole(sources);
     const std::string reason = wait_for_hole_exit(sources), lost = std::to_string(raw(third) + 1);
     EXPECT_TRUE(reason.starts_with("entries " + lost + " to " + lost)) << reason;
-    EXPECT_NE(reason.find("up to index " + std::to_string(raw(third)) + " are available"), reason.npos)
-        << reason;
+    EXPECT_NE(reason.find("up to index " + std::to_string(raw(third)) + " are available"), reason.npos) << reason;
 }
 
 /// Appends three entries on the only member, n1, and returns the index of the first.
@@ -204,9 +198,9 @@ TEST(HoleRepair, WaitsForPreviouslyKnownPeers) {
         sources.harness.peer(2).genesis.reset();
         if (peer_connects) sources.harness.connect(sources.harness.peer(2), "n2:7001");
         const std::string reason = wait_for_hole_exit(sources);
-        EXPECT_NE(reason.find(peer_connects ? "2: the source does not have the entries"
-                                            : "hint: start the other members"),
-                  reason.npos)
+        EXPECT_NE(
+            reason.find(peer_connects ? "2: the source does not have the entries" : "hint: start the other members"),
+            reason.npos)
             << reason;
     }
 }
@@ -226,12 +220,11 @@ TEST(HoleRepair, ExitsIfSnapshotCannotReplaceLostEntries) {
         sources.run_for(milliseconds(100));
         sources.edit_reply = [](HoleReply& reply) { reply.refuse(); };
         corrupt_entries(sources, lost, lost);
-        sources.harness.storage.remove(
-            sources.path(reference.snapshots.at(4).manifest.archives.back().name()));
+        sources.harness.storage.remove(sources.path(reference.snapshots.at(4).manifest.archives.back().name()));
         sources.start();
         const LogPoint& last = reference.points.at(reference.end(6) + 4);
-        sources.harness.send_append_as(sources.harness.peer(2),
-                                       {sources.term, last.id(), last.index, last.index, 0}, 0, {});
+        sources.harness.send_append_as(sources.harness.peer(2), {sources.term, last.id(), last.index, last.index, 0}, 0,
+                                       {});
         sources.verify();
         EXPECT_NE(wait_for_hole_exit(sources).find("are missing from this member"), std::string::npos);
     }
@@ -369,8 +362,7 @@ TEST(HoleRepair, RepairsLaterCorruptionAsSeparateHole) {
 // A reader that finds more corruption during the repair does not report it a second time.
 TEST(HoleRepair, RepairsCorruptionFoundDuringRepair) {
     for (const uint64_t offset : {1, 6})
-        for_each_held_job([](FakeSources& sources) { discover_hole_by_verify(sources, false); },
-                          is_hole_repaired,
+        for_each_held_job([](FakeSources& sources) { discover_hole_by_verify(sources, false); }, is_hole_repaired,
                           [offset](FakeSources& sources) {
                               if (!sources.node().has_holes()) return;
                               const Index index = sources.reference.end(0) + offset;

@@ -20,8 +20,7 @@ namespace {
 
 constexpr uint64_t kTwoTo63 = 1ull << 63;
 /// A point just below 2^63, so that a few hundred entries cross the boundary.
-const LogPoint kNearBoundary{Index{kTwoTo63 - 300}, Term{kTwoTo63 - 5}, 77, Lsn{kTwoTo63 - 200},
-                             1'700'000'000'000};
+const LogPoint kNearBoundary{Index{kTwoTo63 - 300}, Term{kTwoTo63 - 5}, 77, Lsn{kTwoTo63 - 200}, 1'700'000'000'000};
 
 struct BoundaryLogSink final : LogSink {
     bool is_enabled(LogLevel) const override { return false; }
@@ -107,8 +106,7 @@ TEST_F(Int64BoundaryTest, ArchiveAndManifestCrossBoundary) {
     ASSERT_TRUE(reader) << reader.error().message;
     std::vector<std::byte> buffer(64u << 10);
     for (size_t at = 1; at < log.points.size(); at += 13) {
-        auto result =
-            reader->read({snapshot::ArchiveReadRequest::By::index, raw(log.points[at].index)}, buffer);
+        auto result = reader->read({snapshot::ArchiveReadRequest::By::index, raw(log.points[at].index)}, buffer);
         ASSERT_TRUE(result) << result.error().message;
         EXPECT_EQ(result->first, log.points[at].index);
         EXPECT_EQ(result->before, log.points[at - 1]);

@@ -81,8 +81,7 @@ TEST_F(InvalidRequestsTest, RejectsInvalidMembershipChanges) {
 
 TEST_F(InvalidRequestsTest, MalformedFrameClosesConnection) {
     using enum proto::FrameType;
-    for (const proto::FrameType type :
-         {append, tail_open, tail_credit, proto::FrameType::request, response}) {
+    for (const proto::FrameType type : {append, tail_open, tail_credit, proto::FrameType::request, response}) {
         const Slice frame = proto::make_message_frame(type, 1, as_bytes(std::string_view("\xff\xff")));
         for (const io::ConnId conn :
              {harness.connect_client(), harness.open_client_connection()}) {  // with and without a handshake

@@ -31,8 +31,7 @@ struct FaultInjectorTest : testing::Test {
         return numbers;
     }
     std::vector<std::string> fault_lines() const {
-        return format_faults(faults.active_faults(now),
-                             [](NodeId id) { return "n" + std::to_string(raw(id)); });
+        return format_faults(faults.active_faults(now), [](NodeId id) { return "n" + std::to_string(raw(id)); });
     }
 };
 
@@ -53,14 +52,12 @@ TEST_F(FaultInjectorTest, DisconnectsOneOrBothDirections) {
     EXPECT_FALSE(passes(kPeer2, kFrom));
     EXPECT_FALSE(passes(kPeer3, kFrom));
     EXPECT_TRUE(passes(kPeer3, kTo));
-    EXPECT_EQ(fault_lines(),
-              (std::vector<std::string>{"fault disconnect to n2", "fault disconnect from all"}));
+    EXPECT_EQ(fault_lines(), (std::vector<std::string>{"fault disconnect to n2", "fault disconnect from all"}));
     EXPECT_EQ(faults.counts().lost, 3u);
 }
 
 TEST_F(FaultInjectorTest, ReconnectsOnePeerAfterDisconnectingAll) {
-    for (Direction direction : {kTo, kFrom})
-        faults.set(FaultKind::disconnect, NodeId{}, direction, {expiry}, now);
+    for (Direction direction : {kTo, kFrom}) faults.set(FaultKind::disconnect, NodeId{}, direction, {expiry}, now);
     faults.clear(FaultKind::disconnect, kPeer2, kTo, now);
     faults.clear(FaultKind::disconnect, kPeer2, kFrom, now);
     EXPECT_TRUE(passes(kPeer2, kTo));
@@ -210,8 +207,7 @@ TEST_F(FaultyCluster, DisconnectedLeaderIsReplacedAndRejoins) {
     uint32_t old_leader = leader();
     inject_fault(old_leader, FaultKind::disconnect, {});
     until([&] { return leader() != old_leader; });
-    EXPECT_EQ(cluster.node(old_leader)->core().role(), raft::Role::follower)
-        << "the old leader has lost its majority";
+    EXPECT_EQ(cluster.node(old_leader)->core().role(), raft::Role::follower) << "the old leader has lost its majority";
     wait_for_acks(50);
     Term term = cluster.node(leader())->core().term();
     kernel.run_until(kernel.now() + seconds(40));  // the fault expires
@@ -255,8 +251,7 @@ struct FaultyLinks : testing::Test {
     }
     size_t frames_sent_on(io::ConnId conn) {
         harness.run_for(milliseconds(50));
-        return static_cast<size_t>(
-            std::ranges::count(harness.unhandled, conn, &NodeHarness::SentFrame::conn));
+        return static_cast<size_t>(std::ranges::count(harness.unhandled, conn, &NodeHarness::SentFrame::conn));
     }
 };
 
@@ -269,8 +264,7 @@ TEST_F(FaultyLinks, DisconnectBlocksHandshakesAndFiles) {
     proto::FileRequest request{};
     request.size = sizeof request, request.bytes_max = 4096;
     for (io::ConnId conn : {cut_conn, healthy_conn})
-        harness.deliver(
-            conn, proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request)), true);
+        harness.deliver(conn, proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request)), true);
     EXPECT_EQ(frames_sent_on(cut_conn), 1u) << "only the handshake response";
     EXPECT_EQ(frames_sent_on(healthy_conn), 2u);
 
@@ -310,8 +304,8 @@ TEST_F(FaultyLinks, ListsFaultOfRemovedMember) {
 TEST_F(FaultyLinks, InvalidDelayedFrameClosesConnectionAndDropsLaterFrames) {
     request_fault(pb::FaultRequest::DELAY);
     const Term term = harness.node().core().term();
-    harness.deliver(harness.peer(2).conn,
-                    proto::make_frame(proto::FrameType::request_vote, 0, as_bytes("nonsense")), true);
+    harness.deliver(harness.peer(2).conn, proto::make_frame(proto::FrameType::request_vote, 0, as_bytes("nonsense")),
+                    true);
     harness.send_append_as(harness.peer(2), {term + 1, {}, Index{}, Index{}, 1}, 0, {});
     EXPECT_TRUE(harness.peer(2).linked);
     harness.run_for(milliseconds(400));

@@ -190,9 +190,8 @@ TEST(LogBuffer, BehavesLikeAListUnderRandomOperations) {
             ASSERT_EQ(raw(buffer.last()), model.size());
             std::string expected;
             for (uint64_t i = released; i < model.size(); ++i) expected += model[i];
-            ASSERT_EQ(
-                buffer.last() < buffer.first() ? "" : buffer_bytes(buffer, buffer.first(), buffer.last()),
-                expected);
+            ASSERT_EQ(buffer.last() < buffer.first() ? "" : buffer_bytes(buffer, buffer.first(), buffer.last()),
+                      expected);
         }
     }
 }

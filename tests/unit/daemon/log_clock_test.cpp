@@ -11,8 +11,7 @@ namespace {
 constexpr int64_t kEpochMs = 1'790'000'000'000;
 constexpr int64_t kYearMs = 365ll * 24 * 3600 * 1000;
 
-Configuration make_voters(std::initializer_list<uint64_t> outgoing,
-                          std::initializer_list<uint64_t> incoming = {}) {
+Configuration make_voters(std::initializer_list<uint64_t> outgoing, std::initializer_list<uint64_t> incoming = {}) {
     Configuration members;
     for (uint64_t id : outgoing) members.current.push_back({NodeId{id}});
     for (uint64_t id : incoming) members.incoming.push_back({NodeId{id}});
@@ -34,9 +33,7 @@ struct ClockFixture : testing::Test {
         if (!stopped[member]) reading_ms[member] = true_ms() + offset_ms[member];
         return reading_ms[member];
     }
-    void report_clock(int member) {
-        clock.record_reading(NodeId(member), static_cast<uint64_t>(wall_ms(member)), now);
-    }
+    void report_clock(int member) { clock.record_reading(NodeId(member), static_cast<uint64_t>(wall_ms(member)), now); }
     uint64_t stamp() {
         uint64_t stamped = raw(clock.next_timestamp(now, wall_ms(1), last_stamp));
         EXPECT_GE(stamped, last_stamp) << "the timestamp decreased";
@@ -309,8 +306,7 @@ TEST_F(LogClockTest, RandomClocksKeepTimestampsMonotonic) {
             now = now + microseconds(static_cast<int64_t>(random.below(300'000)));
             int member = static_cast<int>(1 + random.below(3));
             if (random.chance(0.05))
-                offset_ms[member] =
-                    random.chance(0.5) ? 0 : kYearMs - static_cast<int64_t>(random.below(2 * kYearMs));
+                offset_ms[member] = random.chance(0.5) ? 0 : kYearMs - static_cast<int64_t>(random.below(2 * kYearMs));
             if (random.chance(0.02)) stopped[member] = !stopped[member];
             if (member != 1) report_clock(member);
             uint64_t before = last_stamp;

@@ -25,9 +25,7 @@ public:
         EXPECT_TRUE(rig.start()) << rig.failure_message();
         rig.storage.make_dir("d/snapshot");
         rig.world->machine().log().level_max = static_cast<int>(LogLevel::info);
-        rig.world->machine().log().out = [this](std::string_view line) {
-            logged += std::string(line) + "\n";
-        };
+        rig.world->machine().log().out = [this](std::string_view line) { logged += std::string(line) + "\n"; };
         dir.path = "d";
         options.store_factory = &store_factory;
         io::World& world = rig.world->io();

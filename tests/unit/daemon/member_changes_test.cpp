@@ -64,8 +64,7 @@ struct FakeNewMember {
         accept.mutable_incarnation()->set_high(incarnation);
         accept.mutable_incarnation()->set_low(incarnation);
         accept.set_boot(1);
-        raw_client.send(raw_client.received.front().conn,
-                        message_frame(proto::FrameType::hello_accept, 0, accept));
+        raw_client.send(raw_client.received.front().conn, message_frame(proto::FrameType::hello_accept, 0, accept));
     }
 };
 
@@ -105,8 +104,7 @@ TEST_F(MemberChangesTest, RejectsInvalidTargetMembership) {
     EXPECT_EQ(add_error({{4, "4 n", "first:7001"}}), "invalid member name `4 n`");
     EXPECT_EQ(add_error({{4, "n4", "first"}}), "n4: `first` is not a valid HOST:PORT address");
     EXPECT_EQ(add_error({valid, {5, "n4", "second:7001"}}), "`n4` appears twice in the requested membership");
-    EXPECT_EQ(add_error({valid, {4, "n5", "second:7001"}}),
-              "a member ID appears twice in the requested membership");
+    EXPECT_EQ(add_error({valid, {4, "n5", "second:7001"}}), "a member ID appears twice in the requested membership");
     std::vector<NewMember> many;
     for (uint64_t id = 4; id <= 17; ++id)
         many.push_back({id, "n" + std::to_string(id), "n" + std::to_string(id) + ":7001"});
@@ -193,12 +191,10 @@ TEST(MemberIds, IdRecordedOnlyInStateIsNotReused) {
     EXPECT_EQ(harness.rpc(list).member_list().next_id(), 10u);
     pb::Response refused = harness.rpc(harness.change_members_request({1, 2, 3}, {9}));
     ASSERT_TRUE(refused.has_error());
-    EXPECT_EQ(static_cast<Reason>(refused.error().reason()), Reason::member_id_reused)
-        << refused.error().message();
+    EXPECT_EQ(static_cast<Reason>(refused.error().reason()), Reason::member_id_reused) << refused.error().message();
     // A single request must not exhaust the id space either.
     refused = harness.rpc(harness.change_members_request({1, 2, 3}, {5000}));
-    EXPECT_NE(refused.error().message().find("the next free ID (10)"), std::string::npos)
-        << refused.error().message();
+    EXPECT_NE(refused.error().message().find("the next free ID (10)"), std::string::npos) << refused.error().message();
     EXPECT_TRUE(harness.rpc(harness.change_members_request({1, 2, 3}, {10})).has_member_list());
 }
 

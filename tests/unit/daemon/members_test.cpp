@@ -41,8 +41,7 @@ TEST(ConfigRecovery, UsesSnapshotForCorruptMembershipEntries) {
     snapshot::CurrentManifest current;
     current.snapshot.emplace();
     current.snapshot->at.index = Index{20};
-    for (const ClusterConfig& entry :
-         {make_config(0, {1}), make_config(7, {1, 2}), make_config(9, {1, 2, 3})}) {
+    for (const ClusterConfig& entry : {make_config(0, {1}), make_config(7, {1, 2}), make_config(9, {1, 2, 3})}) {
         snapshot::SnapshotConfig& stored = current.snapshot->configs.emplace_back();
         stored = {entry.index, entry.membership, {}};
         for (const auto& [id, member] : entry.infos) stored.infos.push_back(member);
@@ -97,12 +96,11 @@ TEST(ConfigurationBody, RejectsTruncatedOrInconsistentInput) {
     auto forged = body;
     std::memcpy(forged.data() + 8, &bad_count, 4);
     EXPECT_FALSE(decode_cluster_config(Index{1}, forged));
-    EXPECT_FALSE(decode_cluster_config(
-        Index{1}, encode_cluster_config(simple_membership({1, 2}), make_member_infos({1}))));
-    EXPECT_FALSE(decode_cluster_config(
-        Index{1}, encode_cluster_config(simple_membership({1}), make_member_infos({1, 2}))));
     EXPECT_FALSE(
-        decode_cluster_config(Index{1}, encode_cluster_config(simple_membership({}), make_member_infos({}))));
+        decode_cluster_config(Index{1}, encode_cluster_config(simple_membership({1, 2}), make_member_infos({1}))));
+    EXPECT_FALSE(
+        decode_cluster_config(Index{1}, encode_cluster_config(simple_membership({1}), make_member_infos({1, 2}))));
+    EXPECT_FALSE(decode_cluster_config(Index{1}, encode_cluster_config(simple_membership({}), make_member_infos({}))));
 }
 
 TEST(ConfigHistory, TruncationRestoresPreviousConfiguration) {
@@ -153,8 +151,7 @@ TEST(ConfigHistory, SnapshotThatKeepsLogAddsItsConfiguration) {
                                            .commit = commit};
         Replica replica(raft::Core({}, NodeId{1}, restart, 7, Instant{1}), LogPoint{Index{9}, Term{1}},
                         ConfigHistory({make_config(0, {1, 2})}), 4096, false);
-        EXPECT_FALSE(
-            replica.install(Instant{2}, LogPoint{Index{7}, Term{1}}, make_config(4, {1, 2, 3}), NodeId{3}));
+        EXPECT_FALSE(replica.install(Instant{2}, LogPoint{Index{7}, Term{1}}, make_config(4, {1, 2, 3}), NodeId{3}));
         EXPECT_EQ(replica.core().status().membership.members, simple_membership({1, 2, 3})) << raw(commit);
         EXPECT_EQ(replica.config_history().active().membership, simple_membership({1, 2, 3})) << raw(commit);
     }

@@ -13,8 +13,7 @@ using Kind = PlanStep::Kind;
 /// Builds a configuration. Negative ids denote learners.
 Configuration make_membership(std::initializer_list<int> ids) {
     Configuration out;
-    for (int id : ids)
-        out.current.push_back({NodeId{static_cast<uint64_t>(id < 0 ? -id : id)}, id < 0, false, 0});
+    for (int id : ids) out.current.push_back({NodeId{static_cast<uint64_t>(id < 0 ? -id : id)}, id < 0, false, 0});
     return out;
 }
 std::vector<NodeId> node_ids(std::initializer_list<uint64_t> numbers) {
@@ -30,15 +29,13 @@ PlanInputs plan_input(std::initializer_list<uint64_t> up, uint64_t used) {
 }
 
 TEST(MembershipPlan, UnchangedMembershipHasNoSteps) {
-    const Plan result =
-        plan_change(make_membership({1, 2, 3}), make_membership({1, 2, 3}), plan_input({1}, 3));
+    const Plan result = plan_change(make_membership({1, 2, 3}), make_membership({1, 2, 3}), plan_input({1}, 3));
     EXPECT_TRUE(result.steps.empty());
     EXPECT_FALSE(result.rejection);
 }
 
 TEST(MembershipPlan, GrowingAddsLearnersBeforeJointChange) {
-    const Plan result =
-        plan_change(make_membership({1}), make_membership({1, 2, 3}), plan_input({1, 2, 3}, 1));
+    const Plan result = plan_change(make_membership({1}), make_membership({1, 2, 3}), plan_input({1, 2, 3}, 1));
     ASSERT_FALSE(result.rejection);
     ASSERT_EQ(result.steps.size(), 3u);
     EXPECT_EQ(result.steps[0].kind, Kind::add_learners);
@@ -53,8 +50,7 @@ TEST(MembershipPlan, GrowingAddsLearnersBeforeJointChange) {
 }
 
 TEST(MembershipPlan, AddingLearnerNeedsNoJointStep) {
-    const Plan result =
-        plan_change(make_membership({1, 2, 3}), make_membership({1, 2, 3, -4}), plan_input({1, 2}, 3));
+    const Plan result = plan_change(make_membership({1, 2, 3}), make_membership({1, 2, 3, -4}), plan_input({1, 2}, 3));
     ASSERT_EQ(result.steps.size(), 1u);
     EXPECT_EQ(result.steps[0].kind, Kind::settle);
     EXPECT_EQ(result.steps[0].tolerated_failures, 0u) << "member 3 is already down";
@@ -64,9 +60,8 @@ TEST(MembershipPlan, AddingLearnerNeedsNoJointStep) {
 TEST(MembershipPlan, AFullDiskBlocksAChangeOnlyWhileAppendsWork) {
     PlanInputs input = plan_input({1, 2, 3, 4}, 4);
     input.full = {NodeId{2}};
-    for (const auto& [from, to] :
-         {std::pair{make_membership({1, 2, 3}), make_membership({1, 2})},
-          std::pair{make_membership({1, -2, 3, 4}), make_membership({1, 2, 3, 4})}}) {
+    for (const auto& [from, to] : {std::pair{make_membership({1, 2, 3}), make_membership({1, 2})},
+                                   std::pair{make_membership({1, -2, 3, 4}), make_membership({1, 2, 3, 4})}}) {
         const Plan result = plan_change(from, to, input);
         ASSERT_TRUE(result.rejection);
         EXPECT_EQ(result.rejection->reason, raft::ChangeRefusal::would_stop_appends);
@@ -85,8 +80,7 @@ TEST(MembershipPlan, EveryStepIsValidTransition) {
         {make_membership({1, 2, 3}), make_membership({2})},
     };
     for (const auto& [from, to] : changes) {
-        const Plan result =
-            plan_change(from, to, plan_input({1, 2, 3, 4, 5, 6, 7, 8, 9}, raw(from.current.back().id)));
+        const Plan result = plan_change(from, to, plan_input({1, 2, 3, 4, 5, 6, 7, 8, 9}, raw(from.current.back().id)));
         EXPECT_FALSE(result.rejection);
         const Configuration* before = &from;
         for (const PlanStep& step : result.steps) {
@@ -107,8 +101,8 @@ TEST(MembershipPlan, ReportsStepThatWouldLoseQuorum) {
     EXPECT_EQ(no_quorum.rejection->reason, raft::ChangeRefusal::would_lose_quorum);
     EXPECT_EQ(no_quorum.rejection->missing, node_ids({3}));
     // An unreachable new member can be added as a learner but not promoted.
-    const Plan unreachable = plan_change(make_membership({1, 2, 3}), make_membership({1, 2, 3, 4, 5}),
-                                         plan_input({1, 2, 3, 4}, 3));
+    const Plan unreachable =
+        plan_change(make_membership({1, 2, 3}), make_membership({1, 2, 3, 4, 5}), plan_input({1, 2, 3, 4}, 3));
     ASSERT_TRUE(unreachable.rejection);
     EXPECT_EQ(unreachable.rejection->step, 1u);
     EXPECT_EQ(unreachable.rejection->reason, raft::ChangeRefusal::not_caught_up);
@@ -128,17 +122,15 @@ TEST(MembershipPlan, RejectsSameChangesAsCore) {
     };
     Configuration joint = make_membership({1, 2});
     joint.incoming = make_membership({1}).current;
-    EXPECT_EQ(refusal_reason(joint, make_membership({1}), plan_input({1, 2}, 2)),
-              raft::ChangeRefusal::in_progress);
-    EXPECT_EQ(refusal_reason(make_membership({1}), joint, plan_input({1, 2}, 2)),
-              raft::ChangeRefusal::malformed);
+    EXPECT_EQ(refusal_reason(joint, make_membership({1}), plan_input({1, 2}, 2)), raft::ChangeRefusal::in_progress);
+    EXPECT_EQ(refusal_reason(make_membership({1}), joint, plan_input({1, 2}, 2)), raft::ChangeRefusal::malformed);
     EXPECT_EQ(refusal_reason(make_membership({1, 2}), make_membership({-1, -2}), plan_input({1, 2}, 2)),
               raft::ChangeRefusal::malformed);
     EXPECT_EQ(refusal_reason(make_membership({1, 3}), make_membership({1, 2, 3}), plan_input({1, 2, 3}, 3)),
               raft::ChangeRefusal::id_reused);
-    EXPECT_EQ(refusal_reason(make_membership({1}), make_membership({1, 2, 3, 4, 5, 6, 7, 8, 9, 10}),
-                             plan_input({1}, 1)),
-              raft::ChangeRefusal::too_many_members);
+    EXPECT_EQ(
+        refusal_reason(make_membership({1}), make_membership({1, 2, 3, 4, 5, 6, 7, 8, 9, 10}), plan_input({1}, 1)),
+        raft::ChangeRefusal::too_many_members);
     PlanInputs limited = plan_input({1, 2, 3}, 2);
     limited.members_max = 2;
     EXPECT_EQ(refusal_reason(make_membership({1, 2}), make_membership({1, 2, -3}), limited),

@@ -92,9 +92,7 @@ NodeHarness::~NodeHarness() {
     machine_.reset();
 }
 
-std::unique_ptr<NetworkInterface> NodeHarness::attach(Machine&) {
-    return std::make_unique<FakeNetwork>(*this);
-}
+std::unique_ptr<NetworkInterface> NodeHarness::attach(Machine&) { return std::make_unique<FakeNetwork>(*this); }
 
 void NodeHarness::start() {
     SimFiles files(storage);
@@ -152,9 +150,8 @@ void NodeHarness::fill_identity(const FakePeer& peer, Greeting& hello) const {
 void NodeHarness::open_connection(FakePeer& peer) {
     peer.conn = io::ConnId{++last_conn_};
     peer.linked = false;
-    machine_->post(
-        {kernel.now(), io::Opened{peer.conn, io::ConnClass::peer_control, true, "played", peer.principal}},
-        Inbox::kPeers);
+    machine_->post({kernel.now(), io::Opened{peer.conn, io::ConnClass::peer_control, true, "played", peer.principal}},
+                   Inbox::kPeers);
 }
 
 void NodeHarness::connect(FakePeer& peer, const std::string& address) {
@@ -177,9 +174,8 @@ io::ConnId NodeHarness::connect_bulk(const FakePeer& peer) {
 }
 
 void NodeHarness::complete_dial(const FakePeer& peer, io::ConnId conn) {
-    machine_->post(
-        {kernel.now(), io::Opened{conn, io::ConnClass::peer_control, false, "played", peer.principal}},
-        Inbox::kPeers);
+    machine_->post({kernel.now(), io::Opened{conn, io::ConnClass::peer_control, false, "played", peer.principal}},
+                   Inbox::kPeers);
 }
 
 void NodeHarness::refuse_dial(const FakePeer& peer, io::ConnId conn, const pb::HelloReject& reject) {
@@ -199,8 +195,7 @@ void NodeHarness::accept_dial(FakePeer& peer, io::ConnId conn) {
 
 void NodeHarness::disconnect(FakePeer& peer) {
     peer.linked = false;
-    machine_->post({kernel.now(), io::Closed{std::exchange(peer.conn, {}), io::CloseReason::reset}},
-                   Inbox::kPeers);
+    machine_->post({kernel.now(), io::Closed{std::exchange(peer.conn, {}), io::CloseReason::reset}}, Inbox::kPeers);
 }
 
 pb::Request NodeHarness::change_members_request(const std::vector<uint64_t>& voters,
@@ -225,8 +220,7 @@ pb::Request NodeHarness::change_members_request(const std::vector<uint64_t>& vot
     return request;
 }
 
-io::ConnId NodeHarness::open_client_connection(const std::optional<Principal>& principal,
-                                               io::ConnClass kind) {
+io::ConnId NodeHarness::open_client_connection(const std::optional<Principal>& principal, io::ConnClass kind) {
     io::ConnId conn{++last_conn_};
     machine_->post({kernel.now(), io::Opened{conn, kind, true, "played", principal}}, Inbox::kClients);
     return conn;
@@ -264,8 +258,7 @@ proto::Trailer NodeHarness::trailer(const FakePeer& peer) const {
     trailer.boot = 1;
     trailer.chain_index = raw(claimed.index);
     trailer.chain = claimed.chain;
-    trailer.disk_available_bytes =
-        (peer.trailer_flags & proto::kTrailerDiskFull) != 0 ? 0 : uint64_t{1} << 40;
+    trailer.disk_available_bytes = (peer.trailer_flags & proto::kTrailerDiskFull) != 0 ? 0 : uint64_t{1} << 40;
     trailer.flags = peer.trailer_flags;
     return trailer;
 }
@@ -274,8 +267,7 @@ void NodeHarness::send_as(FakePeer& peer, const msg::Any& message) {
     deliver(peer.conn, daemon::encode_peer_message(message, 0, 0, trailer(peer)), true);
 }
 
-void NodeHarness::send_append_as(FakePeer& peer, const msg::AppendEntries& append, uint32_t count,
-                                 ByteView entries) {
+void NodeHarness::send_append_as(FakePeer& peer, const msg::AppendEntries& append, uint32_t count, ByteView entries) {
     Slice head = daemon::encode_peer_message(append, count, entries.size(), {});
     std::vector<std::byte> bytes(head.view().begin(), head.view().end());
     bytes.insert(bytes.end(), entries.begin(), entries.end());
@@ -286,8 +278,8 @@ void NodeHarness::dispatch_sent() {
     while (!sent_.empty() && !exit_status()) {
         SentFrame sent = std::move(sent_.front());
         sent_.pop_front();
-        auto found = std::find_if(peers_.begin(), peers_.end(),
-                                  [&](const auto& item) { return item.second.conn == sent.conn; });
+        auto found =
+            std::find_if(peers_.begin(), peers_.end(), [&](const auto& item) { return item.second.conn == sent.conn; });
         if (found != peers_.end())
             dispatch_sent(found->second, sent);
         else if (!responses.on_frame(sent.header.type, sent.header.stream, sent.payload().view()))

@@ -42,8 +42,7 @@ public:
         Index match{};                          // highest index acknowledged so far
         std::vector<proto::FrameType> received;
         /// Called first for each Raft message. Returns true to suppress the default response.
-        std::function<bool(FakePeer& peer, const SentFrame& sent, const daemon::PeerMessage& message)>
-            intercept;
+        std::function<bool(FakePeer& peer, const SentFrame& sent, const daemon::PeerMessage& message)> intercept;
         std::optional<Principal> principal{};  // certificate presented on the next connection
         // Handshake fields. The defaults are those of a valid member of this cluster.
         std::optional<Incarnation> incarnation{};
@@ -101,8 +100,7 @@ public:
     daemon::Node& mutable_node() { return *node_; }
     void send_as(FakePeer& peer, const raft::msg::Any& message);
     /// Sends AppendEntries as `peer`. `entries` holds `count` encoded entries back to back.
-    void send_append_as(FakePeer& peer, const raft::msg::AppendEntries& append, uint32_t count,
-                        ByteView entries);
+    void send_append_as(FakePeer& peer, const raft::msg::AppendEntries& append, uint32_t count, ByteView entries);
 
     void run_for(Duration time);
     /// Runs until `done` returns true, n1 exits or 30 simulated seconds pass. Returns the final value of
@@ -118,8 +116,7 @@ public:
     pb::Response rpc(const pb::Request& request);
 
     /// Returns a request that changes the active configuration to the given members.
-    pb::Request change_members_request(const std::vector<uint64_t>& voters,
-                                       const std::vector<uint64_t>& learners);
+    pb::Request change_members_request(const std::vector<uint64_t>& voters, const std::vector<uint64_t>& learners);
 
     /// Opens a client connection without sending Hello.
     io::ConnId open_client_connection(const std::optional<Principal>& principal = {},

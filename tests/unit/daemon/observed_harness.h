@@ -27,8 +27,7 @@ struct ObservedHarness : NodeHarness {
         request.mutable_events();
         const pb::Response response = rpc(request);
         int count = 0;
-        for (const pb::MemberEvent& event : response.events().events())
-            count += event.line().starts_with(prefix);
+        for (const pb::MemberEvent& event : response.events().events()) count += event.line().starts_with(prefix);
         return count;
     }
     static bool has_received(const FakePeer& peer, proto::FrameType type) {
@@ -46,8 +45,7 @@ struct ObservedHarness : NodeHarness {
         request.mutable_take_snapshot();
         const Index last = node().core().last();
         ASSERT_TRUE(rpc(request).has_snapshot_started());
-        ASSERT_TRUE(
-            run_until([&] { return node().snapshot() != nullptr && node().snapshot()->at.index > last; }));
+        ASSERT_TRUE(run_until([&] { return node().snapshot() != nullptr && node().snapshot()->at.index > last; }));
     }
     /// Waits for a pending dial to `address`, removes it from `dials` and returns its connection.
     io::ConnId wait_for_dial(const std::string& address) {

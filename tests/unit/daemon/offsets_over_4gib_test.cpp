@@ -42,8 +42,7 @@ struct LargeOffsetsTest : testing::Test {
     void write_at(const std::string& path, uint64_t offset, ByteView bytes) {
         int error = 0;
         const bool exists = std::filesystem::exists(path);
-        const io::FileId file =
-            files().open(path, exists ? io::OpenMode::read_write : io::OpenMode::create_new, error);
+        const io::FileId file = files().open(path, exists ? io::OpenMode::read_write : io::OpenMode::create_new, error);
         ASSERT_EQ(error, 0);
         ASSERT_EQ(files().write(file, offset, bytes).bytes, bytes.size());
         files().close(file);
@@ -127,8 +126,8 @@ struct SparseSegment {
         test.write_at(path, footer_pos.offset, footer);
         test.write_at(path, file_bytes - 1, std::vector<std::byte>(1));
         const wal::SegmentKey next{2, 98};
-        const auto next_header = wal::make_segment_header(options, next, log.end, &segment,
-                                                          {4, {log.end.term, NodeId{1}}}, 1u << 20);
+        const auto next_header =
+            wal::make_segment_header(options, next, log.end, &segment, {4, {log.end.term, NodeId{1}}}, 1u << 20);
         test.write_block(wal::segment_path(options.dir, 2), 0, next_header);
         test.write_at(wal::segment_path(options.dir, 2), (1u << 20) - 1, std::vector<std::byte>(1));
     }
@@ -146,12 +145,9 @@ TEST_F(LargeOffsetsTest, ReadsSegmentPastFourGiB) {
     EXPECT_GT(recovered->wal->total_bytes(), kFourGiB);
     using By = wal::ReadRequest::By;
     const LogPoint& at = sparse.log.points[20];
-    for (const auto& [by, value] :
-         std::vector<std::pair<By, uint64_t>>{{By::index, raw(at.index)},
-                                              {By::lsn, raw(sparse.log.end.lsn_next) - 1},
-                                              {By::time_ms, at.timestamp_ms}}) {
-        const wal::ReadResult result =
-            recovered->wal->read_blocking({by, value, 1u << 20, Index{UINT64_MAX}});
+    for (const auto& [by, value] : std::vector<std::pair<By, uint64_t>>{
+             {By::index, raw(at.index)}, {By::lsn, raw(sparse.log.end.lsn_next) - 1}, {By::time_ms, at.timestamp_ms}}) {
+        const wal::ReadResult result = recovered->wal->read_blocking({by, value, 1u << 20, Index{UINT64_MAX}});
         ASSERT_EQ(result.code, wal::ReadCode::ok) << result.message;
         const uint64_t from = raw(result.first) - raw(sparse.log.before.index) - 1;
         const uint64_t begin = from == 0 ? 0 : sparse.log.end_offsets[from - 1];
@@ -176,8 +172,7 @@ TEST_F(LargeOffsetsTest, ReportsCorruptionOffsetPastFourGiB) {
 
 // An archive is at most 128 MiB, so its offsets can exceed 4 GiB only inside a backup.
 TEST_F(LargeOffsetsTest, ReadsArchivePastFourGiBInBackup) {
-    const ArchiveLog log =
-        make_random_log({Index{9000}, Term{2}, 55, Lsn{8000}, 1'700'000'000'000}, 2000, 600);
+    const ArchiveLog log = make_random_log({Index{9000}, Term{2}, 55, Lsn{8000}, 1'700'000'000'000}, 2000, 600);
     snapshot::ArchiveWriter writer(dir, log.before, 1);
     ASSERT_TRUE(writer.add(files(), log.view()));
     auto info = writer.finish(files());
@@ -196,8 +191,7 @@ TEST_F(LargeOffsetsTest, ReadsArchivePastFourGiBInBackup) {
     write_at(path, at + snapshot::kTarEndBytes - 1, std::vector<std::byte>(1));
     EXPECT_LT(bytes_on_disk(), 2 * archive.size() + (1u << 20));
 
-    auto tar =
-        snapshot::TarFiles::open(files(), path, [](std::string_view) { return snapshot::kTarFileBytesMax; });
+    auto tar = snapshot::TarFiles::open(files(), path, [](std::string_view) { return snapshot::kTarFileBytesMax; });
     ASSERT_TRUE(tar) << tar.error().message;
     EXPECT_EQ((*tar)->sizes().at("before"), kBeforeBytes);
     auto verified = snapshot::verify_archive(**tar, path, info->name());

@@ -46,30 +46,27 @@ TEST(PeerCodec, RoundTripsEveryMessage) {
     auto ack = std::get<msg::AppendAck>(round_trip(msg::AppendAck{Term{7}, Index{8}, 9, true}));
     EXPECT_EQ(ack.match, Index{8});
     EXPECT_TRUE(ack.readers_waiting);
-    auto reject = std::get<msg::AppendReject>(round_trip(
-        msg::AppendReject{Term{7}, {Term{2}, Index{3}}, Index{4}, 5, msg::RejectReason::disk_full}));
+    auto reject = std::get<msg::AppendReject>(
+        round_trip(msg::AppendReject{Term{7}, {Term{2}, Index{3}}, Index{4}, 5, msg::RejectReason::disk_full}));
     EXPECT_EQ(reject.hint, (EntryId{Term{2}, Index{3}}));
     EXPECT_EQ(reject.reason, msg::RejectReason::disk_full);
-    auto vote =
-        std::get<msg::RequestVote>(round_trip(msg::RequestVote{Term{3}, {Term{2}, Index{1}}, true, false}));
+    auto vote = std::get<msg::RequestVote>(round_trip(msg::RequestVote{Term{3}, {Term{2}, Index{1}}, true, false}));
     EXPECT_TRUE(vote.pre_vote);
     EXPECT_FALSE(vote.transfer);
-    auto vote_response =
-        std::get<msg::VoteResponse>(round_trip(msg::VoteResponse{Term{3}, true, false, Index{}}));
+    auto vote_response = std::get<msg::VoteResponse>(round_trip(msg::VoteResponse{Term{3}, true, false, Index{}}));
     EXPECT_TRUE(vote_response.granted);
     round_trip(msg::ReadIndex{Term{1}, ReadId{2}});
     round_trip(msg::ReadIndexResponse{Term{1}, ReadId{2}, Index{3}, true});
     round_trip(msg::TimeoutNow{Term{1}});
-    auto offer =
-        std::get<msg::InstallSnapshot>(round_trip(msg::InstallSnapshot{Term{5}, {Term{4}, Index{9}}}));
+    auto offer = std::get<msg::InstallSnapshot>(round_trip(msg::InstallSnapshot{Term{5}, {Term{4}, Index{9}}}));
     EXPECT_EQ(offer.last_included, (EntryId{Term{4}, Index{9}}));
 }
 
 TEST(PeerCodec, AppendCarriesItsEntries) {
     std::string entries = encode_entries_after({Index{10}, Term{3}, 77, Lsn{5}, 0}, 3);
     msg::AppendEntries append{Term{4}, {Term{3}, Index{10}}, Index{13}, Index{9}, 2};
-    auto decoded = decode_peer_message(
-        make_test_frame(encode_peer_message(append, 3, entries.size(), {}), as_bytes(entries)));
+    auto decoded =
+        decode_peer_message(make_test_frame(encode_peer_message(append, 3, entries.size(), {}), as_bytes(entries)));
     ASSERT_TRUE(decoded);
     ASSERT_EQ(decoded->entries.size(), 3u);
     EXPECT_EQ(decoded->entries[2].id, (EntryId{Term{4}, Index{13}}));
@@ -89,8 +86,8 @@ TEST(PeerCodec, RejectsAppendWithWrongCountOrInvalidConfiguration) {
             entries.append(reinterpret_cast<const char*>(&header), sizeof header).append(as_text(body));
         }
         const msg::AppendEntries append{Term{4}, {Term{3}, Index{10}}, Index{12}, Index{9}, 2};
-        return decode_peer_message(make_test_frame(encode_peer_message(append, announced, entries.size(), {}),
-                                                   as_bytes(entries)))
+        return decode_peer_message(
+                   make_test_frame(encode_peer_message(append, announced, entries.size(), {}), as_bytes(entries)))
             .has_value();
     };
     const NodeId id{1};

@@ -151,8 +151,7 @@ TEST_F(PlainPeers, FailedBootWriteIsRetriedOnNextHandshake) {
 TEST_F(PlainPeers, RecordsBootOfNewMemberAfterAdditionCommits) {
     for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = harness.peer(id).match;
     harness.send_request(harness.change_members_request({1, 2, 3}, {4}));
-    ASSERT_TRUE(harness.run_until(
-        [&] { return harness.node().config_history().active().infos.contains(NodeId{4}); }));
+    ASSERT_TRUE(harness.run_until([&] { return harness.node().config_history().active().infos.contains(NodeId{4}); }));
     NodeHarness::FakePeer& added = harness.add_peer(4);
     ASSERT_TRUE(harness.run_until([&] { return added.linked; }));
     harness.run_for(milliseconds(100));
@@ -250,8 +249,7 @@ TEST_F(PlainPeers, DistinguishesRecreatedDirectoryFromOldCopy) {
 // Without TLS, any process can listen at a member's former address. Only the nonce proves that it has seen
 // n1's data directory before.
 TEST_F(PlainPeers, RejectionWithoutKnownNonceDoesNotStopMember) {
-    for (auto code :
-         {pb::HelloReject::WRONG_INCARNATION, pb::HelloReject::STALE_BOOT, pb::HelloReject::COPIED_BOOT}) {
+    for (auto code : {pb::HelloReject::WRONG_INCARNATION, pb::HelloReject::STALE_BOOT, pb::HelloReject::COPIED_BOOT}) {
         reject_dial(2, code, 0);
         EXPECT_FALSE(harness.exit_status());
     }
@@ -279,9 +277,7 @@ struct TlsPeers : testing::Test {
         ASSERT_TRUE(harness.peer(2).linked && harness.peer(3).linked);
         harness.unhandled.clear();
     }
-    Principal certificate(uint64_t id) const {
-        return {.cluster = harness.genesis.cluster_id, .member = NodeId{id}};
-    }
+    Principal certificate(uint64_t id) const { return {.cluster = harness.genesis.cluster_id, .member = NodeId{id}}; }
     /// Returns a peer that claims to be n2 and presents `principal`. The harness still runs the real n2.
     NodeHarness::FakePeer make_impostor(const Principal& principal) {
         NodeHarness::FakePeer peer;
@@ -360,8 +356,7 @@ TEST_F(TlsPeers, ProbeRejectsWrongCertificate) {
     impostor.id = NodeId{4};
     harness.accept_dial(impostor, harness.dials.front().conn);
     ASSERT_TRUE(harness.run_until([&] { return harness.responses.control.contains(stream); }));
-    EXPECT_NE(harness.responses.control[stream].error().message().find("certificate of n3"),
-              std::string::npos)
+    EXPECT_NE(harness.responses.control[stream].error().message().find("certificate of n3"), std::string::npos)
         << harness.responses.control[stream].error().message();
 }
 

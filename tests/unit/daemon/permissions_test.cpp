@@ -11,8 +11,7 @@
 namespace raftd::sim {
 namespace {
 
-constexpr Permissions kReadOnly{.read = true}, kAppendOnly{.append = true},
-    kReadAppend{.read = true, .append = true};
+constexpr Permissions kReadOnly{.read = true}, kAppendOnly{.append = true}, kReadAppend{.read = true, .append = true};
 const Permissions kPermissionSets[] = {kReadOnly, kAppendOnly, kReadAppend, Permissions::all()};
 
 std::vector<std::string> read_source_lines(const std::string& path) {
@@ -86,8 +85,8 @@ struct PermissionsTest : testing::Test {
     std::optional<proto::TailCode> tail_end_code() {
         harness.unhandled.clear();
         const proto::TailOpen open{sizeof open, 0, proto::TailFrom::first, 0, 0, 0, 1u << 20};
-        harness.deliver(harness.client(),
-                        proto::make_frame(proto::FrameType::tail_open, 7, proto::fixed_bytes(open)), false);
+        harness.deliver(harness.client(), proto::make_frame(proto::FrameType::tail_open, 7, proto::fixed_bytes(open)),
+                        false);
         harness.run_for(milliseconds(2));
         proto::TailEnd end{};
         for (const NodeHarness::SentFrame& sent : harness.unhandled)
@@ -134,11 +133,9 @@ TEST_F(PermissionsTest, AppendsAndTailsRequirePermission) {
         const auto code = harness.append_and_wait(AppendDraft::of({"a", "b"})).code;
         const bool can_append = permissions.append || permissions.admin,
                    can_read = permissions.read || permissions.admin;
-        EXPECT_EQ(code, can_append ? proto::AppendCode::committed : proto::AppendCode::denied)
-            << text_of(permissions);
+        EXPECT_EQ(code, can_append ? proto::AppendCode::committed : proto::AppendCode::denied) << text_of(permissions);
         EXPECT_EQ(harness.node().log_end().index, before.index + (can_append ? 1 : 0));
-        EXPECT_EQ(tail_end_code(), can_read ? proto::TailCode::end : proto::TailCode::denied)
-            << text_of(permissions);
+        EXPECT_EQ(tail_end_code(), can_read ? proto::TailCode::end : proto::TailCode::denied) << text_of(permissions);
     }
 }
 
@@ -212,13 +209,11 @@ TEST_F(PermissionsTest, InFlightHoldCannotBeBypassed) {
     harness.reconnect_client(make_principal(kReadOnly));
     harness.run_for(milliseconds(2));
     const pb::Request hold = cursor_request(pb::CursorChange::SET, "backup", true);
-    harness.deliver(
-        admin, proto::make_message_frame(proto::FrameType::request, 9, as_bytes(hold.SerializeAsString())),
-        false);
+    harness.deliver(admin, proto::make_message_frame(proto::FrameType::request, 9, as_bytes(hold.SerializeAsString())),
+                    false);
     const pb::Response response = harness.rpc(cursor_request(pb::CursorChange::SET, "backup", false));
     EXPECT_EQ(static_cast<Errc>(response.error().code()), Errc::unavailable);
-    EXPECT_TRUE(
-        harness.run_until([&] { return harness.node().state().retention().cursors().contains("backup"); }));
+    EXPECT_TRUE(harness.run_until([&] { return harness.node().state().retention().cursors().contains("backup"); }));
     EXPECT_TRUE(harness.node().state().retention().cursors().at("backup").hold);
 }
 

@@ -44,8 +44,7 @@ struct ProducerRequestsTest : testing::Test {
         return static_cast<Errc>(response.error().code());
     }
     void append(const pb::ProducerResponse& producer, uint64_t sequence) {
-        AppendDraft draft =
-            AppendDraft::of({"a", "b"}).with_producer(producer.id(), producer.epoch(), sequence);
+        AppendDraft draft = AppendDraft::of({"a", "b"}).with_producer(producer.id(), producer.epoch(), sequence);
         ASSERT_EQ(harness.append_and_wait(draft).code, proto::AppendCode::committed);
     }
 };
@@ -101,8 +100,7 @@ TEST_F(ProducerRequestsTest, FollowerRedirectsToLeader) {
     for (uint64_t id : {2, 3}) harness.peer(id).grants_votes = false;
     harness.start();
     harness.send_append_as(harness.peer(3), {Term{9}, {Term{}, Index{}}, Index{}, Index{}, 1}, 0, {});
-    for (const pb::Request& request :
-         {open_request("job"), close_request(1, 1), query_request("job", 0, 1)}) {
+    for (const pb::Request& request : {open_request("job"), close_request(1, 1), query_request("job", 0, 1)}) {
         pb::Response response = harness.rpc(request);
         EXPECT_EQ(static_cast<Errc>(response.error().code()), Errc::unavailable);
         EXPECT_EQ(response.error().leader(), 3u);

@@ -14,8 +14,7 @@ namespace {
 using VerdictKind = DedupResult::Kind;
 
 struct TableFixture {
-    StateLimits limits{
-        .producers_max = 4, .results_each_max = 3, .results_total_max = 8, .producer_idle_ms = 0};
+    StateLimits limits{.producers_max = 4, .results_each_max = 3, .results_total_max = 8, .producer_idle_ms = 0};
     State state{limits, LogPoint{}, 2};
     ProducerTable table{state};
     std::vector<std::pair<EntryHeader, std::vector<std::byte>>> log;  // entry i has index i + 1
@@ -79,17 +78,14 @@ struct TableFixture {
 /// Computes the expected verdict by applying the entire log to a fresh state.
 struct ReferenceTable {
     State state;
-    std::map<std::pair<uint64_t, uint64_t>, std::pair<Index, uint64_t>>
-        batches;  // (id, sequence) -> index, checksum
+    std::map<std::pair<uint64_t, uint64_t>, std::pair<Index, uint64_t>> batches;  // (id, sequence) -> index, checksum
     explicit ReferenceTable(const TableFixture& fixture) : state(fixture.limits, LogPoint{}, 2) {
         for (const auto& [header, body] : fixture.log) {
             const Producer* before = state.find(header.producer);
             bool is_applied = header.kind == EntryKind::batch && before != nullptr &&
-                              before->epoch == header.producer_epoch &&
-                              before->last_sequence + 1 == header.sequence;
+                              before->epoch == header.producer_epoch && before->last_sequence + 1 == header.sequence;
             state.apply(header, header.kind == EntryKind::batch ? ByteView{} : ByteView(body));
-            if (is_applied)
-                batches[{header.producer, header.sequence}] = {Index{header.index}, header.body_checksum};
+            if (is_applied) batches[{header.producer, header.sequence}] = {Index{header.index}, header.body_checksum};
         }
     }
     uint64_t evicted_last_sequence(const std::string& name) const {
@@ -132,8 +128,7 @@ TEST(ProducerTable, MatchesReferenceThatAppliesEntireLog) {
                     pb::Command command;
                     pb::OpenProducer& open = *command.mutable_request()->mutable_open_producer();
                     if (random.chance(0.4)) open.set_name(random.chance(0.5) ? "a" : "b");
-                    if (!open.name().empty())
-                        command.set_last_sequence(before.evicted_last_sequence(open.name()));
+                    if (!open.name().empty()) command.set_last_sequence(before.evicted_last_sequence(open.name()));
                     if (random.chance(0.2)) open.set_id(any_id());
                     if (random.chance(0.2)) command.add_evict(any_id()), command.add_evict(any_id());
                     fixture.command(command);
@@ -145,16 +140,13 @@ TEST(ProducerTable, MatchesReferenceThatAppliesEntireLog) {
                         fixture.close(id, known != nullptr && random.chance(0.8) ? known->epoch : 7);
                     }
                     break;
-                case 3:
-                    fixture.batch(any_id(), 1, random.below(4), random.below(3));
-                    break;  // usually invalid
+                case 3: fixture.batch(any_id(), 1, random.below(4), random.below(3)); break;  // usually invalid
                 case 4:
                     fixture.apply_to(Index{random.between(raw(fixture.state.applied()), raw(fixture.end()))});
                     break;
                 case 5:
                     if (random.chance(0.3))
-                        fixture.truncate_to(
-                            Index{random.between(raw(fixture.state.applied()), raw(fixture.end()))});
+                        fixture.truncate_to(Index{random.between(raw(fixture.state.applied()), raw(fixture.end()))});
                     break;
                 case 6:
                     if (random.chance(0.1)) fixture.table.reset();
@@ -201,11 +193,9 @@ TEST(ProducerTable, MatchesReferenceThatAppliesEntireLog) {
             for (const char* name : {"a", "b"}) {
                 pb::OpenProducer open;
                 open.set_name(name);
-                ASSERT_EQ(fixture.table.would_register(open),
-                          reference.state.find(std::string_view(name)) == nullptr);
+                ASSERT_EQ(fixture.table.would_register(open), reference.state.find(std::string_view(name)) == nullptr);
                 if (fixture.table.would_register(open)) {
-                    ASSERT_EQ(fixture.table.evicted_last_sequence(name),
-                              reference.evicted_last_sequence(name))
+                    ASSERT_EQ(fixture.table.evicted_last_sequence(name), reference.evicted_last_sequence(name))
                         << seed << " " << step;
                 }
             }

@@ -37,9 +37,8 @@ struct LeaderPumpTest : testing::Test {
     void respond(NodeHarness::FakePeer& peer, const raft::msg::AppendEntries& append) {
         if (append.prev.index > follower_last) {
             const EntryId hint{harness.node().core().term_at(follower_last), follower_last};
-            return harness.send_as(peer,
-                                   raft::msg::AppendReject{append.term, hint, follower_last, append.round,
-                                                           raft::msg::RejectReason::conflict});
+            return harness.send_as(peer, raft::msg::AppendReject{append.term, hint, follower_last, append.round,
+                                                                 raft::msg::RejectReason::conflict});
         }
         follower_last = std::max(follower_last, append.last);
         harness.send_as(peer, raft::msg::AppendAck{append.term, follower_last, append.round, false});
@@ -266,8 +265,7 @@ struct SnapshotPumpTest : FollowerPumpTest {
         const io::ConnId source_conn = source.connect_bulk(source.peer(2));
         const auto forward = [](NodeHarness& from, NodeHarness& to, io::ConnId conn) {
             for (const NodeHarness::SentFrame& sent : std::exchange(from.unhandled, {}))
-                if (sent.type() == proto::FrameType::file_request ||
-                    sent.type() == proto::FrameType::file_chunk)
+                if (sent.type() == proto::FrameType::file_request || sent.type() == proto::FrameType::file_chunk)
                     to.inject_event(io::Frame{conn, sent.header.type, sent.header.flags, 0, sent.payload()});
         };
         ASSERT_TRUE(harness.run_until([&] {
@@ -317,8 +315,7 @@ TEST_F(SnapshotPumpTest, DoesNotInstallSnapshotOfDivergentHistory) {
     harness.append_records(2, "its own");
     harness.take_snapshot();
     const LogPoint own_point = harness.node().snapshot()->at;
-    offer_until(
-        [&] { return harness.node().has_divergent_member() || harness.node().log_end() == offered_point(); });
+    offer_until([&] { return harness.node().has_divergent_member() || harness.node().log_end() == offered_point(); });
     harness.run_for(milliseconds(100));
     EXPECT_EQ(harness.node().snapshot()->at, own_point);
     EXPECT_TRUE(harness.has_alarm("chain_mismatch"));

@@ -28,17 +28,14 @@ inline LoggedEntry random_retention_entry(StateLog& log, const State& state, Ran
             if (random.below(2) == 0) change.set_records(random.below(90));
             return log.change_retention(change);
         }
-        case 3:
-            return log.set_cursor(name, std::max<uint64_t>(lsn, 1), true,
-                                  random.below(3) * random.below(4000));
+        case 3: return log.set_cursor(name, std::max<uint64_t>(lsn, 1), true, random.below(3) * random.below(4000));
         case 4: return log.set_cursor(name, std::max<uint64_t>(lsn, 1));
         case 5: return log.advance_cursor(name, std::max<uint64_t>(lsn, 1));
         case 6: return log.remove_cursor(name);
         case 7: return log.put_checkpoint(std::max<uint64_t>(lsn, 2) - 1, 10 + random.below(3) * 10, 0, 10);
         case 8: return log.put_checkpoint(std::max<uint64_t>(lsn, 2) - 1, 0, 0, 0);
         default:
-            if (upload == nullptr)
-                return log.put_checkpoint(lsn, random.below(40), random.below(40), random.below(20));
+            if (upload == nullptr) return log.put_checkpoint(lsn, random.below(40), random.below(40), random.below(20));
             return log.put_checkpoint(raw(upload->upto), upload->size,
                                       random.below(4) == 0 ? random.below(40) : upload->received, 10);
     }

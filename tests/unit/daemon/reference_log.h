@@ -60,8 +60,7 @@ private:
         while (harness.node().core().last() < end(archive))
             harness.append_and_wait(AppendDraft::of({std::string(200, 'r')}));
         const daemon::Node& node = harness.node();
-        CHECK(
-            harness.run_until([&] { return node.snapshot() && node.snapshot()->at.index == end(archive); }));
+        CHECK(harness.run_until([&] { return node.snapshot() && node.snapshot()->at.index == end(archive); }));
         Snapshot& added = snapshots[archive];
         added.manifest = *node.snapshot();
         const auto copy = [&](const std::string& name) {

@@ -29,9 +29,7 @@ struct ReplicaInstall : testing::Test {
         replica.propose(now, draft, {}, LogTime{1});
         replica.flush_proposals();
     }
-    bool install(const LogPoint& at) {
-        return replica.install(now, at, StateLog::configuration({1}), NodeId{1});
-    }
+    bool install(const LogPoint& at) { return replica.install(now, at, StateLog::configuration({1}), NodeId{1}); }
     void expect_kept(const LogPoint& at) {
         const LogPoint end = replica.buffer().end();
         EXPECT_FALSE(install(at));

@@ -20,16 +20,13 @@ struct ReplicatedRequestsTest : RequestFixture, testing::Test {
     Principal make_principal(const std::string& name, const Permissions& rights = Permissions::all()) const {
         return {.cluster = harness.genesis.cluster_id, .permissions = rights, .name = name};
     }
-    static std::string open_request(const std::string& name) {
-        return "open_producer { name: '" + name + "' }";
-    }
+    static std::string open_request(const std::string& name) { return "open_producer { name: '" + name + "' }"; }
     /// Starts n1 as leader and registers the maximum of 20 producers from one client. Returns their ids.
     std::vector<uint64_t> lead_with_all_producers() {
         harness.options.state_limits.producers_max = 20;
         start_as_leader();
         std::vector<uint64_t> ids;
-        for (int i = 0; i < 20; ++i)
-            ids.push_back(rpc(open_request("p" + std::to_string(i))).producer().id());
+        for (int i = 0; i < 20; ++i) ids.push_back(rpc(open_request("p" + std::to_string(i))).producer().id());
         return ids;
     }
     bool has_producer(uint64_t id) const { return harness.node().state().find(id) != nullptr; }
@@ -45,8 +42,8 @@ TEST_F(ReplicatedRequestsTest, StoppingLeaderRejectsRequests) {
     harness.send_append(AppendDraft::of({"it waits for this"}));
     harness.stop();
     const Index before = last();
-    for (const std::string& text : std::vector<std::string>{
-             cursor_request("c"), "cursors {}", "raise_feature {}", "close_producer { id: 1 epoch: 1 }"})
+    for (const std::string& text : std::vector<std::string>{cursor_request("c"), "cursors {}", "raise_feature {}",
+                                                            "close_producer { id: 1 epoch: 1 }"})
         EXPECT_TRUE(is_error(rpc(text), Errc::unavailable, "not accepting requests")) << text;
     EXPECT_EQ(last(), before);
     const pb::Response invalid = rpc("close_producer { id: 1 }");
@@ -63,8 +60,7 @@ TEST_F(ReplicatedRequestsTest, LeaderWithUnappliedLogRejectsProducerClose) {
     harness.store = SimStoreDisk();
     harness.start();
     harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
-        return DiskFault{
-            call.op == DiskOp::open && !call.creates && call.path.starts_with("/data/wal/") ? EMFILE : 0};
+        return DiskFault{call.op == DiskOp::open && !call.creates && call.path.starts_with("/data/wal/") ? EMFILE : 0};
     };
     ASSERT_TRUE(harness.wait_for_leadership());
     ASSERT_TRUE(harness.node().core().accepts_proposals());
@@ -108,11 +104,9 @@ TEST_F(ReplicatedRequestsTest, RejectedRetentionRequestsReportReason) {
     EXPECT_TRUE(is_error(rpc(cursor_request("c", 2)), Errc::not_found, Reason::trimmed));
     EXPECT_TRUE(is_error(rpc(cursor_request(std::string(129, 'c'), 3)), Errc::bad_input, "1 to 128 bytes"));
     EXPECT_TRUE(is_error(rpc("put_checkpoint { upto: 4 sha256: 'short' }"), Errc::bad_input, "SHA-256"));
-    EXPECT_TRUE(
-        is_error(harness.rpc(checkpoint_part(4, 30, 10, 10)), Errc::not_found, "the upload was discarded"));
+    EXPECT_TRUE(is_error(harness.rpc(checkpoint_part(4, 30, 10, 10)), Errc::not_found, "the upload was discarded"));
     ASSERT_TRUE(harness.rpc(checkpoint_part(4, 30, 0, 10)).has_retained());
-    EXPECT_TRUE(
-        is_error(harness.rpc(checkpoint_part(4, 30, 20, 10)), Errc::conflict, "chunk is out of order"));
+    EXPECT_TRUE(is_error(harness.rpc(checkpoint_part(4, 30, 20, 10)), Errc::conflict, "chunk is out of order"));
     EXPECT_TRUE(is_error(harness.rpc(checkpoint_part(4, 30, 10, 21)), Errc::failed, "had no effect"));
     EXPECT_EQ(harness.rpc(checkpoint_part(5, 10, 0, 10)).retained().checkpoints_size(), 1)
         << "the response lists only the uploaded checkpoint";
@@ -169,8 +163,8 @@ TEST_F(ReplicatedRequestsTest, InFlightLimitLeavesCapacityForAdminSocket) {
     EXPECT_EQ(harness.node().state().producer_count(), 8193u);
     // Computing the digest of such a large state would block the event loop.
     pb::VerifyProgress verify_progress;
-    ASSERT_TRUE(harness.run_until(
-        [&] { return (verify_progress = rpc("verify { run: 1 }").verify_progress()).done(); }));
+    ASSERT_TRUE(
+        harness.run_until([&] { return (verify_progress = rpc("verify { run: 1 }").verify_progress()).done(); }));
     EXPECT_EQ(verify_progress.applied_index(), 0u);
 }
 
@@ -247,8 +241,7 @@ TEST_F(ReplicatedRequestsTest, EvictsLeastRecentlyUsedProducerOfGreediestClient)
     // While each of those producers has a batch in flight, no producer of any client is evicted.
     hold_acks(true);
     for (size_t i = 0; i < ids.size(); ++i)
-        if (has_producer(ids[i]))
-            harness.send_append(AppendDraft::of({"a"}).with_producer(ids[i], 1, i < 2 ? 2 : 1));
+        if (has_producer(ids[i])) harness.send_append(AppendDraft::of({"a"}).with_producer(ids[i], 1, i < 2 ? 2 : 1));
     EXPECT_TRUE(is_error(rpc(open_request("third")), Errc::unavailable, "producer slots are in use"));
     EXPECT_TRUE(has_producer(modest_id));
 }
@@ -276,8 +269,7 @@ TEST_F(ReplicatedRequestsTest, RaisesFeatureLevelOnlyIfAllMembersSupportIt) {
 /// Appends to a single-member cluster until an append fails because the next segment cannot be created.
 void append_until_no_segment(RequestFixture& fixture) {
     const AppendDraft draft = AppendDraft::of({std::string(32u << 10, 'x')});
-    for (int i = 0; i < 40 && fixture.harness.append_and_wait(draft).code == proto::AppendCode::committed;
-         ++i)
+    for (int i = 0; i < 40 && fixture.harness.append_and_wait(draft).code == proto::AppendCode::committed; ++i)
         fixture.harness.run_for(milliseconds(5));
 }
 
@@ -287,8 +279,7 @@ TEST(SegmentCreationFailure, ReportsWhyRequestsAreRejected) {
     no_inodes.start_as_leader();
     no_inodes.harness.storage.set_has_free_inodes(false);
     append_until_no_segment(no_inodes);
-    EXPECT_TRUE(
-        RequestFixture::is_error(no_inodes.rpc("open_producer {}"), Errc::unavailable, "no free inodes"));
+    EXPECT_TRUE(RequestFixture::is_error(no_inodes.rpc("open_producer {}"), Errc::unavailable, "no free inodes"));
     removed.start_as_leader();
     removed.harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
         return DiskFault{call.op == DiskOp::open ? ENOENT : 0};

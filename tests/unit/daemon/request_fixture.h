@@ -67,16 +67,13 @@ struct RequestFixture {
         if (static_cast<Errc>(response.error().code()) == code &&
             static_cast<Reason>(response.error().reason()) == reason)
             return testing::AssertionSuccess();
-        return testing::AssertionFailure()
-               << "actual response: " << response.ShortDebugString().substr(0, 300);
+        return testing::AssertionFailure() << "actual response: " << response.ShortDebugString().substr(0, 300);
     }
-    static testing::AssertionResult is_error(const pb::Response& response, Errc code,
-                                             std::string_view substring) {
+    static testing::AssertionResult is_error(const pb::Response& response, Errc code, std::string_view substring) {
         if (static_cast<Errc>(response.error().code()) == code &&
             response.error().message().find(substring) != std::string::npos)
             return testing::AssertionSuccess();
-        return testing::AssertionFailure()
-               << "actual response: " << response.ShortDebugString().substr(0, 300);
+        return testing::AssertionFailure() << "actual response: " << response.ShortDebugString().substr(0, 300);
     }
 
     /// Appends `records` records, each in its own batch, and waits for them to commit.
@@ -87,9 +84,8 @@ struct RequestFixture {
     }
     void take_snapshot() {
         const Index at{rpc("take_snapshot {}").snapshot_started().index()};
-        ASSERT_TRUE(harness.run_until([&] {
-            return harness.node().snapshot() != nullptr && harness.node().snapshot()->at.index == at;
-        }));
+        ASSERT_TRUE(harness.run_until(
+            [&] { return harness.node().snapshot() != nullptr && harness.node().snapshot()->at.index == at; }));
     }
     /// Returns a numeric value from the output of `raftctl debug dump` without running a turn.
     uint64_t dump_value(const std::string& name) const {

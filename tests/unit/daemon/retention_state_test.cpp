@@ -271,8 +271,7 @@ struct BatchModel {
     }
     /// Returns the lowest LSN that `policy` must keep. `slack` is the number of extra bytes that the byte
     /// limit may keep.
-    uint64_t trim_bound(const RetentionPolicy& policy, uint64_t end, uint64_t now_ms,
-                        uint64_t slack = 0) const {
+    uint64_t trim_bound(const RetentionPolicy& policy, uint64_t end, uint64_t now_ms, uint64_t slack = 0) const {
         uint64_t bound = policy.records != 0 && end > policy.records ? end - policy.records : 1, newer = 0;
         for (auto batch = batches.rbegin(); batch != batches.rend() && policy.bytes != 0; ++batch) {
             newer += batch->bytes;
@@ -323,9 +322,7 @@ TEST(RetentionState, PolicyKeepsAtLeastItsLimitAndLittleMore) {
                     break;
                 case 2:
                 case 3: apply(state, log.remove_cursor(name)); break;
-                case 4:
-                    apply(state, log.put_checkpoint(std::max<uint64_t>(end, 2) - 1, 5000, 0, 5000));
-                    break;
+                case 4: apply(state, log.put_checkpoint(std::max<uint64_t>(end, 2) - 1, 5000, 0, 5000)); break;
                 default: {
                     const LoggedEntry entry = log.records(1 + static_cast<uint32_t>(random.below(3)),
                                                           static_cast<uint32_t>(random.below(600)));
@@ -337,8 +334,7 @@ TEST(RetentionState, PolicyKeepsAtLeastItsLimitAndLittleMore) {
             // Trim as the leader does, sometimes with a target computed before the last entry.
             const bool stale = random.below(4) == 0;
             const TrimTarget trim = stale ? before : due();
-            const uint64_t bound =
-                model.trim_bound(state.retention().policy(), raw(log.end.lsn_next), log.now_ms);
+            const uint64_t bound = model.trim_bound(state.retention().policy(), raw(log.end.lsn_next), log.now_ms);
             const auto cursors = state.retention().cursors();
             if (raw(trim.before) <= first) continue;
             const RetentionResult effects = *apply(state, log.trim(raw(trim.before), trim.reason)).retention;
@@ -346,8 +342,7 @@ TEST(RetentionState, PolicyKeepsAtLeastItsLimitAndLittleMore) {
             ASSERT_LE(now_first, std::max(bound, first)) << "seed " << seed << ", step " << i;
             for (const auto& [cursor_name, cursor] : cursors) {
                 if (!cursor.hold || raw(cursor.lsn) < first) continue;
-                if (cursor.hold_bytes_max == 0 ||
-                    model.bytes_from(raw(cursor.lsn)) <= cursor.hold_bytes_max) {
+                if (cursor.hold_bytes_max == 0 || model.bytes_from(raw(cursor.lsn)) <= cursor.hold_bytes_max) {
                     ASSERT_LE(now_first, raw(cursor.lsn)) << "seed " << seed << ", cursor " << cursor_name;
                 }
             }
@@ -359,8 +354,7 @@ TEST(RetentionState, PolicyKeepsAtLeastItsLimitAndLittleMore) {
             by_records += trim.reason == TrimReason::records;
             if (stale || !effects.floor.cursor.empty()) continue;
             // Records well outside the limit must be trimmed.
-            ASSERT_GE(now_first,
-                      model.trim_bound(state.retention().policy(), raw(log.end.lsn_next), log.now_ms, slack))
+            ASSERT_GE(now_first, model.trim_bound(state.retention().policy(), raw(log.end.lsn_next), log.now_ms, slack))
                 << "seed " << seed << ", step " << i;
         }
     }
@@ -417,10 +411,8 @@ TEST(RetentionState, NeverFreesEntryThatIsStillNeeded) {
                 case 7:
                 case 8: {
                     auto iter = state.retention().checkpoints().find(upload);
-                    bool is_uploading =
-                        iter != state.retention().checkpoints().end() && !iter->second.is_complete();
-                    entry = is_uploading ? log.put_checkpoint(upto, 40, iter->second.received, 10)
-                                         : log.records(1);
+                    bool is_uploading = iter != state.retention().checkpoints().end() && !iter->second.is_complete();
+                    entry = is_uploading ? log.put_checkpoint(upto, 40, iter->second.received, 10) : log.records(1);
                     if (is_uploading) checkpoint_id = upload;
                     break;
                 }

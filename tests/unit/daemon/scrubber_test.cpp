@@ -157,8 +157,7 @@ TEST(Scrubber, TruncationDiscardsOnlyCorruptionsInReplacedEntries) {
     ASSERT_TRUE(log.harness.run_until([&] { return log.harness.node().snapshot() != nullptr; }));
     log.corrupt_entry(15);
     log.corrupt_entry(35);
-    log.harness.storage.flip_bit("/data/snapshot/" + log.harness.node().snapshot()->archives.at(0).name(), 20,
-                                 3);
+    log.harness.storage.flip_bit("/data/snapshot/" + log.harness.node().snapshot()->archives.at(0).name(), 20, 3);
     log.harness.before_opening(log.harness.node().snapshot()->state.name, [&] {
         EXPECT_EQ(log.harness.rpc(make_verify_request()).verify_progress().corruptions_size(), 3);
         log.leader.term = log.leader.term + 1;
@@ -233,8 +232,7 @@ TEST_F(ScrubberArchivesTest, SkipsFilesBeforeStartLsn) {
 
 // Simulates intact files that were copied back under the wrong names.
 TEST_F(ScrubberArchivesTest, ReportsMisnamedArchiveAsCorruption) {
-    ASSERT_EQ(
-        SimFiles(harness.storage).rename(path_of(archives[2].name()), path_of(archives[1].name())).error, 0);
+    ASSERT_EQ(SimFiles(harness.storage).rename(path_of(archives[2].name()), path_of(archives[1].name())).error, 0);
     const pb::VerifyProgress report = verify_to_end(harness);
     ASSERT_EQ(report.corruptions_size(), 2) << "the renamed archive must be reported as missing";
     EXPECT_EQ(report.corruptions(0).file(), "snapshot/" + archives[1].name());
@@ -328,8 +326,7 @@ TEST_F(ScrubberArchivesTest, ScrubSlowsDownButContinuesUnderLoad) {
             }
             before = std::exchange(now, harness.kernel.now());
         }
-        return static_cast<double>((now - before).ns) / 1e9 * kRate /
-               static_cast<double>(archives[1].content_bytes);
+        return static_cast<double>((now - before).ns) / 1e9 * kRate / static_cast<double>(archives[1].content_bytes);
     };
     EXPECT_NEAR(slowdown_with(0), 1, 0.2);
     EXPECT_NEAR(slowdown_with(2), 7.5, 1);

@@ -51,8 +51,7 @@ struct ActiveVerification {
     /// Replaces the entries after `keep` with entries of a newer term.
     void replace_after(Index keep) {
         ScriptedLog other_log(snapshot::genesis_point(harness.genesis));
-        for (Index at{1}; at <= keep; at = at + 1)
-            other_log.append(std::string(kEntryBytes, 'a'), leader.term);
+        for (Index at{1}; at <= keep; at = at + 1) other_log.append(std::string(kEntryBytes, 'a'), leader.term);
         leader.term = leader.term + 1;
         for (uint64_t i = 0; i < kEntries; ++i) other_log.append(std::string(kEntryBytes, 'b'), leader.term);
         leader.log = std::move(other_log);
@@ -66,8 +65,7 @@ TEST(ScrubberTruncation, ReplacedEntriesAreNotReportedAsCorrupt) {
         ActiveVerification scrub;
         scrub.begin();
         scrub.replace_after(Index{keep});
-        EXPECT_GE(scrub.finish().entries(), ActiveVerification::kEntries)
-            << "the entire new log must be read";
+        EXPECT_GE(scrub.finish().entries(), ActiveVerification::kEntries) << "the entire new log must be read";
         EXPECT_EQ(scrub.harness.node().core().status().commit, Index{});
     }
 }
@@ -80,8 +78,7 @@ TEST(ScrubberTruncation, ReplacingCorruptEntriesClearsReportAndAlarm) {
     const std::vector<std::string> segments = scrub.harness.storage.list("/data/wal", error);
     const std::string& victim = segments.at(segments.size() * 3 / 4);
     ASSERT_TRUE(scrub.harness.storage.flip_bit("/data/wal/" + victim, 50'000, 3)) << error;
-    for (int i = 0; i < 20 && scrub.poll().corruptions_size() == 0; ++i)
-        scrub.harness.run_for(milliseconds(10));
+    for (int i = 0; i < 20 && scrub.poll().corruptions_size() == 0; ++i) scrub.harness.run_for(milliseconds(10));
     ASSERT_EQ(scrub.poll().corruptions_size(), 1);
     ASSERT_FALSE(scrub.poll().done());
     scrub.replace_after(Index{5});

@@ -35,9 +35,7 @@ TEST_F(ShutdownTest, LeaderTransfersLeadershipWithoutFailedAppends) {
         uint64_t before = writer->acked();
         run_until([&] { return writer->acked() > before + 50; });
         cluster.start(old_leader);
-        run_until([&] {
-            return cluster.is_up(old_leader) && cluster.node(old_leader)->core().leader() != NodeId{};
-        });
+        run_until([&] { return cluster.is_up(old_leader) && cluster.node(old_leader)->core().leader() != NodeId{}; });
     }
     EXPECT_EQ(coverage[CoveragePoint::append_unknown], 0u);
 }
@@ -98,15 +96,13 @@ struct LeaderShutdownTest : testing::Test {
         pb::Request request;
         request.mutable_transfer_leader()->set_to(id);
         harness.send_request(request);
-        ASSERT_TRUE(
-            harness.run_until([&] { return harness.node().core().status().transfer_to == NodeId{id}; }));
+        ASSERT_TRUE(harness.run_until([&] { return harness.node().core().status().transfer_to == NodeId{id}; }));
     }
     /// Requests a shutdown of n1 and lets n2 take over.
     void stop_and_transfer() {
         harness.stop();
         ASSERT_TRUE(harness.run_until([&] { return received_timeout_now(2); }));
-        harness.send_append_as(harness.peer(2), {harness.node().core().term() + 1, {}, Index{}, Index{}, 1},
-                               0, {});
+        harness.send_append_as(harness.peer(2), {harness.node().core().term() + 1, {}, Index{}, Index{}, 1}, 0, {});
         ASSERT_FALSE(harness.is_leader());
     }
     void fill_disk() { harness.storage.set_free_bytes(harness.options.settings.log.disk_free_min / 2); }
@@ -143,8 +139,7 @@ TEST_F(LeaderShutdownTest, DoesNotWaitForDisconnectedSuccessor) {
 TEST_F(LeaderShutdownTest, StopsImmediatelyIfDeposedBeforeTransfer) {
     lead();
     harness.stop();
-    harness.send_append_as(harness.peer(2), {harness.node().core().term() + 1, {}, Index{}, Index{}, 1}, 0,
-                           {});
+    harness.send_append_as(harness.peer(2), {harness.node().core().term() + 1, {}, Index{}, Index{}, 1}, 0, {});
     EXPECT_TRUE(stops_within(milliseconds(50)));
     EXPECT_FALSE(received_timeout_now(2) || received_timeout_now(3));
 }
@@ -198,8 +193,8 @@ TEST_F(LeaderShutdownTest, SilentOrRegressedMemberIsNotSuccessor) {
     harness.peer(2).intercept = [&](NodeHarness::FakePeer& peer, const NodeHarness::SentFrame&,
                                     const daemon::PeerMessage& message) {
         const auto& append = std::get<raft::msg::AppendEntries>(message.message);
-        harness.send_as(peer, raft::msg::AppendReject{
-                                  append.term, {}, Index{}, append.round, raft::msg::RejectReason::conflict});
+        harness.send_as(
+            peer, raft::msg::AppendReject{append.term, {}, Index{}, append.round, raft::msg::RejectReason::conflict});
         return true;
     };
     ASSERT_TRUE(harness.run_until([&] { return harness.node().core().status().followers[0].regressed; }));

@@ -26,9 +26,7 @@ struct ServingFilesTest : testing::Test, FakeSources {
         EXPECT_TRUE(run_until([&] { return !replies.empty(); })) << name;
         return replies.at(0);
     }
-    static proto::FileCode code_of(const Reply& reply) {
-        return static_cast<proto::FileCode>(reply.chunk.code);
-    }
+    static proto::FileCode code_of(const Reply& reply) { return static_cast<proto::FileCode>(reply.chunk.code); }
 };
 
 TEST_F(ServingFilesTest, OpensOnlyValidFileNames) {
@@ -50,19 +48,16 @@ TEST_F(ServingFilesTest, IoErrorIsNotReportedAsGoneOrCorrupt) {
                 SCOPED_TRACE(name + ", call " + std::to_string(nth));
                 remaining = nth;
                 harness.storage.fault_hook = [&](uint64_t, const DiskCall& call) {
-                    if ((call.op != DiskOp::open && call.op != DiskOp::read) || remaining-- != 0)
-                        return DiskFault{};
+                    if ((call.op != DiskOp::open && call.op != DiskOp::read) || remaining-- != 0) return DiskFault{};
                     if (call.op == DiskOp::open) return DiskFault{EMFILE};
                     const bool is_state_file =
-                        name ==
-                        node().snapshot()->state.name;  // the only file that is served without decoding
+                        name == node().snapshot()->state.name;  // the only file that is served without decoding
                     return short_read && is_state_file ? DiskFault{.bytes_max = 1}
                                                        : DiskFault{name.starts_with("entries") ? 0 : EIO};
                 };
                 const Reply reply = fetch_chunk(name);
                 harness.storage.fault_hook = nullptr;
-                EXPECT_EQ(code_of(reply),
-                          reply.bytes == expected ? proto::FileCode::ok : proto::FileCode::failed);
+                EXPECT_EQ(code_of(reply), reply.bytes == expected ? proto::FileCode::ok : proto::FileCode::failed);
                 EXPECT_FALSE(has_alarm("damaged"));
             }
         }
@@ -154,8 +149,7 @@ bool is_archive_repaired(FakeSources& sources) { return sources.node().repair_co
 TEST(SnapshotFiles, RepairTriesNextMemberAfterFailure) {
     using Reply = FakeSources::Reply;
     const std::vector<FakeSources::ReplyEditor> edits{
-        [](Reply& reply) { reply.times = 0; },
-        [](Reply& reply) { reply.times = 0, reply.disconnects = true; },
+        [](Reply& reply) { reply.times = 0; }, [](Reply& reply) { reply.times = 0, reply.disconnects = true; },
         [](Reply& reply) { reply.set(std::string(reply.bytes.size(), 'x')); },
         [](Reply& reply) { reply.chunk.offset == 0 ? void(++reply.chunk.tag) : reply.refuse(); }};
     for (const FakeSources::ReplyEditor& edit : edits) {
@@ -274,8 +268,7 @@ TEST(SnapshotFiles, DoesNotRepairArchiveThatTrimIsRemoving) {
     sources.interceptor.hold(io::WorkQueue::compact);
     sources.feed(sources.reference.end(6) + 1);
     ASSERT_TRUE(sources.run_until([&] { return sources.interceptor.has_held_job(); }));
-    sources.harness.storage.remove(
-        sources.path(archive_name_at(0)));  // as the job does before n1 sees its completion
+    sources.harness.storage.remove(sources.path(archive_name_at(0)));  // as the job does before n1 sees its completion
     sources.request_file(sources.harness.connect_bulk(sources.harness.peer(3)), archive_name_at(0));
     sources.run_for(milliseconds(100));
     EXPECT_EQ(sources.replies.size(), 1u);
@@ -288,8 +281,7 @@ TEST(SnapshotFiles, FailedTrimIsRetriedEverySecond) {
     sources.feed_snapshot(6);
     int tries = 0;
     sources.harness.storage.fault_hook = [&](uint64_t, const DiskCall& call) {
-        return DiskFault{
-            call.creates && call.path.find("manifest-") != call.path.npos && ++tries <= 3 ? ENOSPC : 0};
+        return DiskFault{call.creates && call.path.find("manifest-") != call.path.npos && ++tries <= 3 ? ENOSPC : 0};
     };
     sources.feed(sources.reference.end(6) + 1);
     sources.run_for(milliseconds(2500));
@@ -344,8 +336,8 @@ TEST(SnapshotFiles, StoppingMemberStartsNoRepair) {
     sources.harness.storage.flip_bit(sources.path(archive_name_at(0)), 100, 1);
     sources.start();
     sources.verify();
-    ASSERT_TRUE(sources.run_until(
-        [&] { return sources.has_alarm("damaged snapshot/") && sources.node().has_holes(); }));
+    ASSERT_TRUE(
+        sources.run_until([&] { return sources.has_alarm("damaged snapshot/") && sources.node().has_holes(); }));
     sources.run_for(milliseconds(50));
     const int before = sources.dial_count;
     sources.in_one_turn([&] { sources.harness.run_for(seconds(1)), sources.harness.stop(); });

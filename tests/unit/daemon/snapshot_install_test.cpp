@@ -39,12 +39,9 @@ TEST(SnapshotInstall, RejectsInvalidChunks) {
         {[](InstallReply& reply) { reply.times = reply.chunk.offset + 256 < reply.chunk.file_bytes ? 1 : 2; },
          "unexpected response"},
         {[](InstallReply& reply) { reply.chunk.tag += reply.chunk.offset; }, "chunks of different files"},
-        {[](InstallReply& reply) { reply.chunk.file_bytes += reply.chunk.offset; },
-         "chunks of different files"},
-        {[](InstallReply& reply) { reply.bytes.clear(), reply.chunk.file_bytes = 0; },
-         "of unexpected length"},
-        {[](InstallReply& reply) { reply.chunk.file_bytes = 1ull << 60; },
-         "the file exceeds the maximum size"}};
+        {[](InstallReply& reply) { reply.chunk.file_bytes += reply.chunk.offset; }, "chunks of different files"},
+        {[](InstallReply& reply) { reply.bytes.clear(), reply.chunk.file_bytes = 0; }, "of unexpected length"},
+        {[](InstallReply& reply) { reply.chunk.file_bytes = 1ull << 60; }, "the file exceeds the maximum size"}};
     for (const auto& [edit, expected] : edits) {
         SCOPED_TRACE(expected);
         FakeSources sources;
@@ -66,9 +63,7 @@ TEST(SnapshotInstall, RejectsSnapshotOfDifferentLog) {
     const std::vector<std::pair<Change, std::string>> changes{
         {[](auto& offered) { ++offered.manifest.cluster_id.low; }, "belongs to another cluster"},
         {[](auto& offered) { ++offered.manifest.genesis_hash; }, "belongs to another cluster"},
-        {[](auto& offered) {
-             offered.manifest.archives[1].before.chain = ++offered.manifest.archives[0].end.chain;
-         },
+        {[](auto& offered) { offered.manifest.archives[1].before.chain = ++offered.manifest.archives[0].end.chain; },
          "archives differ"},
         {[&](auto& offered) {
              const std::string name = offered.manifest.state.name;
@@ -142,9 +137,7 @@ TEST(SnapshotInstall, AcceptsManifestWithoutUsedIds) {
 /// Creates leftovers of an earlier attempt: a corrupt state file and two partial archives, one of which is
 /// too long.
 void put_stale_install_files(FakeSources& sources) {
-    const auto part = [](const std::string& name) {
-        return name + "." + to_hex(FakeSources::kTag) + ".part";
-    };
+    const auto part = [](const std::string& name) { return name + "." + to_hex(FakeSources::kTag) + ".part"; };
     const std::string third = sources.source_snapshot.manifest.archives[2].name();
     const std::string fourth = sources.source_snapshot.manifest.archives[3].name();
     sources.put_file(sources.source_snapshot.manifest.state.name, "rotten");
@@ -350,8 +343,7 @@ TEST(SnapshotInstall, ReplacesALongerLog) {
     while (local_log.last() < sources.reference.end(4)) {
         local_log.append(std::string(30'000, 'x'), sources.term);
         const Index at = local_log.last();
-        sources.harness.send_append_as(sources.harness.peer(2),
-                                       {sources.term, local_log.id(at - 1), at, Index{}, 0}, 1,
+        sources.harness.send_append_as(sources.harness.peer(2), {sources.term, local_log.id(at - 1), at, Index{}, 0}, 1,
                                        local_log.bytes(at, at));
         ASSERT_TRUE(sources.run_until([&] { return sources.node().core().status().durable == at; }));
     }

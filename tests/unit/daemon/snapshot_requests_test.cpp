@@ -13,9 +13,7 @@ struct SnapshotRequestsTest : testing::Test {
         harness.start();
         ASSERT_TRUE(harness.wait_for_leadership());
     }
-    void append() {
-        ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"x"})).code, proto::AppendCode::committed);
-    }
+    void append() { ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"x"})).code, proto::AppendCode::committed); }
     pb::SnapshotStarted request_snapshot(uint64_t covers = 0) {
         pb::Request request;
         request.mutable_take_snapshot()->set_covers(covers);
@@ -31,8 +29,7 @@ struct SnapshotRequestsTest : testing::Test {
 TEST_F(SnapshotRequestsTest, SnapshotRecordsOnlyCommittedMembership) {
     append();
     harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
-        return DiskFault{call.op == DiskOp::write && call.path.find("manifest-") != call.path.npos ? ENOSPC
-                                                                                                   : 0};
+        return DiskFault{call.op == DiskOp::write && call.path.find("manifest-") != call.path.npos ? ENOSPC : 0};
     };
     request_snapshot();
     harness.run_for(milliseconds(100));
@@ -40,8 +37,7 @@ TEST_F(SnapshotRequestsTest, SnapshotRecordsOnlyCommittedMembership) {
     const Configuration before = harness.node().core().status().membership.members;
     harness.add_peer(4);
     harness.send_request(harness.change_members_request({1, 2, 3}, {4}));
-    ASSERT_TRUE(
-        harness.run_until([&] { return harness.node().core().status().membership.members != before; }));
+    ASSERT_TRUE(harness.run_until([&] { return harness.node().core().status().membership.members != before; }));
     ASSERT_EQ(harness.node().snapshot(), nullptr);
     harness.storage.fault_hook = nullptr;
     ASSERT_TRUE(harness.run_until([&] { return harness.node().snapshot() != nullptr; }));
@@ -76,8 +72,7 @@ TEST_F(SnapshotRequestsTest, ConcurrentRequestsShareOneSnapshot) {
     for (int i = 0; i < 50; ++i) streams.push_back(harness.send_request(request));
     ASSERT_TRUE(harness.run_until([&] { return harness.responses.control.contains(streams.back()); }));
     for (uint32_t stream : streams)
-        EXPECT_EQ(harness.responses.control.at(stream).snapshot_started().index(), raw(last_index()))
-            << stream;
+        EXPECT_EQ(harness.responses.control.at(stream).snapshot_started().index(), raw(last_index())) << stream;
     EXPECT_EQ(archive_count(), 1u);
 }
 

@@ -22,10 +22,10 @@ struct FilledStore {
     FilledStore() {
         State state(limits, LogPoint{}, 2, StateLog::configuration({1}));
         for (const LoggedEntry& entry :
-             {log.open_producer("former"), log.batch(1, 1, 1), log.close_producer(1, 1),
-              log.open_producer("first"), log.batch(kFirst, 1, 1), log.batch(kFirst, 1, 2),
-              log.open_producer("second"), log.set_cursor("reader", 1), log.put_checkpoint(1, 1, 0, 1),
-              log.put_checkpoint(2, 2, 0, 1), log.records(1)})
+             {log.open_producer("former"), log.batch(1, 1, 1), log.close_producer(1, 1), log.open_producer("first"),
+              log.batch(kFirst, 1, 1), log.batch(kFirst, 1, 2), log.open_producer("second"),
+              log.set_cursor("reader", 1), log.put_checkpoint(1, 1, 0, 1), log.put_checkpoint(2, 2, 0, 1),
+              log.records(1)})
             apply(state, entry);
         store.write(state.encode()).value();
     }
@@ -73,14 +73,12 @@ void expect_each_rejected(std::initializer_list<StoreForgery> forgeries) {
 }
 
 TEST(StateLoad, RejectsInvalidProducers) {
-    static const std::string first = state_key('p', FilledStore::kFirst),
-                             second = state_key('p', FilledStore::kSecond);
+    static const std::string first = state_key('p', FilledStore::kFirst), second = state_key('p', FilledStore::kSecond);
     expect_each_rejected({
         {"id 0", [](FilledStore& s) { s.move(second, state_key('p', 0)); }},
         {"a long name", [](FilledStore& s) { s.store.keys[second].append(kProducerNameBytesMax, 'x'); }},
         {"duplicate name", [](FilledStore& s) { s.store.keys[second].replace(40, 6, "first"); }},
-        {"too many producers",
-         [](FilledStore& s) { s.store.keys[state_key('p', 6)] = s.store.keys[second] + "2"; }},
+        {"too many producers", [](FilledStore& s) { s.store.keys[state_key('p', 6)] = s.store.keys[second] + "2"; }},
         {"results without a producer", [](FilledStore& s) { s.store.keys.erase(first); }},
         {"too many results",
          [](FilledStore& s) {
@@ -132,8 +130,7 @@ TEST(StateLoad, RejectsInvalidCursorsAndCheckpoints) {
         {"too many checkpoints", [](FilledStore& s) { s.copy(complete, state_key('k', 2)); }},
         {"too many uploads", [](FilledStore& s) { s.copy(upload, state_key('k', 2)); }},
     });
-    EXPECT_FALSE(RetentionState({}, Lsn{1}, 2).decode_entry("z", ""))
-        << "the key does not belong to retention";
+    EXPECT_FALSE(RetentionState({}, Lsn{1}, 2).decode_entry("z", "")) << "the key does not belong to retention";
 }
 
 TEST(StateLoad, RejectsInvalidArchives) {
@@ -175,8 +172,7 @@ TEST(StateLoad, AFirstLsnBeforeTheFirstArchiveKeepsAllArchives) {
 TEST(StateLoad, ProducerAtMaximumEpochCannotBeReopened) {
     FilledStore filled;
     constexpr uint64_t kId = FilledStore::kFirst;
-    filled.edit<snapshot::ProducerRecord>(state_key('p', kId),
-                                          [](auto& record) { record.epoch = UINT32_MAX; });
+    filled.edit<snapshot::ProducerRecord>(state_key('p', kId), [](auto& record) { record.epoch = UINT32_MAX; });
     Result<State> state = State::load(filled.limits, filled.store);
     ASSERT_TRUE(state);
     ProducerTable table(*state);

@@ -19,8 +19,7 @@ struct StateMismatchTest : testing::Test {
     }
     void append(int count) {
         for (int i = 0; i < count; ++i)
-            ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"record"})).code,
-                      proto::AppendCode::committed);
+            ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"record"})).code, proto::AppendCode::committed);
     }
     /// Appends until an archive ends and its snapshot is committed. Returns the index of the archive's last
     /// entry.
@@ -88,8 +87,7 @@ TEST_F(StateMismatchTest, EqualDigestsAreNotMismatch) {
 TEST_F(StateMismatchTest, DifferentDigestRaisesAlarm) {
     const uint64_t end = end_archive();
     report_digest(end, harness.node().snapshot()->state.digest() ^ 1);
-    ASSERT_TRUE(harness.run_until(
-        [&] { return has_alarm("state_mismatch member=n2 entry=" + std::to_string(end)); }));
+    ASSERT_TRUE(harness.run_until([&] { return has_alarm("state_mismatch member=n2 entry=" + std::to_string(end)); }));
     EXPECT_TRUE(harness.node().has_divergent_member());
     EXPECT_NE(event_lines().find("states_differ peer=n2"), std::string::npos);
 }

@@ -19,9 +19,7 @@ constexpr StateLimits kSmallLimits{
 struct StateFixture {
     explicit StateFixture(const StateLimits& limits = kSmallLimits) : state(limits, LogPoint{}, 2) {}
     ApplyResult operator()(const LoggedEntry& entry) { return apply(state, entry); }
-    uint64_t open_producer(std::string name = {}) {
-        return (*this)(log.open_producer(std::move(name))).producer_id;
-    }
+    uint64_t open_producer(std::string name = {}) { return (*this)(log.open_producer(std::move(name))).producer_id; }
     StateLog log;
     State state;
 };
@@ -176,8 +174,7 @@ TEST(State, FindsRecentResultsOfManyProducers) {
     for (size_t producer = 0; producer < 50; ++producer)
         for (uint64_t sequence = 1; sequence <= last[producer]; ++sequence) {
             const uint64_t index = index_of[{ids[producer], sequence}];
-            const bool recent =
-                last[producer] - sequence < 300 && index + 3500 > raw(fixture.state.applied());
+            const bool recent = last[producer] - sequence < 300 && index + 3500 > raw(fixture.state.applied());
             const BatchResult* response = fixture.state.find(ids[producer])->result_of(sequence);
             ASSERT_TRUE(response != nullptr || !recent) << producer << " " << sequence;
             if (response == nullptr) continue;

@@ -30,8 +30,7 @@ struct TailRequestsTest : RequestFixture, testing::Test {
         return stream;
     }
     void grant_credit(uint32_t stream, uint64_t bytes) {
-        send_fixed(proto::FrameType::tail_credit, stream,
-                   proto::TailCredit{sizeof(proto::TailCredit), 0, bytes});
+        send_fixed(proto::FrameType::tail_credit, stream, proto::TailCredit{sizeof(proto::TailCredit), 0, bytes});
     }
     struct TailResult {
         Lsns lsns;
@@ -254,8 +253,8 @@ TEST_F(TailRequestsTest, UnopenableSegmentEndsTail) {
         EXPECT_EQ(query_chain("index: 2").availability(), pb::Chain::UNREADABLE);
     }
     pb::VerifyProgress verify_progress;
-    ASSERT_TRUE(harness.run_until(
-        [&] { return (verify_progress = rpc("verify { run: 1 }").verify_progress()).done(); }));
+    ASSERT_TRUE(
+        harness.run_until([&] { return (verify_progress = rpc("verify { run: 1 }").verify_progress()).done(); }));
     ASSERT_EQ(verify_progress.corruptions_size(), 1);
     EXPECT_EQ("/data/" + verify_progress.corruptions(0).file(), path);
 }
@@ -280,8 +279,7 @@ TEST_F(TailRequestsTest, ReportsLaggingAfterMaxLag) {
     harness.run_for(milliseconds(1));
     const auto* read_index = leader.last_response<raft::msg::ReadIndex>();
     ASSERT_NE(read_index, nullptr);
-    harness.send_as(harness.peer(2),
-                    raft::msg::ReadIndexResponse{leader.term, read_index->id, Index{1}, true});
+    harness.send_as(harness.peer(2), raft::msg::ReadIndexResponse{leader.term, read_index->id, Index{1}, true});
     EXPECT_FALSE(collect_tail(stream, milliseconds(17)).code);
     EXPECT_EQ(collect_tail(stream, milliseconds(4)).code, Code::lagging);
 }
@@ -296,8 +294,7 @@ TEST_F(TailRequestsTest, LinearizableTailWaitsTwoSecondsForReadIndex) {
     harness.run_for(milliseconds(1));
     const auto* read_index = leader.last_response<raft::msg::ReadIndex>();
     ASSERT_NE(read_index, nullptr);
-    harness.send_as(harness.peer(2),
-                    raft::msg::ReadIndexResponse{leader.term, read_index->id, Index{1}, true});
+    harness.send_as(harness.peer(2), raft::msg::ReadIndexResponse{leader.term, read_index->id, Index{1}, true});
     EXPECT_FALSE(collect_tail(stream, milliseconds(1990)).code);
     EXPECT_EQ(collect_tail(stream, milliseconds(20)).code, Code::lagging);
 }
@@ -336,8 +333,7 @@ TEST_F(TailRequestsTest, TimeTailWaitsWhileCommitIsBelowBuffer) {
 // `raftctl verify` trusts every response that is AVAILABLE.
 TEST_F(TailRequestsTest, ChainIsAvailableFromBaseToCommit) {
     lead_with_two_archives();
-    const pb::Chain base =
-        query_chain("index: " + std::to_string(raw(harness.node().snapshot()->archives[0].last())));
+    const pb::Chain base = query_chain("index: " + std::to_string(raw(harness.node().snapshot()->archives[0].last())));
     ASSERT_EQ(base.availability(), pb::Chain::AVAILABLE);
     trim(50);
     wait_for_archive_release();

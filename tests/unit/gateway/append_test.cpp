@@ -46,15 +46,14 @@ TEST_F(GatewayTest, NewGatewayDoesNotAssumeRecordSizeLimit) {
 // Network chunk boundaries must affect neither the records nor the number of batches.
 TEST_F(GatewayTest, RecordsOfOneBodyFormOneBatch) {
     for (size_t chunk_size : {1, 3, 100}) {
-        const auto& reply = wait_for_response(
-            http.send_request("POST", "/v1/records?format=lines", "one\n\ntwo", {}, chunk_size));
+        const auto& reply =
+            wait_for_response(http.send_request("POST", "/v1/records?format=lines", "one\n\ntwo", {}, chunk_size));
         EXPECT_TRUE(body_has(reply, "\"count\":3,")) << reply.body;
         EXPECT_FALSE(body_has(reply, "interleaved"));
     }
     EXPECT_EQ(cluster.log().records().size(), 9u);
     EXPECT_EQ(cluster.member(1).appends, 3u);
-    EXPECT_TRUE(
-        body_has(post("/v1/records?format=lines", ""), "\"first_lsn\":null,\"last_lsn\":null,\"count\":0"));
+    EXPECT_TRUE(body_has(post("/v1/records?format=lines", ""), "\"first_lsn\":null,\"last_lsn\":null,\"count\":0"));
 }
 
 // An epoch truncated to 32 bits would bypass fencing, and an empty batch cannot consume a sequence number.
@@ -81,8 +80,7 @@ TEST_F(GatewayTest, ChunkedBodyIsAppendedIncrementally) {
 TEST_F(GatewayTest, LongBodyIsSplitIntoOrderedBatches) {
     std::string body;
     for (int i = 0; i < 60; ++i) body += std::string(50'000, static_cast<char>('a' + i % 26)) + "\n";
-    const auto& reply =
-        wait_for_response(http.send_request("POST", "/v1/records?format=lines", body, {}, 64 << 10));
+    const auto& reply = wait_for_response(http.send_request("POST", "/v1/records?format=lines", body, {}, 64 << 10));
     EXPECT_TRUE(body_has(reply, "\"first_lsn\":1,\"last_lsn\":60,\"count\":60,")) << reply.body;
     EXPECT_EQ(cluster.member(1).appends, 3u);
     for (size_t i = 0; i < 60; ++i) ASSERT_EQ(cluster.log().records()[i][0], static_cast<char>('a' + i % 26));
@@ -94,8 +92,7 @@ TEST_F(GatewayTest, ReportsOversizedRecord) {
     EXPECT_EQ(single.status, 413);
     const auto& second = post("/v1/records?format=lines", "a\n" + large + "\nb\n");
     EXPECT_EQ(second.status, 413);
-    EXPECT_TRUE(body_has(second, "\"code\":\"too_large\"") &&
-                body_has(second, "\"record\":2,\"committed\":0"))
+    EXPECT_TRUE(body_has(second, "\"code\":\"too_large\"") && body_has(second, "\"record\":2,\"committed\":0"))
         << second.body;
     const auto& truncated = post("/v1/records?format=length", std::string("\0\0\0\5ab", 6));
     EXPECT_EQ(truncated.status, 400);
@@ -107,8 +104,7 @@ TEST_F(GatewayTest, ReportsOversizedRecord) {
         wait_for_response(http.send_request("POST", "/v1/records?format=lines", body + large, {}, 64 << 10));
     EXPECT_EQ(late.status, 422);
     EXPECT_EQ(late.value("cause"), "too_large");
-    EXPECT_TRUE(body_has(late, "\"committed\":" + std::to_string(cluster.log().records().size())))
-        << late.body;
+    EXPECT_TRUE(body_has(late, "\"committed\":" + std::to_string(cluster.log().records().size()))) << late.body;
     EXPECT_GT(cluster.log().records().size(), 0u);
 }
 
@@ -149,8 +145,7 @@ TEST_F(GatewayTest, ManyUploadsAreSlowedDownAndDoNotBlockSmallAppends) {
     for (int i = 0; i < 34; ++i)
         uploads.push_back(http.send_request("POST", "/v1/records?format=lines", three_batch_body()));
     run_until([] { return false; }, milliseconds(100));
-    const io::HttpId late =
-        http.send_request("POST", "/v1/records?format=length", std::string(100'000, '\xff'));
+    const io::HttpId late = http.send_request("POST", "/v1/records?format=length", std::string(100'000, '\xff'));
     http.send_request("POST", "/v1/records", "small");
     run_until([] { return false; }, milliseconds(100));
     EXPECT_EQ(cluster.log().records().back(), "small");
@@ -192,8 +187,7 @@ TEST_F(GatewayTest, AnAtomicOrNumberedBodyIsNeverSplit) {
         const std::string target = "/v1/records?format=lines" + query;
         EXPECT_EQ(post(target, std::string(300'000, '\n')).status, 413);
         const uint32_t before = cluster.member(1).appends;
-        EXPECT_EQ(wait_for_response(
-                      http.send_request("POST", target, "a\nb\n", {{"transfer-encoding", "chunked"}}, 2))
+        EXPECT_EQ(wait_for_response(http.send_request("POST", target, "a\nb\n", {{"transfer-encoding", "chunked"}}, 2))
                       .status,
                   200);
         EXPECT_EQ(cluster.member(1).appends, before + 1);
@@ -203,20 +197,16 @@ TEST_F(GatewayTest, AnAtomicOrNumberedBodyIsNeverSplit) {
 
 TEST_F(GatewayTest, HeadersThatWouldBeIgnoredAreRejected) {
     const auto status = [&](io::HttpHeaders fields) {
-        return wait_for_response(
-                   http.send_request("POST", "/v1/records?format=lines", "a", std::move(fields)))
-            .status;
+        return wait_for_response(http.send_request("POST", "/v1/records?format=lines", "a", std::move(fields))).status;
     };
     EXPECT_EQ(status({{"content-encoding", "gzip"}}), 415);
     EXPECT_EQ(status({{"content-encoding", "identity"}, {"content-encoding", "br"}}), 415);
     EXPECT_EQ(status({{"transfer-encoding", "chunked"}, {"transfer-encoding", "gzip"}}), 415);
-    for (const char* type :
-         {"Multipart/form-data; boundary=x", "application/gzip", "text/plain; charset=UTF-16"})
+    for (const char* type : {"Multipart/form-data; boundary=x", "application/gzip", "text/plain; charset=UTF-16"})
         EXPECT_EQ(status({{"content-type", type}}), 415) << type;
     for (const char* name : {"idempotency-key", "content-range", "if-match", "if-none-match"})
         EXPECT_EQ(status({{name, "x"}}), 400) << name;
-    EXPECT_EQ(wait_for_response(http.send_request("DELETE", "/v1/cursors/c", {}, {{"if-match", "x"}})).status,
-              400);
+    EXPECT_EQ(wait_for_response(http.send_request("DELETE", "/v1/cursors/c", {}, {{"if-match", "x"}})).status, 400);
     EXPECT_EQ(post("/v1/producers", "name=job").status, 400);
     EXPECT_TRUE(cluster.log().records().empty());
     EXPECT_EQ(status({{"content-encoding", "Identity"}, {"content-type", "text/plain"}}), 200);
@@ -227,8 +217,8 @@ TEST_F(GatewayTest, FailingConditionsDoNotDelayOtherAppends) {
     ASSERT_EQ(post("/v1/records", "second").status, 200);
     std::vector<io::HttpId> failing;
     for (int i = 0; i < 800; ++i)
-        failing.push_back(http.send_request(
-            "POST", "/v1/records?expect_lsn=" + std::to_string(i % 2 == 0 ? 1 : 1000 + i), "x"));
+        failing.push_back(
+            http.send_request("POST", "/v1/records?expect_lsn=" + std::to_string(i % 2 == 0 ? 1 : 1000 + i), "x"));
     const Instant start = cluster.now();
     EXPECT_EQ(post("/v1/records?expect_lsn=3", "conditional").status, 200);
     EXPECT_LT(cluster.now() - start, cluster.latency * 20);
@@ -261,10 +251,10 @@ TEST_F(GatewayTest, AKeyCannotBeComputedWithoutTheSecret) {
 
 TEST_F(GatewayTest, AConditionOrBodyThatWouldBeIgnoredIsRejected) {
     EXPECT_EQ(post("/v1/records?format=lines&expect_lsn=999", "").status, 400);
-    EXPECT_EQ(wait_for_response(
-                  http.send_request("POST", "/v1/producers", "name=job", {{"transfer-encoding", "chunked"}}))
-                  .status,
-              400);
+    EXPECT_EQ(
+        wait_for_response(http.send_request("POST", "/v1/producers", "name=job", {{"transfer-encoding", "chunked"}}))
+            .status,
+        400);
 }
 
 TEST_F(GatewayTest, AKeyIsRefusedByARestoredCluster) {
@@ -291,8 +281,7 @@ TEST_F(GatewayTest, FailedConditionReportsNextLsn) {
     EXPECT_EQ(post("/v1/records?expect_lsn=1", "a").status, 200);
     const auto& late = post("/v1/records?expect_lsn=1", "b");
     EXPECT_EQ(late.status, 412);
-    EXPECT_TRUE(body_has(late, "\"code\":\"condition_failed\"") && body_has(late, "\"next_lsn\":2"))
-        << late.body;
+    EXPECT_TRUE(body_has(late, "\"code\":\"condition_failed\"") && body_has(late, "\"next_lsn\":2")) << late.body;
     EXPECT_EQ(post("/v1/records?expect_lsn=2", "b").status, 200);
 }
 
@@ -301,13 +290,13 @@ TEST_F(GatewayTest, NothingIsCommittedAfterFailedCondition) {
     std::string body;
     for (int i = 0; i < 60; ++i) body += std::string(50'000, 'a') + "\n";
     for (size_t chunk_size : {size_t{64 << 10}, SIZE_MAX})
-        EXPECT_EQ(wait_for_response(http.send_request("POST", "/v1/records?format=lines&expect_lsn=9", body,
-                                                      {}, chunk_size))
-                      .status,
-                  412);
+        EXPECT_EQ(
+            wait_for_response(http.send_request("POST", "/v1/records?format=lines&expect_lsn=9", body, {}, chunk_size))
+                .status,
+            412);
     EXPECT_TRUE(cluster.log().records().empty());
-    const auto& reply = wait_for_response(
-        http.send_request("POST", "/v1/records?format=lines&expect_lsn=1", body, {}, 64 << 10));
+    const auto& reply =
+        wait_for_response(http.send_request("POST", "/v1/records?format=lines&expect_lsn=1", body, {}, 64 << 10));
     EXPECT_TRUE(body_has(reply, "\"count\":60,")) << reply.body;
 }
 
@@ -342,8 +331,7 @@ TEST_F(GatewayTest, AnUnknownOutcomeCanBeResolved) {
     for (uint64_t id : {1, 2, 3}) cluster.member(id).drops_responses = false;
     ASSERT_EQ(post("/v1/records", "later").status, 200);
     const auto& resolved = resolve(unknown);
-    EXPECT_TRUE(body_has(resolved, "\"outcome\":\"committed\",\"committed\":1,\"last_lsn\":2"))
-        << resolved.body;
+    EXPECT_TRUE(body_has(resolved, "\"outcome\":\"committed\",\"committed\":1,\"last_lsn\":2")) << resolved.body;
 }
 
 TEST_F(GatewayTest, SequenceNumberIsNeverReused) {

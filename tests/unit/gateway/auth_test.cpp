@@ -16,10 +16,8 @@ int authorization_status(const AuthConfig& auth, const io::HttpRequest& request)
     return rejection ? rejection->status : 200;
 }
 
-io::HttpRequest make_test_request(const std::string& method, const std::string& target,
-                                  io::HttpHeaders headers = {}) {
-    io::HttpRequest request{
-        .method = method, .target = target, .headers = std::move(headers), .body_bytes = 0};
+io::HttpRequest make_test_request(const std::string& method, const std::string& target, io::HttpHeaders headers = {}) {
+    io::HttpRequest request{.method = method, .target = target, .headers = std::move(headers), .body_bytes = 0};
     request.headers.emplace_back("host", "log.example.org:7301");
     return request;
 }
@@ -74,10 +72,8 @@ TEST(Authorization, EachRouteRequiresItsPermission) {
             with_certificate.principal = {kClusterId, {}, *parse_permissions(permissions), "bob"};
             EXPECT_EQ(authorization_status(make_auth_config("append+read"), with_certificate), expected)
                 << method << target << permissions;
-            const auto with_token =
-                make_test_request(method, target, {{"authorization", "Bearer " + kToken}});
-            EXPECT_EQ(authorization_status(make_auth_config("append+read", permissions), with_token),
-                      expected)
+            const auto with_token = make_test_request(method, target, {{"authorization", "Bearer " + kToken}});
+            EXPECT_EQ(authorization_status(make_auth_config("append+read", permissions), with_token), expected)
                 << method << target << permissions;
         }
     }
@@ -115,9 +111,7 @@ TEST(Authorization, CrossOriginPageCannotUseCertificate) {
     };
     const io::HttpHeaders::value_type token{"authorization", "bearer " + kToken};
     for (const char* method : {"GET", "POST"}) {
-        EXPECT_EQ(
-            status(method, {{"origin", "https://log.example.org:7301"}, {"sec-fetch-site", "same-origin"}}),
-            200);
+        EXPECT_EQ(status(method, {{"origin", "https://log.example.org:7301"}, {"sec-fetch-site", "same-origin"}}), 200);
         EXPECT_EQ(status(method, {{"sec-fetch-site", "none"}}), 200);  // typed into the address bar
         EXPECT_EQ(status(method, {{"sec-fetch-site", "cross-site"}}), 403);
         EXPECT_EQ(status(method, {{"sec-fetch-site", "same-site"}}), 403);

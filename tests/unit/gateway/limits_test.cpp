@@ -23,8 +23,7 @@ struct GatewayLimits : GatewayTest {
 };
 
 TEST(GatewayQuotas, NoCallerGetsAllOfAResource) {
-    Quotas quotas(
-        {.caller_connections_max = 9999, .caller_streams_max = 9999, .caller_buffer_bytes_max = 1u << 30});
+    Quotas quotas({.caller_connections_max = 9999, .caller_streams_max = 9999, .caller_buffer_bytes_max = 1u << 30});
     for (const Resource resource :
          {Resource::connections, Resource::streams, Resource::upload_bytes, Resource::download_bytes}) {
         const uint64_t unit = resource < Resource::upload_bytes ? 1 : 100'000;
@@ -84,8 +83,7 @@ TEST_F(GatewayLimits, StalledReadersReleaseTheirMemoryAndLaterResume) {
     const std::string both = get("/v1/records?from=first").body;
     for (const auto& reader : readers) {
         const std::string expected = reader.first == "/v1/records/1" ? large_record(1) : both;
-        EXPECT_TRUE(run_until([&] { return response(reader.second).body == expected; }, seconds(5)))
-            << reader.first;
+        EXPECT_TRUE(run_until([&] { return response(reader.second).body == expected; }, seconds(5))) << reader.first;
     }
 }
 
@@ -120,8 +118,7 @@ TEST_F(GatewayLimits, UploadsWaitForMemoryAndAllComplete) {
     std::vector<io::HttpId> uploads;
     for (int i = 0; i < 12; ++i) {
         const io::HttpHeaders chunked{{"transfer-encoding", "chunked"}};
-        uploads.push_back(
-            http.send_request("POST", "/v1/records", body, i % 2 ? chunked : io::HttpHeaders{}, 8000));
+        uploads.push_back(http.send_request("POST", "/v1/records", body, i % 2 ? chunked : io::HttpHeaders{}, 8000));
     }
     cluster.member(1).holds_responses = true;
     run_until([] { return false; }, seconds(1));
@@ -184,8 +181,8 @@ TEST_F(GatewayLimits, OutOfOrderBatchesDoNotBlockOtherCallers) {
         std::vector<io::HttpId> requests;
         // The batches are refused one at a time, so the small batches keep the others in the window.
         for (int i = 0; i < 380; ++i)
-            requests.push_back(http.send_request("POST", hostile + std::to_string(1000 + i),
-                                                 std::string(i < 80 ? 1 : 60'000, 'x')));
+            requests.push_back(
+                http.send_request("POST", hostile + std::to_string(1000 + i), std::string(i < 80 ? 1 : 60'000, 'x')));
         run_until([] { return false; }, milliseconds(20));
         if (disconnects)
             for (const io::HttpId id : requests) http.disconnect(id);
@@ -210,8 +207,7 @@ TEST_F(GatewayLimits, QueriesWaitForTheirCallersEarlierQueries) {
         run_until([] { return false; }, milliseconds(1));
         if (i % 2 == 0) http.disconnect(id);
     }
-    EXPECT_EQ(leader.queries, 8u)
-        << "a query counts until its response arrives, even if its client has disconnected";
+    EXPECT_EQ(leader.queries, 8u) << "a query counts until its response arrives, even if its client has disconnected";
     leader.drops_responses = false;
     const io::HttpId other = get_as("other", "/v1/producers/job");
     EXPECT_TRUE(run_until([&] { return response(other).status == 200; }, milliseconds(50)));
@@ -235,8 +231,7 @@ TEST_F(GatewayLimits, RejectionsAreCountedAndLoggedWithARateLimit) {
     for (int i = 0; i < 50; ++i) get("/v1/records?token=secret");
     get("/nowhere");
     ASSERT_EQ(log.lines.size(), 6u);
-    EXPECT_TRUE(
-        log.lines[0].starts_with("rejected reason=400 peer=127.0.0.1 request=\"GET /v1/records\" why="))
+    EXPECT_TRUE(log.lines[0].starts_with("rejected reason=400 peer=127.0.0.1 request=\"GET /v1/records\" why="))
         << log.lines[0];
     EXPECT_EQ(log.lines[0].find("secret"), std::string::npos);
     cluster.run_for(seconds(11));
@@ -247,8 +242,7 @@ TEST_F(GatewayLimits, RejectionsAreCountedAndLoggedWithARateLimit) {
 
 TEST_F(GatewayLimits, HealthChecksNeedNoHost) {
     const auto without_host = [&](const char* target) {
-        return wait_for_response(
-                   http.send_request({.method = "GET", .target = target, .headers = {}, .body_bytes = 0}))
+        return wait_for_response(http.send_request({.method = "GET", .target = target, .headers = {}, .body_bytes = 0}))
             .status;
     };
     EXPECT_EQ(without_host("/healthz"), 200);
@@ -264,18 +258,15 @@ TEST_F(GatewayLimits, OnlyAllowedOriginsCanReadResponses) {
     start();
     const std::string header = "Access-Control-Allow-Origin";
     const auto preflight = [&](const std::string& origin) {
-        return wait_for_response(
-            http.send_request("OPTIONS", "/v1/cursors/c", {},
-                              {{"origin", origin}, {"access-control-request-headers", "authorization"}}));
+        return wait_for_response(http.send_request(
+            "OPTIONS", "/v1/cursors/c", {}, {{"origin", origin}, {"access-control-request-headers", "authorization"}}));
     };
     for (const char* origin : {"http://localhost:3000", "https://log.example.org"}) {
-        EXPECT_EQ(wait_for_response(http.send_request("POST", "/v1/records", "x", {{"origin", origin}}))
-                      .header(header),
+        EXPECT_EQ(wait_for_response(http.send_request("POST", "/v1/records", "x", {{"origin", origin}})).header(header),
                   origin);
         EXPECT_EQ(get("/v1/records", {{"origin", origin}}).header(header), origin);
         EXPECT_EQ(get("/v1/records/99", {{"origin", origin}}).header(header), origin);
-        EXPECT_EQ(get("/v1/producers/job", {{"origin", origin}, {"sec-fetch-site", "cross-site"}}).status,
-                  404);
+        EXPECT_EQ(get("/v1/producers/job", {{"origin", origin}, {"sec-fetch-site", "cross-site"}}).status, 404);
         EXPECT_EQ(preflight(origin).header("Access-Control-Allow-Headers"), "authorization");
     }
     for (const char* origin : {"http://localhost:3001", "https://log.example.org.evil.test", "null"}) {

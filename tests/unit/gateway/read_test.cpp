@@ -61,8 +61,7 @@ TEST_F(GatewayReads, ReturnsRawBytesOfSingleRecord) {
 }
 
 TEST_F(GatewayReads, RejectsConflictingParameters) {
-    for (const char* query :
-         {"from=1&last=2", "from=3&to=2", "to=3", "from=1&to=end&follow", "from=1&max_lag=1s"})
+    for (const char* query : {"from=1&last=2", "from=3&to=2", "to=3", "from=1&to=end&follow", "from=1&max_lag=1s"})
         EXPECT_EQ(get(std::string("/v1/records?") + query).status, 400) << query;
 }
 
@@ -110,8 +109,7 @@ TEST_F(GatewayReads, ARelativeStartSurvivesAReconnectBeforeTheFirstEvent) {
 TEST_F(GatewayReads, ABoundedStreamKeepsItsBoundAndThenStopsReconnects) {
     for (const char* query : {"from=2&count=2", "from=2&to=3"}) {
         const std::string all = wait_for_response(open_event_stream({}, query)).body;
-        const auto& rest =
-            wait_for_response(open_event_stream(last_event_id(all.substr(0, all.find("data:"))), query));
+        const auto& rest = wait_for_response(open_event_stream(last_event_id(all.substr(0, all.find("data:"))), query));
         EXPECT_TRUE(rest.ended && body_has(rest, "\"lsn\":3,") && body_has(rest, ": end\n")) << rest.body;
         EXPECT_FALSE(body_has(rest, "\"lsn\":2,") || body_has(rest, "\"lsn\":4,")) << rest.body;
         EXPECT_EQ(wait_for_response(open_event_stream(last_event_id(all), query)).status, 204) << query;
@@ -214,8 +212,7 @@ TEST_F(GatewayReads, CaughtUpReadersShareOneTail) {
     const io::HttpId plain = http.send_request("GET", "/v1/records?from=first&follow&format=lines");
     ASSERT_TRUE(run_until([&] { return body_has(response(readers.back()), "\"lsn\":4,"); }));
     const auto tails = [&] {
-        return cluster.member(1).streams.size() + cluster.member(2).streams.size() +
-               cluster.member(3).streams.size();
+        return cluster.member(1).streams.size() + cluster.member(2).streams.size() + cluster.member(3).streams.size();
     };
     EXPECT_TRUE(run_until([&] { return tails() == 1; })) << tails();
     for (const char* text : {"e", "f", "g"}) post("/v1/records", text);
@@ -223,8 +220,7 @@ TEST_F(GatewayReads, CaughtUpReadersShareOneTail) {
         ASSERT_TRUE(run_until([&] { return body_has(response(reader), "\"lsn\":7,"); }));
         EXPECT_EQ(response(reader).body, response(readers.front()).body);
     }
-    EXPECT_TRUE(run_until([&] { return response(plain).body == "a\nb\nc\nd\ne\nf\ng\n"; }))
-        << response(plain).body;
+    EXPECT_TRUE(run_until([&] { return response(plain).body == "a\nb\nc\nd\ne\nf\ng\n"; })) << response(plain).body;
     EXPECT_TRUE(run_until([&] { return response(waiting).body == "g\n"; })) << response(waiting).body;
     http.disconnect(waiting);
     for (const io::HttpId reader : readers) http.disconnect(reader);

@@ -16,8 +16,7 @@ namespace {
 std::string describe_routing(std::string_view method, std::string_view target) {
     ParsedRequest parsed;
     const auto rejection = parse_request(method, target, parsed);
-    if (!rejection)
-        return std::string(parsed.route->path) + (parsed.path_param.empty() ? "" : " " + parsed.path_param);
+    if (!rejection) return std::string(parsed.route->path) + (parsed.path_param.empty() ? "" : " " + parsed.path_param);
     return std::to_string(rejection->status) + " " + rejection->error.message + "; " + rejection->error.hint;
 }
 
@@ -25,16 +24,14 @@ TEST(Routes, AreFoundByMethodAndPath) {
     EXPECT_EQ(describe_routing("GET", "/v1/records"), "/v1/records");
     EXPECT_EQ(describe_routing("GET", "/v1/records/17"), "/v1/records/LSN 17");
     EXPECT_EQ(describe_routing("DELETE", "/v1/cursors/a%2Fb"), "/v1/cursors/NAME a/b");
-    EXPECT_EQ(describe_routing("GET", "/v1/records?from=@2026-11-20T10:00%2B01:00&follow&count=3"),
-              "/v1/records");
+    EXPECT_EQ(describe_routing("GET", "/v1/records?from=@2026-11-20T10:00%2B01:00&follow&count=3"), "/v1/records");
     EXPECT_EQ(describe_routing("PATCH", "/v1/cursors/a"),
               "405 method PATCH is not allowed for /v1/cursors/a; use GET, PUT, DELETE; ");
 }
 
 // A silently ignored typo is hard to debug.
 TEST(Routes, SuggestSimilarNames) {
-    EXPECT_EQ(describe_routing("GET", "/v1/record"),
-              "404 unknown path /v1/record; did you mean /v1/records?");
+    EXPECT_EQ(describe_routing("GET", "/v1/record"), "404 unknown path /v1/record; did you mean /v1/records?");
     EXPECT_EQ(describe_routing("GET", "/v1/records?form=1"),
               "400 GET /v1/records has no parameter `form`; did you mean format?");
     EXPECT_EQ(describe_routing("GET", "/v1/records?format=json"),
@@ -45,12 +42,10 @@ TEST(Routes, SuggestSimilarNames) {
 }
 
 TEST(Routes, ValidateParameterValues) {
-    for (const char* bad :
-         {"count=0", "count=", "count=-1", "count=99999999999999999999", "from=abc", "from=0",
-          "follow=perhaps", "max_lag=5", "max_lag=1us", "count=1&count=2", "count=%zz", "count=%4"})
+    for (const char* bad : {"count=0", "count=", "count=-1", "count=99999999999999999999", "from=abc", "from=0",
+                            "follow=perhaps", "max_lag=5", "max_lag=1us", "count=1&count=2", "count=%zz", "count=%4"})
         EXPECT_TRUE(describe_routing("GET", std::string("/v1/records?") + bad).starts_with("400 ")) << bad;
-    for (const char* good :
-         {"count=1", "from=-2h", "follow=1", "follow=false", "max_lag=500ms", "", "&&", "last=5"})
+    for (const char* good : {"count=1", "from=-2h", "follow=1", "follow=false", "max_lag=500ms", "", "&&", "last=5"})
         EXPECT_EQ(describe_routing("GET", std::string("/v1/records?") + good), "/v1/records") << good;
     EXPECT_TRUE(describe_routing("PUT", "/v1/cursors/c").starts_with("400 missing parameter `lsn`"));
 }
@@ -58,16 +53,14 @@ TEST(Routes, ValidateParameterValues) {
 // Neither a cross-origin page nor DNS rebinding may give access to the log.
 TEST(HostCheck, AcceptsOnlyAllowedHostsAndOrigins) {
     const std::vector<std::string> hosts{"log.example.org"};
-    const auto status = [&](const std::string& method, const std::string& host,
-                            const std::string& origin = {}) {
-        io::HttpRequest request{
-            .method = method, .target = "/", .headers = {{"host", host}}, .body_bytes = 0};
+    const auto status = [&](const std::string& method, const std::string& host, const std::string& origin = {}) {
+        io::HttpRequest request{.method = method, .target = "/", .headers = {{"host", host}}, .body_bytes = 0};
         if (!origin.empty()) request.headers.emplace_back("origin", origin);
         const auto rejection = check_host_and_origin(request, hosts);
         return rejection ? rejection->status : 200;
     };
-    for (const char* host : {"localhost", "LOCALHOST:80", "127.0.0.1:7301", "127.9.9.9", "[::1]:7301",
-                             "[::1]", "log.example.org", "log.example.org:443"})
+    for (const char* host : {"localhost", "LOCALHOST:80", "127.0.0.1:7301", "127.9.9.9", "[::1]:7301", "[::1]",
+                             "log.example.org", "log.example.org:443"})
         EXPECT_EQ(status("POST", host), 200) << host;
     for (const char* host :
          {"example.org", "localhost.example.org", "10.0.0.1:7301", "", "127.0.0.1.example.org", "[::2]"})
@@ -76,18 +69,15 @@ TEST(HostCheck, AcceptsOnlyAllowedHostsAndOrigins) {
     EXPECT_EQ(status("POST", "localhost:7301", "https://log.example.org"), 200);
     EXPECT_EQ(status("GET", "localhost:7301", "https://example.org"),
               200);  // the browser hides the response from the page
-    for (const char* origin :
-         {"https://example.org", "null", "http://localhost:3000", "http://localhost:73011"})
+    for (const char* origin : {"https://example.org", "null", "http://localhost:3000", "http://localhost:73011"})
         EXPECT_EQ(status("POST", "localhost:7301", origin), 403) << origin;
     EXPECT_EQ(strip_authority("http://localhost:7301/v1/why?lsn=1"), "/v1/why?lsn=1");
     EXPECT_EQ(strip_authority("http://localhost"), "/");
 }
 
 TEST(HostCheck, RequiresExactlyOneHostHeader) {
-    io::HttpRequest request{.method = "GET",
-                            .target = "/",
-                            .headers = {{"host", "localhost"}, {"host", "localhost"}},
-                            .body_bytes = 0};
+    io::HttpRequest request{
+        .method = "GET", .target = "/", .headers = {{"host", "localhost"}, {"host", "localhost"}}, .body_bytes = 0};
     EXPECT_EQ(check_host_and_origin(request, {})->status, 400);
     request.headers.clear();
     EXPECT_EQ(check_host_and_origin(request, {})->status, 400);

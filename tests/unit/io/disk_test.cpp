@@ -125,8 +125,7 @@ TEST_F(DiskTest, CompletesWritesInOrder) {
     FileId file = create(dir / "a", 8192, Token{100});
     world.completed.clear();
     std::vector<Slice> parts;
-    for (int i = 0; i < 100; ++i)
-        parts.push_back(make_slice(std::string(40, static_cast<char>('a' + i % 26))));
+    for (int i = 0; i < 100; ++i) parts.push_back(make_slice(std::string(40, static_cast<char>('a' + i % 26))));
     disk.write(file, 0, parts, Token{1});
     Slice overwrite = make_slice("over");
     disk.write(file, 2, {&overwrite, 1}, Token{2});
@@ -206,8 +205,7 @@ TEST_F(DiskTest, BackgroundJobsDoNotBlockReads) {
     for (WorkQueue lane : {WorkQueue::state, WorkQueue::compact, WorkQueue::transfer})
         world.world.worker.submit(lane, std::unique_ptr<BlockingJob>(new BlockingJob{released}),
                                   [](std::unique_ptr<BlockingJob>) {});
-    world.world.worker.submit(WorkQueue::read,
-                              std::unique_ptr<BlockingJob>(new BlockingJob{ready.get_future()}),
+    world.world.worker.submit(WorkQueue::read, std::unique_ptr<BlockingJob>(new BlockingJob{ready.get_future()}),
                               [](std::unique_ptr<BlockingJob>) {});
     EXPECT_TRUE(run_until({&world}, [this] { return !world.completed.empty(); }));
     release.set_value();
@@ -246,16 +244,14 @@ uint64_t unwritten_bytes(const std::string& path) {
     if (rc != 0) return UINT64_MAX;
     uint64_t bytes = 0;
     for (uint32_t i = 0; i < map->fm_mapped_extents; ++i)
-        if ((map->fm_extents[i].fe_flags & FIEMAP_EXTENT_UNWRITTEN) != 0)
-            bytes += map->fm_extents[i].fe_length;
+        if ((map->fm_extents[i].fe_flags & FIEMAP_EXTENT_UNWRITTEN) != 0) bytes += map->fm_extents[i].fe_length;
     return bytes;
 }
 
 bool is_cached(const std::string& path, uint64_t offset) {
     const auto page = static_cast<size_t>(::getpagesize());
     const int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
-    void* mapped =
-        ::mmap(nullptr, page, PROT_READ, MAP_SHARED, file, static_cast<off_t>(offset / page * page));
+    void* mapped = ::mmap(nullptr, page, PROT_READ, MAP_SHARED, file, static_cast<off_t>(offset / page * page));
     unsigned char residency = 0;
     EXPECT_EQ(::mincore(mapped, page, &residency), 0);
     ::munmap(mapped, page);
@@ -280,8 +276,7 @@ TEST_F(DiskTest, ExpediteDoesNotAffectNextFile) {
     disk.expedite();
     create(dir / "next", 8u << 20, Token{2});
     const uint64_t unwritten = unwritten_bytes(dir / "next");
-    if (unwritten == UINT64_MAX)
-        GTEST_SKIP() << "NOT TESTED: zero-filling of segments (FIEMAP is not supported)";
+    if (unwritten == UINT64_MAX) GTEST_SKIP() << "NOT TESTED: zero-filling of segments (FIEMAP is not supported)";
     EXPECT_EQ(unwritten, 0u);
 }
 
@@ -338,8 +333,7 @@ TEST_F(DiskTest, SmallWritesBypassPageCacheAndAreVisibleToReaders) {
         at += bytes;
     }
     EXPECT_TRUE(file_content(path) == content);
-    if (!can_bypass_cache())
-        GTEST_SKIP() << "NOT TESTED: page cache bypass (not supported by this file system)";
+    if (!can_bypass_cache()) GTEST_SKIP() << "NOT TESTED: page cache bypass (not supported by this file system)";
 }
 
 TEST_F(DiskTest, LargeWriteFromUnalignedBufferBypassesPageCache) {
@@ -360,8 +354,7 @@ TEST_F(DiskTest, LargeWriteFromUnalignedBufferBypassesPageCache) {
         files.close(file);
         EXPECT_TRUE(file_content(path) == as_text(bytes));
     }
-    if (!can_bypass_cache())
-        GTEST_SKIP() << "NOT TESTED: page cache bypass (not supported by this file system)";
+    if (!can_bypass_cache()) GTEST_SKIP() << "NOT TESTED: page cache bypass (not supported by this file system)";
 }
 
 TEST_F(DiskTest, DoesNotFollowLinks) {

@@ -91,8 +91,7 @@ TEST(FrameReader, AcceptsOneByteAtATime) {
 TEST(FrameReader, AllocatesForReceivedBytesNotDeclaredLength) {
     BlockPool pool;
     FrameReader reader(pool, {17u << 20, false});
-    const std::string stream =
-        frame_header_only(16u << 20) + std::string(1000 - sizeof(proto::FrameHeader), '\0');
+    const std::string stream = frame_header_only(16u << 20) + std::string(1000 - sizeof(proto::FrameHeader), '\0');
     const FeedResult result = feed(reader, stream, 100, false);
     EXPECT_EQ(result.fault, proto::FrameError::none);  // an invalid frame would pass trivially
     EXPECT_EQ(reader.frame_bytes(), 16u << 20);
@@ -121,8 +120,7 @@ TEST(FrameReader, RejectsTooLongTooShortAndCorruptFrames) {
         FrameReader reader(pool, {17u << 20, true});
         std::string stream(reinterpret_cast<const char*>(&header), sizeof header);
         FeedResult result = feed(reader, stream, 16, false);
-        EXPECT_EQ(result.fault, length < 20 ? proto::FrameError::too_short : proto::FrameError::too_long)
-            << length;
+        EXPECT_EQ(result.fault, length < 20 ? proto::FrameError::too_short : proto::FrameError::too_long) << length;
     }
     FrameStream stream = make_stream({50});
     auto error_at = [&](size_t at) {
@@ -179,8 +177,7 @@ TEST(SendQueue, PreservesBytesAcrossPartialSends) {
         std::string expected;
         Random random_sizes{bytes_per_send};
         for (int i = 0; i < 300; ++i) {
-            size_t size =
-                random_sizes.next() % 3 == 0 ? random_sizes.next() % 9000 : random_sizes.next() % 300;
+            size_t size = random_sizes.next() % 3 == 0 ? random_sizes.next() % 9000 : random_sizes.next() % 300;
             std::string text = random_body(size, random_sizes.next());
             Slice part = Slice::copy_of(as_bytes(text));
             queue.push(part);

@@ -49,8 +49,7 @@ std::vector<ParsedRequest> parse(std::string_view bytes, size_t chunk_size = SIZ
 }
 
 HttpParseError header_error(const std::string& headers, const char* version = "1.1") {
-    const auto parsed =
-        parse(std::string("POST / HTTP/") + version + "\r\nHost: a\r\n" + headers + "\r\nabc");
+    const auto parsed = parse(std::string("POST / HTTP/") + version + "\r\nHost: a\r\n" + headers + "\r\nabc");
     return parsed.empty() ? HttpParseError::timed_out : parsed.front().error;
 }
 
@@ -79,8 +78,7 @@ TEST(HttpParser, ReturnsSameRequestsForAnyFragmentation) {
 TEST(HttpParser, RejectsAmbiguousFraming) {
     EXPECT_EQ(header_error("Content-Length: 3\r\n"), HttpParseError::none);
     for (const char* headers :
-         {"Content-Length: 3\r\nTransfer-Encoding: chunked\r\n",
-          "Transfer-Encoding: chunked\r\nContent-Length: 3\r\n",
+         {"Content-Length: 3\r\nTransfer-Encoding: chunked\r\n", "Transfer-Encoding: chunked\r\nContent-Length: 3\r\n",
           "Transfer-Encoding: gzip\r\nContent-Length: 3\r\n", "Transfer-Encoding: gzip\r\n",
           "Transfer-Encoding: gzip, chunked\r\n", "Transfer-Encoding: chunked, gzip\r\n",
           "Content-Length: 3\r\nContent-Length: 4\r\n", "Content-Length: 3x\r\n", "Content-Length: -3\r\n",

@@ -25,8 +25,7 @@ TEST_F(HttpOverSockets, Sends100Continue) {
     RawSocket client(server->address());
     client.write("POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n");
     std::string text;
-    ASSERT_TRUE(run([&] { return receive(client, text) && text == "HTTP/1.1 100 Continue\r\n\r\n"; }))
-        << text;
+    ASSERT_TRUE(run([&] { return receive(client, text) && text == "HTTP/1.1 100 Continue\r\n\r\n"; })) << text;
     client.write("ok");
     EXPECT_TRUE(run([&] { return receive(client, text) && text.ends_with("/a ok"); }));
 }
@@ -82,8 +81,7 @@ TEST_F(HttpOverSockets, SlowRequestGetsErrorAndIsClosed) {
     const std::string head = fetch_response("GET / HT", {});
     EXPECT_EQ(requests.at(0).request.parse_error, HttpParseError::timed_out);
     EXPECT_TRUE(head.ends_with("fault"));
-    EXPECT_TRUE(
-        fetch_response("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc", {}).ends_with("slow"));
+    EXPECT_TRUE(fetch_response("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc", {}).ends_with("slow"));
 }
 
 TEST_F(HttpOverSockets, StreamEndsWhenClientDisconnects) {
@@ -229,8 +227,7 @@ struct HttpOverTls : HttpOverSockets {
                                              long ends_s = 3600) {
         TestCertificate({.uri = uri, .not_before_s = -7200, .not_after_s = ends_s}, &issuer)
             .write(dir / "own.pem", dir / "own.key");
-        return *TlsKeys::load(
-            {dir / "own.pem", dir / "own.key", dir / "members-ca.pem", dir / "clients-ca.pem"});
+        return *TlsKeys::load({dir / "own.pem", dir / "own.key", dir / "members-ca.pem", dir / "clients-ca.pem"});
     }
     struct TlsClient {
         TlsClient(const std::string& address, std::shared_ptr<const TlsKeys> keys)
@@ -245,8 +242,7 @@ struct HttpOverTls : HttpOverSockets {
         bool pump(std::string_view text) {
             if (session.is_established() && !std::exchange(has_sent, true)) session.write(as_bytes(text));
             for (ByteView next = session.pending_output(); !next.empty(); next = session.pending_output()) {
-                const ssize_t count =
-                    ::send(socket.descriptor, next.data(), next.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+                const ssize_t count = ::send(socket.descriptor, next.data(), next.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
                 if (count <= 0) break;
                 session.consume_output(static_cast<size_t>(count));
             }
@@ -254,8 +250,7 @@ struct HttpOverTls : HttpOverSockets {
             const bool open = receive(socket, ciphertext);
             session.feed(as_bytes(ciphertext));
             std::array<std::byte, 65536> plaintext;
-            while (const size_t count = session.read(plaintext))
-                received += as_text(ByteView(plaintext).first(count));
+            while (const size_t count = session.read(plaintext)) received += as_text(ByteView(plaintext).first(count));
             return open && session.failure() == TlsSession::Failure::none;
         }
     };
@@ -276,10 +271,9 @@ struct HttpOverTls : HttpOverSockets {
 TEST_F(HttpOverTls, TransfersLargeBodyAndReportsPrincipal) {
     const Principal reader{kClusterId, NodeId{}, {.read = true}, "reader"};
     const std::string body(3u << 20, 'x');
-    const std::string response = fetch_over_tls(
-        "POST /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: " + std::to_string(body.size()) +
-            "\r\n\r\n" + body,
-        make_keys(uri_of(reader), clients_ca));
+    const std::string response = fetch_over_tls("POST /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: " +
+                                                    std::to_string(body.size()) + "\r\n\r\n" + body,
+                                                make_keys(uri_of(reader), clients_ca));
     EXPECT_TRUE(response.ends_with("/a " + body)) << response.size();
     EXPECT_TRUE(closed_cleanly);
     EXPECT_EQ(requests.at(0).request.principal, reader);
@@ -291,8 +285,7 @@ TEST_F(HttpOverTls, InvalidCertificateProducesNoRequest) {
         other_cluster{ClusterId{1, 3}, NodeId{}, Permissions::all(), "x"};
     for (const auto& bad_keys :
          {make_keys(uri_of(other_cluster), clients_ca), make_keys(uri_of(same_cluster), members_ca),
-          make_keys(uri_of(same_cluster), clients_ca, -60),
-          make_keys(uri_of({kClusterId, NodeId{2}}), members_ca)})
+          make_keys(uri_of(same_cluster), clients_ca, -60), make_keys(uri_of({kClusterId, NodeId{2}}), members_ca)})
         fetch_over_tls(request, bad_keys);
     EXPECT_TRUE(requests.empty());
 }
@@ -301,8 +294,7 @@ TEST_F(HttpOverTls, StalledReaderIsDisconnected) {
     open({.write_timeout = milliseconds(1)});
     server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     manual_responses = true;
-    TlsClient client(server->address(),
-                     make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
+    TlsClient client(server->address(), make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
     ASSERT_TRUE(run([&] { return !client.pump("GET / HTTP/1.1\r\nHost: x\r\n\r\n") || !requests.empty(); }));
     ASSERT_EQ(requests.size(), 1u);
     server->begin_response(requests[0].id, {});
@@ -330,8 +322,7 @@ TEST_F(HttpOverTls, IncompleteHandshakeTimesOut) {
 // open.
 TEST_F(HttpOverTls, ReplacingCaClosesStreams) {
     manual_responses = true;
-    TlsClient client(server->address(),
-                     make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
+    TlsClient client(server->address(), make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
     ASSERT_TRUE(run([&] { return !client.pump("GET /a HTTP/1.1\r\nHost: x\r\n\r\n") || !requests.empty(); }));
     ASSERT_EQ(requests.size(), 1u);
     server->begin_response(requests[0].id, {});
@@ -346,8 +337,7 @@ TEST_F(HttpOverTls, ReplacingCaClosesStreams) {
 
 // An attacker can delay a handshake that started under the old CA until after the CA has been replaced.
 TEST_F(HttpOverTls, HandshakeInProgressIsVerifiedWithNewKeys) {
-    TlsClient client(server->address(),
-                     make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
+    TlsClient client(server->address(), make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
     const std::string request = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
     ASSERT_TRUE(run([&] { return !client.pump(request) || client.session.is_established(); }));
     ASSERT_FALSE(client.session.pending_output().empty()) << "the client's certificate was sent too early";
@@ -376,8 +366,7 @@ TEST_F(HttpOverTls, RespondsToCompleteRequestBeforeCloseNotify) {
         TlsClient client(server->address(),
                          make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
         ASSERT_TRUE(run([&] { return !client.pump("") || client.session.is_established(); }));
-        client.session.write(
-            as_bytes("POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n" + std::string(body)));
+        client.session.write(as_bytes("POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n" + std::string(body)));
         client.session.shutdown();
         EXPECT_TRUE(run([&] { return !client.pump(""); }));
         EXPECT_EQ(client.received.ends_with("/a hello"), body == std::string("hello")) << client.received;

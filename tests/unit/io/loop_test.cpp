@@ -67,8 +67,7 @@ TEST(Loop, JobsOfAQueueRunInOrderOnWorkerThread) {
             EXPECT_NE(job->ran_on, std::this_thread::get_id());
             returned.push_back(job->number);
         };
-        world.world.worker.submit(WorkQueue::state, std::unique_ptr<RecordingJob>(new RecordingJob{state, i}),
-                                  done);
+        world.world.worker.submit(WorkQueue::state, std::unique_ptr<RecordingJob>(new RecordingJob{state, i}), done);
         world.world.worker.submit(WorkQueue::read, std::unique_ptr<RecordingJob>(new RecordingJob{read, i}),
                                   ignore_completion);
     }
@@ -118,10 +117,8 @@ TEST(Loop, WaitDescriptorIsReadableWhenWorkIsPending) {
 TEST(Loop, FrameCausesSingleWakeup) {
     TestWorld server, client;
     server.world.network.listen(ConnClass::peer_bulk, "127.0.0.1:0");
-    const ConnId dialed =
-        client.world.network.connect(ConnClass::peer_bulk, server.loop.listen_addresses().at(0));
-    ASSERT_TRUE(
-        run_until({&server, &client}, [&] { return !server.opened.empty() && !client.opened.empty(); }));
+    const ConnId dialed = client.world.network.connect(ConnClass::peer_bulk, server.loop.listen_addresses().at(0));
+    ASSERT_TRUE(run_until({&server, &client}, [&] { return !server.opened.empty() && !client.opened.empty(); }));
     const ConnId accepted = server.opened[0].conn;
     send_frame(server, accepted, 1, std::string(12u << 20, 'x'));
     ASSERT_TRUE(run_until({&server, &client}, [&] { return client.frames.size() == 1; }));
@@ -151,8 +148,7 @@ TEST(Loop, ShutsDownCleanlyWithOperationsInProgress) {
             send_frame(client, conn, 0, "hello");
             send_frame(client, conn, 1, random_body(200000, 1));
             client.world.network.connect(ConnClass::client, "localhost:1");
-            server.world.worker.submit(WorkQueue::compact,
-                                       std::unique_ptr<RecordingJob>(new RecordingJob{done, i}),
+            server.world.worker.submit(WorkQueue::compact, std::unique_ptr<RecordingJob>(new RecordingJob{done, i}),
                                        ignore_completion);
         }
         server.world.disk.create(dir / "half-made", 64u << 20, Token{2});

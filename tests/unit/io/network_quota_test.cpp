@@ -50,18 +50,15 @@ TEST(NetworkQuota, UnreadResponsesPauseReading) {
     const std::string response = random_body(16u << 10, 1);
     rig.server.keep_frames = false;
     uint32_t requests_read = 0;
-    rig.server.on_frame = [&](Frame& frame) {
-        send_frame(rig.server, frame.conn, ++requests_read, response);
-    };
+    rig.server.on_frame = [&](Frame& frame) { send_frame(rig.server, frame.conn, ++requests_read, response); };
     client.world.network.pause_reading(to_server, true);
     constexpr uint32_t kRequests = 4000;
     for (uint32_t i = 0; i < kRequests; ++i) send_frame(client, to_server, i, "status");
-    ASSERT_TRUE(run_until({&rig.server, &client},
-                          [&] { return rig.server.world.network.send_capacity(to_client) == 0; }));
+    ASSERT_TRUE(
+        run_until({&rig.server, &client}, [&] { return rig.server.world.network.send_capacity(to_client) == 0; }));
     rig.run_turns(50);
     EXPECT_LT(requests_read, kRequests);
-    EXPECT_LE(rig.server.world.network.queued_bytes(to_client),
-              Network::kHighWaterBytes + response.size() + 100);
+    EXPECT_LE(rig.server.world.network.queued_bytes(to_client), Network::kHighWaterBytes + response.size() + 100);
     client.world.network.pause_reading(to_server, false);
     ASSERT_TRUE(run_until({&rig.server, &client}, [&] { return client.frames.size() == kRequests; }));
 }
@@ -94,8 +91,8 @@ TEST(NetworkQuota, TotalQueuedBytesAreBounded) {
     const std::string large = random_body(kOneMiB, 2);
     for (ConnId conn : conns) send_frame(rig.server, conn, 2, large);
     send_frame(rig.server, to_reader, 2, "small");
-    ASSERT_TRUE(run_until({&rig.server, &reader},
-                          [&] { return !reader.frames.empty() && !rig.server.closed.empty(); }));
+    ASSERT_TRUE(
+        run_until({&rig.server, &reader}, [&] { return !reader.frames.empty() && !rig.server.closed.empty(); }));
     queued = 0;
     for (ConnId conn : conns) queued += network.queued_bytes(conn);
     EXPECT_LE(queued, 8 * kOneMiB);
@@ -127,8 +124,8 @@ TEST(NetworkQuota, PartialLargeFramesTimeOutAndReleaseQuota) {
         send_frame(*clients.back(), conn, 0, "hello");
         send_frame(*clients.back(), conn, 1, body);
     }
-    ASSERT_TRUE(run_until({&rig.server, clients[0].get(), clients[1].get(), clients[2].get(),
-                           clients[3].get(), clients[4].get(), clients[5].get()},
+    ASSERT_TRUE(run_until({&rig.server, clients[0].get(), clients[1].get(), clients[2].get(), clients[3].get(),
+                           clients[4].get(), clients[5].get()},
                           [&] { return rig.server.frames.size() == before + 12; }));
     ASSERT_TRUE(run_until({&rig.server}, [&] { return rig.server.closed.size() == partial_senders.size(); }));
     for (const auto& client : clients) EXPECT_TRUE(client->closed.empty());
@@ -228,10 +225,8 @@ TEST(NetworkQuota, SilentPeerConnectionIsEvicted) {
     ASSERT_TRUE(run_until({&server, &member}, [&] {
         if (tries == member.closed.size()) {
             ++tries;
-            send_frame(
-                member,
-                member.world.network.connect(ConnClass::peer_control, server.loop.listen_addresses()[0]), 3,
-                "hello");
+            send_frame(member, member.world.network.connect(ConnClass::peer_control, server.loop.listen_addresses()[0]),
+                       3, "hello");
         }
         return !server.frames.empty();
     }));
@@ -246,11 +241,9 @@ TEST(NetworkQuota, ClosingPeerConnectionIsEvicted) {
     RawSocket first(server.loop.listen_addresses()[0]), second(server.loop.listen_addresses()[0]);
     ASSERT_TRUE(run_until({&server}, [&] { return server.opened.size() == 2; }));
     for (const Opened& opened : server.opened) server.world.network.close(opened.conn);
-    send_frame(member,
-               member.world.network.connect(ConnClass::peer_control, server.loop.listen_addresses()[0]), 3,
+    send_frame(member, member.world.network.connect(ConnClass::peer_control, server.loop.listen_addresses()[0]), 3,
                "hello");
-    ASSERT_TRUE(
-        run_until({&server, &member}, [&] { return !server.frames.empty() || !member.closed.empty(); }));
+    ASSERT_TRUE(run_until({&server, &member}, [&] { return !server.frames.empty() || !member.closed.empty(); }));
     EXPECT_FALSE(server.frames.empty());
 }
 
@@ -258,9 +251,7 @@ TEST(NetworkQuota, ClosingPeerConnectionIsEvicted) {
 TEST(HeapTrimmer, TrimsOnceAfterPeak) {
     HeapTrimmer trimmer;
     Instant now{seconds(100).ns};
-    auto update_after = [&](Duration time, uint64_t used) {
-        return trimmer.should_trim(now = now + time, used);
-    };
+    auto update_after = [&](Duration time, uint64_t used) { return trimmer.should_trim(now = now + time, used); };
     EXPECT_FALSE(update_after(seconds(1), 100 * kOneMiB));
     EXPECT_EQ(trimmer.next_check_at(), kNever);
     EXPECT_FALSE(update_after(seconds(1), 10 * kOneMiB));

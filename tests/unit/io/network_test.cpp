@@ -35,9 +35,8 @@ TEST(Network, CarriesFramesBothWaysInOrder) {
         send_frame(pair.client, pair.to_server, static_cast<uint32_t>(i), bodies[i]);
         send_frame(pair.server, pair.to_client, static_cast<uint32_t>(i), bodies[bodies.size() - 1 - i]);
     }
-    ASSERT_TRUE(pair.run([&] {
-        return pair.server.frames.size() == bodies.size() && pair.client.frames.size() == bodies.size();
-    }));
+    ASSERT_TRUE(pair.run(
+        [&] { return pair.server.frames.size() == bodies.size() && pair.client.frames.size() == bodies.size(); }));
     for (size_t i = 0; i < bodies.size(); ++i) {
         EXPECT_EQ(pair.server.frames[i].stream, i);
         EXPECT_TRUE(body_of(pair.server.frames[i].bytes) == bodies[i]);
@@ -66,11 +65,9 @@ TEST(Network, ReportsListenAndConnectErrors) {
     EXPECT_EQ(world.world.network.listen(ConnClass::client, "::1:80"), EINVAL);
     std::map<ConnId, CloseReason> expected;
     expected[world.world.network.connect(ConnClass::client, "127.0.0.1:1")] = CloseReason::refused;
-    expected[world.world.network.connect(ConnClass::client, "unix:/nonexistent/socket")] =
-        CloseReason::refused;
+    expected[world.world.network.connect(ConnClass::client, "unix:/nonexistent/socket")] = CloseReason::refused;
     expected[world.world.network.connect(ConnClass::client, "nonsense")] = CloseReason::unreachable;
-    expected[world.world.network.connect(ConnClass::client, "no-such-host.invalid:80")] =
-        CloseReason::unresolved;
+    expected[world.world.network.connect(ConnClass::client, "no-such-host.invalid:80")] = CloseReason::unresolved;
     ASSERT_TRUE(run_until({&world}, [&] { return world.closed.size() == expected.size(); }));
     for (const Closed& closed : world.closed) EXPECT_EQ(closed.close_reason, expected.at(closed.conn));
     EXPECT_TRUE(world.opened.empty());
@@ -168,8 +165,7 @@ TEST(Network, PausedConnectionKeepsItsFramesForLater) {
     ASSERT_TRUE(pair.run([&] { return pair.server.frames.size() == 4; }));
     send_frame(pair.client, pair.to_server, 10, "x");
     // A second connection shows that the loop keeps running while the first connection is paused.
-    ConnId second_conn =
-        pair.client.world.network.connect(ConnClass::client, pair.server.loop.listen_addresses()[0]);
+    ConnId second_conn = pair.client.world.network.connect(ConnClass::client, pair.server.loop.listen_addresses()[0]);
     send_frame(pair.client, second_conn, 99, "y");
     ASSERT_TRUE(pair.run([&] { return pair.server.frames.size() == 5; }));
     EXPECT_EQ(pair.server.frames.back().stream, 99u);
@@ -215,8 +211,7 @@ TEST(Network, ReportsResetByPeer) {
 // another.
 TEST(Network, TurnsAreBoundedAndFair) {
     ConnectedPair pair;
-    ConnId second_conn =
-        pair.client.world.network.connect(ConnClass::client, pair.server.loop.listen_addresses()[0]);
+    ConnId second_conn = pair.client.world.network.connect(ConnClass::client, pair.server.loop.listen_addresses()[0]);
     ASSERT_TRUE(pair.run([&] { return pair.server.opened.size() == 2; }));
     size_t max_per_turn = 0, before = 0, arrival_position = 0;
     pair.server.on_turn_end = [&] {
@@ -317,8 +312,7 @@ TEST(Network, ClientLimitAdmitsPeersAndRecovers) {
     // Closed connections may still be ahead in the accept backlog, so retry as the real client does.
     size_t tries = client.closed.size();
     auto try_again = [&] {
-        ConnId retry_conn =
-            client.world.network.connect(ConnClass::client, server.loop.listen_addresses()[0]);
+        ConnId retry_conn = client.world.network.connect(ConnClass::client, server.loop.listen_addresses()[0]);
         send_frame(client, retry_conn, 6, "back");
     };
     try_again();

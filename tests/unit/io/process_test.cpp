@@ -43,8 +43,7 @@ TEST(LogFile, FormatsTextAndJsonLines) {
               "{\"time\":\"2026-11-21T13:00:00.123Z\",\"level\":\"warn\",\"event\":\"went_wrong\","
               "\"why\":\"no disk\",\"count\":-7,\"fatal\":false,\"peer\":\"\"}\n");
     // A malicious peer name must not break the line or produce invalid JSON.
-    EXPECT_NE(format_test_line(true, "a\"b\\c\n\xff=d", 1)
-                  .find("\"why\":\"a\\\"b\\\\c\\u000a\\u00ff=d\",\"count\":1"),
+    EXPECT_NE(format_test_line(true, "a\"b\\c\n\xff=d", 1).find("\"why\":\"a\\\"b\\\\c\\u000a\\u00ff=d\",\"count\":1"),
               std::string::npos);
     // A hex ID that looks like a number and a number that is too long for a double must remain strings.
     EXPECT_NE(format_test_line(true, "0123", 1).find("\"why\":\"0123\""), std::string::npos);
@@ -150,8 +149,7 @@ TEST_P(StalledReader, LogDropsLinesInsteadOfBlocking) {
 }
 
 INSTANTIATE_TEST_SUITE_P(All, StalledReader,
-                         testing::Combine(testing::Values("pipe", "socket", "fifo", "terminal"),
-                                          testing::Bool()));
+                         testing::Combine(testing::Values("pipe", "socket", "fifo", "terminal"), testing::Bool()));
 
 TEST(LogFile, DoesNotBlockOnFifoWithoutReader) {
     TempDir dir;
@@ -217,8 +215,7 @@ TEST(DirectoryLock, IsExclusiveAndReportsHolder) {
         auto second = DirectoryLock::acquire(dir.path);
         ASSERT_FALSE(second);
         EXPECT_EQ(second.error().code, Errc::conflict);
-        EXPECT_NE(second.error().message.find("in use by process " + std::to_string(::getpid())),
-                  std::string::npos);
+        EXPECT_NE(second.error().message.find("in use by process " + std::to_string(::getpid())), std::string::npos);
     }
     EXPECT_TRUE(DirectoryLock::acquire(dir.path));
     auto missing = DirectoryLock::acquire(dir / "none");
@@ -251,8 +248,7 @@ TEST(DirectoryLock, WaitsForExitingProcess) {
     };
     std::atomic<bool> is_acquired = false;
     std::thread releaser([&] {  // lets the child exit once acquire() has opened the lock file
-        while (!is_acquired &&
-               std::ranges::none_of(std::filesystem::directory_iterator("/proc/self/fd"), is_lock_file))
+        while (!is_acquired && std::ranges::none_of(std::filesystem::directory_iterator("/proc/self/fd"), is_lock_file))
             std::this_thread::yield();
         EXPECT_EQ(::write(exit_pipe[1], "x", 1), 1);
     });

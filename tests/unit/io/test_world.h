@@ -94,8 +94,7 @@ struct RawSocket {
     }
     void write(const Slice& frame) const { write(as_text(frame.view())); }
     void write(std::string_view bytes) const {
-        EXPECT_EQ(::send(descriptor, bytes.data(), bytes.size(), MSG_NOSIGNAL),
-                  static_cast<ssize_t>(bytes.size()));
+        EXPECT_EQ(::send(descriptor, bytes.data(), bytes.size(), MSG_NOSIGNAL), static_cast<ssize_t>(bytes.size()));
     }
     int descriptor;
     bool connected = false;
@@ -109,8 +108,8 @@ inline bool run_until(std::initializer_list<TestWorld*> worlds, const std::funct
     while (!done()) {
         if (clock.now() > deadline) return false;
         for (TestWorld* world : worlds)
-            world->loop.turn(*world, worlds.size() == 1 ? clock.now() + milliseconds(20)
-                                                        : clock.now() + microseconds(200));
+            world->loop.turn(*world,
+                             worlds.size() == 1 ? clock.now() + milliseconds(20) : clock.now() + microseconds(200));
     }
     return true;
 }
@@ -124,8 +123,8 @@ inline std::string frame_header_only(uint32_t length) {
 }
 inline Slice make_append_frame(uint32_t stream, const std::string& body) {
     uint32_t fixed = 4;
-    return proto::make_frame(proto::FrameType::append, stream,
-                             {reinterpret_cast<const std::byte*>(&fixed), 4}, as_bytes(body));
+    return proto::make_frame(proto::FrameType::append, stream, {reinterpret_cast<const std::byte*>(&fixed), 4},
+                             as_bytes(body));
 }
 inline std::string body_of(const Slice& payload) { return std::string(as_text(payload.view()).substr(4)); }
 inline void send_frame(TestWorld& world, ConnId conn, uint32_t stream, const std::string& body) {

@@ -27,14 +27,11 @@ struct Tls : ::testing::Test {
     }
     std::shared_ptr<const TlsKeys> make_keys(const TestCertificate& certificate) {
         certificate.write(dir / "own.pem", dir / "own.key");
-        auto loaded =
-            TlsKeys::load({dir / "own.pem", dir / "own.key", dir / "members-ca.pem", dir / "clients-ca.pem"});
+        auto loaded = TlsKeys::load({dir / "own.pem", dir / "own.key", dir / "members-ca.pem", dir / "clients-ca.pem"});
         EXPECT_TRUE(loaded) << loaded.error().message;
         return *loaded;
     }
-    std::shared_ptr<const TlsKeys> member_keys(const std::string& uri) {
-        return make_keys({.uri = uri}, members_ca);
-    }
+    std::shared_ptr<const TlsKeys> member_keys(const std::string& uri) { return make_keys({.uri = uri}, members_ca); }
     std::shared_ptr<const TlsKeys> client_keys() {
         return make_keys({.uri = kClientUri, .usage = "clientAuth"}, clients_ca);
     }
@@ -48,8 +45,7 @@ LoopOptions options_with_tls(std::shared_ptr<const TlsKeys> keys) {
 }
 
 struct TlsPair {
-    TlsPair(std::shared_ptr<const TlsKeys> server_keys, std::shared_ptr<const TlsKeys> dialer_keys,
-            ConnClass kind)
+    TlsPair(std::shared_ptr<const TlsKeys> server_keys, std::shared_ptr<const TlsKeys> dialer_keys, ConnClass kind)
         : server(options_with_tls(std::move(server_keys))), client(options_with_tls(std::move(dialer_keys))) {
         EXPECT_EQ(server.world.network.listen(kind, "127.0.0.1:0"), 0);
         to_server = client.world.network.connect(kind, server.loop.listen_addresses().at(0));
@@ -81,9 +77,8 @@ TEST_F(Tls, CarriesFramesBothWaysInOrder) {
         send_frame(link.client, link.to_server, static_cast<uint32_t>(i), bodies[i]);
         send_frame(link.server, to_client, static_cast<uint32_t>(i), bodies[bodies.size() - 1 - i]);
     }
-    ASSERT_TRUE(link.run([&] {
-        return link.server.frames.size() == bodies.size() + 1 && link.client.frames.size() == bodies.size();
-    }));
+    ASSERT_TRUE(link.run(
+        [&] { return link.server.frames.size() == bodies.size() + 1 && link.client.frames.size() == bodies.size(); }));
     for (size_t i = 0; i < bodies.size(); ++i) {
         EXPECT_TRUE(body_of(link.server.frames[i + 1].bytes) == bodies[i]) << i;
         EXPECT_TRUE(body_of(link.client.frames[i].bytes) == bodies[bodies.size() - 1 - i]) << i;
@@ -119,8 +114,7 @@ TEST_F(Tls, BothEndsRejectInvalidCertificates) {
     };
     for (const auto& test_case : cases) {
         TestCertificate(test_case.spec, test_case.issuer).write(dir / "wrong.pem", dir / "wrong.key");
-        const TlsFiles files{dir / "wrong.pem", dir / "wrong.key", dir / "members-ca.pem",
-                             dir / "clients-ca.pem"};
+        const TlsFiles files{dir / "wrong.pem", dir / "wrong.key", dir / "members-ca.pem", dir / "clients-ca.pem"};
         auto loaded = TlsKeys::load(files);
         if (!loaded) {  // the owner rejects the certificate before any peer sees it
             EXPECT_NE(loaded.error().message.find("does not identify a member or client"), std::string::npos)
@@ -128,16 +122,13 @@ TEST_F(Tls, BothEndsRejectInvalidCertificates) {
             continue;
         }
         TlsPair bad_client(member_keys(kMember1Uri), *loaded, ConnClass::peer_control);
-        ASSERT_TRUE(bad_client.run([&] { return !bad_client.client.closed.empty(); }))
-            << test_case.description;
+        ASSERT_TRUE(bad_client.run([&] { return !bad_client.client.closed.empty(); })) << test_case.description;
         EXPECT_TRUE(bad_client.server.opened.empty()) << test_case.description;
         TlsPair bad_server(*loaded, member_keys(kMember1Uri), ConnClass::peer_control);
-        ASSERT_TRUE(bad_server.run([&] { return !bad_server.client.closed.empty(); }))
-            << test_case.description;
+        ASSERT_TRUE(bad_server.run([&] { return !bad_server.client.closed.empty(); })) << test_case.description;
         EXPECT_TRUE(bad_server.client.opened.empty()) << test_case.description;
         EXPECT_TRUE(bad_server.server.opened.empty()) << test_case.description;
-        EXPECT_EQ(bad_server.client.closed[0].close_reason, CloseReason::peer_untrusted)
-            << test_case.description;
+        EXPECT_EQ(bad_server.client.closed[0].close_reason, CloseReason::peer_untrusted) << test_case.description;
     }
 }
 
@@ -203,16 +194,13 @@ TEST_F(Tls, ReplacingCaDisconnectsItsClients) {
 // cluster whose member certificates were not renewed must keep working.
 TEST_F(Tls, CertificateExpiryDisconnectsClientsButNotMembers) {
     for (long lifetime_s = 2;; lifetime_s *= 2) {
-        TlsPair peers(member_keys(kMember1Uri),
-                      make_keys({.uri = kMember2Uri, .not_after_s = lifetime_s}, members_ca),
+        TlsPair peers(member_keys(kMember1Uri), make_keys({.uri = kMember2Uri, .not_after_s = lifetime_s}, members_ca),
                       ConnClass::peer_control);
-        TlsPair reader(
-            member_keys(kMember1Uri),
-            make_keys({.uri = kClientUri, .usage = "clientAuth", .not_after_s = lifetime_s}, clients_ca),
-            ConnClass::client);
+        TlsPair reader(member_keys(kMember1Uri),
+                       make_keys({.uri = kClientUri, .usage = "clientAuth", .not_after_s = lifetime_s}, clients_ca),
+                       ConnClass::client);
         for (TlsPair* pair : {&peers, &reader})
-            ASSERT_TRUE(
-                pair->run([&] { return !pair->server.frames.empty() || !pair->client.closed.empty(); }));
+            ASSERT_TRUE(pair->run([&] { return !pair->server.frames.empty() || !pair->client.closed.empty(); }));
         if (peers.server.frames.empty() || reader.server.frames.empty()) continue;  // expired too early
         ASSERT_TRUE(reader.run([&] { return !reader.server.closed.empty(); }));
         send_frame(peers.client, peers.to_server, 2, "still here");
@@ -318,9 +306,8 @@ TEST_F(Tls, VerifiesOwnCertificateAsPeersWould) {
     EXPECT_TRUE(member_keys(kMember1Uri)->check_trusted(true));
     EXPECT_FALSE(make_keys({.uri = kMember1Uri}, unknown_ca)->check_trusted(false));
     EXPECT_FALSE(make_keys({.uri = kMember1Uri}, clients_ca)->check_trusted(false));
-    for (const CertificateSpec& spec :
-         {CertificateSpec{.uri = kMember1Uri, .not_before_s = -7200, .not_after_s = -60},
-          CertificateSpec{.uri = kMember1Uri, .not_before_s = 3000}}) {
+    for (const CertificateSpec& spec : {CertificateSpec{.uri = kMember1Uri, .not_before_s = -7200, .not_after_s = -60},
+                                        CertificateSpec{.uri = kMember1Uri, .not_before_s = 3000}}) {
         const auto loaded = make_keys(spec, members_ca);
         EXPECT_TRUE(loaded->check_trusted(false)) << "the clock may be wrong";
         const auto checked = loaded->check_trusted(true);

@@ -123,15 +123,14 @@ std::map<std::string, Slice> example_frames() {
     frames["append_repeated"] = append_repeated_frame();
     frames["open_producer"] = open_producer_frame();
     frames["producer_answer"] = producer_response_frame();
-    frames["tail_open"] = fixed_frame(FrameType::tail_open, kStream,
-                                      TailOpen{0, kTailFollow, TailFrom::lsn, 0, 7, 0, 8u << 20});
-    frames["tail_data"] = fixed_frame(FrameType::tail_data, kStream,
-                                      TailData{0, kTailCaughtUp, 9, 3, 0x1122334455667788, 7, 6, 9, 1});
+    frames["tail_open"] =
+        fixed_frame(FrameType::tail_open, kStream, TailOpen{0, kTailFollow, TailFrom::lsn, 0, 7, 0, 8u << 20});
+    frames["tail_data"] =
+        fixed_frame(FrameType::tail_data, kStream, TailData{0, kTailCaughtUp, 9, 3, 0x1122334455667788, 7, 6, 9, 1});
     frames["tail_credit"] = fixed_frame(FrameType::tail_credit, kStream, TailCredit{0, 0, 256u << 10});
     frames["tail_end"] = fixed_frame(FrameType::tail_end, kStream, TailEnd{0, TailCode::beyond_end, 6});
     frames["tail_close"] = fixed_frame(FrameType::tail_close, kStream, TailClose{0, 0});
-    frames["append_entries"] =
-        fixed_frame(FrameType::append_entries, 0, AppendEntries{0, 0, 3, 2, 9, 9, 8, 4});
+    frames["append_entries"] = fixed_frame(FrameType::append_entries, 0, AppendEntries{0, 0, 3, 2, 9, 9, 8, 4});
     frames["vote"] = fixed_frame(FrameType::request_vote, 0, RequestVote{0, 1, 4, 3, 12});
     return frames;
 }
@@ -229,8 +228,7 @@ TEST(Wire, RejectsInvalidSizesAndTypes) {
     EXPECT_EQ(check_header({19, 1, 0, 0, 0}, 1000), FrameError::too_short);
     EXPECT_EQ(check_header({1001, 1, 0, 0, 0}, 1000), FrameError::too_long);
     EXPECT_EQ(check_header({1000, 1, 0, 0, 0}, 1000), FrameError::none);
-    for (const uint16_t type :
-         std::initializer_list<uint16_t>{0, 256, 0x1f5})  // 0x1f5 is from a TLS handshake
+    for (const uint16_t type : std::initializer_list<uint16_t>{0, 256, 0x1f5})  // 0x1f5 is from a TLS handshake
         EXPECT_EQ(check_header({1000, type, 0, 0, 0}, 1000), FrameError::unknown_type) << type;
 }
 
@@ -246,8 +244,8 @@ TEST(Wire, RejectsPayloadShorterThanSizeField) {
 // The message is the only explanation that the log gives for closing a connection.
 TEST(Wire, FrameErrorsHaveDistinctMessages) {
     std::set<std::string> messages{"?"};
-    for (FrameError fault : {FrameError::none, FrameError::too_long, FrameError::too_short,
-                             FrameError::unknown_type, FrameError::checksum_mismatch})
+    for (FrameError fault : {FrameError::none, FrameError::too_long, FrameError::too_short, FrameError::unknown_type,
+                             FrameError::checksum_mismatch})
         EXPECT_TRUE(messages.insert(text_of(fault)).second) << text_of(fault);
 }
 

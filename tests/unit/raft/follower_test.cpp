@@ -144,8 +144,7 @@ TEST(RaftFollower, RejectsReadsOverPendingLimit) {
 
 // The configuration would take effect immediately, and no quorum could be computed from it.
 TEST(RaftFollower, DoesNotAppendInvalidConfiguration) {
-    const std::vector<Member> three = make_config({1, 2, 3}).current,
-                              learners = make_config({}, {1, 2}).current;
+    const std::vector<Member> three = make_config({1, 2, 3}).current, learners = make_config({}, {1, 2}).current;
     std::vector<Member> too_many;
     for (uint64_t id = 1; id <= kVotersMax + 1; ++id) too_many.push_back({NodeId{id}});
     const std::pair<Configuration, bool> cases[] = {{{three, three, true}, true},
@@ -224,8 +223,7 @@ TEST(RaftGap, OvertakenSnapshotStillUpdatesMembership) {
     node.step(ev::SnapshotInstalled{{Term{3}, Index{7}}, changed});
     EXPECT_EQ(node.core.status().membership.members, changed);
     node.step(ev::SnapshotInstalled{{Term{2}, Index{2}}, make_config({1, 2, 3})});
-    EXPECT_EQ(node.core.status().membership.members, changed)
-        << "an older snapshot must not revert the change";
+    EXPECT_EQ(node.core.status().membership.members, changed) << "an older snapshot must not revert the change";
     EXPECT_EQ(node.core.commit(), Index{8});
     EXPECT_EQ(node.core.last(), Index{9});
 }
@@ -242,8 +240,7 @@ TEST(RaftInstall, IgnoresSnapshotOvertakenByLog) {
 // Neither the response nor a write in progress may acknowledge entries that the snapshot replaced.
 TEST(RaftInstall, NeverAcknowledgesReplacedEntries) {
     SingleCore node({.term = Term{3}});
-    const EntryMeta entries[] = {
-        {{Term{3}, Index{1}}, 10}, {{Term{3}, Index{2}}, 10}, {{Term{3}, Index{3}}, 10}};
+    const EntryMeta entries[] = {{{Term{3}, Index{1}}, 10}, {{Term{3}, Index{2}}, 10}, {{Term{3}, Index{3}}, 10}};
     const msg::AppendEntries append{Term{3}, {}, Index{3}, {}, 5};
     node.receive(2, append, entries);
     node.turn();
@@ -271,8 +268,7 @@ TEST(RaftRepaired, IgnoresRepairOutsideLog) {
 // A snapshot covers the first term runs. One repaired configuration is already known, and the other precedes
 // it.
 TEST(RaftRepaired, SkipsKnownAndCompactedMetadata) {
-    const std::vector<ConfigEntry> known_configs{{Index{}, make_config({1})},
-                                                 {Index{8}, make_config({1}, {2, 3})}};
+    const std::vector<ConfigEntry> known_configs{{Index{}, make_config({1})}, {Index{8}, make_config({1}, {2, 3})}};
     const TermRun guessed[] = {{Term{2}, Index{6}}, {Term{4}, Index{9}}};
     Log log(RecoveredState{{}, {Term{2}, Index{5}}, guessed, Index{9}, known_configs, {}}, 1000);
     const TermRun runs[] = {{Term{1}, Index{3}}, {Term{2}, Index{5}}, {Term{3}, Index{7}}, guessed[1]};

@@ -29,9 +29,7 @@ public:
         if (random_.chance(0.995)) return core.term() + random_.below(3) - (raw(core.term()) > 0 ? 1 : 0);
         return Term{near(raw(core.term()))};
     }
-    Index index(const Core& core) {
-        return Index{near(random_.chance(0.5) ? raw(core.last()) : raw(core.commit()))};
-    }
+    Index index(const Core& core) { return Index{near(random_.chance(0.5) ? raw(core.last()) : raw(core.commit()))}; }
     EntryId id(const Core& core) {
         const Index at = index(core);
         return random_.chance(0.5) ? EntryId{core.term_at(at), at} : EntryId{term(core), at};
@@ -44,13 +42,11 @@ public:
                 return msg::AppendReject{term(core), id(core), index(core), near(3),
                                          msg::RejectReason{static_cast<uint8_t>(random_.below(256))}};
             case 3: return msg::RequestVote{term(core), id(core), random_.chance(0.5), random_.chance(0.3)};
-            case 4:
-                return msg::VoteResponse{term(core), random_.chance(0.5), random_.chance(0.5), index(core)};
+            case 4: return msg::VoteResponse{term(core), random_.chance(0.5), random_.chance(0.5), index(core)};
             case 5: return msg::InstallSnapshot{term(core), id(core)};
             case 6: return msg::TimeoutNow{term(core)};
             case 7: return msg::ReadIndex{term(core), ReadId{near(1)}};
-            default:
-                return msg::ReadIndexResponse{term(core), ReadId{near(1)}, index(core), random_.chance(0.5)};
+            default: return msg::ReadIndexResponse{term(core), ReadId{near(1)}, index(core), random_.chance(0.5)};
         }
     }
     /// Returns entries for `append`, which are sometimes inconsistent with it or out of order.
@@ -63,8 +59,7 @@ public:
         EntryId at = append.prev;
         for (uint64_t i = 0; i < count; ++i) {
             at.index = random_.chance(0.97) ? at.index + 1 : Index{near(raw(at.index))};
-            if (random_.chance(0.2))
-                at.term = random_.chance(0.7) ? append.term : Term{near(raw(append.term))};
+            if (random_.chance(0.2)) at.term = random_.chance(0.7) ? append.term : Term{near(raw(append.term))};
             out.push_back({at, static_cast<uint32_t>(random_.below(3000)), nullptr});
         }
         return out;
@@ -123,11 +118,9 @@ TEST(RaftFuzz, NoMessageInAnyStateFailsACheck) {
             if (kind == 3 && (core.role() == Role::candidate || core.role() == Role::pre_candidate)) {
                 const bool pre = core.role() == Role::pre_candidate;
                 core.step(
-                    {now, ev::Message{
-                              NodeId{2}, msg::VoteResponse{core.term() + (pre ? 1 : 0), true, pre, {}}, {}}});
+                    {now, ev::Message{NodeId{2}, msg::VoteResponse{core.term() + (pre ? 1 : 0), true, pre, {}}, {}}});
             }
-            if (kind == 4)
-                core.step({now, ev::Message{NodeId{3}, msg::AppendAck{core.term(), {}, 1, false}, {}}});
+            if (kind == 4) core.step({now, ev::Message{NodeId{3}, msg::AppendAck{core.term(), {}, 1, false}, {}}});
             if (kind == 4 && core.role() == Role::leader) {
                 const EntryMeta entry{core.next_id(), 500, nullptr};
                 core.step({now, ev::Propose{{&entry, 1}}});
@@ -139,8 +132,7 @@ TEST(RaftFuzz, NoMessageInAnyStateFailsACheck) {
                     message.index() == 0 || message.index() == 5;  // would make the core a follower
                 if (keeps_leading && is_from_leader && !random.chance(0.05)) continue;
                 std::vector<EntryMeta> entries;
-                if (const auto* append = std::get_if<msg::AppendEntries>(&message))
-                    entries = fuzzer.entries(*append);
+                if (const auto* append = std::get_if<msg::AppendEntries>(&message)) entries = fuzzer.entries(*append);
                 if (const auto* append = std::get_if<msg::AppendEntries>(&message))
                     (void)core.preview_append(*append, entries);
                 core.step({now, ev::Message{NodeId{random.below(6)}, message, entries}});

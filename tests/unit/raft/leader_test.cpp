@@ -124,8 +124,7 @@ TEST(RaftLeader, PriorityTransferWaitsForFirstCommit) {
 /// Returns a leader of term 2. Its entries up to 8 are from term 1 and only on disk, and entries up to `base`
 /// are compacted.
 SingleCore leader_with_old_entries(Index base = {}) {
-    SingleCore node(
-        {.base = {Term{raw(base) == 0 ? 0u : 1u}, base}, .runs = {{Term{1}, base + 1}}, .last = Index{8}});
+    SingleCore node({.base = {Term{raw(base) == 0 ? 0u : 1u}, base}, .runs = {{Term{1}, base + 1}}, .last = Index{8}});
     node.become_leader();
     return node;
 }
@@ -146,8 +145,7 @@ TEST(RaftLeader, StopsOfferingSnapshotWhenFollowerReportsCommonEntry) {
 
 /// Reports that member 2 has entries up to 2. Returns the ID of the fetch that the leader starts for it.
 uint64_t start_fetch_for_follower(SingleCore& node) {
-    node.receive(2,
-                 msg::AppendReject{Term{2}, {Term{1}, Index{2}}, Index{2}, 1, msg::RejectReason::conflict});
+    node.receive(2, msg::AppendReject{Term{2}, {Term{1}, Index{2}}, Index{2}, 1, msg::RejectReason::conflict});
     node.receive(2, msg::AppendAck{Term{2}, Index{2}, 1, false});
     node.turn();
     return node.output.fetch.at(0).id;
@@ -178,8 +176,7 @@ TEST(RaftLeader, OffersSnapshotIfEntriesAreCompactedDuringFetch) {
 TEST(RaftLeader, DoesNotSendFetchedRangeOutsideLog) {
     for (const Index last : {Index{1}, Index{10}}) {
         SingleCore node = leader_with_old_entries();
-        node.step(
-            ev::Fetched{start_fetch_for_follower(node), NodeId{2}, Index{3}, last, 100, ev::FetchStatus::ok});
+        node.step(ev::Fetched{start_fetch_for_follower(node), NodeId{2}, Index{3}, last, 100, ev::FetchStatus::ok});
         node.core.set_invariant_checks(false);  // fail the test instead of aborting the program
         node.turn();
         EXPECT_TRUE(node.sent_to<msg::AppendEntries>(2).empty());

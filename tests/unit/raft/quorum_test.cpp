@@ -124,8 +124,7 @@ TEST(RaftLog, MatchesNaiveLog) {
                 naive.terms.resize(keep - naive.base.index);
                 sizes.resize(naive.terms.size());
             } else if (dice == 8) {
-                const Index upto =
-                    naive.base.index + random.below(std::min<size_t>(naive.terms.size(), 4) + 1);
+                const Index upto = naive.base.index + random.below(std::min<size_t>(naive.terms.size(), 4) + 1);
                 const EntryId at{naive.at(upto), upto};
                 log.compact(at);
                 const auto removed = static_cast<std::ptrdiff_t>(upto - naive.base.index);
@@ -135,8 +134,7 @@ TEST(RaftLog, MatchesNaiveLog) {
             }
             ASSERT_EQ(raw(log.last()), raw(naive.last()));
             for (uint64_t at = 0; at < raw(naive.last()) + 2; ++at)
-                ASSERT_EQ(raw(log.term_at(Index{at})), raw(naive.at(Index{at})))
-                    << "seed " << seed << " index " << at;
+                ASSERT_EQ(raw(log.term_at(Index{at})), raw(naive.at(Index{at}))) << "seed " << seed << " index " << at;
             const EntryId target{Term{random.below(raw(naive.at(naive.last())) + 2)},
                                  Index{random.below(raw(naive.last()) + 3)}};
             ASSERT_EQ(log.find_conflict_by_term(target), naive.at_most(target));

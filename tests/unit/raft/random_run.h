@@ -89,8 +89,7 @@ private:
         if (roll < 0.75) return void(cluster_.persist(random_member(), random_.between(1, 3)));
         if (roll < 0.85) {
             const uint64_t step_max = random_.chance(0.1) ? 400 : 10;
-            return cluster_.advance(cluster_.now +
-                                    milliseconds(static_cast<int64_t>(random_.between(1, step_max))));
+            return cluster_.advance(cluster_.now + milliseconds(static_cast<int64_t>(random_.between(1, step_max))));
         }
         if (roll < 0.93) return propose();
         if (roll < 0.95) return read();
@@ -139,24 +138,18 @@ private:
             target.current.push_back(member);
         }
         for (uint64_t to_add = random_.chance(0.5) ? random_.between(1, 3) : 0; to_add > 0; --to_add) {
-            const NodeId id =
-                core.max_member_id() + 1 + (target.current.empty() ? 0 : new_id_count(core, target));
+            const NodeId id = core.max_member_id() + 1 + (target.current.empty() ? 0 : new_id_count(core, target));
             if (raw(id) > cluster_.ids().size() || target.current.size() >= 7) break;
             target.current.push_back({id, true, random_.chance(0.8), priority()});
             if (random_.chance(0.9) && !was_started(id)) start(id);  // the others stay down for now
         }
-        if (!core.check_change(target))
-            cluster_.step(*leader, {}, {cluster_.now, ev::ProposeMembership{target}});
+        if (!core.check_change(target)) cluster_.step(*leader, {}, {cluster_.now, ev::ProposeMembership{target}});
         cluster_.turn(*leader);
     }
     static uint64_t new_id_count(const Core& core, const Configuration& target) {
-        return target.current.back().id > core.max_member_id()
-                   ? target.current.back().id - core.max_member_id()
-                   : 0;
+        return target.current.back().id > core.max_member_id() ? target.current.back().id - core.max_member_id() : 0;
     }
-    bool was_started(NodeId id) const {
-        return std::find(started_.begin(), started_.end(), id) != started_.end();
-    }
+    bool was_started(NodeId id) const { return std::find(started_.begin(), started_.end(), id) != started_.end(); }
     void inject_fault() {
         const NodeId id = random_member(), other = random_member();
         TestNode& member = cluster_.member(id);
@@ -176,10 +169,8 @@ private:
             cluster_.blocked_links.erase(cluster_.blocked_links.begin());
         if (random_.chance(0.1)) cluster_.step(id, {}, {cluster_.now, ev::TransferLeadership{other}});
         if (random_.chance(0.1)) cluster_.step(id, {}, {cluster_.now, ev::LinkChanged{other, false}});
-        if (random_.chance(0.2))
-            cluster_.step(id, {}, {cluster_.now, ev::ReadersWaiting{random_.chance(0.5)}});
-        if (random_.chance(0.1))
-            cluster_.step(id, {}, {cluster_.now, ev::PeerHealth{other, random_.chance(0.7)}});
+        if (random_.chance(0.2)) cluster_.step(id, {}, {cluster_.now, ev::ReadersWaiting{random_.chance(0.5)}});
+        if (random_.chance(0.1)) cluster_.step(id, {}, {cluster_.now, ev::PeerHealth{other, random_.chance(0.7)}});
         if (knobs_.snapshots && random_.chance(0.2)) cluster_.compact(id);
         cluster_.turn(id);
     }
@@ -188,8 +179,7 @@ private:
         for (NodeId id : cluster_.ids()) {
             if (!was_started(id)) start(id);
             if (!cluster_.member(id).core) cluster_.start(id);
-            for (NodeId peer : cluster_.ids())
-                cluster_.step(id, {}, {cluster_.now, ev::PeerHealth{peer, true}});
+            for (NodeId peer : cluster_.ids()) cluster_.step(id, {}, {cluster_.now, ev::PeerHealth{peer, true}});
             cluster_.turn(id);
         }
         cluster_.settle(seconds(10));
@@ -211,8 +201,7 @@ private:
         const Configuration& members = view.membership.members;
         require(!members.is_joint(), "the cluster is stuck in a joint configuration");
         require(is_voter(members, first.id), "the leader is not a voter");
-        for (const Member& member : members.current)
-            require(!member.promote, "a caught-up learner was not promoted");
+        for (const Member& member : members.current) require(!member.promote, "a caught-up learner was not promoted");
         for (NodeId id : cluster_.ids()) {
             const TestNode& member = cluster_.member(id);
             require(member.reads_pending.empty(), "a read never completed");

@@ -34,14 +34,11 @@ void run_random_steps(Cluster& cluster, Random& random, int steps) {
         const auto ids = cluster.ids();
         const NodeId id = ids[random.below(ids.size())], other = ids[random.below(ids.size())];
         const auto leader = cluster.leader();
-        if (leader && random.chance(0.7))
-            cluster.propose(*leader, random.between(1, 4), 300), cluster.turn(*leader);
+        if (leader && random.chance(0.7)) cluster.propose(*leader, random.between(1, 4), 300), cluster.turn(*leader);
         if (random.chance(0.2)) cluster.read(id, ReadId{static_cast<uint64_t>(step) + 1}), cluster.turn(id);
         if (random.chance(0.1)) cluster.drop(id, other, 0);
-        if (random.chance(0.03))
-            cluster.step(id, {}, {cluster.now, ev::TransferLeadership{other}}), cluster.turn(id);
-        if (random.chance(0.05))
-            cluster.step(id, {}, {cluster.now, ev::LinkChanged{other, false}}), cluster.turn(id);
+        if (random.chance(0.03)) cluster.step(id, {}, {cluster.now, ev::TransferLeadership{other}}), cluster.turn(id);
+        if (random.chance(0.05)) cluster.step(id, {}, {cluster.now, ev::LinkChanged{other, false}}), cluster.turn(id);
         if (random.chance(0.03)) cluster.compact(id);
         if (random.chance(0.3)) {
             cluster.persist(id, 1);
@@ -99,8 +96,7 @@ TEST(RaftText, ValuesHaveDistinctText) {
           ChangeRefusal::would_lose_quorum, ChangeRefusal::not_caught_up, ChangeRefusal::id_reused,
           ChangeRefusal::too_many_members, ChangeRefusal::malformed, ChangeRefusal::would_stop_appends})
         add(to_text(refusal));
-    for (FollowerMode mode : {FollowerMode::probe, FollowerMode::stream, FollowerMode::snapshot})
-        add(to_text(mode));
+    for (FollowerMode mode : {FollowerMode::probe, FollowerMode::stream, FollowerMode::snapshot}) add(to_text(mode));
     for (Role role : {Role::follower, Role::pre_candidate, Role::candidate, Role::leader}) add(to_text(role));
     for (ev::FetchStatus status : {ev::FetchStatus::ok, ev::FetchStatus::compacted, ev::FetchStatus::corrupt})
         add(to_text(Event{{}, ev::Fetched{1, NodeId{2}, Index{3}, Index{4}, 5, status}}));
@@ -205,12 +201,10 @@ TEST(RaftRecord, SavedStateAndEventsGiveTheSameOutputs) {
 
 TEST(RaftRecord, EventsKeepEntriesAndConfigurations) {
     const Configuration members{{{NodeId{1}, false, true, 3}, {NodeId{2}, true}}, {{NodeId{4}}}, true};
-    const std::vector<EntryMeta> entries{{{Term{2}, Index{8}}, 100, nullptr},
-                                         {{Term{3}, Index{9}}, 300, &members}};
+    const std::vector<EntryMeta> entries{{{Term{2}, Index{8}}, 100, nullptr}, {{Term{3}, Index{9}}, 300, &members}};
     const Event event{
         Instant{77},
-        ev::Message{NodeId{5}, msg::AppendEntries{Term{3}, {Term{1}, Index{7}}, Index{9}, Index{6}, 4},
-                    entries}};
+        ev::Message{NodeId{5}, msg::AppendEntries{Term{3}, {Term{1}, Index{7}}, Index{9}, Index{6}, 4}, entries}};
     const auto copy = RecordedEvent::decode(encode_event(event));
     ASSERT_TRUE(copy);
     EXPECT_EQ(to_text(copy->event()), to_text(event));
@@ -269,8 +263,7 @@ TEST(RaftRecord, RejectsCorruptData) {
     const Core core(Options{}, NodeId{1}, RecoveredState{{}, {}, {}, {}, configs, {}, 1}, 1, Instant{0});
     const std::vector<std::byte> good = save_core(core);
     ASSERT_TRUE(load_core(good));
-    for (size_t length = 0; length < good.size(); ++length)
-        EXPECT_FALSE(load_core(ByteView(good).first(length)));
+    for (size_t length = 0; length < good.size(); ++length) EXPECT_FALSE(load_core(ByteView(good).first(length)));
     for (size_t at = 0; at < good.size(); ++at) {
         std::vector<std::byte> bad = good;
         bad[at] ^= std::byte{16};
@@ -295,8 +288,7 @@ TEST(RaftRecord, RejectsWrongLayoutWithValidChecksum) {
         content[0] ^= std::byte{1};
         EXPECT_FALSE(parses(sealed(content))) << "different layout";
     };
-    check_all_lengths(save_core(SingleCore().core),
-                      [](ByteView bytes) { return load_core(bytes).has_value(); });
+    check_all_lengths(save_core(SingleCore().core), [](ByteView bytes) { return load_core(bytes).has_value(); });
     const EntryMeta entries[] = {{{Term{1}, Index{1}}}, {{Term{1}, Index{2}}}};
     check_all_lengths(encode_event({Instant{1}, ev::Propose{entries}}),
                       [](ByteView bytes) { return RecordedEvent::decode(bytes).has_value(); });

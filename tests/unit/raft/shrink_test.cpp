@@ -32,8 +32,7 @@ TEST(RaftShrink, MergesCommandSequences) {
         const auto has = [&](const char* command) {
             return std::find(commands.begin(), commands.end(), command) != commands.end();
         };
-        const bool elected =
-            has("elect n1") || (has("campaign n1") && has("deliver n1 n2") && has("deliver n2 n1"));
+        const bool elected = has("elect n1") || (has("campaign n1") && has("deliver n1 n2") && has("deliver n2 n1"));
         return elected && commands.back() == "crash n2" ? commands.size() : 0;
     };
     Commands commands{"cluster nodes=3", "campaign n1", "deliver n1 n2", "deliver n2 n1", "crash n2"};

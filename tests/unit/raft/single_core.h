@@ -32,13 +32,10 @@ struct CoreStart {
 };
 
 struct SingleCore {
-    explicit SingleCore(const CoreStart& start = {}) : core(make_core(start)) {
-        core.set_invariant_checks(true);
-    }
+    explicit SingleCore(const CoreStart& start = {}) : core(make_core(start)) { core.set_invariant_checks(true); }
 
     Core::AppendResult step(decltype(Event::payload) event) { return core.step({now, std::move(event)}); }
-    Core::AppendResult receive(uint64_t id, const msg::Any& message,
-                               std::span<const EntryMeta> entries = {}) {
+    Core::AppendResult receive(uint64_t id, const msg::Any& message, std::span<const EntryMeta> entries = {}) {
         return step(ev::Message{NodeId{id}, message, entries});
     }
     /// Delivers an acknowledgment of the entire log from follower `id`.

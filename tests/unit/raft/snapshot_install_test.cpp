@@ -82,8 +82,7 @@ struct CoreWithGap {
 TEST(RaftInstall, SnapshotEndingInHoleWaitsForRepair) {
     CoreWithGap gap;
     gap.core.set_invariant_checks(true);
-    for (uint64_t term = 1; term <= 3; ++term)
-        EXPECT_FALSE(gap.accepts_snapshot({Term{term}, Index{4}})) << term;
+    for (uint64_t term = 1; term <= 3; ++term) EXPECT_FALSE(gap.accepts_snapshot({Term{term}, Index{4}})) << term;
     EXPECT_EQ(gap.core.last(), Index{9});
     const TermRun runs[2] = {{Term{1}, Index{3}}, {Term{2}, Index{4}}};
     const TermRun repaired[3] = {runs[0], runs[1], {Term{3}, Index{6}}};
@@ -100,8 +99,7 @@ TEST(RaftInstall, SnapshotEndingInHoleWaitsForRepair) {
 TEST(RaftInstall, IgnoresStaleReportOfTruncatedHole) {
     CoreWithGap gap;
     gap.core.set_invariant_checks(true);
-    const EntryMeta entries[3] = {
-        {{Term{4}, Index{3}}, 10}, {{Term{4}, Index{4}}, 10}, {{Term{4}, Index{5}}, 10}};
+    const EntryMeta entries[3] = {{{Term{4}, Index{3}}, 10}, {{Term{4}, Index{4}}, 10}, {{Term{4}, Index{5}}, 10}};
     const msg::AppendEntries append{Term{4}, {Term{1}, Index{2}}, Index{5}, Index{5}, 1};
     Output output;
     for (int64_t turn = 2; turn < 5; ++turn) {

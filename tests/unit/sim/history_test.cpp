@@ -62,11 +62,10 @@ TEST_F(HistoryTest, RecordsCauseOfElection) {
         if (i != new_leader) network.block_link(new_leader, i, true);
     wait_for_new_leader(new_leader);
     EXPECT_NE(last_event(Kind::pre_vote_started)->cause.find("the link is down"), std::string::npos);
-    EXPECT_EQ(std::count_if(history->faults.begin(), history->faults.end(),
-                            [&](const History::Fault& fault) {
-                                return fault.node == new_leader && fault.until == kNever;
-                            }),
-              2);
+    EXPECT_EQ(
+        std::count_if(history->faults.begin(), history->faults.end(),
+                      [&](const History::Fault& fault) { return fault.node == new_leader && fault.until == kNever; }),
+        2);
 }
 
 TEST_F(HistoryTest, RecordsWhenAppendWasCommitted) {
@@ -93,8 +92,7 @@ TEST_F(HistoryTest, RecordsWhenAppendWasCommitted) {
 
     const std::string explanation = explain(*history, commit->last);
     EXPECT_NE(explanation.find("the entry is committed:"), std::string::npos) << explanation;
-    EXPECT_LT(explanation.find("syncs the entry to disk"), explanation.find("the entry is committed:"))
-        << explanation;
+    EXPECT_LT(explanation.find("syncs the entry to disk"), explanation.find("the entry is committed:")) << explanation;
 }
 
 TEST_F(HistoryTest, RecordsDeliveredAndLostMessages) {
@@ -130,10 +128,9 @@ TEST(History, DoesNotAffectTheRun) {
 
 // The page must be small enough to send by email and open on a phone.
 TEST(History, PageForOneMinuteIsBelowTwoMegabytes) {
-    const SimulationResult result = run_simulation(
-        {.seed = 5, .profile = Profile::swarm, .members = 5, .length = seconds(60), .history = true});
-    const std::string page =
-        render_timeline_page(*result.history, {.title = "</script><b>", .command = "raftsim"});
+    const SimulationResult result =
+        run_simulation({.seed = 5, .profile = Profile::swarm, .members = 5, .length = seconds(60), .history = true});
+    const std::string page = render_timeline_page(*result.history, {.title = "</script><b>", .command = "raftsim"});
     EXPECT_LT(page.size(), 2'000'000u);
     EXPECT_EQ(page.find("</script><b>"), std::string::npos);
 }

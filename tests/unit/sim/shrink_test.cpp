@@ -89,8 +89,7 @@ TEST(SimScenario, EachFilePasses) {
         std::string text;
         std::getline(std::ifstream(file.path()), text, '\0');
         SimulationOptions options = parse_scenario(text).value();
-        for (int i = 0; i < 10; ++i, ++options.schedule->timing)
-            EXPECT_EQ(run_simulation(options).message, "");
+        for (int i = 0; i < 10; ++i, ++options.schedule->timing) EXPECT_EQ(run_simulation(options).message, "");
         ++files;
     }
     EXPECT_GT(files, 0u);

@@ -151,9 +151,7 @@ TEST(SimStorage, FailedSyncLeavesCacheInconsistentWithDisk) {
     InodeRef file = create_file(storage, "a", "old", true, true);
     uint64_t bytes = 0;
     storage.write(*file, 0, as_bytes("new"), bytes);
-    storage.fault_hook = [](uint64_t, const DiskCall& call) {
-        return DiskFault{call.op == DiskOp::sync ? EIO : 0};
-    };
+    storage.fault_hook = [](uint64_t, const DiskCall& call) { return DiskFault{call.op == DiskOp::sync ? EIO : 0}; };
     EXPECT_EQ(storage.sync(*file), EIO);
     storage.fault_hook = nullptr;
     EXPECT_EQ(storage.sync(*file), 0);
@@ -247,9 +245,7 @@ TEST(SimWorld, CreateOnAFullDiskLeavesNothing) {
 TEST(SimWorld, FailedSyncExitsWithSyncFailedCode) {
     SimStorage storage;
     create_file(storage, "a", "", true, true);
-    storage.fault_hook = [](uint64_t, const DiskCall& call) {
-        return DiskFault{call.op == DiskOp::sync ? EIO : 0};
-    };
+    storage.fault_hook = [](uint64_t, const DiskCall& call) { return DiskFault{call.op == DiskOp::sync ? EIO : 0}; };
     SimWorld world(storage);
     int error = 0;
     io::FileId file = world.io().disk.open("a", error);
@@ -267,9 +263,7 @@ TEST(SimWorld, PowerCutAtEachCallStopsEverything) {
     for (uint64_t crash_at = 1; crash_at <= 6; ++crash_at) {
         SimStorage storage;
         SimWorld world(storage, crash_at);
-        storage.fault_hook = [&](uint64_t number, const DiskCall&) {
-            return DiskFault{0, number == crash_at};
-        };
+        storage.fault_hook = [&](uint64_t number, const DiskCall&) { return DiskFault{0, number == crash_at}; };
         bool completed = false;
         world.on_event([&](io::Event&) { completed = true; });
         world.machine().run([&] { world.io().disk.create("s", 4096, io::Token{1}); });

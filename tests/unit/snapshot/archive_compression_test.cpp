@@ -13,8 +13,8 @@ TEST_F(Archive, AppliesLevelOnlyToCompressibleRecords) {
     EXPECT_EQ(first_frame(9), first_frame(1));
     ArchiveLog text({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
     for (int i = 0; i < 3000; ++i)
-        text.add_batch({"user " + std::to_string(i * 7919 % 1000) + " bought item " +
-                        std::to_string(i % 317) + " and left a long and friendly comment about the shop"},
+        text.add_batch({"user " + std::to_string(i * 7919 % 1000) + " bought item " + std::to_string(i % 317) +
+                        " and left a long and friendly comment about the shop"},
                        Term{2}, 1001);
     const uint64_t high_level_bytes = write(text, 9).file_bytes;
     EXPECT_LT(high_level_bytes, write(text, 1).file_bytes);

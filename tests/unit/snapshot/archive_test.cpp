@@ -131,14 +131,14 @@ TEST_F(Archive, FindsByIndexLsnAndTime) {
         EXPECT_EQ(run->before, at == 0 ? log.before : log.points[at - 1]);
         const uint64_t from = at == 0 ? 0 : log.end_offsets[at - 1];
         ASSERT_LE(from + run->bytes, log.bytes.size());
-        EXPECT_TRUE(std::equal(buffer.begin(), buffer.begin() + run->bytes,
-                               log.bytes.begin() + static_cast<long>(from)));
+        EXPECT_TRUE(
+            std::equal(buffer.begin(), buffer.begin() + run->bytes, log.bytes.begin() + static_cast<long>(from)));
         EXPECT_EQ(log.end_offsets[raw(run->last) - raw(log.before.index) - 1], from + run->bytes);
     };
     Random random(3);
     for (int i = 0; i < 300; ++i) {
-        const uint64_t index = 1001 + random.below(1510), lsn = 495 + random.below(3000),
-                       ms = 990 + random.below(1600), bytes_max = 1 + random.below(40'000);
+        const uint64_t index = 1001 + random.below(1510), lsn = 495 + random.below(3000), ms = 990 + random.below(1600),
+                       bytes_max = 1 + random.below(40'000);
         expect({By::index, index, Index{UINT64_MAX}, bytes_max},
                [&](size_t at) { return raw(log.points[at].index) >= index; });
         expect({By::lsn, lsn, Index{UINT64_MAX}, bytes_max}, [&](size_t at) {
@@ -263,8 +263,7 @@ TEST_F(Archive, RejectsForgedIndex) {
     const std::string name = write(small_log()).name(), original = files.content("/s/" + name);
     ArchiveFooter footer;
     std::memcpy(&footer, original.data() + original.size() - sizeof footer, sizeof footer);
-    const size_t header_at = original.size() - footer.index_bytes,
-                 record_at = header_at + sizeof(ArchiveHeader);
+    const size_t header_at = original.size() - footer.index_bytes, record_at = header_at + sizeof(ArchiveHeader);
     auto forge = [&](size_t at, uint64_t value, size_t bytes) {
         std::string file = original;
         std::memcpy(file.data() + at, &value, bytes);
@@ -308,9 +307,8 @@ TEST_F(Archive, RejectsFrameLargerThanDeclared) {
         const uint64_t sum = checksum(as_bytes(index));
         index.append(reinterpret_cast<const char*>(&sum), 8);
         const uint32_t skip[2] = {kSkippableMagic, static_cast<uint32_t>(index.size())};
-        auto info = verify(std::string(bomb.data(), bomb.size()) +
-                               std::string(reinterpret_cast<const char*>(skip), 8) + index,
-                           name);
+        auto info = verify(
+            std::string(bomb.data(), bomb.size()) + std::string(reinterpret_cast<const char*>(skip), 8) + index, name);
         ASSERT_FALSE(info);
         EXPECT_NE(info.error().message.find("at byte 0"), std::string::npos) << info.error().message;
     }
@@ -348,8 +346,8 @@ TEST_F(Archive, ReportsWrongFileNameAsCorruption) {
     auto misnamed = verify(files.content(path(info)), "17-19-" + std::string(32, 'a') + ".zst");
     ASSERT_FALSE(misnamed);
     EXPECT_EQ(misnamed.error().code, Errc::damaged);
-    EXPECT_TRUE(misnamed.error().message.ends_with("does not match its contents, which belong to archive " +
-                                                   info.name()))
+    EXPECT_TRUE(
+        misnamed.error().message.ends_with("does not match its contents, which belong to archive " + info.name()))
         << misnamed.error().message;
 }
 

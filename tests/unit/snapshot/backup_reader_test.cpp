@@ -66,8 +66,7 @@ TEST(Backup, RoundTripsMemberSnapshot) {
     EXPECT_EQ(backup->genesis().cluster_id, rig.cluster.genesis.cluster_id);
     EXPECT_GE(backup->snapshot().archives.size(), 3u);
     EXPECT_EQ(backup->bytes(), rig.files.content("/save").size());
-    EXPECT_EQ(BackupReader::open_directory(rig.files, "/member")->bytes(), 0u)
-        << "a directory has no tar size";
+    EXPECT_EQ(BackupReader::open_directory(rig.files, "/member")->bytes(), 0u) << "a directory has no tar size";
     auto verified = backup->verify();
     EXPECT_TRUE(verified) << verified.error().message;
     auto state = backup->open_state();
@@ -89,8 +88,7 @@ TEST(Backup, ReportsEveryIoError) {
     const ClusterId other{7, 8};
     RestorePlan plan{.cluster_id = other, .cluster_name = "other", .members = {}, .restore_point = {}};
     plan.members.push_back({NodeId{7}, "m1", "h:1", "h:2", genesis_incarnation(other, NodeId{7}), false, 0});
-    auto cut =
-        find_restore_point(*backup, {.by = RestoreTarget::By::lsn, .value = rig.cluster.batch_ends[7]});
+    auto cut = find_restore_point(*backup, {.by = RestoreTarget::By::lsn, .value = rig.cluster.batch_ends[7]});
     ASSERT_TRUE(cut) << cut.error().message;
     plan.restore_point = *cut;
     uint64_t tries = 0;
@@ -117,8 +115,7 @@ TEST(Backup, FilesAreReadOnly) {
     ASSERT_NE(file, io::kNoFile);
     for (const io::FileResult& refused :
          {files.write(file, 0, {}), files.sync(file), files.fill_zeros(file, 0, 1), files.sync_dir("/save"),
-          files.rename("/save/CURRENT", "/save/x"), files.create_dir("/save/x"),
-          files.remove("/save/CURRENT")})
+          files.rename("/save/CURRENT", "/save/x"), files.create_dir("/save/x"), files.remove("/save/CURRENT")})
         EXPECT_EQ(refused.error, EROFS);
     EXPECT_EQ(files.list("/", err).size(), 0u);
     EXPECT_EQ(files.list("/save", err).size(), rig.contents.size());
@@ -154,8 +151,7 @@ TEST(Backup, RejectsUnexpectedFileNames) {
 TEST(Backup, RejectsNonRegularFiles) {
     BackupRig rig;
     const std::string tar = make_tar(rig.contents);
-    for (char type :
-         {'1', '2', '3', '4', '5', '6', '7', 'x', 'g', 'L', 'K', 'S', 'M', '\x01', '\x7f', '\xff'}) {
+    for (char type : {'1', '2', '3', '4', '5', '6', '7', 'x', 'g', 'L', 'K', 'S', 'M', '\x01', '\x7f', '\xff'}) {
         const Error failure = rig.expect_rejected(with_tar_field(tar, 0, 156, std::string_view(&type, 1)));
         EXPECT_EQ(failure.code, Errc::damaged);
         EXPECT_NE(failure.message.find("not a regular file"), std::string::npos) << failure.message;
@@ -172,8 +168,7 @@ TEST(Backup, RejectsInvalidSizes) {
          {std::string_view("77777777777\0", 12), std::string_view("00000000000\0", 12),
           std::string_view("00000000400\0", 12), std::string_view("-0000000001\0", 12),
           std::string_view("999999999999", 12), std::string_view("            ", 12),
-          std::string_view("\x80\0\0\0\0\0\0\0\0\0\0\x10", 12),
-          std::string_view("1e3\0\0\0\0\0\0\0\0\0", 12)}) {
+          std::string_view("\x80\0\0\0\0\0\0\0\0\0\0\x10", 12), std::string_view("1e3\0\0\0\0\0\0\0\0\0", 12)}) {
         const Error failure = rig.expect_rejected(with_tar_field(tar, 0, 124, size));
         EXPECT_EQ(failure.code, Errc::damaged) << failure.message;
     }
@@ -187,8 +182,7 @@ TEST(Backup, RejectsTruncationAndTrailingData) {
     const std::string tar = make_tar(rig.contents);
     for (size_t bytes = 0; bytes < tar.size(); bytes += bytes < 2048 ? 101 : 512) {
         const Error failure = rig.expect_rejected(tar.substr(0, bytes));
-        EXPECT_EQ(failure.code, bytes < kTarBlockBytes ? Errc::bad_input : Errc::damaged)
-            << bytes << failure.message;
+        EXPECT_EQ(failure.code, bytes < kTarBlockBytes ? Errc::bad_input : Errc::damaged) << bytes << failure.message;
     }
     EXPECT_EQ(rig.expect_rejected(tar + std::string(512, 'x')).code, Errc::damaged);
     EXPECT_EQ(rig.expect_rejected(tar + std::string(4u << 20, '\0')).code, Errc::damaged);
@@ -203,16 +197,14 @@ TEST(Backup, RejectsMissingDuplicateOrExtraFiles) {
         EXPECT_EQ(rig.expect_rejected(make_tar(incomplete)).code, Errc::damaged) << i;
         Contents duplicated = rig.contents;
         duplicated.push_back(rig.contents[i]);
-        EXPECT_NE(rig.expect_rejected(make_tar(duplicated)).message.find("appears twice"), std::string::npos)
-            << i;
+        EXPECT_NE(rig.expect_rejected(make_tar(duplicated)).message.find("appears twice"), std::string::npos) << i;
         Contents longer = rig.contents;
         longer[i].second += 'x';
         EXPECT_EQ(rig.expect_rejected(make_tar(longer)).code, Errc::damaged) << i;
     }
     Contents extra = rig.contents;
     extra.emplace_back("state-7", "x");
-    EXPECT_NE(rig.expect_rejected(make_tar(extra)).message.find("is not listed in the manifest"),
-              std::string::npos);
+    EXPECT_NE(rig.expect_rejected(make_tar(extra)).message.find("is not listed in the manifest"), std::string::npos);
 }
 
 TEST(Backup, DetectsBitFlipsInContent) {
@@ -341,8 +333,7 @@ TEST(Backup, RejectsGenesisWithoutSnapshot) {
     Contents contents;
     for (const std::string name : {"CURRENT", "manifest-0.json"})
         contents.emplace_back(name, rig.files.content("/new/snapshot/" + name));
-    EXPECT_EQ(rig.expect_rejected(make_tar(contents)).message,
-              "/save: contains a genesis manifest but no snapshot");
+    EXPECT_EQ(rig.expect_rejected(make_tar(contents)).message, "/save: contains a genesis manifest but no snapshot");
 }
 
 // H14: every file is intact and every hash matches, but the log started from a different genesis.

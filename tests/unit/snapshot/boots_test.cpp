@@ -60,9 +60,9 @@ TEST(BootsFile, OneReadableCopyIsEnough) {
 // A count or length must not cause a read outside the copy or an allocation larger than the copy.
 TEST(BootsFile, IgnoresInconsistentCopy) {
     EXPECT_EQ(parse_forged_boots(kBootsFormatAt, 1).value().current_copies, 2u);
-    const std::pair<size_t, uint32_t> forgeries[] = {
-        {kBootsFormatAt, 0},  {kBootsLengthAt, 0},         {kBootsLengthAt, 24},
-        {kBootsLengthAt, 72}, {kBootsPeersAt, UINT32_MAX}, {kBootsStartsAt, UINT32_MAX}};
+    const std::pair<size_t, uint32_t> forgeries[] = {{kBootsFormatAt, 0},         {kBootsLengthAt, 0},
+                                                     {kBootsLengthAt, 24},        {kBootsLengthAt, 72},
+                                                     {kBootsPeersAt, UINT32_MAX}, {kBootsStartsAt, UINT32_MAX}};
     for (const auto& [at, value] : forgeries) {
         auto parsed = parse_forged_boots(at, value);
         ASSERT_TRUE(parsed) << parsed.error().message;
@@ -83,8 +83,7 @@ TEST(BootsFile, TheDurableEndSurvivesCorruptionOfEitherCopy) {
             EXPECT_EQ(parsed.boots.durable_end, boots.durable_end) << at;
             EXPECT_TRUE(!parsed.is_copy_corrupt || parsed.newest_copy == (copy == 0 ? 1u : 0u)) << at;
             corrupt[original.size() / 2 - copy + at] ^= std::byte{1};
-            EXPECT_EQ(!parse_boots(corrupt), parsed.is_copy_corrupt)
-                << "both copies are corrupt at byte " << at;
+            EXPECT_EQ(!parse_boots(corrupt), parsed.is_copy_corrupt) << "both copies are corrupt at byte " << at;
         }
 }
 

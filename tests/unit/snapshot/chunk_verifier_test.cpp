@@ -49,8 +49,7 @@ struct ChunkVerifierTest : ::testing::Test {
     uint64_t serve(ChunkVerifier& check, uint64_t offset, uint64_t tag = 1) {
         const std::string bytes = content();
         while (offset < bytes.size()) {
-            const ByteView chunk =
-                as_bytes(bytes).subspan(offset, std::min(chunk_bytes, bytes.size() - offset));
+            const ByteView chunk = as_bytes(bytes).subspan(offset, std::min(chunk_bytes, bytes.size() - offset));
             auto result = check.verify(files, {tag, bytes.size(), offset, offset + chunk.size(), chunk});
             if (!result) {
                 EXPECT_EQ(result.error().code, Errc::damaged) << result.error().message;
@@ -78,8 +77,7 @@ TEST_F(ChunkVerifierTest, ServesIntactFileFromAnyOffset) {
 // Checksums cover every frame and the index. The corrupt chunk must be rejected even if the receiver obtained
 // the earlier chunks from another member.
 TEST_F(ChunkVerifierTest, DetectsArchiveCorruptionBeforeSendingIt) {
-    using Case =
-        std::pair<Depth, uint64_t>;  // depth and chunk size; a 900,000-byte chunk contains whole frames
+    using Case = std::pair<Depth, uint64_t>;  // depth and chunk size; a 900,000-byte chunk contains whole frames
     for (const auto& [depth, bytes] : {Case(Depth::frames, 100'000), Case(Depth::frames, 900'000),
                                        Case(Depth::content, 100'000), Case(Depth::content, 900'000)}) {
         chunk_bytes = bytes;
@@ -161,8 +159,7 @@ TEST_F(ChunkVerifierTest, RestartsHashWhenFileIsReplaced) {
     const std::string original = content();
     flip_bit(5);
     const std::string corrupt = content();
-    ASSERT_TRUE(
-        check.verify(files, {1, original.size(), 0, chunk_bytes, as_bytes(corrupt).first(chunk_bytes)}));
+    ASSERT_TRUE(check.verify(files, {1, original.size(), 0, chunk_bytes, as_bytes(corrupt).first(chunk_bytes)}));
     files.put("/s/" + name, original);
     EXPECT_EQ(serve(check, chunk_bytes, 2), original.size());
 }

@@ -406,8 +406,7 @@ TEST(Identity, CertificateMismatchNamesOwner) {
 
 TEST(DataDir, CreationRequiresMemberInManifest) {
     MemoryFiles files;
-    EXPECT_EQ(create_data_dir(files, "/data", three_member_genesis(), NodeId{9}).error().code,
-              Errc::bad_input);
+    EXPECT_EQ(create_data_dir(files, "/data", three_member_genesis(), NodeId{9}).error().code, Errc::bad_input);
     EXPECT_FALSE(files.exists("/data"));
 }
 
@@ -448,8 +447,7 @@ TEST(DataDir, StartupFailsIfCurrentCannotBeCorrected) {
     files.fails_at = 1;
     auto started = commit_startup(files, *dir);
     ASSERT_FALSE(started);
-    EXPECT_TRUE(started.error().message.starts_with("cannot write /data/snapshot/CURRENT"))
-        << started.error().message;
+    EXPECT_TRUE(started.error().message.starts_with("cannot write /data/snapshot/CURRENT")) << started.error().message;
     ASSERT_TRUE(open_data_dir(files, "/data", 1));
     EXPECT_TRUE(read_current(files, "/data/snapshot"));
 }

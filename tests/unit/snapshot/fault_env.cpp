@@ -38,8 +38,7 @@ private:
 
 class FaultEnv::Writer final : public leveldb::WritableFile {
 public:
-    Writer(FaultEnv& env, FileRef file, bool manifest)
-        : env_(env), file_(std::move(file)), manifest_(manifest) {}
+    Writer(FaultEnv& env, FileRef file, bool manifest) : env_(env), file_(std::move(file)), manifest_(manifest) {}
     Status Append(const leveldb::Slice& bytes) override {
         std::lock_guard lock(env_.mutex_);
         Status status = env_.begin_operation_locked();
@@ -85,8 +84,7 @@ Status FaultEnv::begin_operation() {
 
 Status FaultEnv::begin_operation_locked() {
     ++operations_;
-    if (fail_at_ == 0 || operations_ < fail_at_ || (operations_ > fail_at_ && !permanent_))
-        return Status::OK();
+    if (fail_at_ == 0 || operations_ < fail_at_ || (operations_ > fail_at_ && !permanent_)) return Status::OK();
     failed_ = true;
     return Status::IOError("no space left on device");
 }

@@ -112,8 +112,7 @@ TEST_F(FetchedFiles, ComparesArchivesByContent) {
     EXPECT_EQ(verify_fetched(archive_bytes, expected), 0u);
     expected = archive;
     expected.archive->hash.back() ^= 1;
-    EXPECT_EQ(verify_fetched(archive_bytes, expected), 0u)
-        << "the name contains only the first half of the hash";
+    EXPECT_EQ(verify_fetched(archive_bytes, expected), 0u) << "the name contains only the first half of the hash";
 }
 
 // Data from an earlier attempt is read and rewritten. A byte that is skipped would not be durable.

@@ -61,8 +61,7 @@ TEST(ConfigurationBody, LimitsNameAndAddressLengths) {
         for (size_t bytes : {300u, 301u}) {
             MemberInfos infos;
             infos[NodeId{1}].*text = std::string(bytes, 'x');
-            EXPECT_EQ(decode_cluster_config(Index{1}, encode_cluster_config(single, infos)).has_value(),
-                      bytes == 300);
+            EXPECT_EQ(decode_cluster_config(Index{1}, encode_cluster_config(single, infos)).has_value(), bytes == 300);
         }
 }
 

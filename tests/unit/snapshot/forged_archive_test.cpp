@@ -37,11 +37,10 @@ struct ForgedArchive {
         header.content_bytes = 0;
         for (size_t i = 0; i < 2; ++i) {
             std::vector<std::byte> compressed(ZSTD_compressBound(contents[i].size()));
-            compressed.resize(ZSTD_compress(compressed.data(), compressed.size(), contents[i].data(),
-                                            contents[i].size(), 1));
+            compressed.resize(
+                ZSTD_compress(compressed.data(), compressed.size(), contents[i].data(), contents[i].size(), 1));
             records[i] = {records[i].before, file.view().size(), static_cast<uint32_t>(compressed.size()),
-                          static_cast<uint32_t>(contents[i].size() + i * extra_claimed_bytes),
-                          checksum(compressed)};
+                          static_cast<uint32_t>(contents[i].size() + i * extra_claimed_bytes), checksum(compressed)};
             header.content_bytes += records[i].content_bytes;
             file.put_bytes(compressed);
         }

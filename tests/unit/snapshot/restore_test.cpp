@@ -68,14 +68,13 @@ TEST(Restore, RestorePointMustKeepAnUntrimmedRecord) {
     rig.cluster.apply_entry(rig.cluster.log.trim(first));
     rig.make_backup();
     auto trimmed = rig.set_restore_point(first - 1), within_batch = rig.set_restore_point(first);
-    auto too_old = find_restore_point(
-        *rig.backup, {RestoreTarget::By::time_ms, rig.cluster.records[first].timestamp_ms - 1});
+    auto too_old =
+        find_restore_point(*rig.backup, {RestoreTarget::By::time_ms, rig.cluster.records[first].timestamp_ms - 1});
     ASSERT_FALSE(trimmed || within_batch || too_old);
     EXPECT_NE(trimmed.error().message.find("was trimmed"), std::string::npos) << trimmed.error().message;
     for (const Error& failure : {trimmed.error(), within_batch.error(), too_old.error()}) {
         EXPECT_EQ(failure.code, Errc::not_found);
-        EXPECT_TRUE(failure.message.ends_with("in the backup is " + std::to_string(first)))
-            << failure.message;
+        EXPECT_TRUE(failure.message.ends_with("in the backup is " + std::to_string(first))) << failure.message;
     }
     ASSERT_TRUE(rig.set_restore_point(first + 1));
     EXPECT_EQ(rig.restore_and_load().value().first_lsn(), Lsn{first});
@@ -254,8 +253,7 @@ TEST(Restore, RejectsInvalidState) {
              keys[last_mark_key(keys)] = encode_archive_mark({1, 0, 0, 0});
          },
          "the end-of-archives marker"},
-        {[](StateKeys& keys) { keys[state_key(kUsedIdKeys, UINT64_MAX)] = ""; },
-         "a member ID is out of range"},
+        {[](StateKeys& keys) { keys[state_key(kUsedIdKeys, UINT64_MAX)] = ""; }, "a member ID is out of range"},
     };
     for (const auto& [change, message] : cases) {
         RestoreRig rig;

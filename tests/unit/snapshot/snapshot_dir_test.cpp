@@ -86,8 +86,7 @@ TEST(SnapshotManifest, RejectsInconsistentFields) {
         return !parse_snapshot_manifest(encode_snapshot_manifest(manifest));
     };
     EXPECT_TRUE(is_rejected([](auto& m) { m.archives.pop_back(); }));
-    EXPECT_TRUE(
-        is_rejected([](auto& m) { m.archives.erase(m.archives.begin()), m.archives[0].end.chain++; }));
+    EXPECT_TRUE(is_rejected([](auto& m) { m.archives.erase(m.archives.begin()), m.archives[0].end.chain++; }));
     EXPECT_TRUE(is_rejected([](auto& m) { m.archives[1].before.chain++; }));
     EXPECT_TRUE(is_rejected([](auto& m) { m.archives[0].before = m.archives[0].end; }));
     EXPECT_TRUE(is_rejected([](auto& m) { m.archives.clear(); }));
@@ -116,8 +115,7 @@ TEST(SnapshotDir, RejectsGenesisHashMismatch) {
     ASSERT_TRUE(publish(files, "/s", sample_manifest()));
     auto current = read_current(files, "/s");
     ASSERT_FALSE(current);
-    EXPECT_EQ(current.error().message,
-              "/s/manifest-0.json at byte 0: the hash does not match the snapshot manifest");
+    EXPECT_EQ(current.error().message, "/s/manifest-0.json at byte 0: the hash does not match the snapshot manifest");
 }
 
 TEST(SnapshotDir, RejectsSnapshotEndingBeforeGenesis) {
@@ -252,8 +250,7 @@ TEST(SnapshotManifest, AcceptsOnlyLowercaseHexInArchiveList) {
     const size_t at = text.find("\"sha256\":\"") + 10;
     for (char digit = ' '; digit <= '~'; ++digit) {
         text[at] = digit;
-        EXPECT_EQ(parse_snapshot_manifest(text).has_value(),
-                  std::strchr("0123456789abcdef", digit) != nullptr)
+        EXPECT_EQ(parse_snapshot_manifest(text).has_value(), std::strchr("0123456789abcdef", digit) != nullptr)
             << digit;
     }
 }
@@ -293,8 +290,7 @@ TEST_F(SnapshotDirTest, ReportsNewerManifestAsTooNew) {
 
 TEST_F(SnapshotDirTest, RejectsClusterIdMismatch) {
     manifest.cluster_id.low ^= 1;
-    EXPECT_EQ(read_error().message,
-              "/s/manifest-33.json: the snapshot and the genesis belong to different clusters");
+    EXPECT_EQ(read_error().message, "/s/manifest-33.json: the snapshot and the genesis belong to different clusters");
 }
 
 // Files left by a crash or a bad disk must not prevent startup from finding the manifest.

@@ -46,8 +46,7 @@ protected:
                 batch.keys[key] = std::string(random.below(random.below(5) == 0 ? 20'000 : 100),
                                               static_cast<char>('a' + number % 26));
         }
-        batch.marker = {
-            {1, 2}, {3, 4}, LogPoint{Index{number}, Term{number / 3}, number * 17, Lsn{number + 1}, 5}};
+        batch.marker = {{1, 2}, {3, 4}, LogPoint{Index{number}, Term{number / 3}, number * 17, Lsn{number + 1}, 5}};
         return batch;
     }
     static Content content_after(uint64_t batches) { return apply_batches(batches, make_batch); }
@@ -80,8 +79,7 @@ protected:
     }
     std::unique_ptr<Store> open_and_write(uint64_t from, uint64_t upto) {
         auto store = open_store();
-        for (uint64_t number = from; number <= upto; ++number)
-            EXPECT_TRUE(store->write(make_batch(number))) << number;
+        for (uint64_t number = from; number <= upto; ++number) EXPECT_TRUE(store->write(make_batch(number))) << number;
         return store;
     }
 

@@ -226,8 +226,7 @@ TEST(LevelDbStore, DistinguishesCorruptionFromIoErrors) {
         ASSERT_FALSE(store);
         EXPECT_EQ(store.error().code, code) << store.error().message;
         EXPECT_TRUE(store.error().message.ends_with(": a???")) << store.error().message;
-        EXPECT_EQ(factory.remove().has_value(), status.IsNotFound())
-            << "removing a missing file is not an error";
+        EXPECT_EQ(factory.remove().has_value(), status.IsNotFound()) << "removing a missing file is not an error";
     }
 }
 

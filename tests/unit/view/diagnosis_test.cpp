@@ -25,9 +25,7 @@ MemberResponse failure_from(uint64_t id, const char* failure, Reason reason = Re
     return response;
 }
 
-MemberResponse failure_from(uint64_t id) {
-    return failure_from(id, "connection refused", Reason::connection_refused);
-}
+MemberResponse failure_from(uint64_t id) { return failure_from(id, "connection refused", Reason::connection_refused); }
 
 MemberResponse status_from(uint64_t id, const char* role, const std::vector<std::string>& alarms = {}) {
     MemberResponse response;
@@ -71,8 +69,8 @@ pb::FollowerStatus& follower_status(MemberResponse& leader, int position) {
     return *leader.response->mutable_status()->mutable_followers(position);
 }
 
-std::vector<Finding> diagnose_responses(const std::vector<MemberResponse>& responses,
-                                        const LogTails& log_tails = {}, uint64_t lsn = 0) {
+std::vector<Finding> diagnose_responses(const std::vector<MemberResponse>& responses, const LogTails& log_tails = {},
+                                        uint64_t lsn = 0) {
     return diagnose(build_cluster_view(responses, three_member_spec()), log_tails, lsn);
 }
 
@@ -81,8 +79,8 @@ std::vector<Finding> diagnose_responses(const std::vector<MemberResponse>& respo
 std::string summarize_causes(const std::vector<Finding>& findings) {
     std::string text;
     for (const Finding& finding : findings) {
-        text += (text.empty() ? "" : ", ") + finding.cause +
-                (finding.member.empty() ? "" : " " + finding.member) + (finding.blocks_commits ? "!" : "");
+        text += (text.empty() ? "" : ", ") + finding.cause + (finding.member.empty() ? "" : " " + finding.member) +
+                (finding.blocks_commits ? "!" : "");
         EXPECT_FALSE(finding.hint.empty()) << finding.cause;
     }
     return text;
@@ -104,8 +102,7 @@ TEST(Diagnosis, ReportsThatNoMemberResponds) {
 
 TEST(Diagnosis, ReportsMissingQuorum) {
     LogTails log_tails = {{"n1", {true, true, {}}}, {"n2", {true, false, {}}}, {"n3", {true, false, {}}}};
-    auto findings =
-        diagnose_responses({status_from(1, "candidate"), failure_from(2), failure_from(3)}, log_tails);
+    auto findings = diagnose_responses({status_from(1, "candidate"), failure_from(2), failure_from(3)}, log_tails);
     EXPECT_EQ(summarize_causes(findings), "no_quorum!, member_down n2, member_down n3");
     EXPECT_EQ(findings.front().message, "only 1 of 3 voters are responding; a quorum needs 2");
     EXPECT_EQ(findings.front().hint, "raftctl start n2 n3");
@@ -125,8 +122,7 @@ TEST(Diagnosis, ReportsStoppedMember) {
 }
 
 TEST(Diagnosis, ReportsUnresponsiveRemoteMember) {
-    auto findings =
-        diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)});
+    auto findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)});
     EXPECT_EQ(summarize_causes(findings), "member_down n3");
     EXPECT_EQ(findings.front().hint, "raftctl start n3 on its machine");
     findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"),
@@ -136,17 +132,16 @@ TEST(Diagnosis, ReportsUnresponsiveRemoteMember) {
 
 TEST(Diagnosis, ReportsPausedMember) {
     LogTails log_tails = {{"n3", {true, true, {}}}};
-    EXPECT_EQ(summarize_causes(
-                  diagnose_responses({status_from(1, "leader"), status_from(2, "follower"),
-                                      failure_from(3, "no response within 2 s", Reason::response_timeout)},
-                                     log_tails)),
+    EXPECT_EQ(summarize_causes(diagnose_responses({status_from(1, "leader"), status_from(2, "follower"),
+                                                   failure_from(3, "no response within 2 s", Reason::response_timeout)},
+                                                  log_tails)),
               "member_silent n3");
 }
 
 TEST(Diagnosis, ReportsUnexpectedExit) {
     LogTails log_tails = {{"n3", {true, false, {"the disk failed to sync (exit code 20)", ""}}}};
-    auto findings = diagnose_responses(
-        {status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
+    auto findings =
+        diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
     EXPECT_EQ(summarize_causes(findings), "member_ended n3");
     EXPECT_NE(findings.front().message.find("exit code 20"), std::string::npos);
 }
@@ -154,8 +149,7 @@ TEST(Diagnosis, ReportsUnexpectedExit) {
 TEST(Diagnosis, ReportsDisconnectedFollower) {
     MemberResponse leader = status_from(1, "leader");
     follower_status(leader, 1).set_connected(false);
-    EXPECT_EQ(summarize_causes(
-                  diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")})),
+    EXPECT_EQ(summarize_causes(diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")})),
               "not_connected n3");
 }
 
@@ -183,12 +177,10 @@ TEST(Diagnosis, ReportsDirectionOfOneWayLinkFailure) {
     follower_status(leader, 1).set_heard_ago_ms(1500);
     auto findings = diagnose_responses({leader, status_from(2, "follower"), third});
     EXPECT_EQ(summarize_causes(findings), "link_cut n3");
-    EXPECT_EQ(findings.front().message,
-              "messages from leader n1 are not reaching n3, although the connection is open");
+    EXPECT_EQ(findings.front().message, "messages from leader n1 are not reaching n3, although the connection is open");
     third.response->mutable_status()->set_leader(1);
     findings = diagnose_responses({leader, status_from(2, "follower"), third});
-    EXPECT_EQ(findings.front().message,
-              "messages from n3 are not reaching leader n1, although the connection is open");
+    EXPECT_EQ(findings.front().message, "messages from n3 are not reaching leader n1, although the connection is open");
 }
 
 TEST(Diagnosis, IncludesReasonForRefusedPeer) {
@@ -196,8 +188,7 @@ TEST(Diagnosis, IncludesReasonForRefusedPeer) {
     follower_status(leader, 1).set_connected(false);
     leader.response->mutable_status()->mutable_links(1)->set_failure("refused: its directory is a copy");
     auto findings = diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")});
-    EXPECT_NE(findings.front().message.find("its directory is a copy"), std::string::npos)
-        << findings.front().message;
+    EXPECT_NE(findings.front().message.find("its directory is a copy"), std::string::npos) << findings.front().message;
 }
 
 TEST(Diagnosis, ReportsOtherClusterAtOneAddress) {
@@ -221,8 +212,7 @@ TEST(Diagnosis, ReportsLeadershipTransfer) {
     MemberResponse leader = status_from(1, "leader");
     leader.response->mutable_status()->set_transfer_to(2);
     leader.response->mutable_status()->set_election_timeout_ms(1000);
-    EXPECT_EQ(summarize_causes(
-                  diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")})),
+    EXPECT_EQ(summarize_causes(diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")})),
               "transfer n2!");
 }
 
@@ -230,11 +220,9 @@ TEST(Diagnosis, ReportsLeadershipTransfer) {
 TEST(Diagnosis, DoesNotSuggestRecoveryWhileAllMembersAreUp) {
     MemberResponse leader = status_from(1, "leader");
     for (int i : {0, 1}) leader.response->mutable_status()->mutable_followers(i)->set_connected(false);
-    const auto findings =
-        diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")});
+    const auto findings = diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")});
     ASSERT_FALSE(findings.empty());
-    for (const Finding& finding : findings)
-        EXPECT_EQ(finding.hint.find("recover"), std::string::npos) << finding.hint;
+    for (const Finding& finding : findings) EXPECT_EQ(finding.hint.find("recover"), std::string::npos) << finding.hint;
 }
 
 // A firewall separates this machine from the leader, which is otherwise healthy.
@@ -248,18 +236,15 @@ TEST(Diagnosis, ReportsLeaderUnreachableFromClient) {
 
 // The members that are down may have the record, so it must not be reported as nonexistent.
 TEST(Diagnosis, RecordMissingFromRespondingMembersIsPending) {
-    const auto findings =
-        diagnose_responses({status_from(1, "follower"), failure_from(2), failure_from(3)}, {}, 8);
-    EXPECT_TRUE(
-        std::ranges::any_of(findings, [](const Finding& finding) { return finding.cause == "lsn_waits"; }));
+    const auto findings = diagnose_responses({status_from(1, "follower"), failure_from(2), failure_from(3)}, {}, 8);
+    EXPECT_TRUE(std::ranges::any_of(findings, [](const Finding& finding) { return finding.cause == "lsn_waits"; }));
 }
 
 TEST(Diagnosis, ReportsInjectedFaultsAndAlarmDetails) {
-    auto findings = diagnose_responses({status_from(1, "leader", {"clock_skew member=n2 difference=+9s"}),
-                                        status_from(2, "follower"),
-                                        status_from(3, "follower", {"fault disconnect to all"})});
-    EXPECT_EQ(summarize_causes(findings), "clock_skew n2, fault n3")
-        << "the leader reports the skew of another member";
+    auto findings =
+        diagnose_responses({status_from(1, "leader", {"clock_skew member=n2 difference=+9s"}),
+                            status_from(2, "follower"), status_from(3, "follower", {"fault disconnect to all"})});
+    EXPECT_EQ(summarize_causes(findings), "clock_skew n2, fault n3") << "the leader reports the skew of another member";
     EXPECT_NE(findings[0].message.find("member=n2"), std::string::npos) << findings[0].message;
     EXPECT_EQ(findings[1].hint, "raftctl fault clear n3");
 }
@@ -268,14 +253,12 @@ TEST(Diagnosis, ReportsLeaderlessJointConfiguration) {
     MemberResponse first = status_from(1, "follower");
     first.response->mutable_status()->set_config_joint(true);
     for (uint64_t id : {1, 4, 5}) first.response->mutable_status()->add_next_voters(id);
-    EXPECT_EQ(
-        summarize_causes(diagnose_responses({first, status_from(2, "follower"), status_from(3, "follower")})),
-        "joint_half!");
+    EXPECT_EQ(summarize_causes(diagnose_responses({first, status_from(2, "follower"), status_from(3, "follower")})),
+              "joint_half!");
     first.response->mutable_status()->clear_next_voters();
     for (uint64_t id : {1, 2}) first.response->mutable_status()->add_next_voters(id);
-    EXPECT_EQ(
-        summarize_causes(diagnose_responses({first, status_from(2, "follower"), status_from(3, "follower")})),
-        "no_leader!")
+    EXPECT_EQ(summarize_causes(diagnose_responses({first, status_from(2, "follower"), status_from(3, "follower")})),
+              "no_leader!")
         << "both voter sets have a majority";
 }
 
@@ -290,9 +273,9 @@ TEST(Diagnosis, ReportsPendingRecordWithoutLeader) {
 TEST(Diagnosis, ReportsTrimmedRecord) {
     MemberResponse leader = status_from(1, "leader");
     leader.response->mutable_status()->set_first_lsn(4);
-    EXPECT_EQ(summarize_causes(diagnose_responses(
-                  {leader, status_from(2, "follower"), status_from(3, "follower")}, {}, 3)),
-              "lsn_trimmed");
+    EXPECT_EQ(
+        summarize_causes(diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")}, {}, 3)),
+        "lsn_trimmed");
 }
 
 TEST(Diagnosis, ReportsFullDiskOfLeader) {
@@ -308,8 +291,8 @@ TEST(Diagnosis, AlwaysReportsWhyAppendsAreRefused) {
     MemberResponse leader = status_from(1, "leader");
     auto causes_of = [&](const char* refused, const std::vector<std::string>& alarms) {
         leader.response->mutable_status()->set_appends_refused(refused);
-        return summarize_causes(diagnose_responses(
-            {leader, status_from(2, "follower", alarms), status_from(3, "follower", alarms)}));
+        return summarize_causes(
+            diagnose_responses({leader, status_from(2, "follower", alarms), status_from(3, "follower", alarms)}));
     };
     EXPECT_EQ(causes_of("disk_full", {"disk_full"}), "disk_full n2!, disk_full n3!");
     EXPECT_EQ(causes_of("stopping", {}), "stopping!");
@@ -317,8 +300,7 @@ TEST(Diagnosis, AlwaysReportsWhyAppendsAreRefused) {
 }
 
 TEST(Diagnosis, ReportsStallDurationAndFreeSpace) {
-    MemberResponse full = status_from(1, "leader", {"disk_full"}),
-                   hung = status_from(2, "follower", {"disk_stalled"});
+    MemberResponse full = status_from(1, "leader", {"disk_full"}), hung = status_from(2, "follower", {"disk_stalled"});
     full.response->mutable_status()->set_disk_free_bytes(3 << 20);
     hung.response->mutable_status()->set_unsynced_ms(12'300);
     auto findings = diagnose_responses({full, hung, status_from(3, "follower")});
@@ -328,9 +310,9 @@ TEST(Diagnosis, ReportsStallDurationAndFreeSpace) {
 }
 
 TEST(Diagnosis, HintNamesAffectedMember) {
-    auto findings = diagnose_responses(
-        {status_from(1, "leader"), status_from(2, "follower", {"log_removed"}),
-         status_from(3, "follower", {"retention_held cursor=slow", "certificate_ends_soon"})});
+    auto findings =
+        diagnose_responses({status_from(1, "leader"), status_from(2, "follower", {"log_removed"}),
+                            status_from(3, "follower", {"retention_held cursor=slow", "certificate_ends_soon"})});
     ASSERT_EQ(summarize_causes(findings), "log_removed n2, retention_held n3, certificate_ends_soon n3");
     EXPECT_TRUE(
         findings[0].hint.starts_with("if the directory was only moved, move it back; otherwise rebuild the "
@@ -341,8 +323,7 @@ TEST(Diagnosis, HintNamesAffectedMember) {
 }
 
 TEST(Diagnosis, DistinguishesInodesFromDiskSpace) {
-    auto findings =
-        diagnose_responses({status_from(1, "leader", {"disk_full no_inodes"}), status_from(2, "follower")});
+    auto findings = diagnose_responses({status_from(1, "leader", {"disk_full no_inodes"}), status_from(2, "follower")});
     EXPECT_NE(findings[0].message.find("is out of inodes"), std::string::npos) << findings[0].message;
     EXPECT_TRUE(findings[0].hint.starts_with("delete unneeded files")) << findings[0].hint;
 }
@@ -371,8 +352,8 @@ TEST(ErrorCodes, OnlyPublishedReasonsReplaceTheCode) {
 }
 
 TEST(Diagnosis, ReportsMissingClientCertificate) {
-    MemberResponse rejected[] = {failure_from(1, "certificate required"),
-                                 failure_from(2, "certificate required"), failure_from(3)};
+    MemberResponse rejected[] = {failure_from(1, "certificate required"), failure_from(2, "certificate required"),
+                                 failure_from(3)};
     rejected[0].is_denied = rejected[1].is_denied = true;
     LogTails log_tails = {{"n1", {true, true, {}}}, {"n2", {true, true, {}}}, {"n3", {true, false, {}}}};
     auto findings = diagnose_responses({rejected[0], rejected[1], rejected[2]}, log_tails);
@@ -383,19 +364,17 @@ TEST(Diagnosis, ReportsMissingClientCertificate) {
 // A running member that refuses connections must not be diagnosed as hung.
 TEST(Diagnosis, ReportsMemberNotListeningOnConfiguredAddress) {
     LogTails log_tails = {{"n3", {true, true, {}, "", "127.0.0.1:7303"}}};
-    auto findings = diagnose_responses(
-        {status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
+    auto findings =
+        diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
     EXPECT_EQ(summarize_causes(findings), "other_address n3");
     EXPECT_NE(findings[0].message.find("is listening on 127.0.0.1:7303, but cluster.toml has 127.0.0.1:7203"),
               std::string::npos);
     log_tails["n3"].client_address = "127.0.0.1:7203";
-    findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)},
-                                  log_tails);
+    findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
     EXPECT_NE(findings[0].message.find("changed after it started"), std::string::npos) << findings[0].message;
     EXPECT_EQ(findings[0].hint, "raftctl restart n3");
     log_tails["n3"].client_address.clear();
-    findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)},
-                                  log_tails);
+    findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
     EXPECT_NE(findings[0].message.find("it is still reading its log"), std::string::npos)
         << "a restart would only repeat the recovery";
     EXPECT_EQ(findings[0].hint, "raftctl logs n3 shows the startup progress");
@@ -410,29 +389,25 @@ TEST(Diagnosis, ReportsStalePeerAddresses) {
         for (pb::LinkStatus& link : *status.mutable_links())
             link.set_connected(false), link.set_failure("connection refused");
     }
-    LogTails log_tails = {{"n1", {true, true, {}, "/c/n1/data", ""}},
-                          {"n2", {true, true, {}, "/c/n2/data", ""}}};
+    LogTails log_tails = {{"n1", {true, true, {}, "/c/n1/data", ""}}, {"n2", {true, true, {}, "/c/n2/data", ""}}};
     auto findings = diagnose_responses(responses, log_tails);
     EXPECT_EQ(summarize_causes(findings), "no_leader!, not_connected n1, not_connected n1, not_connected n2");
-    EXPECT_EQ(
-        findings[1].message,
-        "n1 is not connected to n2 at 127.0.0.1:7102: connection refused; n2 is listening on 127.0.0.1:7302");
+    EXPECT_EQ(findings[1].message,
+              "n1 is not connected to n2 at 127.0.0.1:7102: connection refused; n2 is listening on 127.0.0.1:7302");
     EXPECT_EQ(findings[1].hint, "set that address for n2 in n1's cluster.toml, then run raftctl restart n1");
 }
 
 TEST(Diagnosis, ReportsStalledDisksThatBlockElection) {
-    auto findings =
-        diagnose_responses({status_from(1, "follower", {"disk_stalled"}),
-                            status_from(2, "follower", {"disk_stalled"}), status_from(3, "follower")});
-    EXPECT_NE(
-        findings[0].message.find("too few voters can persist their vote: disk writes are stalled on n1"),
-        std::string::npos)
+    auto findings = diagnose_responses({status_from(1, "follower", {"disk_stalled"}),
+                                        status_from(2, "follower", {"disk_stalled"}), status_from(3, "follower")});
+    EXPECT_NE(findings[0].message.find("too few voters can persist their vote: disk writes are stalled on n1"),
+              std::string::npos)
         << findings[0].message;
 }
 
 TEST(Diagnosis, ReportsUnknownAlarmVerbatim) {
-    EXPECT_EQ(summarize_causes(diagnose_responses({status_from(1, "leader", {"too_hot"}),
-                                                   status_from(2, "follower"), status_from(3, "follower")})),
+    EXPECT_EQ(summarize_causes(diagnose_responses(
+                  {status_from(1, "leader", {"too_hot"}), status_from(2, "follower"), status_from(3, "follower")})),
               "too_hot n1");
 }
 
@@ -449,8 +424,7 @@ TEST(Diagnosis, ReportsLaggingFollower) {
     MemberResponse leader = status_from(1, "leader");
     leader.response->mutable_status()->set_last_index(50'000);
     follower_status(leader, 0).set_match_index(50'000);
-    EXPECT_EQ(summarize_causes(
-                  diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")})),
+    EXPECT_EQ(summarize_causes(diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")})),
               "follower_behind n3");
     // A newly elected leader does not know the match index of n3 yet.
     follower_status(leader, 1).set_match_index(0);

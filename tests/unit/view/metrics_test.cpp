@@ -36,8 +36,7 @@ std::string sample_lines(const std::vector<MetricFamily>& families, const std::s
 }
 
 TEST(Exposition, EscapesLabelsAndHelpText) {
-    const MetricFamily family{
-        "a_b", "back\\slash, \"quote\",\nline", false, {{{{"x", "a\\b\"c\nd"}, {"y", ""}}, 1}}};
+    const MetricFamily family{"a_b", "back\\slash, \"quote\",\nline", false, {{{{"x", "a\\b\"c\nd"}, {"y", ""}}, 1}}};
     EXPECT_EQ(format_prometheus({family}),
               "# HELP a_b back\\\\slash, \"quote\",\\nline\n"
               "# TYPE a_b gauge\n"
@@ -74,8 +73,7 @@ TEST(Metrics, UsesSecondsAndRatios) {
               "raftd_uptime_seconds{cluster=\"demo\",member=\"n1\"} 1.5\n");
     EXPECT_EQ(sample_lines(families, "raftd_sync_p99_seconds"),
               "raftd_sync_p99_seconds{cluster=\"demo\",member=\"n1\"} 0.0025\n");
-    EXPECT_EQ(sample_lines(families, "raftd_scrub_ratio"),
-              "raftd_scrub_ratio{cluster=\"demo\",member=\"n1\"} 0.25\n");
+    EXPECT_EQ(sample_lines(families, "raftd_scrub_ratio"), "raftd_scrub_ratio{cluster=\"demo\",member=\"n1\"} 0.25\n");
 }
 
 TEST(Metrics, AlarmsWithSameNameShareOneSeries) {

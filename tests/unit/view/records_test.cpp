@@ -49,16 +49,13 @@ TEST(Splitter, ReportsNumberOfOversizedRecord) {
         ASSERT_EQ(lines.size(), 3u);
         EXPECT_EQ(lines[0], "ok");
         EXPECT_EQ(lines[2].find("!line 3 is too large"), 0u) << lines[2];
-        auto lengths =
-            split_in_chunks(Framing::length, std::string("\0\0\0\1a\0\0\0\6bcdefg", 15), chunk_size, 5);
+        auto lengths = split_in_chunks(Framing::length, std::string("\0\0\0\1a\0\0\0\6bcdefg", 15), chunk_size, 5);
         ASSERT_EQ(lengths.size(), 2u);
         EXPECT_EQ(lengths[1].find("!record 2 is too large"), 0u) << lengths[1];
     }
     // A bogus length must not make the splitter wait for or buffer gigabytes.
-    EXPECT_EQ(
-        split_in_chunks(Framing::length, std::string("\xff\xff\xff\xff", 4) + std::string(100, 'x'), 1, 5)
-            .size(),
-        1u);
+    EXPECT_EQ(split_in_chunks(Framing::length, std::string("\xff\xff\xff\xff", 4) + std::string(100, 'x'), 1, 5).size(),
+              1u);
     // The length is rejected even if no data follows. Such input is most likely plain text.
     EXPECT_EQ(split_in_chunks(Framing::length, "text", 4, 5)[0].find("!record 1 is too large"), 0u);
 }
@@ -77,8 +74,8 @@ TEST(Format, RecordsRoundTripInEachFraming) {
         std::string text;
         std::vector<std::string> representable;
         for (const std::string& record : records) {
-            bool fits = framing == Framing::length ||
-                        record.find(framing == Framing::nul ? '\0' : '\n') == std::string::npos;
+            bool fits =
+                framing == Framing::length || record.find(framing == Framing::nul ? '\0' : '\n') == std::string::npos;
             if (!fits) continue;
             representable.push_back(record);
             write_record(text, framing, as_bytes(record), false);
@@ -98,8 +95,7 @@ TEST(Format, UsesBase64OnlyForInvalidUtf8ByDefault) {
     EXPECT_EQ(format_data_field(as_bytes("h\"i\n"), DataEncoding::automatic), "\"data\":\"h\\\"i\\n\"");
     EXPECT_EQ(format_data_field(as_bytes("\xff"), DataEncoding::automatic), "\"data_base64\":\"/w==\"");
     EXPECT_EQ(format_data_field(as_bytes("a"), DataEncoding::encode_base64), "\"data_base64\":\"YQ==\"");
-    for (const char* bad :
-         {"\xc0\x80", "\xed\xa0\x80", "\xf4\x90\x80\x80", "\xe2\x82", "\x80", "\xf8\x88\x80\x80"})
+    for (const char* bad : {"\xc0\x80", "\xed\xa0\x80", "\xf4\x90\x80\x80", "\xe2\x82", "\x80", "\xf8\x88\x80\x80"})
         EXPECT_FALSE(is_utf8(bad)) << bad;
     for (const char* good : {"", "a", "\xc3\xa4", "\xe2\x82\xac", "\xf0\x9f\x98\x80", "\xed\x9f\xbf"})
         EXPECT_TRUE(is_utf8(good)) << good;

@@ -33,8 +33,8 @@ void recover_with_crashes(WalRig& rig, Random& random, CrashStats& stats) {
 
 void print_crash_stats(const char* name, const CrashStats& stats) {
     testing::Test::RecordProperty(name, static_cast<int>(stats.states));
-    printf("%-9s %5lu crash states, %5lu recoveries, %4lu torn, %3lu rolls finished, %3lu torn creations\n",
-           name, stats.states, stats.recoveries, stats.torn, stats.finished_rolls, stats.torn_creations);
+    printf("%-9s %5lu crash states, %5lu recoveries, %4lu torn, %3lu rolls finished, %3lu torn creations\n", name,
+           stats.states, stats.recoveries, stats.torn, stats.finished_rolls, stats.torn_creations);
 }
 
 TEST(WalCrash, RandomCrashesLoseNoAcknowledgedWrites) {

@@ -142,8 +142,7 @@ TEST(WalDump, ReportsReadError) {
     WalRig rig;
     write_two_segment_log(rig);
     rig.storage.fault_hook = [](uint64_t, const sim::DiskCall& call) {
-        return sim::DiskFault{
-            call.op == sim::DiskOp::read && call.offset + call.bytes > kFirstGroupOffset ? EIO : 0};
+        return sim::DiskFault{call.op == sim::DiskOp::read && call.offset + call.bytes > kFirstGroupOffset ? EIO : 0};
     };
     const SegmentDump dumped = dump_by_id(rig.storage, 1);
     EXPECT_GE(dumped.corruption_count, 1u);
@@ -183,8 +182,8 @@ TEST(WalDump, DistinguishesLostMarkerFromLostEntries) {
     rig.kill();
     for (const SegmentPart part : {SegmentPart::marker, SegmentPart::group}) {
         sim::SimStorage storage = rig.storage;
-        storage.flip_bit(segment_path("d/wal", 2),
-                         kFirstGroupOffset + (part == SegmentPart::marker ? kBlockBytes : 0), 1);
+        storage.flip_bit(segment_path("d/wal", 2), kFirstGroupOffset + (part == SegmentPart::marker ? kBlockBytes : 0),
+                         1);
         const SegmentDump dumped = dump_by_id(storage, 2);
         ASSERT_EQ(dumped.corruptions.size(), 1u) << dumped.text;
         EXPECT_EQ(dumped.corruptions[0].part, part);
@@ -247,8 +246,7 @@ TEST(WalDump, ToleratesBitFlips) {
         sim::SimStorage storage = pristine.storage;
         const uint64_t id = 1 + random.below(2);
         for (int flips = 0; flips < 3; ++flips)
-            storage.flip_bit(segment_path("d/wal", id), random.below(28'000),
-                             static_cast<int>(random.below(8)));
+            storage.flip_bit(segment_path("d/wal", id), random.below(28'000), static_cast<int>(random.below(8)));
         EXPECT_FALSE(dump_by_id(storage, id, DumpFormat::jsonl).text.empty());
     }
 }

@@ -66,8 +66,7 @@ GroupHeader sample_group() {
 SegmentIndex sample_index() {
     SegmentIndex index;
     index.add_entry(kPoint, Term{7}, false, 0x2080, 0x2000);
-    index.add_entry({Index{50}, Term{7}, 0xc4a1, Lsn{130}, 1'700'000'000'200}, Term{8}, true, 0x13000,
-                    0x12000);
+    index.add_entry({Index{50}, Term{7}, 0xc4a1, Lsn{130}, 1'700'000'000'200}, Term{8}, true, 0x13000, 0x12000);
     return index;
 }
 
@@ -108,8 +107,7 @@ void expect_every_flip_detected(const T& value, Good is_valid) {
         bytes[bit / 8] ^= std::byte{1} << (bit % 8);
         EXPECT_FALSE(is_valid(ByteView(bytes))) << bit;
     }
-    for (size_t size = 0; size < sizeof(T); ++size)
-        EXPECT_FALSE(is_valid(struct_bytes(value).first(size))) << size;
+    for (size_t size = 0; size < sizeof(T); ++size) EXPECT_FALSE(is_valid(struct_bytes(value).first(size))) << size;
 }
 
 TEST(WalFormat, DetectsEveryBitFlipAndShortBlock) {
@@ -174,8 +172,7 @@ TEST(WalFormat, RejectsFooterWithWrongSegmentOrCounts) {
          {&FooterHeader::seek_point_count, &FooterHeader::term_run_count, &FooterHeader::config_count})
         for (const uint32_t value : {0u, UINT32_MAX})
             EXPECT_FALSE(is_accepted([&](FooterHeader& header) { header.*count = value; })) << value;
-    EXPECT_FALSE(decode_footer(good, kKey, {0, good.size(), checksum(good, kKey.salt)}))
-        << "offset 0 means no footer";
+    EXPECT_FALSE(decode_footer(good, kKey, {0, good.size(), checksum(good, kKey.salt)})) << "offset 0 means no footer";
 }
 
 TEST(WalFormat, DistinguishesZerosFromCorruption) {

@@ -45,8 +45,8 @@ TEST(WalOffline, ReaderReturnsLogicalLogWithoutWriting) {
     sim::SimWorld world(rig.storage);
     uint64_t changes = 0;
     rig.storage.fault_hook = [&](uint64_t, const sim::DiskCall& call) {
-        changes += call.op == sim::DiskOp::write || call.op == sim::DiskOp::remove ||
-                   call.op == sim::DiskOp::fill || call.op == sim::DiskOp::resize;
+        changes += call.op == sim::DiskOp::write || call.op == sim::DiskOp::remove || call.op == sim::DiskOp::fill ||
+                   call.op == sim::DiskOp::resize;
         return sim::DiskFault{};
     };
     for (uint64_t bytes_max : {kBlockBytes, uint64_t{64} << 10}) {
@@ -76,8 +76,7 @@ TEST(WalOffline, SaltsDifferBySeedAndSegment) {
         for (const uint64_t id : {1, 2}) {
             SegmentHeader header;
             const auto bytes = rig.storage.visible_bytes(segment_path(copy_options.dir, id));
-            ASSERT_EQ(parse_segment_header(ByteView(bytes).first(kBlockBytes), id, header),
-                      BlockStatus::valid);
+            ASSERT_EQ(parse_segment_header(ByteView(bytes).first(kBlockBytes), id, header), BlockStatus::valid);
             salts.insert(header.salt);
         }
     }
@@ -140,15 +139,13 @@ TEST(WalOffline, ReaderReportsCorruptionWithFileAndOffset) {
     write_sample_log(rig);
     sim::SimWorld world(rig.storage);
     // Corrupt an entry body in a sealed segment. Recovery reads only that segment's footer.
-    ASSERT_TRUE(rig.storage.flip_bit(segment_path(rig.options.dir, 1),
-                                     kFirstGroupOffset + kGroupHeaderBytes + 100, 3));
+    ASSERT_TRUE(rig.storage.flip_bit(segment_path(rig.options.dir, 1), kFirstGroupOffset + kGroupHeaderBytes + 100, 3));
     auto walk = OfflineReader::open(world.machine().files(), rig.options);
     ASSERT_TRUE(walk) << walk.error().message;
     auto batch = walk->next(kBlockBytes);
     ASSERT_FALSE(batch);
     EXPECT_EQ(batch.error().code, Errc::damaged);
-    EXPECT_NE(batch.error().message.find("0000000000000001.wal at byte"), std::string::npos)
-        << batch.error().message;
+    EXPECT_NE(batch.error().message.find("0000000000000001.wal at byte"), std::string::npos) << batch.error().message;
 }
 
 // A copy of the log must never silently lack entries at either end.
@@ -312,9 +309,8 @@ TEST(WalOffline, RebuildFooterRejectsSealThatContradictsGroups) {
         sim::SimFiles files(storage);
         const auto result = rebuild_footer(files, path);
         ASSERT_FALSE(result);
-        EXPECT_NE(
-            result.error().message.find("the last group does not end at the offset recorded in the seal"),
-            std::string::npos);
+        EXPECT_NE(result.error().message.find("the last group does not end at the offset recorded in the seal"),
+                  std::string::npos);
         EXPECT_EQ(storage.visible_bytes(path), before);
     }
     pristine.storage.rename(path, "d/copy");
@@ -327,8 +323,7 @@ TEST(WalOffline, RebuildFooterReportsEveryDiskFailure) {
     WalRig rig(6);
     write_sample_log(rig);
     const std::string path = segment_path(rig.options.dir, 1);
-    ASSERT_TRUE(
-        rig.storage.flip_bit(path, read_struct<Seal>(rig.storage, 1, kSealOffset).footer_offset + 30, 1));
+    ASSERT_TRUE(rig.storage.flip_bit(path, read_struct<Seal>(rig.storage, 1, kSealOffset).footer_offset + 30, 1));
     const auto work = [&](io::Files& files) { return rebuild_footer(files, path); };
     for (const InjectedFault fault : {InjectedFault::call_fails, InjectedFault::short_write})
         fault_each_disk_call(rig.storage, fault, work, [&](io::Files& files) {

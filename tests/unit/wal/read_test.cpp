@@ -163,10 +163,8 @@ TEST(WalRead, DroppedEntriesAreReportedAsDiscarded) {
     EXPECT_LE(rig.wal->total_bytes(), bytes);  // some files are kept for recycling
     EXPECT_GT(rig.wal->base().index, Index{});
     EXPECT_LE(rig.wal->base().index, upto.index);
-    EXPECT_EQ(rig.read({By::index, raw(rig.wal->base().index), 1000, kNoIndexLimit}).code,
-              ReadCode::discarded);
-    EXPECT_EQ(rig.read({By::lsn, raw(rig.wal->base().lsn_next) - 1, 1000, kNoIndexLimit}).code,
-              ReadCode::discarded);
+    EXPECT_EQ(rig.read({By::index, raw(rig.wal->base().index), 1000, kNoIndexLimit}).code, ReadCode::discarded);
+    EXPECT_EQ(rig.read({By::lsn, raw(rig.wal->base().lsn_next) - 1, 1000, kNoIndexLimit}).code, ReadCode::discarded);
     EXPECT_EQ(rig.read({By::index, raw(rig.wal->base().index) + 1, 1000, kNoIndexLimit}).code, ReadCode::ok);
     EXPECT_EQ(rig.read({By::time_ms, 0, 1000, kNoIndexLimit}).first, rig.wal->base().index + 1);
     rig.check_content();
@@ -198,8 +196,7 @@ TEST(WalRead, ReportsCorruptEntriesInsteadOfReturningThem) {
         WalRig rig;
         rig.storage = pristine.storage;
         rig.model = pristine.model;
-        rig.storage.flip_bit(path, kFirstGroupOffset + random.below(40'000),
-                             static_cast<int>(random.below(8)));
+        rig.storage.flip_bit(path, kFirstGroupOffset + random.below(40'000), static_cast<int>(random.below(8)));
         if (!rig.start_unchecked()) {  // the flip hit a membership entry
             EXPECT_EQ(rig.open_error.code, Errc::damaged);
             rig.kill();
@@ -251,8 +248,8 @@ TEST(WalRead, ReportsMissingEntryAsCorruption) {
         const ReadResult result = log.read({By::index, raw(location.last), 1 << 20, kNoIndexLimit});
         EXPECT_EQ(result.code, ReadCode::corrupt);
         EXPECT_EQ(result.first, location.last);
-        EXPECT_TRUE(result.message.ends_with(last ? "is not contiguous with the previous segment"
-                                                  : "the group is corrupt"))
+        EXPECT_TRUE(
+            result.message.ends_with(last ? "is not contiguous with the previous segment" : "the group is corrupt"))
             << result.message;
     }
 }
@@ -263,8 +260,7 @@ TEST(WalRead, LimitsResultToBufferSize) {
     rig.init();
     ASSERT_TRUE(rig.start());
     rig.write(0, 0, {Term{1}, NodeId{1}});
-    for (int i = 0; i < 3; ++i)
-        ASSERT_TRUE(rig.run_until_durable(rig.append_record(std::string(5'600'000, 'x'))));
+    for (int i = 0; i < 3; ++i) ASSERT_TRUE(rig.run_until_durable(rig.append_record(std::string(5'600'000, 'x'))));
     const ReadResult result = rig.read({By::index, 1, UINT64_MAX, kNoIndexLimit});
     ASSERT_EQ(result.last, Index{2});
     rig.expect_entries(result);

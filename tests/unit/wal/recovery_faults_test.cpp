@@ -77,12 +77,10 @@ void fault_each_recovery_call(sim::DiskFault verdict, const std::function<void(F
             sim::SimFiles files(attempt.rig->storage);
             files.set_in_job(true);  // makes a failed sync return an error instead of exiting
             RecoveryResult recovered;
-            if (auto result = recover(files, pristine.options, recovered); !result)
-                attempt.error = result.error();
+            if (auto result = recover(files, pristine.options, recovered); !result) attempt.error = result.error();
             attempt.rig->storage.fault_hook = nullptr;
             if (calls < nth) break;
-            SCOPED_TRACE(std::string(disk.first) + ", call " + std::to_string(nth) + ": " +
-                         text_of(attempt.op));
+            SCOPED_TRACE(std::string(disk.first) + ", call " + std::to_string(nth) + ": " + text_of(attempt.op));
             EXPECT_EQ(files.open_count(), 0u);
             check(attempt);
         }
@@ -100,8 +98,7 @@ void expect_usable_log(WalRig& rig) {
 // tolerated, and failed reads may be retried.
 TEST(WalRecoveryFaults, ReportsFailedCallAndSucceedsOnRetry) {
     fault_each_recovery_call({EIO}, [](FaultedRecovery& attempt) {
-        const bool footer = attempt.op == sim::DiskOp::write &&
-                            attempt.offset == kFirstGroupOffset + 2 * kBlockBytes &&
+        const bool footer = attempt.op == sim::DiskOp::write && attempt.offset == kFirstGroupOffset + 2 * kBlockBytes &&
                             read_struct<Seal>(attempt.rig->storage, 1, kSealOffset).footer_offset == 0;
         if (attempt.op != sim::DiskOp::read) {
             EXPECT_EQ(attempt.error.has_value(), !footer);
@@ -148,8 +145,7 @@ TEST(WalRecoveryFaults, DiscardsCorruptSegmentOnlyIfSnapshotCoversIt) {
     pristine.init();
     ASSERT_TRUE(pristine.start()) << pristine.failure_message();
     pristine.write(0, 1, {Term{1}, NodeId{1}});
-    while (pristine.wal->counters().rolls < 3)
-        ASSERT_TRUE(pristine.run_until_durable(pristine.append(6, 3000)));
+    while (pristine.wal->counters().rolls < 3) ASSERT_TRUE(pristine.run_until_durable(pristine.append(6, 3000)));
     pristine.run_until_idle();
     pristine.crash(sim::CrashPolicy::keep_all());
     const uint64_t end_of_second = raw(read_struct<SegmentHeader>(pristine.storage, 3, 0).base.index);
@@ -233,8 +229,7 @@ TEST(WalRecoveryFaults, RejectsMissingMiddleSegment) {
         ASSERT_EQ(sim::SimFiles(rig->storage).remove(segment_path("d/wal", 2)).error, 0);
         EXPECT_FALSE(rig->start_unchecked());
         EXPECT_EQ(rig->open_error.code, Errc::damaged);
-        EXPECT_NE(rig->open_error.message.find("3.wal at byte 0: the segment is not a successor of"),
-                  std::string::npos)
+        EXPECT_NE(rig->open_error.message.find("3.wal at byte 0: the segment is not a successor of"), std::string::npos)
             << rig->failure_message();
     }
 }
@@ -296,8 +291,7 @@ std::vector<GroupLocation> prepare_small_groups(WalRig& rig) {
     rig.options.allow_holes = true;
     rig.init();
     EXPECT_TRUE(rig.start()) << rig.failure_message();
-    for (uint64_t i = 0; i < 5; ++i)
-        EXPECT_TRUE(rig.run_until_durable(rig.write(4 * i, 4, {Term{2}, NodeId{1}})));
+    for (uint64_t i = 0; i < 5; ++i) EXPECT_TRUE(rig.run_until_durable(rig.write(4 * i, 4, {Term{2}, NodeId{1}})));
     EXPECT_TRUE(rig.run_until_durable(rig.write(20, 1, {Term{3}, NodeId{1}})));
     rig.run_until_idle();
     rig.crash(sim::CrashPolicy::keep_all());

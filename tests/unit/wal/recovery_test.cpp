@@ -18,8 +18,7 @@ TEST(WalRecoveryTable, GroupRulesAreExhaustiveAndUnambiguous) {
     for (int content = 0; content < kGroupStatusCount; ++content)
         for (int later = 0; later < kLaterGroupCount; ++later)
             for (int end = 0; end < kKnownEndCount; ++end)
-                EXPECT_EQ(count_matching_group_rules(GroupStatus(content), LaterGroup(later), KnownEnd(end)),
-                          1)
+                EXPECT_EQ(count_matching_group_rules(GroupStatus(content), LaterGroup(later), KnownEnd(end)), 1)
                     << content << " " << later << " " << end;
 }
 
@@ -28,31 +27,24 @@ TEST(WalRecoveryTable, DistinguishesTornWritesFromCorruption) {
     // A sealed segment without a valid successor indicates corruption.
     EXPECT_EQ(decide_file(SealState::points_to_next, NextFileState::corrupt, FileBody::no_groups),
               FileOutcome::corrupt);
-    EXPECT_EQ(decide_file(SealState::points_to_next, NextFileState::zero, FileBody::no_groups),
-              FileOutcome::corrupt);
+    EXPECT_EQ(decide_file(SealState::points_to_next, NextFileState::zero, FileBody::no_groups), FileOutcome::corrupt);
     EXPECT_EQ(decide_file(SealState::points_to_other, NextFileState::absent, FileBody::no_groups),
               FileOutcome::corrupt);
     // An unsealed segment with a valid successor indicates a crash between writing the header and the seal.
-    EXPECT_EQ(decide_file(SealState::zero, NextFileState::successor, FileBody::no_groups),
-              FileOutcome::finish_roll);
-    EXPECT_EQ(decide_file(SealState::torn, NextFileState::successor, FileBody::has_groups),
-              FileOutcome::finish_roll);
+    EXPECT_EQ(decide_file(SealState::zero, NextFileState::successor, FileBody::no_groups), FileOutcome::finish_roll);
+    EXPECT_EQ(decide_file(SealState::torn, NextFileState::successor, FileBody::has_groups), FileOutcome::finish_roll);
     // An unsealed segment with an invalid successor indicates a torn creation, unless the successor has
     // groups or the seal is partially written.
     EXPECT_EQ(decide_file(SealState::zero, NextFileState::corrupt, FileBody::no_groups), FileOutcome::remove);
-    EXPECT_EQ(decide_file(SealState::zero, NextFileState::corrupt, FileBody::has_groups),
-              FileOutcome::corrupt);
-    EXPECT_EQ(decide_file(SealState::torn, NextFileState::corrupt, FileBody::no_groups),
-              FileOutcome::corrupt);
+    EXPECT_EQ(decide_file(SealState::zero, NextFileState::corrupt, FileBody::has_groups), FileOutcome::corrupt);
+    EXPECT_EQ(decide_file(SealState::torn, NextFileState::corrupt, FileBody::no_groups), FileOutcome::corrupt);
     // An invalid group is torn, unless a later group or a known end proves that the group was synced.
     EXPECT_EQ(decide_group(GroupStatus::bad_header, LaterGroup::none, KnownEnd::none), GroupOutcome::torn);
-    EXPECT_EQ(decide_group(GroupStatus::bad_entries, LaterGroup::after_gap, KnownEnd::none),
-              GroupOutcome::corrupt);
+    EXPECT_EQ(decide_group(GroupStatus::bad_entries, LaterGroup::after_gap, KnownEnd::none), GroupOutcome::corrupt);
     EXPECT_EQ(decide_group(GroupStatus::zero, LaterGroup::after_gap, KnownEnd::none), GroupOutcome::corrupt);
     EXPECT_EQ(decide_group(GroupStatus::zero, LaterGroup::none, KnownEnd::further), GroupOutcome::corrupt);
     // A lost vote-only group can be skipped if a valid group follows.
-    EXPECT_EQ(decide_group(GroupStatus::bad_header, LaterGroup::contiguous, KnownEnd::none),
-              GroupOutcome::skip);
+    EXPECT_EQ(decide_group(GroupStatus::bad_header, LaterGroup::contiguous, KnownEnd::none), GroupOutcome::skip);
 }
 
 std::string test_segment_path(uint64_t id) { return segment_path("d/wal", id); }
@@ -153,8 +145,7 @@ TEST(WalRecovery, TruncatesLastGroupTornAtAnyByte) {
         rig.model = pristine.model;
         rig.skip_ids(1000);
         forget_last_ack(rig);
-        overwrite_and_sync(rig.storage, test_segment_path(1), last.file_offset + kept,
-                           ByteView(zeros).subspan(kept));
+        overwrite_and_sync(rig.storage, test_segment_path(1), last.file_offset + kept, ByteView(zeros).subspan(kept));
         expect_two_recoveries(rig);
         if (HasFailure()) return;
         cut += rig.model.log().size() < 3 + 4 + 2;
@@ -165,8 +156,7 @@ TEST(WalRecovery, TruncatesLastGroupTornAtAnyByte) {
 
 enum class FlipOutcome { equal, shorter, refused };
 /// Flips one bit on a copy of the disk, runs recovery and returns the outcome.
-FlipOutcome flip_and_recover(const WalRig& pristine, uint64_t id, uint64_t byte, int bit,
-                             bool is_last_write_acked) {
+FlipOutcome flip_and_recover(const WalRig& pristine, uint64_t id, uint64_t byte, int bit, bool is_last_write_acked) {
     WalRig rig;
     rig.storage = pristine.storage;
     rig.model = pristine.model;
@@ -181,8 +171,7 @@ FlipOutcome flip_and_recover(const WalRig& pristine, uint64_t id, uint64_t byte,
         rig.kill();
         return FlipOutcome::refused;
     }
-    const FlipOutcome outcome =
-        rig.model.log().size() == expected_size ? FlipOutcome::equal : FlipOutcome::shorter;
+    const FlipOutcome outcome = rig.model.log().size() == expected_size ? FlipOutcome::equal : FlipOutcome::shorter;
     EXPECT_TRUE(rig.run_until_durable(rig.append(1)));
     rig.crash();
     EXPECT_TRUE(rig.start()) << rig.failure_message();
@@ -257,12 +246,10 @@ TEST(WalRecovery, ToleratesCorruptSealOrFooterButNotSuccessorHeader) {
     ASSERT_NE(seal.footer_offset, 0u);
     for (uint64_t byte = 0; byte < sizeof(Seal) && !HasFailure(); ++byte)
         for (int bit = 0; bit < 8; ++bit)  // the seal is rebuilt from the successor's header
-            EXPECT_EQ(flip_and_recover(pristine, 1, kSealOffset + byte, bit, true), FlipOutcome::equal)
-                << byte;
+            EXPECT_EQ(flip_and_recover(pristine, 1, kSealOffset + byte, bit, true), FlipOutcome::equal) << byte;
     for (uint64_t byte = 0; byte < seal.footer_bytes && !HasFailure(); ++byte)
         for (int bit = 0; bit < 8; ++bit)  // the segment is scanned instead
-            EXPECT_EQ(flip_and_recover(pristine, 1, seal.footer_offset + byte, bit, true), FlipOutcome::equal)
-                << byte;
+            EXPECT_EQ(flip_and_recover(pristine, 1, seal.footer_offset + byte, bit, true), FlipOutcome::equal) << byte;
     for (uint64_t byte = 0; byte < sizeof(SegmentHeader) && !HasFailure(); ++byte)
         // Ignoring the corrupt successor of a sealed segment would resurrect truncated entries (H1).
         for (int bit = 0; bit < 8; ++bit)
@@ -355,8 +342,7 @@ TEST(WalRecovery, RejectsLogWithWrongBase) {
     rig.kill();
     EXPECT_FALSE(rig.start());
     EXPECT_EQ(rig.open_error.code, Errc::damaged) << rig.failure_message();
-    EXPECT_NE(rig.open_error.message.find("the log begins after entry"), std::string::npos)
-        << rig.failure_message();
+    EXPECT_NE(rig.open_error.message.find("the log begins after entry"), std::string::npos) << rig.failure_message();
     rig.kill();
 }
 
@@ -463,13 +449,11 @@ TEST(WalRecovery, HeavyCorruptionNeverYieldsWrongEntries) {
         for (uint64_t n = 1 + random.below(5); n > 0; --n) {
             const uint64_t id = 1 + random.below(3), block = random.below(6) * kBlockBytes;
             if (random.chance(0.1)) {
-                std::vector<std::byte> moved =
-                    rig.storage.visible_bytes(test_segment_path(1 + random.below(2)));
+                std::vector<std::byte> moved = rig.storage.visible_bytes(test_segment_path(1 + random.below(2)));
                 overwrite_and_sync(rig.storage, test_segment_path(1), block,
                                    ByteView(moved).subspan(random.below(6) * kBlockBytes, kBlockBytes));
             } else if (random.chance(0.1)) {
-                overwrite_and_sync(rig.storage, test_segment_path(2), block,
-                                   std::vector<std::byte>(kBlockBytes));
+                overwrite_and_sync(rig.storage, test_segment_path(2), block, std::vector<std::byte>(kBlockBytes));
             } else {
                 rig.storage.flip_bit(test_segment_path(id), block + random.below(700),
                                      static_cast<int>(random.below(8)));

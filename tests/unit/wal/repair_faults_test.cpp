@@ -71,10 +71,8 @@ TEST(WalRepairFaults, KeepsOldFileIfVerificationFails) {
         {"before the hole", flip({0})},
         {"after the hole", flip({4})},
         {"on both sides", flip({0, 4})},
-        {"a group out of order",
-         edit_last_group([](GroupHeader& group, const WalModel&) { group.group_number = 1; })},
-        {"a longer group",
-         edit_last_group([](GroupHeader& group, const WalModel&) { group.group_bytes += 4096; })},
+        {"a group out of order", edit_last_group([](GroupHeader& group, const WalModel&) { group.group_number = 1; })},
+        {"a longer group", edit_last_group([](GroupHeader& group, const WalModel&) { group.group_bytes += 4096; })},
         {"one entry fewer", edit_last_group([](GroupHeader& group, const WalModel& model) {
              group.chain_after = model.at(raw(group.before.index) + --group.entry_count).chain;
          })}};
@@ -112,15 +110,12 @@ TEST(WalRepairFaults, ReportsUnrepairableSegmentAndLeavesItUnchanged) {
              };
          }},
         {"the segment header is corrupt",
-         [](sim::SimStorage& storage, const GroupLocation& location) {
-             storage.flip_bit(location.path, 40, 1);
-         }},
+         [](sim::SimStorage& storage, const GroupLocation& location) { storage.flip_bit(location.path, 40, 1); }},
         {"the segment header is corrupt",
          [&](sim::SimStorage& storage, const GroupLocation& location) {
              storage.overwrite(location.path, 0, foreign.storage.durable_bytes(location.path));
          }},
-        {"is not contiguous with the previous group",
-         [](sim::SimStorage& storage, const GroupLocation& location) {
+        {"is not contiguous with the previous group", [](sim::SimStorage& storage, const GroupLocation& location) {
              rewrite_group_header(storage, location.path, location.offset,
                                   [](GroupHeader& group) { group.group_number = 1; });
          }}};
@@ -165,8 +160,8 @@ TEST(WalRepairFaults, RejectsEntriesThatDoNotFitIntoHole) {
 TEST(WalRepairFaults, IgnoresCorruptionInTruncatedEntries) {
     RunningLog log;
     for (const size_t group : {size_t{6}, size_t{3}})
-        ASSERT_TRUE(log.run_until_durable(
-            log.write(raw(log.groups[group].last), 2, {Term{log.term() + 1}, NodeId{1}})));
+        ASSERT_TRUE(
+            log.run_until_durable(log.write(raw(log.groups[group].last), 2, {Term{log.term() + 1}, NodeId{1}})));
     log.corrupt_group(log.groups[5]);
     const Hole hole = log.make_hole_at(log.groups[1]);
     EXPECT_EQ(log.wal->holes().size(), 1u);
@@ -184,8 +179,7 @@ TEST(WalRepairFaults, RepairsLargeHoleInSteps) {
     rig.init();
     ASSERT_TRUE(rig.start());
     rig.write(0, 1, {Term{1}, NodeId{1}});
-    for (int i = 0; i < 32; ++i)
-        ASSERT_TRUE(rig.run_until_durable(rig.append_record(std::string(100'000, 'x'))));
+    for (int i = 0; i < 32; ++i) ASSERT_TRUE(rig.run_until_durable(rig.append_record(std::string(100'000, 'x'))));
     rig.run_until_idle();
     const std::vector<GroupLocation> groups = group_locations(rig.storage);
     for (size_t i = 1; i <= 30; ++i) rig.storage.flip_bit(groups[i].path, groups[i].offset + 40, 1);

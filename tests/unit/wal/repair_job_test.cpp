@@ -13,10 +13,9 @@ void expect_readable_outside_holes(WalRig& rig) {
         const ReadResult result = rig.read({ReadRequest::By::index, i, 1, Index{i}});
         bool may_be_corrupt = rig.wal->holes().empty();  // the corruption may be undetected so far
         for (const Hole& hole : rig.wal->holes())
-            may_be_corrupt |=
-                Index{i} > hole.from.index &&
-                (Index{i} <= hole.to.index ||
-                 rig.wal->path_of_entry(Index{i}) == segment_path(rig.options.dir, hole.segment_id));
+            may_be_corrupt |= Index{i} > hole.from.index &&
+                              (Index{i} <= hole.to.index ||
+                               rig.wal->path_of_entry(Index{i}) == segment_path(rig.options.dir, hole.segment_id));
         if (result.code == ReadCode::ok) {
             rig.expect_entries(result);
         } else {
@@ -39,8 +38,7 @@ TEST_F(WalRepairJob, RepairsAnyCorruptGroup) {
     const std::vector<GroupLocation> groups = group_locations(pristine_.storage);
     ASSERT_GT(groups.size(), 40u);
     for (const GroupLocation& lost : groups)
-        for (uint64_t byte :
-             {uint64_t{20}, kGroupHeaderBytes + 30, kGroupHeaderBytes + kEntryHeaderBytes + 3})
+        for (uint64_t byte : {uint64_t{20}, kGroupHeaderBytes + 30, kGroupHeaderBytes + kEntryHeaderBytes + 3})
             for (const bool no_footer : {false, true}) {
                 SCOPED_TRACE(lost.path + " at " + std::to_string(lost.offset + byte));
                 CorruptLog corrupt;
@@ -69,15 +67,14 @@ TEST_F(WalRepairJob, RepairsAnyCorruptGroup) {
                 rig.check_content();
                 ASSERT_TRUE(rig.run_until_durable(rig.append(3)));
                 rig.crash();
-                ASSERT_TRUE(rig.start())
-                    << rig.failure_message();  // compares term runs, configurations and content
+                ASSERT_TRUE(rig.start()) << rig.failure_message();  // compares term runs, configurations and content
                 EXPECT_TRUE(rig.wal->holes().empty());
                 EXPECT_EQ(rig.world->exit_status(), std::nullopt);
                 rig.kill();
                 if (HasFailure()) return;
             }
-    printf("%lu locations, %lu holes, %lu of unknown terms, %lu found by a reader\n", groups.size() * 6,
-           holes, unknown_terms, found_by_read);
+    printf("%lu locations, %lu holes, %lu of unknown terms, %lu found by a reader\n", groups.size() * 6, holes,
+           unknown_terms, found_by_read);
     EXPECT_GT(holes, 100u);
     EXPECT_GT(unknown_terms, 0u);
     EXPECT_GT(found_by_read, 0u);
@@ -94,8 +91,7 @@ TEST_F(WalRepairJob, RepairsAdjacentAndSeparateHoles) {
             for (uint64_t n = 2 + random.below(6), at = random.below(groups.size()); n > 0; --n) {
                 if (random.chance(0.4)) at = random.below(groups.size());
                 const GroupLocation& lost = groups[std::min(at++, groups.size() - 1)];
-                storage.flip_bit(lost.path, lost.offset + random.below(kGroupHeaderBytes + kEntryHeaderBytes),
-                                 2);
+                storage.flip_bit(lost.path, lost.offset + random.below(kGroupHeaderBytes + kEntryHeaderBytes), 2);
             }
             for (const std::string& path : storage.durable_paths()) {  // forces recovery to scan everything
                 Seal seal;
@@ -131,8 +127,7 @@ TEST_F(WalRepairJob, ReplacesFileAtomicallyUnderPowerLoss) {
                 Seal seal;
                 const auto bytes = storage.durable_bytes(groups[position].path);
                 std::memcpy(&seal, bytes.data() + kSealOffset, sizeof seal);
-                if (seal.footer_offset != 0)
-                    storage.flip_bit(groups[position].path, seal.footer_offset + 9, 1);
+                if (seal.footer_offset != 0) storage.flip_bit(groups[position].path, seal.footer_offset + 9, 1);
             }));
             WalRig& rig = corrupt.rig;
             const uint64_t crash_at = rig.storage.call_count() + n;
@@ -149,8 +144,7 @@ TEST_F(WalRepairJob, ReplacesFileAtomicallyUnderPowerLoss) {
             EXPECT_EQ(rig.recovered.last, rig.model.end());
             rig.model.writes = {{rig.model.acked, rig.recovered.hard_state, {}, rig.model.log()}};
             intact += rig.wal->holes().empty();
-            for (const std::string& path : rig.storage.durable_paths())
-                EXPECT_FALSE(path.ends_with(".repair")) << path;
+            for (const std::string& path : rig.storage.durable_paths()) EXPECT_FALSE(path.ends_with(".repair")) << path;
             ASSERT_TRUE(repair_all(rig));
             rig.check_content();
             rig.crash();
@@ -169,8 +163,8 @@ TEST_F(WalRepairJob, TruncationOrResetRemovesHole) {
     for (const bool snapshot : {false, true}) {
         CorruptLog corrupt;
         const GroupLocation& lost = groups[groups.size() - 3];
-        ASSERT_TRUE(corrupt.open(
-            pristine_, [&](sim::SimStorage& storage) { storage.flip_bit(lost.path, lost.offset + 40, 1); }));
+        ASSERT_TRUE(corrupt.open(pristine_,
+                                 [&](sim::SimStorage& storage) { storage.flip_bit(lost.path, lost.offset + 40, 1); }));
         WalRig& rig = corrupt.rig;
         ASSERT_EQ(corrupt.holes, 1u);
         const HardState hard{Term{rig.term() + 1}, NodeId{1}};
@@ -194,12 +188,9 @@ struct Flips {
     std::map<std::string, std::map<RepairOutcome, uint64_t>> table;
     void print() const {
         for (const auto& [region, outcomes] : table) {
-            auto count = [&o = outcomes](RepairOutcome outcome) {
-                return o.contains(outcome) ? o.at(outcome) : 0;
-            };
-            printf("%-16s equal %6lu  repaired %6lu  refused %6lu\n", region.c_str(),
-                   count(RepairOutcome::equal), count(RepairOutcome::repaired),
-                   count(RepairOutcome::refused));
+            auto count = [&o = outcomes](RepairOutcome outcome) { return o.contains(outcome) ? o.at(outcome) : 0; };
+            printf("%-16s equal %6lu  repaired %6lu  refused %6lu\n", region.c_str(), count(RepairOutcome::equal),
+                   count(RepairOutcome::repaired), count(RepairOutcome::refused));
         }
     }
 };
@@ -244,8 +235,7 @@ TEST_F(WalRepairJob, RandomBitFlipsAreHarmlessRepairedOrRejected) {
         if (!started) {
             ++outcomes[RepairOutcome::refused];
             EXPECT_EQ(rig.open_error.code, Errc::damaged) << rig.failure_message();
-            EXPECT_NE(rig.open_error.message.find(path + " at byte "), std::string::npos)
-                << rig.failure_message();
+            EXPECT_NE(rig.open_error.message.find(path + " at byte "), std::string::npos) << rig.failure_message();
             continue;
         }
         expect_readable_outside_holes(rig);
@@ -279,8 +269,8 @@ TEST_F(WalRepairJob, RejectsCorruptReplacementEntries) {
     const std::vector<GroupLocation> groups = group_locations(pristine_.storage);
     CorruptLog corrupt;
     const GroupLocation& lost = groups[groups.size() - 3];
-    ASSERT_TRUE(corrupt.open(
-        pristine_, [&](sim::SimStorage& storage) { storage.flip_bit(lost.path, lost.offset + 40, 1); }));
+    ASSERT_TRUE(
+        corrupt.open(pristine_, [&](sim::SimStorage& storage) { storage.flip_bit(lost.path, lost.offset + 40, 1); }));
     WalRig& rig = corrupt.rig;
     const Hole hole = rig.wal->holes().front();
     std::vector<Slice> entries = entries_of(rig, hole);

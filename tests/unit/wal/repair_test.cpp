@@ -198,8 +198,7 @@ TEST_F(WalRepair, DoesNotStartWithoutSpaceBeyondReserve) {
     };
     const std::optional<RepairResult> result = repair_one(rig, rig.wal->holes().front());
     ASSERT_TRUE(result);
-    EXPECT_NE(result->error_message.find("not enough disk space"), std::string::npos)
-        << result->error_message;
+    EXPECT_NE(result->error_message.find("not enough disk space"), std::string::npos) << result->error_message;
     EXPECT_EQ(touched, 0u);
     EXPECT_FALSE(rig.wal->is_disk_full());
     rig.storage.set_capacity(UINT64_MAX);
@@ -262,8 +261,8 @@ TEST_F(WalRepair, WaitingForSpareDoesNotBlockWrites) {
     const Hole hole = rig.wal->holes().front();
     rig.world->machine().run([&] { rig.wal->repair(hole, entries_of(rig, hole)); });
     EXPECT_TRUE(rig.run_until_durable(rig.append(2), seconds(2)));
-    EXPECT_TRUE(rig.run_until_durable(rig.write(rig.model.log().size(), 0, {Term{rig.term() + 1}, NodeId{2}}),
-                                      seconds(2)));
+    EXPECT_TRUE(
+        rig.run_until_durable(rig.write(rig.model.log().size(), 0, {Term{rig.term() + 1}, NodeId{2}}), seconds(2)));
     EXPECT_FALSE(rig.wal->is_disk_full());
     EXPECT_TRUE(rig.wal->is_repairing());
     full = false;
@@ -289,8 +288,7 @@ TEST_F(WalRepair, RecordsNewlyFoundCorruptionAsHole) {
     const bool known = std::any_of(rig.wal->holes().begin(), rig.wal->holes().end(),
                                    [&](const Hole& hole) { return hole.from.index + 1 == other.first; });
     EXPECT_TRUE(known);
-    for (const Hole& hole : rig.wal->holes())
-        EXPECT_TRUE(hole.message.starts_with(lost.path + " at ")) << hole.message;
+    for (const Hole& hole : rig.wal->holes()) EXPECT_TRUE(hole.message.starts_with(lost.path + " at ")) << hole.message;
     ASSERT_TRUE(repair_all(rig));
     expect_intact_after_restart(rig);
 }
@@ -370,8 +368,7 @@ TEST(WalRepairSteps, BoundsBytesPerStep) {
     ASSERT_TRUE(rig.start_unchecked()) << rig.failure_message();
     uint64_t step_bytes = 0, max_step_bytes = 0, steps = 0;
     rig.storage.fault_hook = [&](uint64_t, const Call& call) {
-        const bool transfers_data =
-            call.op == DiskOp::read || call.op == DiskOp::write || call.op == DiskOp::fill;
+        const bool transfers_data = call.op == DiskOp::read || call.op == DiskOp::write || call.op == DiskOp::fill;
         step_bytes += transfers_data ? call.bytes : 0;
         return DiskFault{};
     };

@@ -87,8 +87,7 @@ TEST_F(WalScan, RejectsOutOfSequenceGroup) {
     for (const uint64_t number : {2, 5}) {
         sim::SimStorage disk = unsealed_disk();
         rewrite_signed<GroupHeader>(disk, 1, group_at(number), [](auto& group) { group.before.chain ^= 1; });
-        expect_recovery_error(
-            disk, "group " + std::to_string(number) + " is not contiguous with the previous group");
+        expect_recovery_error(disk, "group " + std::to_string(number) + " is not contiguous with the previous group");
     }
 }
 
@@ -174,8 +173,7 @@ TEST_F(WalScan, ScansSegmentIfFooterIsPastEndOfFile) {
         ASSERT_TRUE(result) << result.error().message;
         EXPECT_EQ(result->segments.front().end.index, Index{15});
         ASSERT_EQ(result->warnings.size(), 1u);
-        EXPECT_NE(result->warnings[0].find("the footer is corrupt"), std::string::npos)
-            << result->warnings[0];
+        EXPECT_NE(result->warnings[0].find("the footer is corrupt"), std::string::npos) << result->warnings[0];
     }
 }
 

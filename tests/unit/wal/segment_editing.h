@@ -17,8 +17,7 @@ T read_struct(const sim::SimStorage& storage, uint64_t id, uint64_t at) {
 }
 template <class T>
 void write_struct(sim::SimStorage& storage, uint64_t id, uint64_t at, const T& value) {
-    storage.overwrite(segment_path("d/wal", id), at,
-                      {reinterpret_cast<const std::byte*>(&value), sizeof value});
+    storage.overwrite(segment_path("d/wal", id), at, {reinterpret_cast<const std::byte*>(&value), sizeof value});
 }
 
 /// Applies `change` to a seal or group header and recomputes the checksum, as if a buggy writer had produced
@@ -34,16 +33,14 @@ void rewrite_signed(sim::SimStorage& storage, uint64_t id, uint64_t at, Change c
 /// Erases the footer and the seal, as if power had failed right after the successor's header was synced.
 inline void unseal(sim::SimStorage& storage, uint64_t id) {
     const auto seal = read_struct<Seal>(storage, id, kSealOffset);
-    storage.overwrite(segment_path("d/wal", id), seal.footer_offset,
-                      std::vector<std::byte>(seal.footer_bytes));
+    storage.overwrite(segment_path("d/wal", id), seal.footer_offset, std::vector<std::byte>(seal.footer_bytes));
     write_struct(storage, id, kSealOffset, Seal{});
 }
 
 /// Makes every later read that overlaps the given byte range of the segment fail with EIO.
 inline void make_bad_sectors(sim::SimStorage& storage, uint64_t id, uint64_t from, uint64_t bytes) {
     storage.fault_hook = [=, path = segment_path("d/wal", id)](uint64_t, const sim::DiskCall& call) {
-        const bool touches =
-            call.path == path && call.offset < from + bytes && call.offset + call.bytes > from;
+        const bool touches = call.path == path && call.offset < from + bytes && call.offset + call.bytes > from;
         return sim::DiskFault{call.op == sim::DiskOp::read && touches ? EIO : 0};
     };
 }

@@ -8,8 +8,7 @@ namespace {
 
 std::vector<GroupLocation> first_segment_groups(WalRig& rig) {
     std::vector<GroupLocation> groups = group_locations(rig.storage);
-    std::erase_if(groups,
-                  [&](const GroupLocation& group) { return group.path != segment_path(rig.options.dir, 1); });
+    std::erase_if(groups, [&](const GroupLocation& group) { return group.path != segment_path(rig.options.dir, 1); });
     return groups;
 }
 /// Corrupts the group and the segment's footer, so that recovery scans the segment and finds the corruption.
@@ -102,8 +101,8 @@ TEST(WalTruncatedHoles, RepairWaitsUntilTruncationIsDurable) {
         ASSERT_EQ(rig.wal->holes().size(), 1u);
         rig.run_until_idle();
         reached = false;
-        rig.storage.fault_hook = [&reached, cut = rig.storage.call_count() + crashes + 1](
-                                     uint64_t number, const sim::DiskCall&) {
+        rig.storage.fault_hook = [&reached, cut = rig.storage.call_count() + crashes + 1](uint64_t number,
+                                                                                          const sim::DiskCall&) {
             reached |= number == cut;
             return sim::DiskFault{0, number == cut};
         };

@@ -8,8 +8,7 @@ namespace {
 /// Appends until the log has rolled `count` more times, and then waits until the log is idle.
 void roll_segments(WalRig& rig, uint64_t count) {
     for (const uint64_t until = rig.wal->counters().rolls + count; rig.wal->counters().rolls < until;)
-        ASSERT_TRUE(
-            rig.run_until_durable(rig.write(raw(rig.model.end().index), 10, {Term{1}, NodeId{1}}, 3000)));
+        ASSERT_TRUE(rig.run_until_durable(rig.write(raw(rig.model.end().index), 10, {Term{1}, NodeId{1}}, 3000)));
     rig.run_until_idle();
 }
 
@@ -78,8 +77,7 @@ TEST(Wal, SegmentWithZeroedStartIsNotMistakenForSpare) {
         return bytes.size() > beginning.size() && !is_all_zero(ByteView(bytes).subspan(beginning.size()));
     };
     while (!in_second())
-        ASSERT_TRUE(
-            rig.run_until_durable(rig.write(raw(rig.model.end().index), 20, {Term{1}, NodeId{1}}, 30'000)));
+        ASSERT_TRUE(rig.run_until_durable(rig.write(raw(rig.model.end().index), 20, {Term{1}, NodeId{1}}, 30'000)));
     rig.crash(sim::CrashPolicy::lose_all());
     rig.storage.overwrite(segment_path("d/wal", 1), kSealOffset, seal);
     rig.storage.overwrite(segment_path("d/wal", 2), 0, beginning);
@@ -123,9 +121,8 @@ TEST(Wal, KeepsRequestedBytesForRecycling) {
         removed += call.op == sim::DiskOp::remove ? 1 : 0;
         return sim::DiskFault{};
     };
-    rig.world->machine().run([&] {
-        rig.wal->drop_below(rig.model.at(raw(rig.model.end().index) - 1), 5 * rig.options.segment_bytes);
-    });
+    rig.world->machine().run(
+        [&] { rig.wal->drop_below(rig.model.at(raw(rig.model.end().index) - 1), 5 * rig.options.segment_bytes); });
     rig.run_until_idle();
     EXPECT_EQ(removed, 1);
     EXPECT_EQ(rig.wal->live_bytes(), rig.options.segment_bytes);
@@ -165,8 +162,7 @@ TEST(Wal, ReadOfRecycledSegmentIsDiscarded) {
     const std::string oldest = rig.wal->path_of_entry(Index{1});
     rig.storage.fault_hook = [&](uint64_t, const sim::DiskCall& call) {
         if (call.op == sim::DiskOp::read && call.path == oldest)
-            rig.storage.overwrite(oldest, kFirstGroupOffset,
-                                  std::vector<std::byte>(kBlockBytes, std::byte{7}));
+            rig.storage.overwrite(oldest, kFirstGroupOffset, std::vector<std::byte>(kBlockBytes, std::byte{7}));
         return sim::DiskFault{};
     };
     const LogPoint end = rig.model.at(raw(rig.model.end().index) - 1);

@@ -68,8 +68,7 @@ TEST(WalWriteFaults, WaitsForSpaceForNextSegmentAndResumes) {
     };
     // The existing spare allows exactly one roll.
     WriteId id;
-    while (rig.run_until_durable(id = rig.append(5, 3000), seconds(3)))
-        ASSERT_LT(rig.wal->counters().rolls, 3u);
+    while (rig.run_until_durable(id = rig.append(5, 3000), seconds(3))) ASSERT_LT(rig.wal->counters().rolls, 3u);
     EXPECT_EQ(rig.wal->counters().rolls, 1u);
     EXPECT_TRUE(rig.wal->is_disk_full());
     full = false;
@@ -95,8 +94,7 @@ TEST(WalWriteFaults, FullDiskRejectsEntriesButAcceptsVotes) {
         EXPECT_GT(accepted, 3);
         EXPECT_GE(rig.storage.free_bytes(), std::min<uint64_t>(free_bytes, 400 << 10));
         for (uint64_t term = 2; term < 6; ++term)
-            ASSERT_TRUE(rig.run_until_durable(rig.write(rig.model.log().size(), 0, {Term{term}, NodeId{1}})))
-                << term;
+            ASSERT_TRUE(rig.run_until_durable(rig.write(rig.model.log().size(), 0, {Term{term}, NodeId{1}}))) << term;
         rig.storage.set_capacity(UINT64_MAX);
         rig.run_until_idle();
         EXPECT_TRUE(rig.wal->can_accept_entries());
@@ -109,8 +107,8 @@ TEST(WalWriteFaults, RecoveryScansSegmentWithoutFooter) {
     start_small_log(rig);
     uint64_t refused = 0;
     rig.storage.fault_hook = [&](uint64_t, const Call& call) {
-        const bool footer = call.op == DiskOp::write && call.offset != kSealOffset && call.offset != 0 &&
-                            call.bytes % kBlockBytes != 0;
+        const bool footer =
+            call.op == DiskOp::write && call.offset != kSealOffset && call.offset != 0 && call.bytes % kBlockBytes != 0;
         refused += footer;
         return footer ? DiskFault{ENOSPC} : DiskFault{};
     };
@@ -193,9 +191,9 @@ TEST(WalWriteFaults, FailedSyncTerminatesProcessWithoutDataLoss) {
             return sync && ++syncs == n ? DiskFault{EIO} : DiskFault{};
         };
         for (int i = 0; i < 40; ++i)
-            if (!rig.run_until_durable(
-                    i % 9 == 8 ? rig.write(rig.model.log().size() - 1, 2, {Term{rig.term() + 1}, NodeId{1}})
-                               : rig.append(4, 2000)))
+            if (!rig.run_until_durable(i % 9 == 8
+                                           ? rig.write(rig.model.log().size() - 1, 2, {Term{rig.term() + 1}, NodeId{1}})
+                                           : rig.append(4, 2000)))
                 break;
         ASSERT_TRUE(rig.world->exit_status()) << n;
         EXPECT_EQ(rig.world->exit_status()->code, ExitCode::sync_failed);
@@ -225,9 +223,7 @@ TEST(WalWriteFaults, CloseWritesMarkerImmediately) {
 TEST(WalWriteFaults, CloseWaitsForPendingRoll) {
     WalRig rig;
     start_small_log(rig);
-    rig.storage.fault_hook = [](uint64_t, const Call& call) {
-        return DiskFault{call.op == DiskOp::fill ? ENOSPC : 0};
-    };
+    rig.storage.fault_hook = [](uint64_t, const Call& call) { return DiskFault{call.op == DiskOp::fill ? ENOSPC : 0}; };
     ASSERT_TRUE(rig.run_until_durable(rig.write(2, 0, {Term{2}, NodeId{1}})));  // this roll uses the spare
     ASSERT_TRUE(rig.wal->is_closed());
     const WriteId id = rig.write(1, 1, {Term{3}, NodeId{1}});
@@ -258,8 +254,7 @@ TEST(WalIndex, HandlesLargeOffsetsIndexesAndLsns) {
     io::Files& files = world.machine().files();
     WalRig rig;
     const LogPoint base{Index{(1ull << 63) - 1}, Term{1ull << 40}, 77, Lsn{(1ull << 63) - 1}, 1ull << 62};
-    for (uint64_t offset :
-         {uint64_t{1} << 31, uint64_t{1} << 32, (uint64_t{1} << 32) + (uint64_t{1} << 31)}) {
+    for (uint64_t offset : {uint64_t{1} << 31, uint64_t{1} << 32, (uint64_t{1} << 32) + (uint64_t{1} << 31)}) {
         Segment segment;
         segment.key = {9, 1234};
         segment.end_offset = offset;
