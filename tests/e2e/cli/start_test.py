@@ -121,7 +121,8 @@ class Preflight(unittest.TestCase):
             for name in ("n2", "n3"):
                 (cluster.dir / name).rename(cluster.work / name)
             done = cluster.run("start", "--timeout", "1s", check=4)
-            self.assertIn("requires votes from members that are not responding: n2, n3 (connection refused)", done.stderr)
+            self.assertIn("requires votes from members that are not responding: n2, n3 (connection refused)",
+                          done.stderr)
 
 
 class Start(unittest.TestCase):

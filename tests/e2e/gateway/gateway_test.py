@@ -306,7 +306,8 @@ class Lifecycle(unittest.TestCase):
         for code, text, arguments in ((2, "unknown argument --lisen", ["--lisen=1"]),
                                       (2, "--listen needs a value", ["--listen"]),
                                       (2, "one of --config, --cluster and --endpoint", ["--listen", "127.0.0.1:0"]),
-                                      (2, "is not a valid HOST:PORT address", ["--endpoint", "a:1", "--listen", "7301"]),
+                                      (2, "is not a valid HOST:PORT address",
+                                       ["--endpoint", "a:1", "--listen", "7301"]),
                                       (9, "is reachable from other machines",
                                        ["--endpoint", "a:1", "--listen", "0.0.0.0:1"]),
                                       (6, "/nowhere", ["--cluster", "/nowhere", "--listen", "127.0.0.1:0"])):

@@ -212,7 +212,8 @@ class Apply(unittest.TestCase):
             self.apply(cluster)
             self.assertNotIn("cluster.toml", cluster.run("status").stderr)
             file.write(old)
-            self.assertIn("is out of date; to update it, run raftctl member apply --rebase", cluster.run("status").stderr)
+            self.assertIn("is out of date; to update it, run raftctl member apply --rebase",
+                          cluster.run("status").stderr)
 
     @long_tier
     def test_rerun_completes_an_interrupted_apply(self):

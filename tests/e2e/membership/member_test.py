@@ -134,7 +134,8 @@ class Members(unittest.TestCase):
             self.remove(cluster, "n4")
             code, output = run_foreground(cluster, "n4")
             self.assertEqual(code, 23, output)
-            self.assertIn("n4 (id 4) is not in the cluster configuration stored in its log, and cluster.toml does not list the member", output)
+            self.assertIn("n4 (id 4) is not in the cluster configuration stored in its log, "
+                          "and cluster.toml does not list the member", output)
             self.assertIn("raftctl member list", output)
 
             replaced = next(name for name in cluster.names if name != cluster.wait_leader())
