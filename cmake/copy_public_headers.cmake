@@ -1,11 +1,11 @@
 # Copies each of HEADERS to DESTINATION/<directory>/<file> and adds the prefix raftd/ to its includes. Lines with the
-# comment "left out when this is installed" are dropped. public_api.cmake runs this script at build time.
+# comment "removed on installation" are dropped. public_api.cmake runs this script at build time.
 cmake_minimum_required(VERSION 3.25)
 
 list(TRANSFORM HEADERS REPLACE "^.*/([^/]+/[^/]+)$" "\\1" OUTPUT_VARIABLE names)
 foreach(header name IN ZIP_LISTS HEADERS names)
     file(READ ${header} text)
-    string(REGEX REPLACE "\n[^\n]*// left out when this is installed[^\n]*" "" text "${text}")
+    string(REGEX REPLACE "\n[^\n]*// removed on installation[^\n]*" "" text "${text}")
     string(REGEX MATCHALL "#include \"(base|client|io|proto|raft)/[^\"]*" includes "${text}")
     list(TRANSFORM includes REPLACE "#include \"" "")
     list(REMOVE_ITEM includes ${names})
