@@ -231,8 +231,8 @@ class Certificates(unittest.TestCase):
         output = self.run_("doctor", check=False).stdout
         self.assertRegex(output, "(?m)^warning +tls: .*/n1/tls/member.pem expires on .*: raftctl tls renew")
         self.assertRegex(output,
-                         "(?m)^warning +tls: the private key for .*/n1/tls/member.pem is readable by other users: "
-                               "chmod 600 ")
+                         "(?m)^warning +tls: the private key for .*/n1/tls/member.pem is readable by other users; "
+                         "run chmod 600 ")
 
 
 class Reloading(unittest.TestCase):
