@@ -32,7 +32,6 @@ public:
         if (consumed_ * 2 < bytes_.size()) return;
         bytes_.erase(bytes_.begin(), bytes_.begin() + static_cast<std::ptrdiff_t>(consumed_));
         consumed_ = 0;
-        if (bytes_.empty() && bytes_.capacity() > kKeptBufferBytes) bytes_ = {};
     }
     void release_if_empty() {
         if (bytes_.empty() && bytes_.capacity() > kKeptBufferBytes) bytes_.shrink_to_fit();
@@ -197,6 +196,7 @@ void TlsSession::Impl::continue_handshake() {
         is_established = true;
     else
         handle_ssl_error(result);
+    in.release_if_empty();  // OpenSSL has its own copy of a partial record, and the peer may never send the rest
 }
 
 /// Records the failure of an OpenSSL call, unless the call only needs more network I/O.
