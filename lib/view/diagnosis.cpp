@@ -39,7 +39,8 @@ public:
         if (view_.leader != nullptr) check_lag();
         if (view_.leader != nullptr) diagnose_refusal();
         if (lsn != 0) diagnose_record(lsn);
-        std::ranges::stable_partition(findings_, &Finding::blocks_commits);
+        std::stable_partition(findings_.begin(), findings_.end(),
+                              [](const Finding& finding) { return finding.blocks_commits; });
         return std::move(findings_);
     }
 
