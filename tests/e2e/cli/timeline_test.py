@@ -62,7 +62,7 @@ class SimulatorTimeline(unittest.TestCase):
         })()""")
         for kind in ("mousePressed", "mouseReleased"):
             browser.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
-        self.assertRegex(browser.run(EVENT), r"in flight for .* t\d+ .*deliver n\d n\d")
+        self.assertRegex(browser.run(EVENT), r"In flight for .* t\d+ .*deliver n\d n\d")
 
         browser.press("0", text="0")
         browser.wait("document.getElementById('shown').textContent.startsWith('0.0 s')", "the zoom is reset")
