@@ -11,6 +11,9 @@ namespace {
 
 using proto::AppendCode;
 
+/// The maximum body size of a combined batch. A larger batch would save little more.
+constexpr uint64_t kCombinedBytesMax = 64u << 10;
+
 const char* describe_deferral(AppendCode code, NodeId leader) {
     switch (code) {
         case AppendCode::not_leader:
@@ -64,11 +67,30 @@ uint64_t Appender::submit(Batch&& batch, Instant now) {
 
 bool Appender::take_result(AppendResult& into) {
     if (window_.empty() || window_.front().state != State::done) return false;
+    if (window_.front().absorbed != 0) share_result();
     into = std::move(window_.front().result);
     window_.pop_front();
     ++first_ticket_;
     if (next_unsent_ > 0) --next_unsent_;  // 0 if a refused batch was among deferred ones
     return true;
+}
+
+/// Copies the result of the oldest batch to the appends that it absorbed, with the LSNs of their own records.
+void Appender::share_result() {
+    const AppendResult& shared = window_.front().result;
+    uint32_t offset = shared.count;
+    const auto end = window_.begin() + 1 + window_.front().absorbed;
+    for (auto part = window_.begin() + 1; part != end; ++part) {
+        const uint64_t ticket = part->result.ticket;
+        const uint32_t count = part->result.count;
+        part->result = shared;
+        part->result.ticket = ticket;
+        part->result.count = count;
+        part->result.offset = offset;
+        part->result.leader_latency = {};
+        if (shared.first_lsn != Lsn{}) part->result.first_lsn = shared.first_lsn + offset;
+        offset += count;
+    }
 }
 
 void Appender::cancel_unsent(const Error& cause) { refuse_unsent(std::make_shared<const Error>(cause), progress_at_); }
@@ -77,7 +99,7 @@ UnresolvedAppends Appender::unresolved() const {
     UnresolvedAppends summary;
     for (const Pending& pending : window_) {
         if (pending.state == State::done || !(pending.state == State::sent || pending.is_in_doubt)) continue;
-        summary.records += pending.result.count;
+        summary.records += pending.batch.count;
         if (pending.sequence() == 0) continue;
         summary.producer = pending.result.producer;
         if (summary.first_sequence == 0) summary.first_sequence = pending.sequence();
@@ -101,7 +123,8 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     pending.state = State::done;
     pending.result.outcome = outcome;
     if (outcome == Outcome::unknown && producer_.is_named())
-        in_doubt_.emplace(pending.result.ticket, InDoubtBatch{pending.sequence(), pending.batch.body_checksum()});
+        in_doubt_.emplace(pending.result.ticket, InDoubtBatch{pending.sequence(), pending.batch.body_checksum(),
+                                                              pending.result.ticket + pending.absorbed});
     bytes_ -= pending.batch.frame.size();
     pending.batch.frame = {};
     progress_at_ = now;
@@ -493,6 +516,32 @@ bool Appender::check_size_limits(Pending& pending, Instant now) {
     return false;
 }
 
+/// Returns true if the batch may share an entry with others, because it cannot fail for a reason of its own.
+bool Appender::can_combine(const Pending& pending) const {
+    const Batch& batch = pending.batch;
+    return pending.state == State::queued && !pending.was_sent && batch.expected_lsn == Lsn{} && !batch.series &&
+           batch.record_bytes_max <= pool_.lowest_limits().record_bytes_max;
+}
+
+/// Makes the next unsent batch absorb as many of the following batches as possible.
+void Appender::combine_waiting() {
+    const uint64_t bytes_max = std::min(kCombinedBytesMax, pool_.lowest_limits().batch_bytes_max);
+    const auto first = window_.begin() + static_cast<ptrdiff_t>(next_unsent_);
+    auto end = first;
+    for (uint64_t bytes = 0; end != window_.end() && can_combine(*end); ++end)
+        if ((bytes += end->batch.body_bytes()) > bytes_max) break;
+    if (end - first < 2) return;
+    for (auto part = first; part != end; ++part) {
+        bytes_ -= part->batch.frame.size();
+        parts_.push_back(std::move(part->batch));
+        if (part != first) part->state = State::done;  // take_result() reaches the slot only after `first`
+    }
+    first->batch = Batch::concatenate(parts_);
+    first->absorbed = static_cast<uint32_t>(parts_.size() - 1);
+    bytes_ += first->batch.frame.size();
+    parts_.clear();
+}
+
 void Appender::add_frame(Pending& pending) {
     SendParams params{static_cast<uint32_t>(pending.result.ticket) & 0x7fffffff,
                       std::exchange(new_run_, false) ? proto::kAppendResume : 0};
@@ -529,14 +578,16 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
                 }
                 break;
             }
+            if (options_.automatic_batching) combine_waiting();
             pending.result.sequence = producer_.assign_sequence();
             pending.result.producer = producer_.id();
         }
         capacity -= std::min<uint64_t>(capacity, pending.batch.frame.size());
         add_frame(pending);
         pending.state = State::sent;
+        pending.was_sent = true;
         ++in_flight_;
-        ++next_unsent_;
+        next_unsent_ += 1 + pending.absorbed;
     }
     if (!send_buffers_.empty()) network_.send(link.conn, send_buffers_);
     send_buffers_.clear();

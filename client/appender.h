@@ -8,6 +8,10 @@
 // same sequence number until its outcome is known or the timeout expires, and is committed at most once.
 // Without a producer, such a batch is never resent.
 //
+// Automatic batching (docs/decisions/0029-automatic-batching.md): just before a batch is first sent, it absorbs
+// the batches that wait after it. The absorbed batches keep their slots in the window, and receive their share of
+// the result when the caller collects it.
+//
 // A run is a series of appends on one connection. Once the member rejects one of them, it rejects the rest of
 // the run as well; see kAppendResume in lib/proto/client.h.
 #pragma once
@@ -65,13 +69,14 @@ public:
     /// enough, because a named producer reuses the number of a batch that was not committed.
     struct InDoubtBatch {
         uint64_t sequence, body_checksum;
+        uint64_t last_ticket;                // of the appends that were combined into the batch
         std::optional<bool> is_committed{};  // set once this session has reopened the producer
     };
     /// Returns the record of the batch with `ticket`, or nullptr unless its outcome was unknown and the
     /// producer is named.
     const InDoubtBatch* find_in_doubt(uint64_t ticket) const {
-        const auto it = in_doubt_.find(ticket);
-        return it == in_doubt_.end() ? nullptr : &it->second;
+        auto it = in_doubt_.upper_bound(ticket);
+        return it != in_doubt_.begin() && (--it)->second.last_ticket >= ticket ? &it->second : nullptr;
     }
     uint32_t in_flight() const { return in_flight_; }
     /// Returns how many times a batch was requeued to be sent again.
@@ -83,6 +88,8 @@ private:
         Batch batch;
         State state = State::queued;
         bool is_in_doubt = false;  // an earlier attempt may be in a log
+        bool was_sent = false;     // the content of the batch must not change anymore
+        uint32_t absorbed = 0;     // number of following slots whose records are part of `batch`
         // The error to refuse the batch with if reopening the producer shows that it was not committed.
         std::shared_ptr<const Error> deferred_error;
         AppendResult result;
@@ -122,6 +129,9 @@ private:
         return link.pinged && in_flight_ > 0 && options_.exactly_once;
     }
     void send(ConnectionPool::Link& link, Instant now);
+    bool can_combine(const Pending& pending) const;
+    void combine_waiting();
+    void share_result();
     void add_frame(Pending& pending);
     bool check_size_limits(Pending& pending, Instant now);
     void back_off(Instant now, Duration min_delay);
@@ -133,7 +143,7 @@ private:
     LeaderCall query_;  // resolves the batches of a fenced producer, one at a time
     bool producer_required_ = false;
     bool had_unknown_ = false;
-    std::map<uint64_t, InDoubtBatch> in_doubt_;  // by ticket
+    std::map<uint64_t, InDoubtBatch> in_doubt_;  // by first ticket
     std::deque<Pending> window_;                 // window_[i] has ticket first_ticket_ + i
     uint64_t first_ticket_ = 1;
     size_t next_unsent_ = 0;  // earlier batches are sent, deferred or done; the rest are queued or done
@@ -159,6 +169,7 @@ private:
     std::shared_ptr<const Error> defer_error_, halt_error_;
     Refusal defer_refusal_ = Refusal::other;
     std::vector<Slice> send_buffers_;
+    std::vector<Batch> parts_;  // scratch space of combine_waiting()
 };
 
 }  // namespace raftd::client

@@ -3,6 +3,17 @@
 #include <algorithm>
 
 namespace raftd::client {
+namespace {
+
+/// Writes the request header of a batch whose body is complete.
+void write_draft(Batch& batch) {
+    proto::AppendRequest append{};
+    append.size = sizeof append;
+    append.draft = make_batch_header(batch.count, batch.frame.view().subspan(Batch::kHeaderBytes));
+    std::memcpy(batch.frame.data() + proto::kFrameHeaderBytes, &append, sizeof append);
+}
+
+}  // namespace
 
 Batch Batch::encode(std::span<const ByteView> records) {
     Batch batch;
@@ -15,12 +26,29 @@ Batch Batch::encode(std::span<const ByteView> records) {
     if (records.empty() || total_bytes > UINT32_MAX) return batch;
     batch.count = static_cast<uint32_t>(records.size());
     batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
-    MutableBytes body = batch.frame.writable().subspan(kHeaderBytes);
-    encode_body(records, body);
-    proto::AppendRequest append{};
-    append.size = sizeof append;
-    append.draft = make_batch_header(batch.count, body);
-    std::memcpy(batch.frame.data() + proto::kFrameHeaderBytes, &append, sizeof append);
+    encode_body(records, batch.frame.writable().subspan(kHeaderBytes));
+    write_draft(batch);
+    return batch;
+}
+
+Batch Batch::concatenate(std::span<const Batch> parts) {
+    Batch batch;
+    uint64_t total_bytes = kHeaderBytes;
+    for (const Batch& part : parts) {
+        total_bytes += part.body_bytes();
+        batch.count += part.count;
+        batch.record_bytes_max = std::max(batch.record_bytes_max, part.record_bytes_max);
+    }
+    batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
+    std::byte* lengths = batch.frame.data() + kHeaderBytes;
+    std::byte* payload = lengths + body_bytes_for(batch.count, 0);
+    for (const Batch& part : parts) {
+        const ByteView body = part.frame.view().subspan(kHeaderBytes);
+        const size_t lengths_bytes = body_bytes_for(part.count, 0);
+        lengths = std::ranges::copy(body.first(lengths_bytes), lengths).out;
+        payload = std::ranges::copy(body.subspan(lengths_bytes), payload).out;
+    }
+    write_draft(batch);
     return batch;
 }
 

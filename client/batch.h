@@ -44,6 +44,9 @@ struct Batch {
     /// `count` of 0 and the appender refuses it.
     static Batch encode(std::span<const ByteView> records);
     static Batch encode(ByteView record) { return encode({&record, 1}); }
+    /// Returns a batch with the records of all `parts`, in order. The parts must have records, and their total size
+    /// must be below 4 GiB.
+    static Batch concatenate(std::span<const Batch> parts);
 };
 
 }  // namespace raftd::client

@@ -240,6 +240,15 @@ uint64_t parse_producer_id(std::string_view text) {
 }  // namespace
 
 Result<Resolution> Client::resolve(const AppendResult& unknown, const std::function<bool()>& should_cancel) {
+    TRY(resolution, resolve_batch(unknown, should_cancel));
+    if (resolution.first_lsn == Lsn{}) return resolution;
+    resolution.first_lsn = resolution.first_lsn + unknown.offset;
+    resolution.count = unknown.count;
+    return resolution;
+}
+
+/// Resolves the entire batch that contains the records of `unknown`.
+Result<Resolution> Client::resolve_batch(const AppendResult& unknown, const std::function<bool()>& should_cancel) {
     if (unknown.outcome != Outcome::unknown || unknown.producer == 0)
         return error(Errc::bad_input,
                      "an append can be resolved only if its outcome is unknown and it was sent by a producer");

@@ -118,7 +118,7 @@ public:
     Result<std::vector<BatchInfo>> last_batches(const std::function<bool()>& should_cancel = {});
     /// Determines whether an append of this client with Outcome::unknown was committed. Can be called before
     /// or after further appends. An uncommitted batch of a named producer stays `pending` until the next
-    /// append or open_producer().
+    /// append or open_producer(). If the append was combined with others, the result covers only its own records.
     ///
     /// Fails with `bad_input` if the outcome is not unknown or the batch was sent without a producer. Fails
     /// with `unavailable` or `unreachable` after ClientOptions::timeout, or once `should_cancel` returns
@@ -236,6 +236,7 @@ public:
 private:
     friend class Tail;
     struct Impl;
+    Result<Resolution> resolve_batch(const AppendResult& unknown, const std::function<bool()>& should_cancel);
     Result<void> change_cursor(std::string request);
     std::unique_ptr<Impl> impl_;
 };

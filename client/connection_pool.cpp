@@ -179,6 +179,8 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
     link.last_attempt = "ok";
     has_connected_ = true;
     if (accept.record_bytes_max() != 0) limits_ = {accept.record_bytes_max(), accept.batch_bytes_max()};
+    lowest_limits_ = {std::min(lowest_limits_.record_bytes_max, limits_.record_bytes_max),
+                      std::min(lowest_limits_.batch_bytes_max, limits_.batch_bytes_max)};
     if (accept.leader() != 0 && (accept.leader_term() == 0 || accept.leader_term() >= leader_term_)) {
         leader_ = NodeId{accept.leader()};
         leader_term_ = std::max(leader_term_, accept.leader_term());

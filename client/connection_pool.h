@@ -114,7 +114,10 @@ public:
     /// Closes the connection of `link`, records the error and schedules the next attempt with backoff.
     void fail(Link& link, Instant now, Errc code, std::string_view description, Reason reason = Reason::none);
 
+    /// Returns the limits from the latest handshake.
     const Limits& limits() const { return limits_; }
+    /// Returns the lowest limits from all handshakes, in case the members have different settings.
+    const Limits& lowest_limits() const { return lowest_limits_; }
     bool has_connected() const { return has_connected_; }  // true once any handshake has succeeded
     const std::optional<ClusterId>& cluster() const { return cluster_; }
     /// Returns the cluster's genesis hash, which is the same on all members. Valid once has_connected() is
@@ -157,7 +160,7 @@ private:
     std::optional<ClusterId> cluster_;
     std::string cluster_name_;
     uint64_t genesis_ = 0;
-    Limits limits_;
+    Limits limits_, lowest_limits_;
     uint64_t config_index_ = 0;  // Raft index of the newest membership seen
     NodeId leader_{};
     uint64_t leader_term_ = 0;

@@ -25,7 +25,7 @@ std::optional<T> unless_zero(T value) {
 
 AppendResult to_public_result(const client::AppendResult& source) {
     AppendResult result{Ticket{source.ticket}, source.outcome, source.count};
-    if (source.sequence != 0) result.id = BatchId{source.producer, source.sequence};
+    if (source.sequence != 0) result.id = BatchId{source.producer, source.sequence, source.offset};
     if (source.outcome == Outcome::committed) {
         result.first_lsn = unless_zero(source.first_lsn);
         return result;
@@ -75,6 +75,7 @@ Result<client::ClientOptions> to_internal_options(const ClientOptions& options) 
     converted.timeout = to_bounded_duration(options.timeout);
     converted.producer = options.producer.value_or("");
     converted.stop_on_failure = options.stop_on_failure;
+    converted.automatic_batching = options.automatic_batching;
     converted.window_bytes = options.window_bytes;
     converted.window_batches = options.window_batches;
     return converted;
@@ -118,6 +119,7 @@ Result<Resolution> Client::resolve(const AppendResult& unknown) {
     converted.outcome = unknown.outcome;
     converted.producer = id.producer;
     converted.sequence = id.sequence;
+    converted.offset = id.offset;
     TRY(resolution, impl_->internal.resolve(converted));
     return Resolution{resolution.status, unless_zero(resolution.first_lsn)};
 }

@@ -52,6 +52,9 @@ struct ClientOptions {
     /// If true, the client registers as an idempotent producer before the first append. A batch whose
     /// response is lost is then resent and committed at most once. Client::resolve() requires this option.
     bool exactly_once = true;
+    /// If true, adjacent unconditional appends that are waiting to be sent are combined into one batch of up to
+    /// 64 KiB. An append is never delayed for this purpose and keeps its own result. Requires `exactly_once`.
+    bool automatic_batching = true;
     /// The producer name. A later client with the same name continues after the last committed batch and
     /// fences this client. If empty, the client uses an anonymous producer.
     std::string producer = {};
@@ -80,11 +83,12 @@ enum class Refusal : uint8_t {
     sequence_reused,  // the sequence number was already used for different data
 };
 
-/// The result of appending one batch.
+/// The result of one append. Appends that were combined into one batch share its outcome and sequence number.
 struct AppendResult {
     uint64_t ticket = 0;  // as returned by Client::submit()
     Outcome outcome = Outcome::refused;
-    uint32_t count = 0;  // number of records in the batch
+    uint32_t count = 0;   // number of records in the append
+    uint32_t offset = 0;  // number of records of other appends that precede them in the same batch
     /// If committed, the LSN of the first record; the other records follow consecutively. Is 0 in the rare
     /// case that the batch was resent after the cluster had forgotten its position.
     Lsn first_lsn{};

@@ -442,6 +442,7 @@ Result<ExitCode> run_append(const Context& context, const AppendOptions& given) 
     TRY(bytes, total_input_bytes(options.files));
     client::ClientOptions session;
     session.stop_on_failure = true;
+    session.automatic_batching = false;  // --batch and --linger determine the batches
     session.window_batches = options.in_flight;
     session.exactly_once = !options.no_producer;
     session.producer = options.producer;

@@ -27,6 +27,7 @@ struct BenchAppendOptions {
     Duration duration = seconds(10);  // --duration: excludes the warm-up
     Duration warm_up = seconds(1);    // --warm-up: not measured
     bool no_producer = false;         // --no-producer: disables deduplication
+    bool no_batching = false;         // --no-batching: each append is its own entry
     bool yes = false;                 // --yes: run even if the log has records
 };
 
@@ -171,6 +172,7 @@ Json bench_stats_to_json(const BenchStats& stats, const BenchAppendOptions& opti
     Json json = Json::object();
     json.add("bench", "append").add("mode", options.rate == 0 ? "closed" : "open");
     json.add("size", options.record_bytes).add("batch", options.batch);
+    json.add("automatic_batching", !options.no_batching && !options.no_producer);
     json.add("in_flight", null_if_empty(options.rate == 0 ? options.in_flight : 0))
         .add("rate", null_if_empty(options.rate));
     json.add("seconds", to_seconds(stats.time)).add("appends", stats.committed);
@@ -228,6 +230,7 @@ Result<ExitCode> bench_append(const Context& context, const BenchAppendOptions& 
     session.window_batches = std::max(options.in_flight, 1u << 16);
     session.window_bytes = 256u << 20;
     session.exactly_once = !options.no_producer;
+    session.automatic_batching = !options.no_batching;
     TRY(connection, connect(context, session));
     if (auto early_exit = confirm_if_log_in_use(context, connection, options.yes)) return *early_exit;
     LatencyBreakdown breakdown(connection.cluster);
@@ -301,7 +304,8 @@ void add_bench(Command& raftctl) {
                       {1, 10000000});
     append.add_duration("--duration DUR", options.duration, "how long to measure; default 10s");
     append.add_duration("--warm-up DUR", options.warm_up, "warm-up time before measuring; default 1s");
-    append.add_flag("--no-producer", options.no_producer, "disable deduplication to measure its cost");
+    append.add_flag("--no-producer", options.no_producer, "disable deduplication, and with it automatic batching");
+    append.add_flag("--no-batching", options.no_batching, "do not combine waiting appends into one batch");
     append.add_flag("--yes", options.yes, "skip confirmation when the log is not empty");
 
     Command& tail = bench.add_subcommand({.name = "tail",

@@ -1,9 +1,9 @@
 // Queues and sends the batches of all append requests, and stores each outcome until its request collects it.
 //
 // A sequenced batch has a producer and a sequence number from the HTTP caller. Any other batch goes through a
-// client session, which assigns the sequence number. A session that reports an unknown outcome is retired, so
-// the sequence number in the caller's receipt never refers to another batch. A failed condition stalls a
-// session for a round trip, so conditional batches have their own session.
+// client session, which assigns the sequence number and combines small batches. A session that reports an unknown
+// outcome is retired, so the sequence number in the caller's receipt never refers to another batch. A failed condition
+// stalls a session for a round trip, so conditional batches have their own session.
 #pragma once
 
 #include <list>

@@ -67,7 +67,8 @@ std::optional<HttpError> Signer::check_key(uint64_t producer, std::string_view k
 
 std::string Signer::encode(const Receipt& receipt) const {
     std::string numbers = "." + std::to_string(receipt.committed);
-    for (const Receipt::Batch& batch : receipt.unknown) numbers += fmt::format(".{}.{}", batch.sequence, batch.count);
+    for (const Receipt::Batch& batch : receipt.unknown)
+        numbers += fmt::format(".{}.{}.{}", batch.sequence, batch.count, batch.offset);
     return sign(receipt_subject(receipt.producer, numbers)) + numbers;
 }
 
@@ -76,7 +77,7 @@ std::optional<HttpError> Signer::decode(uint64_t producer, std::string_view text
     text.remove_prefix(signature.size());
     if (auto http_error = verify("receipt", receipt_subject(producer, text), signature)) return http_error;
     into = {producer, pop_number(text), {}};
-    while (!text.empty()) into.unknown.push_back({pop_number(text), pop_number(text)});
+    while (!text.empty()) into.unknown.push_back({pop_number(text), pop_number(text), pop_number(text)});
     return std::nullopt;
 }
 

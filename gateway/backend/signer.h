@@ -36,6 +36,7 @@ public:
     struct Receipt {
         struct Batch {
             uint64_t sequence = 0, count = 0;
+            uint64_t offset = 0;  // the number of records of other requests that come first in the batch
         };
         uint64_t producer = 0;       // the gateway's own producer, which sent the batches
         uint64_t committed = 0;      // the number of leading records that are known to be committed

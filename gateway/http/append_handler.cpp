@@ -203,7 +203,7 @@ private:
             failure_->is_temporary &= result->outcome == Outcome::refused && result->error->code == Errc::unavailable;
             if (result->outcome == Outcome::refused) continue;
             receipt_.producer = result->producer;
-            receipt_.unknown.push_back({result->sequence, result->count});
+            receipt_.unknown.push_back({result->sequence, result->count, result->offset});
         }
     }
 

@@ -225,11 +225,12 @@ private:
         if (response.error && response.error->code != Errc::not_found) return respond_error(*response.error);
         const bool is_reopened = !std::exchange(has_followed_up_, true);
         if (is_reopened && !response.error) last_sequence_ = response.producer.last_sequence;
-        uint64_t committed = receipt_->committed, sequence = 0;
+        uint64_t committed = receipt_->committed, sequence = 0, end_offset = 0;
         for (const auto& batch : receipt_->unknown) {
             if (batch.sequence > last_sequence_) break;
             committed += batch.count;
             sequence = batch.sequence;
+            end_offset = batch.offset + batch.count;
         }
         if (is_reopened && sequence != 0) {
             leader_call_.start(client::query_producer_request({}, receipt_->producer, sequence));
@@ -239,7 +240,7 @@ private:
                               : sequence == 0                                 ? "never"
                               : sequence == receipt_->unknown.back().sequence ? "committed"
                                                                               : "partial";
-        const uint64_t last_lsn = response.batch ? raw(response.batch->first_lsn) + response.batch->count - 1 : 0;
+        const uint64_t last_lsn = response.batch ? raw(response.batch->first_lsn) + end_offset - 1 : 0;
         return respond_json(view::Json::object()
                                 .add("outcome", outcome)
                                 .add("committed", committed)

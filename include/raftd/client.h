@@ -46,6 +46,10 @@ struct ClientOptions {
     /// If true, an append that is not committed causes all later unsent appends to be refused. Use this for a stream
     /// of records that must not have gaps.
     bool stop_on_failure = false;
+    /// If true, adjacent unconditional appends that are waiting to be sent are combined into one log entry of up to
+    /// 64 KiB, which raises the throughput of small appends. No append waits for others, and each append keeps its own
+    /// outcome and LSNs.
+    bool automatic_batching = true;
     /// The size of the send window: the maximum total size in bytes of the batches that have no outcome yet.
     uint64_t window_bytes = 16u << 20;
     /// The maximum number of batches in the send window.
@@ -120,10 +124,12 @@ struct AppendOptions {
 /// Identifies a batch among those of one Client. Later batches have higher tickets.
 enum class Ticket : uint64_t {};
 
-/// Identifies a batch in the cluster. `raftctl append --resolve PRODUCER:SEQUENCE` accepts these numbers.
+/// Identifies a batch in the cluster. `raftctl append --resolve PRODUCER:SEQUENCE` accepts the first two numbers.
+/// Appends that were combined (ClientOptions::automatic_batching) differ only in `offset`.
 struct BatchId {
     uint64_t producer = 0;  // see ProducerInfo::id
     uint64_t sequence = 0;  // the number of the batch within the producer
+    uint32_t offset = 0;    // the number of records of other appends that come first in the batch
 };
 
 /// The result of appending one batch.
@@ -148,7 +154,7 @@ struct [[nodiscard]] AppendResult {
 /// The result of Client::resolve().
 struct Resolution {
     ResolutionStatus status = ResolutionStatus::pending;  // whether the batch is in the log
-    std::optional<Lsn> first_lsn = {};  // set if the batch is committed and the cluster remembers its position
+    std::optional<Lsn> first_lsn = {};  // of the append's own records, if they are committed and the LSN is still known
 };
 
 /// The position at which a tail starts.

@@ -34,6 +34,7 @@ void SimClient::start() {
     options.seed = random_.next();
     // An idempotent producer resends an append until its outcome is known. Both modes are exercised.
     options.exactly_once = random_.chance(load_.producer_chance) || is_named_;
+    options.automatic_batching = options.seed % 2 == 0;
     session_ = std::make_unique<client::Session>(machine_->io().network, machine_->io().clock, options);
     machine_->set_handler(this);
     restart_pending_ = had_producer_ = false;

@@ -60,7 +60,7 @@ struct RandomFaults {
 TEST(ClientProducerFaults, BatchesAfterUnknownOutcomeAreUnknown) {
     for (AppendCode code : {AppendCode::unknown, AppendCode::refused}) {
         FakeCluster cluster(3);
-        Writer writer(cluster, {});
+        Writer writer(cluster, {.automatic_batching = false});
         writer.submit("r1");
         ASSERT_TRUE(writer.wait_for(1));
         FakeMember& leader = cluster.member(1);
@@ -86,6 +86,7 @@ TEST(ClientProducerFaults, OutcomesAreCorrectAndNeverUnknown) {
         options.seed = seed;
         options.timeout = seconds(1000);
         if (seed % 2 == 0) options.producer = "job";
+        options.automatic_batching = seed % 4 < 2;
         Writer writer(faults.cluster, options);
         int submitted = 0;
         for (int round = 0; round < 60; ++round) {

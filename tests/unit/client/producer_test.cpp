@@ -29,6 +29,76 @@ TEST_F(ClientProducer, OpensAutomaticallyAndAssignsSequencesInOrder) {
     EXPECT_FALSE(writer->results[39].is_duplicate);
 }
 
+struct AutomaticBatching : raftd::fakes::ProducerTest {
+    AutomaticBatching() { automatic_batching = true; }
+    /// Starts a session and commits record r1, so that the producer is open and the leader is known.
+    void start_and_append(ClientOptions options = {}) {
+        start(std::move(options));
+        writer->submit("r1");
+        ASSERT_TRUE(writer->wait_for(1));
+    }
+    std::vector<uint64_t> sequences() const {
+        std::vector<uint64_t> all;
+        for (const AppendResult& result : writer->results) all.push_back(result.sequence);
+        return all;
+    }
+};
+
+TEST_F(AutomaticBatching, EachAppendGetsItsOwnLsns) {
+    start_and_append();
+    const ByteView pair[] = {as_bytes("r3"), as_bytes("r4")};
+    writer->submit("r2");
+    writer->session.submit(Batch::encode(pair));
+    writer->submit("r5");
+    ASSERT_TRUE(writer->wait_for(4));
+    EXPECT_EQ(cluster.member(1).appends, 2u);
+    EXPECT_EQ(cluster.log().records(), record_range(1, 5));
+    for (const auto [ticket, first, last] : {std::array{2u, 2u, 2u}, {3, 3, 4}, {4, 5, 5}}) {
+        const AppendResult& result = writer->results[ticket - 1];
+        EXPECT_EQ(std::tuple(result.ticket, raw(result.first_lsn), raw(result.last_lsn())),
+                  std::tuple(ticket, first, last));
+    }
+    EXPECT_EQ(writer->session.appender().bytes(), 0u);
+}
+
+TEST_F(AutomaticBatching, ABadAppendDoesNotFailItsNeighbors) {
+    cluster.member(1).record_bytes_max = 100;
+    start_and_append();
+    writer->submit("r2");
+    writer->submit(std::string(101, 'x'));
+    writer->submit("r3");
+    writer->session.submit(Batch::encode(std::span<const ByteView>()));
+    writer->submit("r4");
+    writer->submit("stale", Lsn{1});
+    writer->submit_many(5, 6);
+    ASSERT_TRUE(writer->wait_for(9));
+    EXPECT_EQ(writer->count(Outcome::refused), 3u);
+    EXPECT_EQ(cluster.log().records(), record_range(1, 6));
+}
+
+TEST_F(AutomaticBatching, ABatchIsAtMost64KiB) {
+    start_and_append();
+    for (size_t bytes : {32'764u, 32'764u, 0u, 70'000u, 1u}) writer->submit(std::string(bytes, 'x'));
+    ASSERT_TRUE(writer->wait_for(6));
+    EXPECT_EQ(sequences(), (std::vector<uint64_t>{1, 2, 2, 3, 4, 5}));
+}
+
+// A resent batch that had absorbed later appends would reuse its sequence number for different data.
+TEST_F(AutomaticBatching, ABatchDoesNotChangeOnceItWasSent) {
+    start_and_append();
+    cluster.member(1).holds_responses = true;
+    writer->submit_many(2, 3);
+    cluster.run_for(milliseconds(10));
+    cluster.set_leader(2);
+    cluster.disconnect(1);
+    writer->submit_many(4, 5);
+    ASSERT_TRUE(writer->wait_for(5));
+    EXPECT_EQ(cluster.log().records(), record_range(1, 5));
+    EXPECT_EQ(sequences(), (std::vector<uint64_t>{1, 2, 2, 3, 3}));
+    EXPECT_TRUE(writer->results[2].is_duplicate);
+    EXPECT_EQ(writer->results[2].first_lsn, Lsn{3});
+}
+
 TEST_F(ClientProducer, NotOpenedWithoutExactlyOnce) {
     ClientOptions plain;
     plain.exactly_once = false;

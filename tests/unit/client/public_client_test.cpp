@@ -32,6 +32,22 @@ struct PublicClient : ::testing::Test {
     }
 };
 
+TEST_F(PublicClient, ResolvesOnlyTheCallersOwnRecordsOfACombinedBatch) {
+    for (const auto& producer : {std::optional<std::string>(), std::optional<std::string>("job")}) {
+        Client client = open({.producer = producer});
+        const Lsn first = *client.append("a").first_lsn;
+        for (uint64_t id : {1, 2, 3}) cluster.member(id).responses_left = 0;
+        ASSERT_TRUE(client.submit({"b", "c"}) && client.submit("d"));
+        const std::vector<AppendResult> results = client.poll(60s);
+        for (uint64_t id : {1, 2, 3}) cluster.member(id).responses_left = UINT32_MAX;
+        ASSERT_EQ(results.size(), 2u);
+        ASSERT_EQ(results[1].outcome, Outcome::unknown);
+        EXPECT_EQ(results[1].id->sequence, results[0].id->sequence);
+        EXPECT_EQ(client.resolve(results[0]).value().first_lsn, first + 1);
+        EXPECT_EQ(client.resolve(results[1]).value().first_lsn, first + 3);
+    }
+}
+
 TEST_F(PublicClient, AppendsStringsBytesAndRanges) {
     Client client = open();
     EXPECT_EQ(client.append("a").first_lsn, Lsn{1});

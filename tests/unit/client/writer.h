@@ -58,7 +58,12 @@ struct ProducerTest : ::testing::Test {
     FakeCluster cluster{3};
     std::unique_ptr<Writer> writer;
 
-    void start(ClientOptions options = {}) { writer = std::make_unique<Writer>(cluster, options); }
+    bool automatic_batching = false;  // most tests assume one sequence number per append
+
+    void start(ClientOptions options = {}) {
+        options.automatic_batching = automatic_batching;
+        writer = std::make_unique<Writer>(cluster, options);
+    }
     void start_named(const std::string& name) {
         ClientOptions options;
         options.producer = name;

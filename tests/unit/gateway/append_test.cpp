@@ -334,6 +334,25 @@ TEST_F(GatewayTest, AnUnknownOutcomeCanBeResolved) {
     EXPECT_TRUE(body_has(resolved, "\"outcome\":\"committed\",\"committed\":1,\"last_lsn\":2")) << resolved.body;
 }
 
+TEST_F(GatewayTest, CombinedRequestsResolveToTheirOwnRecords) {
+    ASSERT_EQ(post("/v1/records", "first").status, 200);
+    const uint32_t appends_before = cluster.member(1).appends;
+    cluster.member(1).responses_left = 0;
+    const io::HttpId ids[] = {http.send_request("POST", "/v1/records", "a"),
+                              http.send_request("POST", "/v1/records?format=lines", "b\nc\n"),
+                              http.send_request("POST", "/v1/records", "d")};
+    ASSERT_TRUE(run_until([&] { return cluster.log().records().size() == 5; }));
+    EXPECT_EQ(cluster.member(1).appends, appends_before + 1);
+    for (uint64_t id : {1, 2, 3}) cluster.member(id).drops_responses = true;
+    const auto& unknown = wait_for_response(ids[1]);
+    ASSERT_EQ(unknown.status, 424);
+    EXPECT_EQ(unknown.value("unknown"), "2");
+    cluster.member(1).responses_left = UINT32_MAX;
+    for (uint64_t id : {1, 2, 3}) cluster.member(id).drops_responses = false;
+    EXPECT_TRUE(body_has(resolve(unknown), "\"committed\":2,\"last_lsn\":4"));
+    EXPECT_TRUE(body_has(resolve(response(ids[0])), "\"committed\":1,\"last_lsn\":2"));
+}
+
 TEST_F(GatewayTest, SequenceNumberIsNeverReused) {
     ASSERT_EQ(post("/v1/records", "first").status, 200);
     for (uint64_t id : {1, 2, 3}) cluster.member(id).mute = true;
