@@ -47,7 +47,7 @@ constexpr Setting kTable[] = {
     {"log", "record_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.log.record_bytes_max; }}, 1, 16 * kMiB, "",
      false, "maximum size of a record"},
     {"log", "segment_bytes", BytesField{[](S& s) -> uint64_t& { return s.log.segment_bytes; }}, kMiB, kGiB, "", false,
-     "size of each segment file of the write-ahead log"},
+     "size to which the segment files of the write-ahead log grow"},
     {"log", "buffer_bytes", BytesField{[](S& s) -> uint64_t& { return s.log.buffer_bytes; }}, kMiB, 4 * kGiB, "", false,
      "memory for caching recent entries"},
     {"log", "disk_free_min", BytesField{[](S& s) -> uint64_t& { return s.log.disk_free_min; }}, kMiB, kTiB, "", false,

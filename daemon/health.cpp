@@ -20,8 +20,16 @@ std::string format_rounded_up(Duration time) {
 }  // namespace
 
 void HealthMonitor::begin_turn() {
+    received_bytes_ = 0;
     update();
     check_clock_skew();
+}
+
+void HealthMonitor::on_entries_received(uint64_t bytes) {
+    received_bytes_ += bytes;
+    if (!reported_.can_ack || wal_.can_accept_entries(received_bytes_)) return;
+    reported_.can_ack = false;
+    replica_.step(context_.now, reported_);
 }
 
 /// Returns true if a connected voter is caught up and last reported that it is able to lead.

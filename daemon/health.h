@@ -26,6 +26,9 @@ public:
 
     void begin_turn() override;
     void add_alarms(std::vector<std::string>& alarms) const override;
+    /// Makes the core reject new entries for the rest of this turn if `bytes` more bytes of entries would use
+    /// the space that the log saves for votes. Call this before passing an AppendEntries message to the core.
+    void on_entries_received(uint64_t bytes);
     DiskMonitor& disk() { return disk_; }
     /// Returns the trailer to attach to Raft responses. The trailer reports this member's clock, free space,
     /// health flags and the checksums used to detect divergence.
@@ -44,7 +47,8 @@ private:
     const Peers& peers_;
     const DivergenceDetector& divergence_;
     const Compaction& compaction_;
-    raft::Health reported_;  // the health last reported to the core
+    raft::Health reported_;        // the health last reported to the core
+    uint64_t received_bytes_ = 0;  // entries received in this turn, which the log has not seen yet
 };
 
 }  // namespace raftd::daemon

@@ -31,7 +31,7 @@ struct NodeOptions {
     int64_t certificates_expiry_s = 0;         // the earliest certificate expiry, in Unix time
     std::vector<std::string> reload_errors{};  // see Node::set_reload_errors()
     bool simulated = false;                    // enables extra checks and disables the admin socket
-    uint64_t first_segment_bytes = 4u << 20;
+    uint64_t first_segment_bytes = 2u << 20;
     snapshot::StoreFactory* store_factory = nullptr;  // if null, the state is kept only in memory
     StateLimits state_limits{};                       // must be identical on all members
     bool prefer_archives = false;                     // simulator only: read archives even if segments exist

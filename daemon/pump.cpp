@@ -240,6 +240,7 @@ void Pump::on_point_read(const wal::ReadResult& result) {
 
 void Pump::on_append_entries(NodeId from, PeerMessage message) {
     using AcceptResult = Replica::AcceptResult;
+    health_.on_entries_received(message.entry_bytes.size());
     AcceptResult outcome = replica_.accept_append(context_.now, from, message);
     if (outcome == AcceptResult::needs_point && replica_.needed_point() == wal_.base().index) {
         replica_.provide_point(wal_.base());

@@ -1,5 +1,6 @@
 #include "wal/create.h"
 
+#include <algorithm>
 #include <cerrno>
 #include <cstring>
 
@@ -16,6 +17,12 @@ Error segment_create_error(const std::string& path, int err) {
     Error result = io_error(path, "create", err);
     if (result.reason == Reason::none) result.reason = Reason::segment_create_failed;
     return result;
+}
+
+uint64_t next_segment_bytes(const Options& options, const Segment& segment, const Segment* newest_sealed) {
+    const bool is_growing = newest_sealed != nullptr && newest_sealed->end_offset > newest_sealed->file_bytes / 2;
+    const uint64_t bytes = std::max(options.first_segment_bytes, segment.file_bytes * (is_growing ? 2 : 1));
+    return round_up_to_block(std::min(bytes, options.segment_bytes));
 }
 
 SegmentHeader make_segment_header(const Options& options, SegmentKey key, const LogPoint& base, const Segment* previous,

@@ -8,6 +8,11 @@
 
 namespace raftd::wal {
 
+/// Returns the file size for the segment after `segment` (decision 0030). The size doubles if `newest_sealed` is
+/// more than half full, and otherwise stays the same, so that truncations do not enlarge an almost empty log.
+/// `newest_sealed` is null if the log has no sealed segment. The result is at least
+/// Options::first_segment_bytes, but never more than Options::segment_bytes.
+uint64_t next_segment_bytes(const Options& options, const Segment& segment, const Segment* newest_sealed = nullptr);
 /// Returns the checksummed header of a segment that follows `previous`, which is null for the first segment.
 /// If `is_reset` is true, the segment makes all earlier segments obsolete.
 SegmentHeader make_segment_header(const Options& options, SegmentKey key, const LogPoint& base, const Segment* previous,

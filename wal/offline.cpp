@@ -151,8 +151,8 @@ Result<void> OfflineWriter::begin_segment(uint64_t group_bytes) {
     segment_ = Segment{};
     segment_.key = {previous.key.id + 1, derive_salt(previous.key.salt, previous.key.id + 1)};
     segment_.base = segment_.end = segment_.logical_end = end_;
-    segment_.file_bytes = round_up_to_block(std::max(is_first ? options_.first_segment_bytes : options_.segment_bytes,
-                                                     kFirstGroupOffset + group_bytes + 8 * kBlockBytes));
+    const uint64_t bytes = is_first ? options_.first_segment_bytes : next_segment_bytes(options_, previous, &previous);
+    segment_.file_bytes = round_up_to_block(std::max(bytes, kFirstGroupOffset + group_bytes + 8 * kBlockBytes));
     index_ = {};
     int err = 0;
     file_ = files_.open(path(), io::OpenMode::create_new, err);

@@ -264,7 +264,7 @@ Result<RecoveredFiles> Recovery::finish_reset() {
     const SegmentKey key{log_files_.next_segment_id,
                          derive_salt(log_files_.segments.back().key.salt, log_files_.next_segment_id)};
     const std::string path = segment_path(options_.dir, key.id);
-    const uint64_t bytes = round_up_to_block(options_.segment_bytes);
+    const uint64_t bytes = next_segment_bytes(options_, log_files_.segments.back());
     NumberedHardState hard = log_files_.hard;
     ++hard.number;
     SegmentHeader header =
@@ -435,9 +435,13 @@ Result<void> Recovery::finish_rolls() {
 }
 
 Result<void> Recovery::remove_leftovers() {
-    // A spare is usable only if it follows the active segment and has the configured size.
-    if (log_files_.spare_id != 0 && (log_files_.spare_id < log_files_.segments.back().key.id ||
-                                     log_files_.spare_bytes != round_up_to_block(options_.segment_bytes))) {
+    // A spare is usable only if it follows the active segment and has a size that the log can grow to. The
+    // spare of a young log must be kept, because a full disk has no space for a replacement.
+    const Segment& active = log_files_.segments.back();
+    const uint64_t bytes = log_files_.spare_bytes;
+    const bool has_usable_size = bytes % kBlockBytes == 0 && bytes >= next_segment_bytes(options_, active) &&
+                                 bytes <= round_up_to_block(options_.segment_bytes);
+    if (log_files_.spare_id != 0 && (log_files_.spare_id < active.key.id || !has_usable_size)) {
         paths_to_remove_.push_back(segment_path(options_.dir, log_files_.spare_id));
         log_files_.spare_id = 0;
     }

@@ -30,9 +30,9 @@ struct Options {
     /// ends earlier or has a different entry there results from an interrupted Wal::reset(), and recovery
     /// replaces it with an empty log that begins here.
     LogPoint base;
-    uint64_t first_segment_bytes = 4u << 20;
-    uint64_t segment_bytes = 64u << 20;
-    uint64_t group_bytes_max = 4u << 20;  // limit on a group's entries; one entry can exceed it
+    uint64_t first_segment_bytes = 2u << 20;  // holds a batch of the default maximum size
+    uint64_t segment_bytes = 64u << 20;       // later segments grow to this size; see next_segment_bytes()
+    uint64_t group_bytes_max = 4u << 20;      // limit on a group's entries; one entry can exceed it
     uint64_t disk_free_reserve = 128u << 20;
     /// How long the log must be idle before it writes a closing marker: an empty group that proves that the
     /// previous group was synced.

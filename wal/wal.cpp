@@ -16,6 +16,12 @@ Slice make_zeroed(uint32_t bytes) {
     std::memset(slice.data(), 0, bytes);
     return slice;
 }
+
+/// Returns the size of the smallest segment that holds a group with `entry_bytes` of entries. The four extra
+/// blocks are for the footer and the closing marker.
+uint64_t min_segment_bytes(uint64_t entry_bytes) {
+    return kFirstGroupOffset + round_up_to_block(kGroupHeaderBytes + entry_bytes) + 4 * kBlockBytes;
+}
 }  // namespace
 
 Wal::Wal(io::World& world, const Options& options, RecoveredFiles log_files, io::FileId active, io::FileId spare)
@@ -117,8 +123,7 @@ void Wal::advance() {
     if (!unsynced_.empty()) {
         if (truncation_) return begin_roll(0);
         if (build_group()) return submit_group(false);
-        const uint64_t bytes = pending_.empty() ? 0 : pending_.front().bytes.size();
-        return begin_roll(kFirstGroupOffset + round_up_to_block(kGroupHeaderBytes + bytes) + 4 * kBlockBytes);
+        return begin_roll(min_segment_bytes(pending_.empty() ? 0 : pending_.front().bytes.size()));
     }
     if (has_closing_marker_) return;
     if (is_closing_)
@@ -136,12 +141,19 @@ uint64_t Wal::segment_free_bytes() const {
 
 // A member whose disk is full still receives new entries from the leader and must stop accepting them early.
 // A vote cannot be written after an entry that is waiting for space, and the other members may need that vote
-// to elect a leader.
-bool Wal::can_accept_entries() const {
+// to elect a leader. The segments of a young log are smaller than the leader's window of entries in flight, so
+// the incoming entries must also fit, and leave a quarter of the last segment for votes.
+bool Wal::can_accept_entries(uint64_t incoming_bytes) const {
     if (is_disk_full_) return false;
-    if (spare_.state == SpareSegment::State::ready) return true;
     if (!is_preallocation_failing_ && world_.disk.free_bytes() >= options_.disk_free_reserve / 2) return true;
-    return segment_free_bytes() > pending_.bytes() + active().file_bytes / 2;
+    const uint64_t queued_bytes = pending_.bytes() + (group_.runs.empty() ? 0 : group_.header.group_bytes);
+    if (spare_.state == SpareSegment::State::ready) {
+        if (spare_.bytes >= options_.segment_bytes) return true;
+        const uint64_t bytes = queued_bytes + incoming_bytes;
+        return bytes <= spare_.bytes / 4 * 3 && min_segment_bytes(bytes) <= spare_.bytes;
+    }
+    const uint64_t quarter = active().file_bytes / 4;
+    return segment_free_bytes() > queued_bytes + std::max(incoming_bytes, quarter) + quarter;
 }
 
 /// Moves as many pending entries as fit into the next group. Returns false if the segment is full.

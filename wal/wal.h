@@ -135,8 +135,9 @@ public:
     /// Returns true if the next segment cannot be created, for example for lack of space, inodes or quota.
     bool is_preallocation_failing() const { return is_preallocation_failing_; }
     /// Returns false if writes are stalled (see is_disk_full()) or the remaining space must be saved for
-    /// votes. The caller must then not append new entries.
-    bool can_accept_entries() const;
+    /// votes. The caller must then not append new entries. `incoming_bytes` is the size of the entries that
+    /// the caller is about to pass to write().
+    bool can_accept_entries(uint64_t incoming_bytes = 0) const;
     /// Returns true if a write or the creation of a segment is failing with ENOENT, which means that the
     /// log's directory was deleted while the log was open. Later writes are lost when the process exits.
     bool is_removed() const { return (is_disk_full_ || is_preallocation_failing_) && last_errno_ == ENOENT; }

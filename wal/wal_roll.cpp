@@ -127,7 +127,8 @@ void Wal::preallocate_spare() {
         spare_retry_at_ = world_.clock.now() + kSpareRetryDelay;
         return;
     }
-    const uint64_t target_bytes = std::min(options_.segment_bytes, free_bytes / 4);
+    const Segment* newest_sealed = segments_.size() >= 2 ? &segments_[segments_.size() - 2] : nullptr;
+    const uint64_t target_bytes = std::min(next_segment_bytes(options_, active(), newest_sealed), free_bytes / 4);
     spare_retry_at_ = kNever;
     spare_.state = SpareSegment::State::creating;
     spare_.id = next_segment_id_++;

@@ -157,7 +157,7 @@ wal::Options Cluster::wal_options(uint32_t member) const {
             .incarnation = members_[member]->incarnation,
             .base = member > source_members_ + options_.members ? snapshot::initial_log_base(genesis_)
                                                                 : snapshot::genesis_point(genesis_),
-            .first_segment_bytes = options_.segment_bytes,
+            .first_segment_bytes = options_.first_segment_bytes.value_or(options_.segment_bytes),
             .segment_bytes = options_.segment_bytes,
             .disk_free_reserve = 0,
             .salt_seed = member};
@@ -286,7 +286,7 @@ daemon::NodeOptions Cluster::node_options(uint32_t number) const {
     options.black_box = false;  // the seed already reproduces the run
     options.version = "simulated";
     options.pid = member.start_count;
-    options.first_segment_bytes = options_.segment_bytes;
+    options.first_segment_bytes = options_.first_segment_bytes.value_or(options_.segment_bytes);
     return options;
 }
 

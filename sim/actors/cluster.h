@@ -22,6 +22,7 @@ struct ClusterOptions {
     std::vector<uint8_t> priorities{};  // one per initial member; missing values are 0
     Duration heartbeat = milliseconds(100), election_timeout = seconds(1);
     uint64_t segment_bytes = 64u << 10;
+    std::optional<uint64_t> first_segment_bytes{};  // if unset, all segments have segment_bytes
     uint64_t buffer_bytes = 256u << 10;
     uint64_t wal_keep_bytes = 64u << 20;
     uint64_t transfer_keep_bytes = 1u << 30;

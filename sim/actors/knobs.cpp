@@ -161,6 +161,11 @@ void randomize_producer_names(Knobs& knobs, uint64_t seed) {
 /// Chooses whether hosts present certificates. Valid certificates must not change the behavior of a run.
 void randomize_tls(Knobs& knobs, uint64_t seed) { knobs.cluster.use_tls = Random(seed ^ 0x715).chance(0.5); }
 
+/// Chooses whether the log starts with the smallest possible segment, so that its segments have to grow.
+void randomize_segment_growth(Knobs& knobs, uint64_t seed) {
+    if (Random(seed ^ 0x5e9b0).chance(0.5)) knobs.cluster.first_segment_bytes = 32u << 10;
+}
+
 /// In the profile `bounded`, the disks have the size that docs/reference.md requires for the retention
 /// policy, with one archive in place of 64 MiB. The records are either so small that padding dominates, or so
 /// large that a member that was down has to fetch all archives again.
@@ -246,6 +251,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     randomize_restore(knobs, profile, seed);
     randomize_producer_names(knobs, seed);
     randomize_tls(knobs, seed);
+    randomize_segment_growth(knobs, seed);
     randomize_disks(knobs, profile, seed);
     return knobs;
 }
@@ -276,6 +282,7 @@ std::string Knobs::text() const {
     if (few_producers) number("producers_max", static_cast<double>(cluster.state.producers_max));
     if (few_producers) number("names_max", static_cast<double>(cluster.state.evicted_max));
     number("segment_bytes", static_cast<double>(cluster.segment_bytes));
+    if (cluster.first_segment_bytes) number("first_segment_bytes", static_cast<double>(*cluster.first_segment_bytes));
     number("read_bytes_per_s", static_cast<double>(cluster.read_bytes_per_second));
     number("retention_bytes", static_cast<double>(retention_bytes));
     if (retention_bytes != 0) number("disk_bytes", static_cast<double>(cluster.disk_bytes));

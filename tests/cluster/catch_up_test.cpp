@@ -268,5 +268,30 @@ TEST(SimCatchUp, CompletesWhileSourceTakesNewerSnapshots) {
     }
 }
 
+// H19: the leader sends more entries at once than the preallocated segments of a young log can hold. If the
+// follower accepted them, its vote would wait behind them for free space.
+TEST(SimCatchUp, YoungFollowerWithFullDiskCanStillVote) {
+    const ClusterOptions options{.segment_bytes = 4u << 20,
+                                 .first_segment_bytes = 64u << 10,
+                                 .buffer_bytes = 4u << 20,
+                                 .batch_bytes_max = 1u << 20,
+                                 .in_flight_bytes_max = 4u << 20};
+    CatchUpFixture world(42, options, Duration{}, 2000);
+    const uint32_t member = world.follower();
+    world.isolate(member, true);
+    world.cluster.storage(member).set_free_bytes(0);
+    world.run_for(seconds(2));
+    world.writer->set_appending(false);
+    world.isolate(member, false);
+    world.run_for(seconds(5));
+    EXPECT_LT(world.cluster.node(member)->core().last(), world.cluster.node(world.leader())->core().last());
+    const uint32_t old_leader = world.leader();
+    world.cluster.kill(old_leader);
+    world.run_until([&] { return world.leader() != 0 && world.leader() != old_leader; });
+    world.cluster.storage(member).set_capacity(UINT64_MAX);
+    world.cluster.start(old_leader);
+    world.expect_states_equal();
+}
+
 }  // namespace
 }  // namespace raftd::sim

@@ -46,10 +46,11 @@ private:
 
 using Step = std::function<void(WalRig&)>;
 
-Script wal_script(std::string name, const Step& prepare, const Step& run) {
+Script wal_script(std::string name, const Step& prepare, const Step& run, uint64_t first_segment_bytes = 64 << 10) {
     return {std::move(name),
-            [prepare]() -> std::unique_ptr<Subject> {
+            [prepare, first_segment_bytes]() -> std::unique_ptr<Subject> {
                 auto rig = std::make_unique<WalRig>(7);
+                rig->options.first_segment_bytes = first_segment_bytes;
                 rig->init();
                 EXPECT_TRUE(rig->start()) << rig->failure_message();
                 prepare(*rig);
@@ -99,6 +100,16 @@ Script roll_script() {
             rig.append(1);
             rig.run_until_idle();
         });
+}
+
+// Rolls while the segments grow, so that a partly preallocated spare can have a size that recovery accepts.
+Script grow_script() {
+    const Step run = [](WalRig& rig) {
+        while (rig.wal->counters().rolls < 2) ASSERT_TRUE(rig.run_until_durable(rig.append(4, 3000)));
+        rig.run_until_idle();
+        EXPECT_EQ(rig.wal->total_bytes(), uint64_t{32 + 32 + 64 + 64} << 10);
+    };
+    return wal_script("grow", write_initial_entries, run, 32 << 10);
 }
 
 // Truncates durable entries, in-flight entries, twice in a row, and finally the whole log.
@@ -195,6 +206,7 @@ TEST(CrashLog, AppendSurvivesPowerLoss) {
 }
 TEST(CrashLog, RestartSurvivesPowerLoss) { run_crash_script(restart_script()); }
 TEST(CrashLog, VoteSurvivesPowerLoss) { run_crash_script(vote_script()); }
+TEST(CrashLog, GrowthSurvivesPowerLoss) { run_crash_script(grow_script()); }
 TEST(CrashLog, RollSurvivesPowerLoss) {
     run_crash_script(roll_script());
     EXPECT_GT(recovery_counts.finished_rolls, 0u);

@@ -14,7 +14,8 @@ import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 import small_disk
-from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl
+from bounded import disk_usage
+from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
 
 
 def hints_of(done):
@@ -42,6 +43,15 @@ def run_hint(hint, cwd):
 class Defaults(InTemporaryDirectory):
     def init(self, *arguments, **options):
         return raftctl("init", "x", "--base-port", BASE_PORT, *arguments, cwd=self.work, **options)
+
+    def test_an_empty_cluster_uses_at_most_20_mb(self):
+        self.init("--nodes", 3)
+        cluster = self.work / "x"
+        self.addCleanup(raftctl, "stop", cwd=cluster)
+        raftctl("start", cwd=cluster)
+        until(lambda: len(list(cluster.glob("*/data/wal/*.wal"))) >= 6, "each member preallocates its next segment")
+        raftctl("wait", "healthy", cwd=cluster)
+        self.assertLessEqual(disk_usage(cluster), 20_000_000)
 
     def test_invalid_host_is_rejected(self):
         for host in ("my host", "http://localhost", "", "localhost:80", "a,b"):

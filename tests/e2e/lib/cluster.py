@@ -106,7 +106,7 @@ class Cluster:
                 text = text.replace(line, "")
             (self.dir / "cluster.toml").write_text(text)
             for file in self.dir.glob("*/raftd.toml"):
-                # Each member fills a segment with zeros when it starts, and the default size is 64 MiB.
+                # Segments are filled with zeros, and would grow to 64 MiB by default.
                 self.configure(file.parent.name, "log", segment_bytes="4MiB")
             if self._start:
                 self.run("start")

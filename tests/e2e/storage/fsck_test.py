@@ -19,8 +19,8 @@ class Fsck(unittest.TestCase):
         self.cluster = Cluster(3).__enter__()
         self.addCleanup(lambda: self.cluster.__exit__(None, None, None))
         self.data = self.cluster.dir / "n1" / "data"
-        # Exceed the first segment's 4 MiB, so that the segment is sealed and has a footer.
-        self.records = 6000
+        # Exceed the first segment's 2 MiB, so that the segment is sealed and has a footer.
+        self.records = 3000
         lines = "".join(f"{i:08}" + "x" * 1000 + "\n" for i in range(self.records))
         self.cluster.run("append", "-q", stdin=lines)
 

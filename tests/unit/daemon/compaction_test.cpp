@@ -88,7 +88,7 @@ struct LoadedLeader {
     explicit LoadedLeader(uint64_t wal_keep_bytes) {
         harness.options.settings.snapshot.wal_keep_bytes = wal_keep_bytes;
         // A segment that was created for one large record is not recycled.
-        harness.options.settings.log.segment_bytes = 4u << 20;
+        harness.options.settings.log.segment_bytes = harness.options.first_segment_bytes = 4u << 20;
         harness.options.settings.log.disk_free_min = 1u << 30;
         harness.options.state_limits.archive.bytes = 4u << 20;
         harness.disk.archive_delay = kPieceTime;

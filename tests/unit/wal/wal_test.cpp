@@ -45,6 +45,86 @@ TEST(Wal, RollsOverManySegmentsAndReadsAcrossThem) {
     EXPECT_LT(rig.recovered.stats.bytes_read, 10u * (64 << 10));  // sealed segments: footers only
 }
 
+/// Starts a log whose segments grow from 64 KiB to 256 KiB.
+void start_growing_log(WalRig& rig) {
+    rig.options.segment_bytes = 256 << 10;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    rig.run_until_idle();
+}
+
+std::vector<uint64_t> segment_sizes_kib(WalRig& rig) {
+    std::vector<uint64_t> sizes;
+    for (const std::string& path : rig.storage.paths()) sizes.push_back(rig.storage.size_of(path) >> 10);
+    return sizes;
+}
+
+// Only files of the final size are worth keeping for recycling.
+TEST(WalGrowth, SegmentsDoubleUpToConfiguredSize) {
+    WalRig rig;
+    start_growing_log(rig);
+    EXPECT_EQ(segment_sizes_kib(rig), (std::vector<uint64_t>{64, 64}));
+    roll_segments(rig, 4);
+    EXPECT_EQ(segment_sizes_kib(rig), (std::vector<uint64_t>{64, 64, 128, 256, 256, 256}));
+    rig.check_content();
+    rig.world->machine().run([&] { rig.wal->drop_below(rig.model.end()); });
+    rig.run_until_idle();
+    EXPECT_EQ(segment_sizes_kib(rig), (std::vector<uint64_t>{256, 256, 256}));
+}
+
+// Otherwise a few elections would enlarge the segments of an empty cluster.
+TEST(WalGrowth, TruncationsAndResetsKeepTheSize) {
+    WalRig rig;
+    start_growing_log(rig);
+    for (uint64_t term = 1; term <= 4; ++term)
+        ASSERT_TRUE(rig.run_until_durable(rig.write(0, 1, {Term{term}, NodeId{1}})));
+    rig.run_until_idle();
+    EXPECT_EQ(segment_sizes_kib(rig), std::vector<uint64_t>(5, 64));
+    rig.kill();
+    rig.install(rig.snapshot_point(1000, Term{4}));  // recovery completes this reset
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    rig.run_until_idle();
+    EXPECT_EQ(segment_sizes_kib(rig), (std::vector<uint64_t>{64, 64}));
+}
+
+// Version 0.1.0 preallocated a spare of the configured size after a small first segment.
+TEST(WalGrowth, RestartKeepsSpareOnlyIfItsSizeIsUsable) {
+    for (const auto& [bytes, kept_kib] : std::vector<std::pair<uint64_t, uint64_t>>{
+             {64 << 10, 64}, {128 << 10, 128}, {256 << 10, 256}, {32 << 10, 0}, {100'000, 0}, {512 << 10, 0}}) {
+        SCOPED_TRACE(bytes);
+        WalRig rig;
+        rig.options.segment_bytes = 256 << 10;
+        rig.options.disk_free_reserve = 1 << 20;
+        rig.init();
+        sim::SimFiles files(rig.storage);
+        const io::ScopedFile spare(files, segment_path("d/wal", 2), io::OpenMode::create_new);
+        ASSERT_EQ(files.fill_zeros(spare.id(), 0, bytes).error, 0);
+        rig.storage.set_free_bytes(0);
+        ASSERT_TRUE(rig.start()) << rig.failure_message();
+        EXPECT_EQ(rig.wal->total_bytes() - rig.wal->live_bytes(), kept_kib << 10);
+    }
+}
+
+// H19: a vote cannot overtake entries that are waiting for space.
+TEST(WalGrowth, FullDiskAcceptsOnlyEntriesThatLeaveSpaceForVotes) {
+    for (const uint64_t bytes : {1000, 20'000, 45'000, 100'000}) {
+        SCOPED_TRACE(bytes);
+        WalRig rig;
+        rig.options.disk_free_reserve = 1 << 20;
+        start_growing_log(rig);
+        ASSERT_TRUE(rig.run_until_durable(rig.write(0, 1, {Term{1}, NodeId{1}})));
+        EXPECT_TRUE(rig.wal->can_accept_entries(1 << 20));
+        rig.storage.set_free_bytes(0);
+        EXPECT_EQ(rig.wal->can_accept_entries(bytes), bytes < 40 << 10);
+        for (int burst = 0; burst < 5; ++burst) {
+            for (int i = 0; i < 200 && rig.wal->can_accept_entries(bytes + 200); ++i)
+                rig.append_record(std::string(bytes, 'x'));
+            ASSERT_TRUE(rig.run_until_durable(rig.model.writes.back().id));
+        }
+        EXPECT_TRUE(rig.run_until_durable(rig.write(rig.model.log().size(), 0, {Term{2}, NodeId{1}})));
+    }
+}
+
 // Recovery reads the active segment once, because a later group could prove a sync, and the spare once,
 // because its header may have been lost. Only the footers of sealed segments are read.
 TEST(Wal, RecoveryReadsOnlyActiveSegmentSpareAndFooters) {
