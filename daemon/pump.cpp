@@ -176,20 +176,35 @@ void Pump::send_append(NodeId to, const msg::AppendEntries& append) {
     } else if (fetched != fetched_.end() && fetched->last == append.last) {
         slices_.push_back(fetched->entries);
     } else {
-        // The entries have been evicted from memory, so read them from disk and send the message later.
-        // Only one such read runs per follower. Otherwise the core's retransmissions could queue reads faster
-        // than a slow disk completes them. The core repeats the messages that are dropped here.
-        if (!awaiting_disk_read_.insert(to).second) return;
-        ++context_.counters.late_sends;
-        return reader_.read_from_files(
-            {wal::ReadRequest::By::index, raw(first), kChunkBytes, append.last}, ReadFrom::segments,
-            [this, to, append](const wal::ReadResult& result) { send_from_disk(to, append, result); });
+        return defer_until_read(to, append);
     }
     if (fetched != fetched_.end()) fetched_.erase(fetched);
     uint64_t bytes = 0;
     for (const Slice& slice : slices_) bytes += slice.size();
     peers_.send(to, encode_peer_message(append, count, bytes, {}), slices_);
     slices_.clear();
+}
+
+/// Sends a message whose entries were evicted from memory after reading the entries from disk.
+///
+/// Only one read runs per follower. Otherwise the core's retransmissions could queue reads faster than a slow
+/// disk completes them. A message that arrives during a read extends the unsent range, or replaces the range
+/// if the core has gone back. Dropping the message instead could starve the follower, because a read of later
+/// entries, which the follower must reject, may be in flight at every retransmission.
+void Pump::defer_until_read(NodeId to, msg::AppendEntries append) {
+    const auto [at, is_first] = unsent_.try_emplace(to, append);
+    if (is_first) return read_unsent(to, append);
+    msg::AppendEntries& unsent = at->second;
+    if (unsent.term == append.term && unsent.last == append.prev.index) append.prev = unsent.prev;
+    unsent = append;
+}
+
+void Pump::read_unsent(NodeId to, const msg::AppendEntries& append) {
+    ++context_.counters.late_sends;
+    const uint64_t bytes_max = std::min<uint64_t>(kChunkBytes, context_.options.settings.raft.batch_bytes_max);
+    reader_.read_from_files({wal::ReadRequest::By::index, raw(append.prev.index + 1), bytes_max, append.last},
+                            ReadFrom::segments,
+                            [this, to, append](const wal::ReadResult& result) { send_from_disk(to, append, result); });
 }
 
 bool Pump::fetch(const raft::Output::FetchRequest& fetch) {
@@ -218,14 +233,19 @@ void Pump::on_fetch_done(uint64_t id, NodeId to, Term term, const wal::ReadResul
 }
 
 void Pump::send_from_disk(NodeId to, msg::AppendEntries append, const wal::ReadResult& result) {
-    awaiting_disk_read_.erase(to);
     const raft::Core& core = replica_.core();
     if (result.code != wal::ReadCode::ok || core.role() != raft::Role::leader || core.term() != append.term ||
-        result.first != append.prev.index + 1 || result.before.term != append.prev.term)
+        result.first != append.prev.index + 1 || result.before.term != append.prev.term) {
+        unsent_.erase(to);  // the core retransmits after the follower rejects a heartbeat
         return;
+    }
     append.last = result.last;
     const auto count = static_cast<uint32_t>(append.last - append.prev.index);
     peers_.send(to, encode_peer_message(append, count, result.entries.size(), {}), {&result.entries, 1});
+    msg::AppendEntries& unsent = unsent_.at(to);
+    if (unsent.prev == append.prev) unsent.prev = result.after.id();
+    if (unsent.prev.index < unsent.last) return read_unsent(to, unsent);
+    unsent_.erase(to);
 }
 
 /// Resumes the AppendEntries message that was waiting for a log point to be read from disk.

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <deque>
+#include <map>
 #include <string>
 #include <vector>
 
@@ -67,6 +68,8 @@ private:
     void defer_until_durable(const raft::OutgoingMessage& send);
     void send_now(NodeId to, const raft::msg::Any& message, Duration held = {});
     void send_append(NodeId to, const raft::msg::AppendEntries& append);
+    void defer_until_read(NodeId to, raft::msg::AppendEntries append);
+    void read_unsent(NodeId to, const raft::msg::AppendEntries& append);
     bool fetch(const raft::Output::FetchRequest& fetch);
     void on_fetch_done(uint64_t id, NodeId to, Term term, const wal::ReadResult& result);
     void send_from_disk(NodeId to, raft::msg::AppendEntries append, const wal::ReadResult& result);
@@ -95,7 +98,8 @@ private:
     WriteId durable_{};
     std::deque<DeferredMessage> deferred_;  // sorted by write ID
     std::vector<FetchedRun> fetched_;
-    std::set<NodeId> awaiting_disk_read_;       // followers whose next message waits for a read from files
+    // The range of entries that each follower is waiting for. Invariant: each element has one read in flight.
+    std::map<NodeId, raft::msg::AppendEntries> unsent_;
     std::vector<Slice> slices_;                 // scratch
     Instant committed_read_at_ = kDistantPast;  // earliest next read; kNever while a read is in flight
     struct WaitingAppend {

@@ -268,6 +268,30 @@ TEST(SimCatchUp, CompletesWhileSourceTakesNewerSnapshots) {
     }
 }
 
+// The core streams entries that have left the leader's buffer. The entries are too large for a probe, so each
+// retransmission begins while the leader is still reading later entries, which the follower will reject.
+TEST(SimCatchUp, CompletesFromDiskIfBufferIsSmallerThanWindow) {
+    for (const uint64_t seed : {1, 2, 3}) {
+        SCOPED_TRACE(seed);
+        const ClusterOptions options{.segment_bytes = 1u << 20,
+                                     .buffer_bytes = 32u << 10,
+                                     .read_bytes_per_second = 4u << 20,
+                                     .batch_bytes_max = 16u << 10,
+                                     .in_flight_bytes_max = 16u << 20,
+                                     .state = {}};
+        CatchUpFixture world(seed, options, Duration{}, 8000);
+        const uint32_t member = world.follower();
+        world.cluster.kill(member);
+        world.run_for(seconds(2));
+        world.writer->set_appending(false);
+        world.cluster.start(member);
+        const Index last = world.cluster.node(world.leader())->core().last();
+        world.run_until(
+            [&] { return world.cluster.is_up(member) && world.cluster.node(member)->core().last() >= last; },
+            seconds(20));
+    }
+}
+
 // H19: the leader sends more entries at once than the preallocated segments of a young log can hold. If the
 // follower accepted them, its vote would wait behind them for free space.
 TEST(SimCatchUp, YoungFollowerWithFullDiskCanStillVote) {
