@@ -13,20 +13,21 @@ Result<void> BackupFetcher::start() {
 
 /// A backup may have tens of thousands of files, so they are listed incrementally.
 std::optional<pb::Request> BackupFetcher::next_request() {
-    if (in_flight_.size() >= kInFlightMax || next_file_ == info_.files()) return std::nullopt;
+    if (in_flight_.size() >= kInFlightMax) return std::nullopt;
     pb::Request request;
-    if (next_file_ == listed_files_) {
+    if (next_file_ == files_.size()) {
+        if (listed_files_ == info_.files()) return std::nullopt;
         if (!in_flight_.empty() && in_flight_.back().bytes == 0) return std::nullopt;
         request.mutable_list_backup()->set_id(info_.id());
         request.mutable_list_backup()->set_from(listed_files_);
         in_flight_.push_back({0, 0});
         return request;
     }
-    const uint64_t size = files_[files_.size() - (listed_files_ - next_file_)].bytes();
+    const uint64_t size = files_[next_file_].info.bytes();
     const auto bytes = static_cast<uint32_t>(std::min<uint64_t>(kChunkBytes, size - next_offset_));
     pb::ReadBackup& read = *request.mutable_read_backup();
     read.set_id(info_.id());
-    read.set_file(next_file_);
+    read.set_file(files_[next_file_].number);
     read.set_offset(next_offset_);
     read.set_bytes_max(bytes);
     in_flight_.push_back({next_offset_, bytes});
@@ -44,9 +45,12 @@ Result<void> BackupFetcher::on_file_list(const pb::Response& response) {
         return error(Errc::damaged, "the member's file list does not match the announced number of files");
     for (const pb::BackupFileInfo& file : response.backup_files().files()) {
         if (file.bytes() == 0) return error(Errc::damaged, "the member listed an empty backup file");
-        files_.push_back(file);
+        if (sink_.has_file(file.name()))
+            bytes_skipped_ += file.bytes();
+        else
+            files_.push_back({listed_files_, file});
+        ++listed_files_;
     }
-    listed_files_ += count;
     return {};
 }
 
@@ -57,11 +61,14 @@ Result<void> BackupFetcher::on_response(const pb::Response& response) {
     const ChunkRequest chunk = in_flight_.front();
     in_flight_.pop_front();
     if (chunk.bytes == 0) return on_file_list(response);
-    const pb::BackupFileInfo& file = files_.front();
+    const pb::BackupFileInfo& file = files_.front().info;
     if (chunk.offset == 0) TRY_VOID(sink_.begin_file(file.name(), file.bytes()));
     bytes_received_ += chunk.bytes;
     TRY_VOID(sink_.write(as_bytes(response.backup_chunk().data())));
-    if (chunk.offset + chunk.bytes == file.bytes()) files_.pop_front();
+    if (chunk.offset + chunk.bytes == file.bytes()) {
+        files_.pop_front();
+        --next_file_;
+    }
     return {};
 }
 
