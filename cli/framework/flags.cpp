@@ -242,6 +242,14 @@ Flag Command::add_enum(const std::string& name, const std::string& description, 
     });
 }
 
+void Command::require_one_of(Flag first, Flag second) {
+    first.excludes(second);
+    app_->callback([first, second] {
+        if (first.option_->count() + second.option_->count() == 0)
+            throw CLI::RequiredError(first.option_->get_name() + " or " + second.option_->get_name());
+    });
+}
+
 void Command::add_version_flag() { app_->set_version_flag("-V,--version", "", "print the version"); }
 
 void Command::add_confirm_flags(ConfirmOptions& target) {
