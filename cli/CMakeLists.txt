@@ -52,6 +52,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         commands/wait.cpp
         commands/why.cpp
         files/authority.cpp
+        files/backup_dir.cpp
         files/backup_file.cpp
         files/directories.cpp
         files/directory_builder.cpp

@@ -6,6 +6,7 @@
 
 #include "base/format.h"
 #include "base/uuid.h"
+#include "cli/files/backup_dir.h"
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
 #include "cli/framework/flags.h"
@@ -27,7 +28,7 @@ using snapshot::ArchiveInfo;
 struct Inspection {
     std::string path;
     Result<ArchiveInfo> info;
-    std::optional<snapshot::SnapshotManifest> backup{};  // set instead of `info` for a backup file
+    std::optional<snapshot::SnapshotManifest> backup{};  // set instead of `info` for a backup
 };
 
 /// Reads the index of the archive at `path`. If `verify_contents` is true, reads and verifies the entire
@@ -42,8 +43,8 @@ Inspection inspect_archive(io::Files& files, const std::string& path, bool verif
 }
 
 /// Returns one result for the backup itself, followed by one for each archive in the backup.
-std::vector<Inspection> inspect_backup(io::Files& files, const std::string& path, bool verify_contents) {
-    auto backup = snapshot::BackupReader::open(files, path);
+std::vector<Inspection> inspect_backup(const Result<snapshot::BackupReader>& backup, const std::string& path,
+                                       bool verify_contents) {
     if (!backup) return {{path, backup.error()}};
     std::vector<Inspection> inspections{{path, ArchiveInfo{}, backup->snapshot()}};
     for (size_t i = 0; i < backup->snapshot().archives.size(); ++i) {
@@ -92,10 +93,14 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
     std::error_code ec;  // a path that cannot be examined is reported as an unreadable archive
     for (const std::string& argument : options.files) {
         TRY(file, resolve_data_path(context, argument));
-        if (std::filesystem::is_directory(file, ec))
+        if (is_backup_dir(files, file)) {
+            const std::string dir = resolve_data_dir(file);  // removes trailing slashes
+            TRY(lock, BackupDirLock::acquire(dir, BackupDirLock::Mode::read));
+            add(inspect_backup(open_backup_dir(files, dir), dir, verify_contents));
+        } else if (std::filesystem::is_directory(file, ec))
             add(inspect_data_dir(files, resolve_data_dir(file), verify_contents));
         else if (snapshot::looks_like_backup(files, file))
-            add(inspect_backup(files, file, verify_contents));
+            add(inspect_backup(snapshot::BackupReader::open(files, file), file, verify_contents));
         else if (auto opened = snapshot::ArchiveReader::open(files, file);
                  !opened && opened.error().code == Errc::damaged && !file.ends_with(".zst"))
             return error(Errc::bad_input, file + " is not an archive, a backup or a data directory",
@@ -185,7 +190,7 @@ Result<ExitCode> snapshot_verify(const Context& context, const SnapshotFilesOpti
 
 void add_snapshot_files(Command& snapshot) {
     const std::string files =
-        "archives, backups, data directories or member names; default: all members on this machine";
+        "archives, backup files or directories, data directories or member names; default: all members on this machine";
     Command& inspect = snapshot.add_subcommand(
         {.name = "inspect",
          .summary = "show the metadata of archives and backups",

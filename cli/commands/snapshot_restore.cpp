@@ -1,13 +1,18 @@
 // `raftctl snapshot restore`: creates a new cluster, on one or more machines, from a backup or from the data
 // directory of a stopped member. `raftctl recover --force-new-cluster` runs the same code under the name that
 // operators look for after a permanent loss of quorum, and also helps to compare the surviving members.
+#include <poll.h>
+#include <unistd.h>
+
 #include <algorithm>
+#include <cerrno>
 #include <filesystem>
 
 #include "base/format.h"
 #include "base/uuid.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/observe.h"
+#include "cli/files/backup_dir.h"
 #include "cli/files/directory_builder.h"
 #include "cli/files/disk_probe.h"
 #include "cli/files/files.h"
@@ -35,6 +40,7 @@ struct RestoreOptions {
     bool dry_run = false;
     // Set by `recover`, which creates a single-member cluster unless `nodes` or `config` is given.
     bool recover = false, force_new_cluster = false;
+    bool is_from_stdin() const { return !recover && from == "-"; }
     bool is_single_member() const { return recover && nodes == 0 && config.empty(); }
 };
 
@@ -82,8 +88,8 @@ Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
 std::optional<bool> source_uses_tls(const RestoreSource& source) {
     if (source.has_log) {
         if (const auto settings = load_member_settings(source)) return !settings->tls.folder.empty();
-    } else if (const auto recorded = source.backup->has_tls()) {
-        return recorded;
+    } else if (source.backup_has_tls) {
+        return source.backup_has_tls;
     }
     const auto enclosing = find_enclosing_cluster();
     if (!enclosing || enclosing->spec->id != source.dir.genesis.cluster_id) return std::nullopt;
@@ -107,14 +113,23 @@ conf::NodeSettings make_restored_settings(const RestoreSource& source, const Res
     return settings;
 }
 
+Result<void> check_restore_target_is_empty(const std::string& dir) {
+    std::error_code ec;
+    if (!fs::exists(dir, ec) || (fs::is_directory(dir, ec) && fs::is_empty(dir, ec))) return {};
+    return error(Errc::conflict, dir + " already exists",
+                 "choose another directory; a restore never overwrites existing files");
+}
+
+std::string normalize_restore_path(const fs::path& path) {
+    return (fs::absolute(path).lexically_normal() / "").parent_path().string();
+}
+
 /// Checks the target directory in advance. Otherwise, these problems would appear only after the entire
 /// staging directory has been written.
 Result<void> check_restore_target(const RestoreSource& source, const RestoredCluster& cluster) {
     const std::string& dir = cluster.dir;
+    TRY_VOID(check_restore_target_is_empty(dir));
     std::error_code ec;
-    if (fs::exists(dir, ec) && !(fs::is_directory(dir, ec) && fs::is_empty(dir, ec)))
-        return error(Errc::conflict, dir + " already exists",
-                     "choose another directory; a restore never overwrites existing files");
     const auto mounts = conf::read_text_file("/proc/self/mountinfo");
     const auto mount = mounts ? find_mount(*mounts, fs::weakly_canonical(dir, ec).string()) : std::nullopt;
     if (mount && fs::exists(dir, ec) && fs::equivalent(mount->point, dir, ec))
@@ -132,7 +147,7 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
     RestoredCluster cluster;
     const fs::path old = fs::path(source.dir.path).parent_path().parent_path();
     const fs::path dir = options.dir.empty() ? old.string() + "-recovered" : options.dir;
-    cluster.dir = (fs::absolute(dir).lexically_normal() / "").parent_path().string();
+    cluster.dir = normalize_restore_path(dir);
     if (options.config.empty()) {
         TRY(spec, make_local_spec(source, options, cluster.dir));
         cluster.spec = std::move(spec);
@@ -191,14 +206,65 @@ std::string format_names_with_ids(const conf::ClusterSpec& spec) {
     return names;
 }
 
+/// A copy of standard input, which open() returns for every path. A restore reads its source several times,
+/// which is impossible with a pipe. The copy has no name, so its space is freed however the process exits.
+class StdinCopy final : public OwnerFiles {
+public:
+    static constexpr const char* kName = "standard input";
+    using OwnerFiles::OwnerFiles;
+    io::FileId open(std::string_view, io::OpenMode, int& error) override {
+        error = 0;
+        return file_;
+    }
+    void close(io::FileId) override {}  // the file table closes the file
+
+    /// Copies standard input to a temporary file next to `dir`. Stops early if the input is not a tar file.
+    /// Errors: failed if interrupted; io.
+    Result<void> fill(const std::string& dir) {
+        const std::string path = fmt::format("{}.{}.unfinished", dir, to_hex(random_number()));
+        int err = 0;
+        file_ = OwnerFiles::open(path, io::OpenMode::create_new, err);
+        if (file_ == io::kNoFile) return file_error("create", path, err);
+        remove(path);
+        std::vector<std::byte> buffer(1u << 20);
+        for (uint64_t offset = 0; offset < snapshot::kTarBlockBytes || snapshot::looks_like_backup(*this, kName);) {
+            pollfd fds[] = {{STDIN_FILENO, POLLIN, 0}, {interrupt_fd(), POLLIN, 0}};
+            const int ready = ::poll(fds, 2, -1);
+            if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was created");
+            const ssize_t count = ready < 0 ? -1 : ::read(STDIN_FILENO, buffer.data(), buffer.size());
+            if (count == 0) break;
+            if (count < 0 && (errno == EINTR || errno == EAGAIN)) continue;
+            if (count < 0) return file_error("read", kName, errno);
+            const io::FileResult result = write(file_, offset, ByteView(buffer).first(static_cast<size_t>(count)));
+            if (result.error != 0) return file_error("copy standard input to", parent_dir(dir), result.error);
+            offset += result.bytes;
+        }
+        return {};
+    }
+
+private:
+    io::FileId file_ = io::kNoFile;
+};
+
+Result<RestoreSource> open_stdin_source(const RestoreOptions& options, StdinCopy& copy) {
+    if (::isatty(STDIN_FILENO) != 0)
+        return error(Errc::bad_input, "cannot read a backup from a terminal", "raftctl snapshot restore FILE DIR");
+    const std::string dir = normalize_restore_path(options.dir);
+    TRY_VOID(check_restore_target_is_empty(dir));  // fail before the input is consumed
+    TRY_VOID(check_writable_dir(parent_dir(dir)));
+    TRY_VOID(copy.fill(dir));
+    return open_backup_source(copy, StdinCopy::kName);
+}
+
 /// Opens a backup or a member's data directory. For a data directory, also acquires `lock`, which prevents
-/// the member from starting.
+/// the member from starting. For a backup directory, acquires `backup_lock`, which prevents a save.
 Result<RestoreSource> open_restore_source(const RestoreOptions& options, io::Files& files,
-                                          std::optional<io::asio::DirectoryLock>& lock) {
+                                          std::optional<io::asio::DirectoryLock>& lock,
+                                          std::optional<BackupDirLock>& backup_lock) {
     if (options.from.empty() || (options.dir.empty() && !options.recover))
         return error(Errc::bad_input, "a file or directory name is empty", "raftctl snapshot restore backup.tar fresh");
     std::error_code ec;
-    const fs::path path = resolve_data_dir((fs::absolute(options.from).lexically_normal() / "").parent_path().string());
+    const fs::path path = resolve_data_dir(normalize_restore_path(options.from));
     const fs::path real = fs::canonical(path, ec);  // symbolic links are allowed
     const std::string command = options.recover ? "raftctl recover --force-new-cluster " : "raftctl snapshot restore ";
     const std::string dir_argument = options.recover ? "" : " DIR";
@@ -209,7 +275,11 @@ Result<RestoreSource> open_restore_source(const RestoreOptions& options, io::Fil
                      fmt::format("{} resolves to {}, which belongs to a different user", options.from, real.string()),
                      fmt::format("if you intended to use that path, run {}{}{}", command, shell_quote(real.string()),
                                  dir_argument));
-    if (!options.recover && !fs::is_directory(path, ec))
+    if (!options.recover && is_backup_dir(files, real.string())) {
+        TRY(acquired, BackupDirLock::acquire(real.string(), BackupDirLock::Mode::read));
+        backup_lock.emplace(std::move(acquired));
+    }
+    if (!options.recover && (backup_lock || !fs::is_directory(path, ec)))
         return open_backup_source(files, real.empty() ? options.from : real.string());
     TRY(acquired,
         lock_data_dir(path.string(),
@@ -361,10 +431,15 @@ Result<void> verify_with_progress(const Context& context, io::Files& files, cons
     });
 }
 
-Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& options, io::Files& files) {
+Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& options) {
     TRY(upto, parse_restore_limit(options));
+    io::asio::FileTable table;
+    OwnerFiles files(table);
+    StdinCopy stdin_copy(table);
     std::optional<io::asio::DirectoryLock> lock;
-    TRY(source, open_restore_source(options, files, lock));
+    std::optional<BackupDirLock> backup_lock;
+    TRY(source, options.is_from_stdin() ? open_stdin_source(options, stdin_copy)
+                                        : open_restore_source(options, files, lock, backup_lock));
     if (lock) TRY_VOID(check_cluster_is_lost(context, source));
     RestoredCluster cluster;
     if (!options.dry_run || !options.recover) {  // fail early, before the slow verification
@@ -377,14 +452,17 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     unquiet.quiet = false;
     for (const std::string& warning : source.warnings) print_note(unquiet, "warning: " + warning);
     if (upto) TRY_VOID(truncate_source(files, source, *upto));
-    if (const uint64_t last = raw(source.last.lsn_next) - 1;
-        upto && upto->by == RestoreTarget::By::lsn && last < upto->value)
+    const uint64_t last = raw(source.last.lsn_next) - 1;
+    if (upto && upto->by == RestoreTarget::By::lsn && last < upto->value)
         print_note(context, fmt::format("warning: LSN {} is not the end of its batch, and batches are "
                                         "restored atomically; the last restored record is LSN {}",
                                         options.to, last));
+    else if (upto)
+        print_note(context, fmt::format("the last restored record is LSN {}", last));
     if (lock)
         if (auto exit = confirm_recovery(context, source, options, cluster.dir)) return *exit;
-    if (options.dry_run) return *confirm(context, LocatedCluster{}, {.dry_run = true}, "");
+    if (options.dry_run)
+        return *confirm(context, LocatedCluster{}, {.dry_run = true}, "", "y", Json::object().add("lsn", last));
     bool has_staging_dir = false;
     cluster.on_staging_created = [&has_staging_dir] { has_staging_dir = true; };
     auto genesis = create_restored_cluster(files, source, cluster);
@@ -398,12 +476,12 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
 }
 
 Result<ExitCode> snapshot_restore(const Context& context, const RestoreOptions& given) {
-    TRY(from, resolve_data_path(context, given.from));
     RestoreOptions options = given;
-    options.from = from;
-    io::asio::FileTable table;
-    OwnerFiles files(table);
-    auto result = execute_restore(context, options, files);
+    if (!given.is_from_stdin()) {
+        TRY(from, resolve_data_path(context, given.from));
+        options.from = from;
+    }
+    auto result = execute_restore(context, options);
     return result ? *result : fail_interruptible(context, result.error());
 }
 
@@ -430,7 +508,9 @@ void add_snapshot_restore(Command& snapshot) {
                                              "raftctl snapshot restore backup.tar fresh --config cluster.toml "
                                              "--to @2026-11-20T10:00Z"});
     RestoreOptions& options = restore.set_handler(snapshot_restore);
-    restore.add_string("FILE", options.from, "a backup from `snapshot save`, or a stopped member's data directory")
+    restore
+        .add_string("FILE", options.from,
+                    "a backup file or directory, `-` for standard input, or a stopped member's data directory")
         .required();
     restore.add_string("DIR", options.dir, "new or empty directory for the cluster").required();
     restore.add_flag("--dry-run", options.dry_run, "only verify FILE; for a stopped member, also summarize its log");

@@ -1,13 +1,16 @@
-// `raftctl snapshot save`: downloads a snapshot of all committed entries from one member into a backup file.
+// `raftctl snapshot save`: downloads a snapshot of all committed entries from one member into a backup file, or
+// updates a backup directory with the files that the directory lacks.
 #include <unistd.h>
 
 #include <bit>
+#include <cerrno>
 #include <filesystem>
 
 #include "base/format.h"
 #include "base/uuid.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/snapshots.h"
+#include "cli/files/backup_dir.h"
 #include "cli/files/backup_file.h"
 #include "cli/files/directory_builder.h"
 #include "cli/files/files.h"
@@ -25,6 +28,7 @@ namespace {
 
 struct SaveOptions {
     std::string file;  // `-` selects standard output
+    std::string dir;   // the backup directory; set instead of `file`
     std::string node;  // member to download from; empty selects any available member
     bool force = false;
 };
@@ -84,24 +88,42 @@ Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedC
     return last_error;
 }
 
-/// Records whether the cluster uses TLS. Queries the member, because a client on the admin socket needs no
-/// certificate even with TLS.
-Result<void> record_tls_usage(MemberConnection& connection, BackupFile& file) {
-    pb::Request request;
-    request.mutable_status();
-    TRY(response, query_member(connection, request));
-    if (response.has_status()) file.record_tls(response.status().certificates_end_s() != 0);
+/// Checks that a member is reachable, which gives a clearer error than a failed backup request. Does not keep
+/// the connection, because the member may close it as idle during the wait for the snapshot.
+Result<void> check_backup_member_reachable(const Context& context, const LocatedCluster& cluster,
+                                           const std::string& node) {
+    TRY(endpoints, backup_endpoints(context, cluster, node));
+    TRY_VOID(find_responsive_endpoint(endpoints, known_cluster_id(cluster), context.timeout));
     return {};
 }
 
-Result<void> download_backup(const Context& context, MemberConnection& connection, client::BackupFetcher& fetch,
-                             uint64_t total_bytes) {
+/// Takes a snapshot of all committed entries and starts a backup on a member that has the snapshot.
+Result<BackupSession> begin_current_backup(const Context& context, const LocatedCluster& cluster,
+                                           const std::string& node) {
+    TRY(index, begin_snapshot(context, cluster));
+    if (index == 0) return error(Errc::not_found, "cannot save a backup because the log is empty", "raftctl append");
+    return begin_backup_on_any(context, cluster, index, node);
+}
+
+/// Records whether the cluster uses TLS. Queries the member, because a client on the admin socket needs no
+/// certificate even with TLS.
+template <class Destination>
+Result<void> record_tls_usage(MemberConnection& connection, Destination& destination) {
+    pb::Request request;
+    request.mutable_status();
+    TRY(response, query_member(connection, request));
+    if (response.has_status()) destination.record_tls(response.status().certificates_end_s() != 0);
+    return {};
+}
+
+Result<void> download_backup(const Context& context, MemberConnection& connection, client::BackupFetcher& fetch) {
     TRY_VOID(fetch.start());
     uint64_t reported_bytes = 0;
     while (!fetch.is_done()) {
         while (auto request = fetch.next_request()) connection.call->send(*request);
         TRY(response, receive_response(connection));
         TRY_VOID(fetch.on_response(response));
+        const uint64_t total_bytes = fetch.bytes_total();
         if (is_progress_enabled(context) && fetch.bytes_received() - reported_bytes > total_bytes / 100) {
             reported_bytes = fetch.bytes_received();
             print_note(context, fmt::format("{} of {}", format_bytes(reported_bytes), format_bytes(total_bytes)));
@@ -113,30 +135,99 @@ Result<void> download_backup(const Context& context, MemberConnection& connectio
     return {};
 }
 
+uint64_t count_backup_archives(const pb::BackupStarted& info) {
+    return std::max(info.files(), 3u) - 3;  // excludes the manifest, genesis and state
+}
+
+Json backup_to_json(const std::string& path, const pb::BackupStarted& info, uint64_t bytes) {
+    Json json = Json::object();
+    json.add("file", path).add("member", info.member());
+    json.add("index", info.index()).add("first_lsn", info.first_lsn()).add("lsn", info.lsn());
+    return json.add("archives", count_backup_archives(info)).add("bytes", bytes);
+}
+
+std::string format_backup(const std::string& path, const pb::BackupStarted& info, uint64_t bytes) {
+    return fmt::format("{}: {}, index {}, {}, {}, from {}", path, format_record_range(info.first_lsn(), info.lsn() + 1),
+                       info.index(), format_count(count_backup_archives(info), "archive"), format_bytes(bytes),
+                       info.member());
+}
+
 void print_backup_result(const Context& context, const std::string& path, const pb::BackupStarted& info,
                          BackupFile& file) {
     const std::string digest = snapshot::to_hex(std::bit_cast<snapshot::ContentHash>(file.sha256()));
-    const uint64_t archives = std::max(info.files(), 3u) - 3;  // excludes the manifest, genesis and state
     if (context.output != Output::text && path != "-") {
-        Json json = Json::object();
-        json.add("file", path).add("member", info.member());
-        json.add("index", info.index()).add("first_lsn", info.first_lsn()).add("lsn", info.lsn());
-        json.add("archives", archives).add("bytes", file.bytes()).add("sha256", digest);
-        print_json(json);
+        print_json(backup_to_json(path, info, file.bytes()).add("sha256", digest));
         return;
     }
-    const std::string text =
-        fmt::format("{}: {}, index {}, {}, {}, from {}", path, format_record_range(info.first_lsn(), info.lsn() + 1),
-                    info.index(), format_count(archives, "archive"), format_bytes(file.bytes()), info.member());
-    for (const std::string& line : {text, "sha256 " + digest})
+    for (const std::string& line : {format_backup(path, info, file.bytes()), "sha256 " + digest})
         if (path == "-")
             print_note(context, line);
         else
             write_summary(context, line + "\n");
 }
 
+void print_backup_dir_result(const Context& context, const std::string& path, const pb::BackupStarted& info,
+                             const BackupDirWriter& writer) {
+    if (context.output != Output::text) {
+        Json json = backup_to_json(path, info, info.bytes());
+        json.add("fetched_archives", writer.fetched_archives()).add("written_bytes", writer.written_bytes());
+        print_json(json.add("corrupt_archives", uint64_t{writer.corruptions().size()}));
+        return;
+    }
+    write_summary(
+        context, fmt::format("{}\nfetched {}, wrote {}\n", format_backup(path, info, info.bytes()),
+                             format_count(writer.fetched_archives(), "archive"), format_bytes(writer.written_bytes())));
+}
+
+/// Durably creates the directory `argument` unless it exists, and returns its path without symbolic links.
+Result<std::string> create_backup_dir(io::Files& files, const std::string& argument) {
+    namespace fs = std::filesystem;
+    std::error_code ec;
+    const fs::path given = (fs::absolute(argument, ec) / "").parent_path(), dir = fs::weakly_canonical(given, ec);
+    if (ec) return file_error("resolve", argument, ec.value());
+    if (!can_redirect_to(given.parent_path(), dir))
+        return error(Errc::denied,
+                     fmt::format("{} resolves to {}, which belongs to a different user", argument, dir.string()),
+                     "if you trust the link, specify its target directly");
+    if (fs::is_directory(dir, ec)) return dir.string();
+    if (fs::exists(dir, ec)) return error(Errc::conflict, argument + " is not a directory", "choose a different name");
+    TRY_VOID(check_writable_dir(dir.parent_path()));
+    int err = files.create_dir(dir.string()).error;
+    if (err == 0 || err == EEXIST) err = files.sync_dir(dir.parent_path().string()).error;
+    if (err != 0) return file_error("create", argument, err);
+    return dir.string();
+}
+
+Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
+    TRY_VOID(check_backup_member_reachable(context, cluster, options.node));
+    io::asio::FileTable table;
+    OwnerFiles files(table);
+    TRY(dir, create_backup_dir(files, options.dir));
+    TRY_VOID(check_writable_dir(dir));
+    // Check before locking, so that LOCK is never created in a directory that is refused.
+    TRY_VOID(BackupDirWriter(files, dir, {}).check_ownership(known_cluster_id(cluster)));
+    TRY(lock, BackupDirLock::acquire(dir, BackupDirLock::Mode::write));
+    BackupDirWriter writer(files, dir, [&](uint64_t bytes) { return check_writable_dir(dir, bytes); });
+    TRY_VOID(writer.open(known_cluster_id(cluster), [] { return !is_interrupted(); }));
+    Context unquiet = context;  // -q must not hide a failing disk
+    unquiet.quiet = false;
+    for (const std::string& corruption : writer.corruptions())
+        print_note(unquiet, "warning: " + corruption + "; the archive will be fetched again if it is still needed");
+    TRY(session, begin_current_backup(context, cluster, options.node));
+    TRY_VOID(record_tls_usage(session.connection, writer));
+    client::BackupFetcher fetcher(session.info, writer);
+    TRY_VOID(download_backup(context, session.connection, fetcher));
+    TRY_VOID(writer.finish());
+    print_backup_dir_result(context, options.dir, session.info, writer);
+    return {};
+}
+
 Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& options) {
     TRY(cluster, find_cluster(context));
+    if (!options.dir.empty()) {
+        const Result<void> saved = save_into_dir(context, cluster, options);
+        return saved ? finish_output(ExitCode::success) : fail_interruptible(context, saved.error());
+    }
     const bool to_stdout = options.file == "-";
     if (to_stdout && ::isatty(STDOUT_FILENO) != 0)
         return error(Errc::bad_input, "cannot write a backup to a terminal", "raftctl snapshot save FILE");
@@ -156,16 +247,9 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
             return error(Errc::conflict, options.file + " is not a backup, so --force will not replace it",
                          "choose a different file name");
     }
-    // Check reachability first, because that gives the clearest error. Do not keep the connection: the member
-    // may close it as idle during the wait for the snapshot.
-    auto endpoints = backup_endpoints(context, cluster, options.node);
-    if (!endpoints) return fail_interruptible(context, endpoints.error());
-    const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
-    if (auto reachable = find_responsive_endpoint(*endpoints, cluster_id, context.timeout); !reachable)
+    if (auto reachable = check_backup_member_reachable(context, cluster, options.node); !reachable)
         return fail_interruptible(context, reachable.error());
-    TRY(index, begin_snapshot(context, cluster));
-    if (index == 0) return error(Errc::not_found, "cannot save a backup because the log is empty", "raftctl append");
-    auto session = begin_backup_on_any(context, cluster, index, options.node);
+    auto session = begin_current_backup(context, cluster, options.node);
     if (!session) return fail_interruptible(context, session.error());
     const pb::BackupStarted& info = session->info;
     const uint64_t mtime_s = info.time_ms() / 1000;
@@ -179,7 +263,7 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
     auto result = file->open(options.force);
     if (result && !to_stdout) result = check_writable_dir(parent_dir(path->string()), info.bytes());
     if (result) result = record_tls_usage(session->connection, *file);
-    if (result) result = download_backup(context, session->connection, fetcher, info.bytes());
+    if (result) result = download_backup(context, session->connection, fetcher);
     if (result) result = file->finish();
     if (!result) {
         file->discard();
@@ -194,13 +278,16 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
 void add_snapshot_save(Command& snapshot) {
     Command& info =
         snapshot.add_subcommand({.name = "save",
-                                 .summary = "back up a running cluster to a tar file",
+                                 .summary = "back up a running cluster to a tar file or a directory",
                                  .examples = "raftctl snapshot save backup.tar\n"
                                              "raftctl snapshot save - --node n2 | ssh vault 'cat > backup.tar'"});
     SaveOptions& options = info.set_handler(snapshot_save);
-    info.add_string("FILE", options.file, "file to create, or `-` for standard output").required();
+    const Flag file = info.add_string("FILE", options.file, "file to create, or `-` for standard output");
+    const Flag into = info.add_string("--into DIR", options.dir,
+                                      "create or update the backup in this directory, fetching only missing archives");
+    info.require_one_of(file, into);
     info.add_string("--node NAME", options.node, "member to download from; default: any up-to-date member");
-    info.add_flag("--force", options.force, "replace an existing backup after the new one is complete");
+    info.add_flag("--force", options.force, "replace an existing FILE after the new backup is complete").excludes(into);
 }
 
 }  // namespace raftd::cli

@@ -16,7 +16,7 @@ namespace raftd::cli {
 
 /// Blocking file access that, when run as root, impersonates the directory's owner for each operation on a
 /// path.
-class OwnerFiles final : public io::asio::PosixFiles {
+class OwnerFiles : public io::asio::PosixFiles {
 public:
     using PosixFiles::PosixFiles;
     io::FileId open(std::string_view path, io::OpenMode mode, int& error) override;

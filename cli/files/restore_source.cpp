@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "cli/files/backup_dir.h"
 #include "snapshot/backup/restored_state.h"
 #include "snapshot/incoming.h"
 #include "wal/offline.h"
@@ -91,8 +92,14 @@ Result<void> attach_backup(snapshot::BackupReader backup, RestoreSource& source)
 }  // namespace
 
 Result<RestoreSource> open_backup_source(io::Files& files, const std::string& path) {
-    TRY(backup, snapshot::BackupReader::open(files, path));
+    const bool is_dir = is_backup_dir(files, path);
+    TRY(backup, is_dir ? open_backup_dir(files, path) : snapshot::BackupReader::open(files, path));
     RestoreSource source;
+    source.backup_has_tls = backup.has_tls();
+    if (is_dir) {
+        TRY(label, read_backup_label(files, path));
+        source.backup_has_tls = label.has_tls;
+    }
     source.dir.genesis = backup.genesis();
     source.last = backup.snapshot().at;
     source.config.membership = backup.snapshot().configs.back().membership;

@@ -18,6 +18,7 @@ struct RestoreSource {
     snapshot::DataDir dir;  // the stopped member's directory; for a backup, only `genesis` is set
     /// The archives and the state at their end. Unset if the source has only a log.
     std::optional<snapshot::BackupReader> backup;
+    std::optional<bool> backup_has_tls;                // whether the saved cluster used TLS, if the backup records that
     std::optional<snapshot::RestorePoint> truncation;  // set if the restore ends within the archives
     bool has_log = false;                              // the member's log continues after the archives
     LogPoint last;                                     // the point after the last entry to restore
@@ -29,7 +30,8 @@ struct RestoreSource {
     const snapshot::MemberInfo& self() const { return config.infos.at(dir.identity.id); }
 };
 
-/// Opens the backup at `path` as a restore source. Returns any error of BackupReader::open().
+/// Opens the backup file or backup directory at `path` as a restore source. Returns any error of
+/// BackupReader::open() or open_backup_dir().
 Result<RestoreSource> open_backup_source(io::Files& files, const std::string& path);
 /// Opens the data directory of a stopped member as a restore source.
 ///

@@ -55,6 +55,9 @@ class Running(unittest.TestCase):
     def test_block_backup(self):
         self.run_block("backup", ends_in="demo-restored")
 
+    def test_block_incremental(self):
+        self.run_block("incremental")
+
     def test_block_fsck(self):
         self.run_block("fsck")
 

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Tests backups of a running cluster and restores: with a different number of members, on several machines, up to a
-record or a time, and from invalid files."""
+record or a time, and from invalid files. Also tests incremental backups."""
 
+import fcntl
 import hashlib
 import io
 import json
@@ -458,6 +459,224 @@ class Backup(unittest.TestCase):
         yield "a flipped bit in an archive", flipped, 8
         yield "a decompression bomb before an archive", bomb, 8
         yield "no files", lambda entries: entries.clear(), 2
+
+
+def save_into(cluster, directory, *flags):
+    return json.loads(cluster.run("snapshot", "save", "--into", directory, "-o", "json", *flags).stdout)
+
+
+def verified_lsn(cluster, directory):
+    return json.loads(cluster.run("snapshot", "verify", directory, "-o", "json").stdout)["files"][0]["lsn"]
+
+
+def versions_of(directory):
+    """Returns the attributes from which rsync and rclone detect a changed file."""
+    return {(path.name, path.stat().st_mtime_ns, path.stat().st_size) for path in directory.iterdir()}
+
+
+def restore_from_stdin(cluster, content, directory, *flags):
+    command = ["raftctl", "snapshot", "restore", "-", directory, "--base-port", str(PORTS), *flags]
+    return subprocess.run(command, input=content, cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, check=False)
+
+
+class Incremental(unittest.TestCase):
+    def assert_no_leftovers(self, directory):
+        name = (directory / "CURRENT").read_text().split()[0]
+        manifest = json.loads((directory / name).read_text())
+        self.assertEqual({path.name for path in directory.iterdir() if path.suffix != ".zst"},
+                         {"BACKUP", "LOCK", "CURRENT", name, manifest["genesis"], f"state-{manifest['at']['index']}"})
+        self.assertEqual(sorted(path.stat().st_size for path in directory.glob("*.zst")),
+                         sorted(archive["file_bytes"] for archive in manifest["archives"]))
+
+    def assert_refused(self, cluster, directory, message, *flags, code=7):
+        before = versions_of(directory)
+        self.assertIn(message, cluster.run("snapshot", "save", "--into", directory, *flags, check=code).stderr)
+        self.assertEqual(versions_of(directory), before)
+
+    def test_second_save_fetches_only_the_new_archive(self):
+        with Cluster(1) as cluster:
+            directory = cluster.work / "backup"
+            cluster.run("append", "one")
+            save_into(cluster, directory)
+            before = versions_of(directory)
+            cluster.run("append", "two")
+            output = save_into(cluster, directory)
+            self.assertEqual((output["archives"], output["fetched_archives"]), (2, 1))
+            self.assertEqual(output["written_bytes"], sum(size for _, _, size in versions_of(directory) - before))
+            self.assert_no_leftovers(directory)
+            self.assertEqual(json.loads(restore(cluster, directory, "new", "--dry-run", "-o", "json").stdout)["lsn"], 2)
+
+    @long_tier
+    def test_members_that_compress_differently_share_a_directory(self):
+        with Cluster(3, start=False) as cluster:
+            cluster.configure("n2", "snapshot", compression=15)
+            cluster.run("start")
+            directory = cluster.work / "backup"
+            records = [f"record {n * n}" for n in range(3000)]
+            cluster.run("append", stdin="\n".join(records) + "\n")
+            first = save_into(cluster, directory, "--node", "n1")
+            second = save_into(cluster, directory, "--node", "n2")
+            self.assertNotEqual(first["bytes"], second["bytes"])
+            self.assertEqual(second["fetched_archives"], 0)
+            self.assert_no_leftovers(directory)
+            # Fetching the archive again changes its size, so the manifest of the same snapshot needs a new name.
+            current = (directory / "CURRENT").read_text().split()[0]
+            next(directory.glob("*.zst")).unlink()
+            self.assertEqual(save_into(cluster, directory, "--node", "n2")["fetched_archives"], 1)
+            self.assertNotEqual((directory / "CURRENT").read_text().split()[0], current)
+            self.assert_no_leftovers(directory)
+            cluster.run("append", "last")
+            save_into(cluster, directory, "--node", "n3")
+            cluster.run("snapshot", "inspect", directory)
+            cluster.run("stop")
+            self.assertNotIn("TLS", restore(cluster, directory, cluster.work / "new", "--nodes", 1).stderr)
+            with Restored(cluster.work, cluster.work / "new", ["n1"]) as new:
+                self.assertEqual(new.records("n1"), list(enumerate([*records, "last"], 1)))
+                self.assert_refused(new, directory, "backup of another cluster")
+                save_into(new, cluster.work / "second")
+                new.run("append", "after the restore")
+                self.assertEqual(save_into(new, cluster.work / "second")["fetched_archives"], 1)
+
+    @long_tier
+    def test_corrupt_archives_are_fetched_again_and_trimmed_archives_are_removed(self):
+        with Cluster(1) as cluster:
+            directory = cluster.work / "backup"
+            for n in range(3):
+                cluster.run("append", f"record {n}")
+                save_into(cluster, directory)
+            archive = next(directory.glob("1-*.zst"))
+            good = archive.read_bytes()
+            for content in (good[:20] + bytes([good[20] ^ 1]) + good[21:], good[:-1], b"", None):
+                archive.unlink()
+                if content is not None:
+                    archive.write_bytes(content)
+                cluster.run("snapshot", "verify", directory, check=8)
+                restore(cluster, directory, cluster.work / "new", check=8)
+                done = cluster.run("snapshot", "save", "--into", directory, "-q")
+                self.assertEqual(archive.name in done.stderr, content is not None)
+                self.assertEqual(archive.read_bytes(), good)
+            (directory / "CURRENT").write_text("corrupt\n")
+            self.assert_refused(cluster, directory, "and save again", code=8)
+            (directory / "CURRENT").unlink()
+            cluster.run("snapshot", "verify", directory, check=6)
+            self.assertEqual(save_into(cluster, directory)["fetched_archives"], 0)
+            cluster.run("trim", "--before", 3, "--yes")
+            until(lambda: not (cluster.dir / "n1/data/snapshot" / archive.name).exists(), "the trim")
+            self.assertEqual(save_into(cluster, directory)["first_lsn"], 3)
+            self.assertFalse(archive.exists())
+            self.assert_no_leftovers(directory)
+            self.assertEqual(verified_lsn(cluster, directory), 3)
+
+    @long_tier
+    def test_interrupted_save_leaves_a_usable_backup(self):
+        with Cluster(1) as cluster:
+            original, directory = cluster.work / "original", cluster.work / "backup"
+            cluster.run("append", "one")
+            save_into(cluster, original)
+            for record in ("two", "three"):
+                cluster.run("append", record)
+                cluster.run("snapshot", "take")
+            outcomes = set()
+            for fault in ("write:%d:ENOSPC", "sync:%d:EIO", "rename:%d:KILL", "remove:%d:KILL"):
+                for call in range(1, 30):
+                    shutil.rmtree(directory, ignore_errors=True)
+                    shutil.copytree(original, directory)
+                    shim = {"LD_PRELOAD": str(BUILD / "libraftd_disk_shim.so"), "RAFTD_SHIM_DIR": str(directory),
+                            "RAFTD_SHIM_FAULT": fault % call + ":once"}
+                    with unittest.mock.patch.dict(ENVIRONMENT, shim):
+                        if cluster.run("snapshot", "save", "--into", directory, check=False).returncode == 0:
+                            break
+                    outcomes.add((verified_lsn(cluster, directory), save_into(cluster, directory)["fetched_archives"]))
+                    self.assert_no_leftovers(directory)
+                self.assertTrue(1 < call < 29, fault)
+            self.assertEqual(outcomes, {(1, 2), (1, 1), (1, 0), (3, 0)})
+
+    @long_tier
+    def test_foreign_and_newer_directories_are_refused(self):
+        with Cluster(1) as cluster:
+            directory, other = cluster.work / "backup", cluster.work / "other"
+            cluster.run("append", "one")
+            cluster.run("stop")
+            shutil.copytree(cluster.dir / "n1/data", cluster.work / "early")
+            cluster.run("start")
+            cluster.run("append", "--batch", 1, *"abcdefgh")
+            save_into(cluster, directory)
+            self.assert_refused(cluster, cluster.dir / "n1/data/snapshot", "is not a backup directory")
+            for foreign in (other, directory):
+                foreign.mkdir(exist_ok=True)
+                (foreign / "notes.tmp").write_text("notes")
+                self.assert_refused(cluster, foreign, "it contains notes.tmp")
+                (foreign / "notes.tmp").unlink()
+            for flags in (["--force"], ["file.tar"]):
+                self.assert_refused(cluster, directory, "cannot be used together", *flags, code=2)
+            cluster.run("snapshot", "save", "--into", "cluster.toml", check=7)
+            cluster.run("snapshot", "save", "--into", "missing/backup", check=6)
+            # With --endpoint, the cluster ID is unknown until the manifest arrives.
+            label = (directory / "BACKUP").read_text()
+            (directory / "BACKUP").write_text(re.sub(r"cluster \w+", "cluster " + "0" * 32, label))
+            endpoint = re.search(r'^client = "(.*)"', (cluster.dir / "cluster.toml").read_text(), re.M)[1]
+            before = versions_of(directory)
+            done = raftctl("snapshot", "save", "--into", directory, "--endpoint", endpoint, cwd=other, check=7)
+            self.assertIn("backup of another cluster", done.stderr)
+            self.assertEqual(versions_of(directory), before)
+            (directory / "BACKUP").write_text(label)
+            # Roll the member back, as restoring a virtual machine would.
+            cluster.run("stop")
+            shutil.copytree(cluster.work / "early", other / "data")
+            shutil.rmtree(cluster.dir / "n1/data")
+            (other / "data").rename(cluster.dir / "n1/data")
+            cluster.run("start")
+            self.assert_refused(cluster, directory, "contains a newer backup")
+            cluster.run("append", "--batch", 1, *"ABCDEFGHIJKLMNOP")
+            self.assert_refused(cluster, directory, "different history")
+
+    @long_tier
+    def test_directory_records_tls(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            cluster.run("append", "one")
+            save_into(cluster, "../backup/")
+            self.assertIn("the original cluster used TLS, so", restore(cluster, "../backup/", "../new").stderr)
+
+    @long_tier
+    def test_concurrent_saves_exclude_each_other(self):
+        with Cluster(1) as cluster:
+            directory = cluster.work / "backup"
+            for lsn in range(1, 4):
+                cluster.run("append", "record")
+                calls = [subprocess.Popen(["raftctl", "snapshot", "save", "--into", directory, "-q"], cwd=cluster.dir,
+                                          env=ENVIRONMENT, stderr=subprocess.DEVNULL) for _ in range(4)]
+                self.assertIn({call.wait() for call in calls}, ({0}, {0, 7}))
+                self.assertEqual(verified_lsn(cluster, directory), lsn)
+                self.assert_no_leftovers(directory)
+            with open(directory / "LOCK") as lock:
+                fcntl.flock(lock, fcntl.LOCK_SH)
+                self.assert_refused(cluster, directory, "is in use")
+                cluster.run("snapshot", "verify", directory)
+                fcntl.flock(lock, fcntl.LOCK_EX)
+                cluster.run("snapshot", "verify", directory, check=7)
+                restore(cluster, directory, cluster.work / "new", check=7)
+
+    @long_tier
+    def test_restore_reads_stdin_and_prints_the_actual_last_lsn(self):
+        with Cluster(1) as cluster:
+            for batch in ("ab", "cde"):
+                cluster.run("append", *batch)
+            cluster.run("snapshot", "save", "../save.tar")
+            cluster.run("stop")
+            content, directory = (cluster.work / "save.tar").read_bytes(), cluster.work / "new"
+            before = set(cluster.work.iterdir())
+            for invalid, code in ((b"", 2), (b"text\n" * 1000, 2), (content[:len(content) // 2], 8)):
+                done = restore_from_stdin(cluster, invalid, directory)
+                self.assertEqual((done.returncode, b"standard input" in done.stderr), (code, True), done.stderr)
+            for to, last in (("4", 2), ("5", 5), ("@2100-01-01", 5)):
+                done = restore_from_stdin(cluster, content, directory, "--to", to, "--dry-run")
+                self.assertIn(f"the last restored record is LSN {last}\n", done.stderr.decode())
+            self.assertEqual(set(cluster.work.iterdir()), before)
+            done = restore_from_stdin(cluster, content, directory, "--to", "4", "-o", "json")
+            self.assertEqual(json.loads(done.stdout)["lsn"], 2)
+            self.assertEqual(restore_from_stdin(cluster, content, directory).returncode, 7)
+            with Restored(cluster.work, directory, ["n1"]) as new:
+                self.assertEqual(new.records("n1"), [(1, "a"), (2, "b")])
 
 
 if __name__ == "__main__":

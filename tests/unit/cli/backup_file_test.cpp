@@ -1,7 +1,8 @@
 // Verifies that a backup file is either complete or absent after a power loss, and that invalid data from a
-// member never gets the final file name.
+// member never gets the final file name. Also verifies that a backup directory always contains a usable backup.
 #include <gtest/gtest.h>
 
+#include "cli/files/backup_dir.h"
 #include "cli/files/backup_file.h"
 #include "sim/world/machine.h"
 #include "snapshot/backup/backup_reader.h"
@@ -168,6 +169,107 @@ TEST(BackupFile, PowerLossLeavesOldOrCompleteNewFile) {
     printf("up to call %lu: new file %lu times, old file %lu times\n", calls, new_count, old_count);
     EXPECT_GT(new_count, 4u);
     EXPECT_GT(old_count, 40u);
+}
+
+/// Returns the backup files of a log with `rounds` rounds, followed by `added_archives` more archives.
+BackupContents grown_backup_files(uint64_t rounds, uint32_t added_archives) {
+    sim::SimStorage storage;
+    sim::SimFiles files(storage);
+    storage.make_dir("/member");
+    snapshot::BackupSource cluster(rounds);
+    cluster.add_archives(added_archives);
+    cluster.write_snapshot(files, "/member");
+    return snapshot::backup_files(files, "/member");
+}
+
+Result<void> save_into_test_dir(io::Files& files, const BackupContents& contents) {
+    BackupDirWriter writer(files, "/backup", [](uint64_t) { return Result<void>(); });
+    TRY_VOID(writer.open(std::nullopt, [] { return true; }));
+    for (const auto& [name, content] : contents) {
+        if (writer.has_file(name)) continue;
+        TRY_VOID(writer.begin_file(name, content.size()));
+        TRY_VOID(writer.write(as_bytes(content)));
+    }
+    return writer.finish();
+}
+
+/// Verifies the backup directory and returns the content of CURRENT, or the error message if the backup is unusable.
+std::string verified_current_line(io::Files& files) {
+    auto backup = open_backup_dir(files, "/backup");
+    if (!backup) return backup.error().message;
+    if (auto verified = backup->verify(); !verified) return verified.error().message;
+    std::string line;
+    io::read_file(files, "/backup/CURRENT", 1000, line);
+    return line;
+}
+
+TEST(BackupDir, KeepsBackupIfSnapshotIsOlderDifferentOrCorrupt) {
+    const BackupContents previous = grown_backup_files(3, 1), next = grown_backup_files(3, 2);
+    sim::SimStorage before = empty_backup_disk();
+    {
+        sim::SimFiles files(before);
+        ASSERT_TRUE(save_into_test_dir(files, previous));
+    }
+    const auto expect_failure = [&](const BackupContents& contents, Errc code) {
+        sim::SimStorage storage = before;
+        sim::SimFiles files(storage);
+        const auto result = save_into_test_dir(files, contents);
+        ASSERT_FALSE(result);
+        EXPECT_EQ(result.error().code, code) << result.error().message;
+        EXPECT_EQ(verified_current_line(files), previous.front().second);
+        if (code != Errc::conflict) return;
+        EXPECT_EQ(list_backup_dir(storage), list_backup_dir(before));
+    };
+    expect_failure(grown_backup_files(3, 0), Errc::conflict);  // older
+    expect_failure(grown_backup_files(6, 0), Errc::conflict);  // longer, but with a different history
+    // CURRENT, the manifest, the genesis, the state file and the new archive.
+    for (size_t i : {size_t{0}, size_t{1}, size_t{2}, size_t{3}, next.size() - 1}) {
+        SCOPED_TRACE(next[i].first);
+        BackupContents corrupt = next, renamed = next, incomplete = next;
+        corrupt[i].second[corrupt[i].second.size() / 2] ^= 4;
+        renamed[i].first = "../" + renamed[i].first;
+        incomplete.erase(incomplete.begin() + static_cast<std::ptrdiff_t>(i));
+        for (const BackupContents& contents : {corrupt, renamed, incomplete}) expect_failure(contents, Errc::damaged);
+    }
+}
+
+// Detects a missing sync, a removal before the switch, and leftovers that block the next save.
+TEST(BackupDir, PowerLossLeavesPreviousOrNewBackup) {
+    const BackupContents previous = grown_backup_files(1, 0), next = grown_backup_files(1, 2);
+    for (const bool has_previous : {false, true}) {
+        sim::SimStorage before = empty_backup_disk();
+        if (has_previous) {
+            sim::SimFiles files(before);
+            ASSERT_TRUE(save_into_test_dir(files, previous));
+        }
+        bool is_saved = false;
+        for (uint64_t run = 0; !is_saved || run % 4 != 0; ++run) {  // four power losses at each call
+            SCOPED_TRACE("run " + std::to_string(run));
+            Random random(run + 1);
+            sim::SimStorage storage = before;
+            const uint64_t crash_at = storage.call_count() + 1 + run / 4;
+            ASSERT_LT(run, 4000u) << "the save never succeeds";
+            storage.fault_hook = [&](uint64_t number, const sim::DiskCall&) {
+                return sim::DiskFault{0, number == crash_at};
+            };
+            {
+                sim::SimFiles failing(storage);
+                failing.set_in_job(true);  // after the power loss, calls fail instead of throwing in a destructor
+                is_saved = save_into_test_dir(failing, next).has_value();
+            }
+            storage.fault_hook = nullptr;
+            storage.crash(random, sim::CrashPolicy::sample(random));
+            sim::SimFiles files(storage);
+            if (const std::string line = verified_current_line(files); line != next.front().second) {
+                ASSERT_FALSE(is_saved) << line;
+                ASSERT_TRUE(!has_previous || line == previous.front().second) << line;
+            }
+            const auto resumed = save_into_test_dir(files, next);
+            ASSERT_TRUE(resumed) << resumed.error().message;
+            ASSERT_EQ(verified_current_line(files), next.front().second);
+            ASSERT_EQ(list_backup_dir(storage).size(), next.size() + 1);  // including BACKUP
+        }
+    }
 }
 
 }  // namespace

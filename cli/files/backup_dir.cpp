@@ -1,0 +1,303 @@
+#include "cli/files/backup_dir.h"
+
+#include <fcntl.h>
+#include <sys/file.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdlib>
+
+#include "base/checksum.h"
+#include "base/format.h"
+#include "base/uuid.h"
+#include "cli/files/files.h"
+#include "cli/files/staging_dir.h"
+#include "cli/framework/command.h"
+#include "io/asio/posix.h"
+
+namespace raftd::cli {
+namespace {
+
+constexpr const char* kLabelName = "BACKUP";
+constexpr std::string_view kLabelMagic = "raftd backup directory ", kLabelStart = "raftd backup directory 1\ncluster ";
+constexpr uint64_t kLabelBytesMax = 4096;
+constexpr size_t kLabelIdDigits = 32;
+constexpr const char* kOtherBackupDirHint = "choose a new or empty directory for this backup";
+
+std::string encode_label(const BackupLabel& label) {
+    return fmt::format("{}{}\ntls {}\n", kLabelStart, label.cluster_id, label.has_tls ? "on" : "off");
+}
+
+/// Returns true if a backup directory may contain `name`. Snapshot files are allowed only next to a label, so
+/// that a save never modifies a member's snapshot directory.
+bool is_backup_dir_entry(std::string_view name, bool has_label) {
+    if (name == "LOCK" || name == "lost+found") return true;  // the directory may be a mount point
+    if (name.ends_with(".tmp")) name.remove_suffix(4);
+    return name == kLabelName || (has_label && snapshot::backup_file_bytes_max(name) != 0);
+}
+
+bool has_dir_entry(io::Files& files, const std::string& dir, const std::string& name) {
+    const io::ScopedFile file(files, dir + "/" + name, io::OpenMode::read);
+    return file || (file.error() != ENOENT && file.error() != ENOTDIR);
+}
+
+Error invalid_download_error(const std::string& name) {
+    return error(Errc::damaged, "the member sent an unexpected or corrupt backup file: " + name.substr(0, 100),
+                 "use --node to save the backup from another member");
+}
+
+}  // namespace
+
+Result<BackupDirLock> BackupDirLock::acquire(const std::string& dir, Mode mode) {
+    const bool is_writer = mode == Mode::write;
+    const std::string path = dir + "/LOCK";
+    const ScopedImpersonation as_owner{std::filesystem::path(dir)};
+    int err = 0;
+    // On NFS, an exclusive lock requires a file that is open for writing.
+    TRY(fd, is_writer ? open_for_writing(path, WriteMode::append)
+                      : Result<int>(io::asio::posix::open_file(path, O_RDONLY, err)));
+    BackupDirLock lock(fd);
+    if (err == 0 && ::flock(lock.fd_, (is_writer ? LOCK_EX : LOCK_SH) | LOCK_NB) != 0) err = errno;
+    if (err == EWOULDBLOCK)
+        return error(Errc::conflict, dir + " is in use by another process", "try again when that process has exited");
+    if (err != 0 && is_writer) return file_error("lock", path, err);
+    return lock;
+}
+
+BackupDirLock::~BackupDirLock() {
+    if (fd_ >= 0) ::close(fd_);
+}
+
+bool is_backup_dir(io::Files& files, const std::string& path) {
+    int err = 0;
+    const std::vector<std::string> names = files.list(path, err);
+    return std::ranges::find(names, kLabelName) != names.end();
+}
+
+Result<BackupLabel> read_backup_label(io::Files& files, const std::string& dir) {
+    const std::string path = dir + "/" + kLabelName;
+    std::string text;
+    if (const int err = io::read_file(files, path, kLabelBytesMax, text).error; err != 0)
+        return file_error("read", path, err);
+    if (text.starts_with(kLabelStart)) {
+        BackupLabel label{text.substr(kLabelStart.size(), kLabelIdDigits), text.ends_with("on\n")};
+        if (encode_label(label) == text) return label;
+    } else if (text.starts_with(kLabelMagic) && std::atoi(text.c_str() + kLabelMagic.size()) > 1) {
+        return error(Errc::too_new, dir + " was written by a newer version of raftctl", "upgrade raftctl");
+    }
+    return error(Errc::damaged, path + " is corrupt or does not belong to a backup");
+}
+
+Result<snapshot::BackupReader> open_backup_dir(io::Files& files, const std::string& dir) {
+    TRY(label, read_backup_label(files, dir));
+    if (!has_dir_entry(files, dir, "CURRENT"))
+        return error(Errc::not_found, dir + " does not contain a complete backup: CURRENT is missing",
+                     "raftctl snapshot save --into " + shell_quote(dir));
+    TRY(backup, snapshot::BackupReader::open_directory(files, dir));
+    if (label.cluster_id != to_hex(backup.snapshot().cluster_id))
+        return error(Errc::damaged, dir + ": BACKUP and CURRENT belong to different clusters");
+    std::vector<std::string> names{backup.snapshot().state.name};
+    for (const snapshot::ArchiveInfo& archive : backup.snapshot().archives) names.push_back(archive.name());
+    for (const std::string& name : names)
+        if (!has_dir_entry(files, dir, name))
+            return error(Errc::damaged, fmt::format("{}: {} is listed in the manifest but is missing", dir, name));
+    return backup;
+}
+
+BackupDirWriter::~BackupDirWriter() {
+    if (file_ != io::kNoFile) files_.close(file_);
+    if (has_temp_file_) files_.remove(temp_path());
+}
+
+Result<void> BackupDirWriter::check_ownership(const std::optional<ClusterId>& cluster_id) {
+    int err = 0;
+    const std::vector<std::string> names = files_.list(dir_, err);
+    if (err != 0) return file_error("list", dir_, err);
+    const bool has_label = std::ranges::find(names, kLabelName) != names.end();
+    for (const std::string& name : names)
+        if (!is_backup_dir_entry(name, has_label))
+            return error(Errc::conflict, fmt::format("{} is not a backup directory: it contains {}", dir_, name),
+                         kOtherBackupDirHint);
+    if (!has_label) return {};
+    TRY(label, read_backup_label(files_, dir_));
+    label_ = std::move(label);
+    return cluster_id ? check_cluster(*cluster_id) : Result<void>();
+}
+
+Result<void> BackupDirWriter::check_cluster(const ClusterId& cluster_id) const {
+    if (!label_ || label_->cluster_id == to_hex(cluster_id)) return {};
+    return error(Errc::conflict,
+                 fmt::format("{} contains a backup of another cluster: its ID is {}, but this cluster's ID is {}", dir_,
+                             label_->cluster_id, to_hex(cluster_id)),
+                 kOtherBackupDirHint);
+}
+
+Result<void> BackupDirWriter::open(const std::optional<ClusterId>& cluster_id,
+                                   const std::function<bool()>& should_continue) {
+    TRY_VOID(check_ownership(cluster_id));
+    if (has_dir_entry(files_, dir_, "CURRENT")) {
+        auto current = snapshot::read_current(files_, dir_);
+        // Without the previous manifest, it is impossible to tell whether the save would replace a newer backup.
+        if (!current && current.error().code == Errc::damaged)
+            return wrap_error(current.error(), Errc::damaged, current.error().message,
+                              fmt::format("to replace the corrupt backup and reuse its valid archives, delete {} "
+                                          "and save again",
+                                          shell_quote(dir_ + "/CURRENT")));
+        if (!current) return current.error();
+        previous_ = std::move(current->snapshot);
+    }
+    int err = 0;
+    for (const std::string& name : files_.list(dir_, err)) {
+        if (!snapshot::is_archive_name(name)) continue;
+        if (!should_continue()) return error(Errc::failed, "interrupted");
+        if (auto archive = snapshot::verify_archive(files_, dir_, name))
+            archives_.emplace(name, *archive);
+        else
+            corruptions_.push_back(archive.error().message);
+    }
+    if (err != 0) return file_error("list", dir_, err);
+    return {};
+}
+
+Result<void> BackupDirWriter::begin_file(std::string_view name, uint64_t bytes) {
+    name_ = name;
+    size_ = bytes;
+    offset_ = 0;
+    text_.clear();
+    if (bytes > snapshot::backup_file_bytes_max(name)) return invalid_download_error(name_);
+    if (!snapshot::is_archive_name(name) && !snapshot::is_state_file_name(name)) return {};
+    if (!manifest_ || !manifest_->needs_file(name)) return invalid_download_error(name_);
+    files_.remove(temp_path());  // a killed save may have left the file behind
+    int err = 0;
+    file_ = files_.open(temp_path(), io::OpenMode::create_new, err);
+    if (file_ == io::kNoFile) return file_error("create", temp_path(), err);
+    has_temp_file_ = true;
+    return {};
+}
+
+Result<void> BackupDirWriter::write(ByteView bytes) {
+    if (has_temp_file_) {
+        const io::FileResult result = files_.write(file_, offset_, bytes);
+        if (result.error != 0 || result.bytes != bytes.size())
+            return file_error("write", temp_path(), result.error != 0 ? result.error : ENOSPC);
+    } else {
+        text_ += as_text(bytes);
+    }
+    offset_ += bytes.size();
+    if (offset_ < size_) return {};
+    if (has_temp_file_) return accept_data_file();
+    if (name_ != "CURRENT") return manifest_ ? accept_genesis() : accept_manifest();
+    current_line_ = text_;
+    return {};
+}
+
+/// Checks that the new snapshot is the previous snapshot or a later snapshot of the same log.
+Result<void> BackupDirWriter::check_continues_previous() const {
+    const LogPoint &old_end = previous_->at, &new_end = manifest_->at;
+    if (new_end.index < old_end.index)
+        return error(
+            Errc::conflict,
+            fmt::format("{} contains a newer backup: it ends at entry {} (LSN {}), but the member's "
+                        "snapshot ends at entry {} (LSN {})",
+                        dir_, old_end.index, raw(old_end.lsn_next) - 1, new_end.index, raw(new_end.lsn_next) - 1),
+            kOtherBackupDirHint);
+    // All members end their archives at the same entries (H13), so the previous backup ends at an archive
+    // boundary of the new snapshot, unless that part of the log has been trimmed.
+    const snapshot::ArchiveInfo* next = snapshot::find_archive(manifest_->archives, old_end.index + 1);
+    const bool is_continued = new_end.index == old_end.index
+                                  ? new_end == old_end && manifest_->state == previous_->state
+                                  : next == nullptr || next->before == old_end;
+    if (is_continued && manifest_->genesis_hash == previous_->genesis_hash) return {};
+    return error(Errc::conflict,
+                 fmt::format("{} contains a backup of a different history: the cluster ID is the same, but the data "
+                             "up to entry {} differs",
+                             dir_, old_end.index),
+                 kOtherBackupDirHint);
+}
+
+/// Decides whether the save may proceed. The manifest is the first file, so nothing has been written yet.
+Result<void> BackupDirWriter::accept_manifest() {
+    if (current_line_ != name_ + " " + to_hex(checksum(as_bytes(text_))) + "\n") return invalid_download_error(name_);
+    TRY(manifest, snapshot::parse_snapshot_manifest(text_));
+    manifest_ = std::move(manifest);
+    TRY_VOID(check_cluster(manifest_->cluster_id));
+    if (previous_) TRY_VOID(check_continues_previous());
+    uint64_t bytes = text_.size() + manifest_->state.bytes;
+    for (const snapshot::ArchiveInfo& archive : manifest_->archives)
+        if (!has_file(archive.name())) bytes += archive.file_bytes;
+    TRY_VOID(check_space_(bytes));
+    // The label must be durable before any snapshot file, or the next save would refuse the directory.
+    const BackupLabel label{to_hex(manifest_->cluster_id), has_tls_};
+    return label == label_ ? Result<void>() : write_small_file(kLabelName, encode_label(label));
+}
+
+Result<void> BackupDirWriter::accept_genesis() {
+    if (name_ != manifest_->genesis_name || checksum(as_bytes(text_)) != manifest_->genesis_hash)
+        return invalid_download_error(name_);
+    TRY(genesis, snapshot::parse_genesis(text_));
+    if (genesis.cluster_id != manifest_->cluster_id || name_ == manifest_->name()) return invalid_download_error(name_);
+    if (!previous_ || previous_->genesis_name != name_) TRY_VOID(write_small_file(name_, text_));
+    has_genesis_ = true;
+    return {};
+}
+
+/// Syncs and verifies the downloaded archive or state file, and then gives the file its final name. If the
+/// previous backup uses that name, the new file has the same content.
+Result<void> BackupDirWriter::accept_data_file() {
+    int err = files_.sync(file_).error;
+    files_.close(std::exchange(file_, io::kNoFile));
+    if (err != 0) return file_error("sync", temp_path(), err);
+    std::optional<snapshot::ArchiveInfo> archive;
+    if (name_ == manifest_->state.name) {
+        snapshot::StateFileInfo info = manifest_->state;
+        info.name += ".tmp";
+        TRY(state, snapshot::StateFile::open(files_, dir_, info));
+        if (state.at() != manifest_->at) return invalid_download_error(name_);
+    } else {
+        TRY(reader, snapshot::ArchiveReader::open(files_, temp_path()));
+        if (reader.info().name() != name_) return invalid_download_error(name_);
+        TRY_VOID(reader.verify());
+        archive = reader.info();
+    }
+    err = files_.rename(temp_path(), dir_ + "/" + name_).error;
+    if (err != 0) return file_error("rename", temp_path(), err);
+    has_temp_file_ = false;
+    written_bytes_ += size_;
+    if (archive) {
+        archives_.emplace(name_, *archive);
+        ++fetched_archives_;
+    } else {
+        has_state_ = true;
+    }
+    return {};
+}
+
+Result<void> BackupDirWriter::write_small_file(const std::string& name, const std::string& text) {
+    written_bytes_ += text.size();
+    return write_text_file(files_, dir_, name.c_str(), text);
+}
+
+Result<void> BackupDirWriter::finish() {
+    if (!has_genesis_ || !has_state_) return error(Errc::damaged, "the member did not send all backup files");
+    // 1. Record the sizes of the local archives. Another member may have compressed them differently.
+    for (snapshot::ArchiveInfo& archive : manifest_->archives) {
+        const auto local = archives_.find(archive.name());
+        if (local == archives_.end() || local->second != archive) return invalid_download_error(archive.name());
+        archive.file_bytes = local->second.file_bytes;
+    }
+    // 2. Never change the manifest that CURRENT references, because CURRENT contains the manifest's hash. This
+    // increment preserves has_trimmed_archives().
+    if (previous_ && previous_->name() == manifest_->name() &&
+        snapshot::encode_snapshot_manifest(*previous_) != snapshot::encode_snapshot_manifest(*manifest_))
+        manifest_->revision += snapshot::SnapshotManifest::kRevisionsPerAttempt;
+    // 3. Durable: publish() syncs the directory both before and after it renames CURRENT.
+    TRY_VOID(snapshot::publish(files_, dir_, *manifest_));
+    written_bytes_ += snapshot::encode_snapshot_manifest(*manifest_).size() + current_line_.size();
+    // 4. Remove the obsolete files. If a crash undoes a removal, the next save repeats the removal.
+    TRY(current, snapshot::read_current(files_, dir_));
+    TRY_VOID(snapshot::remove_leftovers(files_, dir_, current));
+    return {};
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,121 @@
+// Reads and updates a backup directory, which `raftctl snapshot save --into` maintains. The directory holds the
+// files of one snapshot under their original names, plus the files BACKUP and LOCK (docs/formats.md).
+//
+// A save adds the missing files and then renames CURRENT, so the directory contains the previous backup or the
+// new backup at every moment. File access is blocking and, except for the lock, goes through io::Files, so tests
+// can simulate a power loss at any call. See docs/decisions/0031-incremental-backups.md for the design.
+#pragma once
+
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "client/backup_fetcher.h"
+#include "snapshot/backup/backup_reader.h"
+
+namespace raftd::cli {
+
+/// Holds a flock() on the file LOCK of a backup directory. The lock never modifies an existing file.
+class BackupDirLock {
+public:
+    enum class Mode : uint8_t { read, write };
+    /// Locks `dir` without waiting. Mode::write is exclusive and creates LOCK. Mode::read is shared, and succeeds
+    /// without a lock if LOCK cannot be opened or locked, as in a copy on read-only media. Errors: conflict if
+    /// another process holds the lock; denied; io.
+    static Result<BackupDirLock> acquire(const std::string& dir, Mode mode);
+    BackupDirLock(BackupDirLock&& other) noexcept : fd_(std::exchange(other.fd_, -1)) {}
+    BackupDirLock& operator=(BackupDirLock&&) = delete;
+    ~BackupDirLock();
+
+private:
+    explicit BackupDirLock(int fd) : fd_(fd) {}
+    int fd_;
+};
+
+/// The content of the file BACKUP, which distinguishes a backup directory from a member's snapshot directory.
+struct BackupLabel {
+    std::string cluster_id;  // 32 hex digits
+    bool has_tls = false;
+    bool operator==(const BackupLabel&) const = default;
+};
+
+/// Returns true if `path` is a directory that contains the file BACKUP.
+bool is_backup_dir(io::Files& files, const std::string& path);
+/// Reads the file BACKUP in `dir`. Errors: damaged, too_new, io.
+Result<BackupLabel> read_backup_label(io::Files& files, const std::string& dir);
+/// Opens the backup in `dir` and checks that all of its files exist. Ignores the files that an interrupted save
+/// left behind. Errors: not_found if no save has completed; damaged; too_new; io.
+Result<snapshot::BackupReader> open_backup_dir(io::Files& files, const std::string& dir);
+
+/// Updates a backup directory to the snapshot that a member sends. The caller must hold the write lock from
+/// before open() until after finish(). After an error, the previous backup is still usable, and the next save
+/// reuses the archives that were completed.
+class BackupDirWriter final : public client::BackupSink {
+public:
+    /// Creates a writer for the existing directory `dir`. `check_space` receives the number of bytes to download
+    /// before anything is written, and can cancel the save by returning an error.
+    BackupDirWriter(io::Files& files, std::string dir, std::function<Result<void>(uint64_t bytes)> check_space)
+        : files_(files), dir_(std::move(dir)), check_space_(std::move(check_space)) {}
+    /// Removes the partially downloaded file, if any.
+    ~BackupDirWriter() override;
+    BackupDirWriter(const BackupDirWriter&) = delete;
+    BackupDirWriter& operator=(const BackupDirWriter&) = delete;
+
+    /// Checks that the directory is empty or contains only a backup, of the cluster `cluster_id` if that is known.
+    /// Modifies nothing and needs no lock. Errors: conflict; damaged and too_new for the file BACKUP; io.
+    Result<void> check_ownership(const std::optional<ClusterId>& cluster_id);
+    /// Reads the previous backup and verifies every archive in the directory. Modifies nothing. Call before the
+    /// backup begins on the member, which would abort an idle backup. Errors: failed if `should_continue` returns
+    /// false; damaged if the previous manifests are corrupt; any error of check_ownership().
+    Result<void> open(const std::optional<ClusterId>& cluster_id, const std::function<bool()>& should_continue);
+    /// Records whether the cluster uses TLS. Must be called before begin_file().
+    void record_tls(bool has_tls) { has_tls_ = has_tls; }
+
+    bool has_file(const std::string& name) const override { return archives_.contains(name); }
+    Result<void> begin_file(std::string_view name, uint64_t bytes) override;
+    /// Appends `bytes` to the current file. Fails with conflict, before modifying the directory, if the manifest
+    /// belongs to another cluster or history or is older than the previous backup. Other errors: damaged if the
+    /// member sent an invalid file; too_new; io.
+    Result<void> write(ByteView bytes) override;
+    /// Durably switches to the new backup, and then removes the files that are no longer needed. Errors: damaged
+    /// if the member did not send all files; io.
+    Result<void> finish();
+
+    /// Returns the reason why each archive that open() rejected is unusable.
+    const std::vector<std::string>& corruptions() const { return corruptions_; }
+    uint64_t fetched_archives() const { return fetched_archives_; }
+    /// Returns the total size of the files that were written.
+    uint64_t written_bytes() const { return written_bytes_; }
+
+private:
+    Result<void> check_cluster(const ClusterId& cluster_id) const;
+    Result<void> check_continues_previous() const;
+    Result<void> accept_manifest();
+    Result<void> accept_genesis();
+    Result<void> accept_data_file();
+    Result<void> write_small_file(const std::string& name, const std::string& text);
+    std::string temp_path() const { return dir_ + "/" + name_ + ".tmp"; }
+
+    io::Files& files_;
+    std::string dir_;
+    std::function<Result<void>(uint64_t)> check_space_;
+    std::optional<BackupLabel> label_;
+    std::optional<snapshot::SnapshotManifest> previous_, manifest_;
+    std::map<std::string, snapshot::ArchiveInfo> archives_;  // the verified archives in the directory, by name
+    std::vector<std::string> corruptions_;
+    bool has_tls_ = false, has_genesis_ = false, has_state_ = false;
+    uint64_t fetched_archives_ = 0, written_bytes_ = 0;
+
+    // The file that is being received. CURRENT and the manifests are collected in `text_`, and all other files
+    // are written to temp_path().
+    std::string name_, text_;
+    uint64_t size_ = 0, offset_ = 0;
+    io::FileId file_ = io::kNoFile;
+    bool has_temp_file_ = false;
+    std::string current_line_;  // the member's CURRENT
+};
+
+}  // namespace raftd::cli
