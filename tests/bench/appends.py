@@ -27,10 +27,11 @@ def add_arguments(add):
     add("--seconds", type=float, default=5, help="duration of each measurement after a 1 s warm-up (default: 5)")
     add("--rounds", type=int, default=5, help="number of alternating runs of the baseline and raftd (default: 5)")
     add("--strict", action="store_true", help="exit with code 1 if a target is missed")
-    add("--part", action="append", choices=["archiving", "beside", "away", "take"],
+    add("--part", action="append", choices=["archiving", "beside", "away", "take", "backup"],
         help="snapshots: run only this part; may be repeated")
     add("--away", type=int, default=512 << 20, help="snapshots: bytes appended while a member is down (512 MiB)")
     add("--retained", type=int, default=2 << 30, help="snapshots: bytes retained during `snapshot take` (2 GiB)")
+    add("--backed-up", type=int, default=1 << 30, help="snapshots: size of the log that is backed up (1 GiB)")
 
 
 def build_type(directory):

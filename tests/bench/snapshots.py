@@ -1,5 +1,5 @@
 """Implements `scripts/bench --what snapshots`. Measures archiving and its effect on appends, catch-up from a snapshot
-(also with kills), reads from archives, and `snapshot take`."""
+(also with kills), reads from archives, `snapshot take`, and incremental backups."""
 
 import contextlib
 import json
@@ -331,6 +331,38 @@ def measure_snapshot(options):
               span(large, 2), "1 s", f"{median(large) / median(small):.2f} x with 64 MiB retained", median(large) < 1)
 
 
+# ---- Incremental backups ----
+
+def incremental_backup(options):
+    """Measures how much `snapshot save --into` writes after the log has grown by 1%. Compares the directory before and
+    after each save, as rsync would, instead of trusting the command's report."""
+    with Members(1, snapshot={"wal_keep_bytes": "0"}) as cluster:
+        directory = cluster.work / "backup"
+
+        def files():
+            return {(file.name, file.stat().st_mtime_ns, file.stat().st_size) for file in directory.glob("*")}
+
+        def save():
+            before, begin = files(), time.monotonic()
+            cluster.run("snapshot", "save", "--into", directory, "--timeout", "60s", timeout=600)
+            seconds = time.monotonic() - begin
+            return sum(size for _, _, size in files() - before), sum(size for _, _, size in files()), seconds
+
+        cluster.append(options.backed_up)
+        cluster.run("snapshot", "take", "--timeout", "60s", timeout=600)
+        _, _, full_seconds = save()
+        saves = []
+        for _ in range(options.rounds):
+            cluster.append(options.backed_up // 100)
+            saves.append(save())
+        cluster.run("snapshot", "verify", directory, timeout=600)
+    shares = [100 * written / total for written, total, _ in saves]
+    written, _, seconds = map(median, zip(*saves))
+    yield row(f"backup after adding 1% to a {options.backed_up / MIB:,.0f} MiB log",
+              f"{written / MIB:.1f} MiB written in {seconds:.2f} s (first backup: {full_seconds:.2f} s)",
+              span(shares, 2) + "%", "at most 10% of the backup", f"{median(shares):.2f}%", median(shares) <= 10)
+
+
 def measure(options, programs, work):
     rows = []
 
@@ -339,7 +371,7 @@ def measure(options, programs, work):
             rows.append(each)
             print(f"  {each['what']}: {each['measured']}, {each['ratio']}", file=sys.stderr, flush=True)
 
-    parts = options.part or ["archiving", "beside", "away", "take"]
+    parts = options.part or ["archiving", "beside", "away", "take", "backup"]
     if "archiving" in parts:
         show(archiving(options, programs, work))
     if "beside" in parts:
@@ -357,4 +389,6 @@ def measure(options, programs, work):
             show(catch_up_with_appends(options, programs, cluster, work))
     if "take" in parts:
         show(measure_snapshot(options))
+    if "backup" in parts:
+        show(incremental_backup(options))
     return rows
