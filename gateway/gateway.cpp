@@ -199,7 +199,8 @@ void Gateway::dispatch_http_events() {
 /// Runs the handlers that are not parked. Returns true if a handler finished, which may have released
 /// resources that another handler is waiting for.
 bool Gateway::run_handlers(Instant now) {
-    if (fanout_.run(now) || now >= woken_at_ + kParkTimeMax) {
+    const bool is_delivering = fanout_.run(now);
+    if (is_delivering || now >= woken_at_ + kParkTimeMax) {
         handlers_.merge(parked_);
         woken_at_ = now;
     }
@@ -209,6 +210,7 @@ bool Gateway::run_handlers(Instant now) {
         if (entry->second->is_waiting_for_records()) parked_.insert(handlers_.extract(entry));
         entry = next;
     }
+    if (is_delivering) fanout_.end_delivery(clock_.now());
     context_.open_requests = handlers_.size() + parked_.size();
     return finished != 0;
 }

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <span>
+#include <utility>
 
 namespace raftd::gateway {
 namespace {
@@ -11,9 +12,18 @@ constexpr uint64_t kChannelBytes = 1u << 20;  // per channel
 /// The `bytes` parameter allows any number of formats, and each format costs CPU time for every record.
 constexpr size_t kTruncatingChannelsMax = 4;
 constexpr uint64_t kFanoutReadBytes = 256u << 10;  // per call to run()
-/// Waking readers is the main cost, so records are batched for longer as the number of readers grows. With
-/// 1,000 readers, a record waits up to 100 ms.
+/// A delivery costs one system call per reader, regardless of the number of records. Under heavy load, deliveries
+/// are therefore paced to leave CPU time for appends: 1,000 readers get one delivery per 100 ms.
 constexpr Duration kDelayPerReader = microseconds(100);
+/// The load is measured with a leaky bucket. Each append adds a cost, and the bucket drains in real time between
+/// deliveries. With 1,000 readers, the bucket fills above 30 appends/s, minus the time spent on deliveries.
+constexpr Duration kAppendCostPerReader = microseconds(33);
+/// Appends within one millisecond count as one, so a lower cost would not keep the bucket full under heavy load.
+constexpr Duration kAppendCostMin = milliseconds(5);
+/// This many bytes count as another append. A backlog that is read kFanoutReadBytes at a time thus remains paced.
+constexpr uint64_t kBytesPerAppend = kFanoutReadBytes / 4;
+/// The capacity of the bucket, in appends. Random arrivals at a third of the limit almost never fill the bucket.
+constexpr int64_t kBurstAppends = 12;
 
 }  // namespace
 
@@ -102,20 +112,20 @@ bool TailFanout::run(Instant now) {
     }
     if (now < next_read_at_) return false;
     client::Record records[kFanoutReadRecords];
-    uint64_t bytes_read = 0;
+    uint64_t bytes_read = 0, appends = 0, timestamp_ms = UINT64_MAX;
     const uint64_t kept_bytes = std::min(kChannelBytes, bytes_max_ / 6 / channels_.size());
     while (bytes_read < kFanoutReadBytes) {
         const size_t count = tail.next(records);
         if (count == 0) break;
         for (const client::Record& record : std::span(records, count)) {
             bytes_read += std::max<uint64_t>(record.data.size(), 1);
+            // The records of one append have the same timestamp.
+            appends += std::exchange(timestamp_ms, record.timestamp_ms) != record.timestamp_ms;
             for (const auto& entry : channels_) entry.lock()->append(record, kept_bytes);
         }
     }
     if (bytes_read == 0) return false;
-    int64_t readers = 0;
-    for (const auto& entry : channels_) readers += entry.use_count();
-    const Duration delay = kDelayPerReader * readers;
+    const Duration delay = update_pacing(now, static_cast<int64_t>(appends + bytes_read / kBytesPerAppend));
     next_read_at_ = now + delay;
     // Have the member batch records for the same delay. That requires reopening the tail, so do it only when
     // the delay has doubled or halved.
@@ -127,6 +137,19 @@ bool TailFanout::run(Instant now) {
         open_tail(next, batch_delay_ms);
     }
     return true;
+}
+
+/// Adds `appends` to the load and returns the minimum time until the next delivery. Pacing starts when the bucket
+/// is full and stops only when the bucket is empty, because each change reopens the tail.
+Duration TailFanout::update_pacing(Instant now, int64_t appends) {
+    int64_t readers = 0;
+    for (const auto& entry : channels_) readers += entry.use_count();
+    const Duration cost = std::max(kAppendCostPerReader * readers, kAppendCostMin), capacity = cost * kBurstAppends;
+    if (now > delivered_at_) load_ = load_ - std::min(load_, now - delivered_at_);
+    if (load_ == Duration{}) is_paced_ = false;
+    load_ = std::min(load_ + cost * appends, capacity);
+    if (load_ == capacity) is_paced_ = true;
+    return is_paced_ ? kDelayPerReader * readers : Duration{};
 }
 
 Instant TailFanout::deadline() const {

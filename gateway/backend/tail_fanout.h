@@ -1,6 +1,7 @@
 // Distributes new records to all readers that follow the end of the log. Each record is fetched from the
 // cluster once and encoded once per output format. A reader catches up through its own tail before it
-// subscribes, and opens its own tail again if it falls behind. Single-threaded.
+// subscribes, and opens its own tail again if it falls behind. Records are delivered immediately under light load,
+// and in paced batches under heavy load. Single-threaded.
 #pragma once
 
 #include <deque>
@@ -44,12 +45,17 @@ public:
     /// Reads new records into the channels. Call this in each turn. Returns true if the subscribers need to
     /// run, because records arrived or the channels were closed.
     bool run(Instant now);
+    /// Records the time at which the subscribers finished running. Call this after each run() that returned true.
+    /// Time spent on a delivery does not count as idle time. Otherwise, slow deliveries could hold an appender
+    /// below the rate at which pacing starts.
+    void end_delivery(Instant now) { delivered_at_ = now; }
     /// Returns the time at which run() must be called even if no event arrives, or kNever.
     Instant deadline() const;
 
 private:
     void close_channels();
     void open_tail(Lsn from, uint32_t batch_delay_ms);
+    Duration update_pacing(Instant now, int64_t appends);
 
     client::Session& session_;
     const uint64_t bytes_max_;
@@ -57,6 +63,9 @@ private:
     std::optional<client::TailId> tail_;            // open while there are channels
     uint32_t batch_delay_ms_ = 0;                   // how long the member batches records for tail_
     Instant next_read_at_ = kDistantPast;
+    Instant delivered_at_{};
+    Duration load_{};  // the level of the leaky bucket at delivered_at_
+    bool is_paced_ = false;
 };
 
 /// A bounded buffer of the newest records, encoded in one format.

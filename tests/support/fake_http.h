@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <deque>
+#include <functional>
 #include <map>
 #include <string>
 
@@ -93,7 +94,10 @@ public:
         response.headers = head.headers;
         response.begun = true;
     }
-    void send_body(io::HttpId id, std::string_view bytes) override { responses.at(id).body += bytes; }
+    void send_body(io::HttpId id, std::string_view bytes) override {
+        responses.at(id).body += bytes;
+        if (on_send_body) on_send_body(id);
+    }
     void end_response(io::HttpId id) override { responses.at(id).ended = true; }
     void abort_response(io::HttpId id) override { responses.at(id).aborted = true; }
     uint64_t queued_bytes(io::HttpId id) override {
@@ -103,6 +107,7 @@ public:
 
     std::map<io::HttpId, FakeResponse> responses;
     std::string peer = "127.0.0.1";  // the client address of later requests
+    std::function<void(io::HttpId)> on_send_body;
 
 private:
     struct Body {

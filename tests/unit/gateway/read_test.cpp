@@ -243,6 +243,71 @@ TEST_F(GatewayReads, LaggingReaderMissesNoRecords) {
     EXPECT_TRUE(response(slow).body == response(quick).body);
 }
 
+struct GatewayPacing : GatewayReads {
+    static constexpr int kReaders = 200;
+    static constexpr Duration kPacedInterval = milliseconds(20);  // for kReaders
+
+    GatewayPacing() {
+        for (int i = 0; i < kReaders; ++i)
+            reader = http.send_request("GET", "/v1/records?from=first&follow&format=lines");
+        EXPECT_TRUE(run_until([&] { return response(reader).body.ends_with("d\n"); }));
+        http.on_send_body = [this](io::HttpId id) {
+            cluster.advance_clock(send_time);
+            deliveries += id == reader;
+        };
+    }
+    /// Appends a record and returns the time from its acknowledgment to its delivery to the last reader.
+    Duration measure_delivery() {
+        const std::string text = std::to_string(cluster.now().ns);
+        post("/v1/records", text);
+        const Instant acknowledged_at = cluster.now();
+        EXPECT_TRUE(run_until([&] { return response(reader).body.ends_with(text + "\n"); }));
+        return cluster.now() - acknowledged_at;
+    }
+    /// Returns the longest delay that the gateway currently allows a member to add.
+    uint32_t member_delay_ms() {
+        uint32_t delay_ms = 0;
+        for (const uint64_t id : {1u, 2u, 3u})
+            if (const FakeMember& member = cluster.member(id); !member.streams.empty())
+                delay_ms = std::max(delay_ms, member.tail_requests.back().max_lag_ms);
+        return delay_ms;
+    }
+
+    io::HttpId reader{};
+    Duration send_time{};
+    int64_t deliveries = 0;
+};
+
+// Pacing must not delay a record just because the record closely follows another one.
+TEST_F(GatewayPacing, LightLoadIsDeliveredImmediately) {
+    for (int burst = 0; burst < 5; ++burst) {
+        for (int i = 0; i < 4; ++i) EXPECT_LT(measure_delivery().ns, milliseconds(1).ns);
+        cluster.run_for(kPacedInterval * 2);
+        EXPECT_EQ(member_delay_ms(), 0u);
+    }
+}
+
+// Unpaced deliveries would take the CPU from appenders. If sends are slow, they also limit a sequential appender
+// to a rate that resembles a light load.
+TEST_F(GatewayPacing, HeavyLoadIsPacedUntilItEnds) {
+    cluster.latency = milliseconds(1);
+    for (const Duration each_send : {Duration{}, microseconds(40)}) {
+        send_time = each_send;
+        for (int i = 0; i < 40; ++i) post("/v1/records", "x");
+        deliveries = 0;
+        const Instant end = cluster.now() + kPacedInterval * 10;
+        while (cluster.now() < end) post("/v1/records", "x");
+        EXPECT_LE(deliveries, 11);
+        EXPECT_GE(deliveries, 5);
+        EXPECT_EQ(member_delay_ms(), 20u);
+
+        send_time = {};
+        cluster.run_for(kPacedInterval * 10);
+        for (int i = 0; i < 3; ++i) EXPECT_LT(measure_delivery().ns, milliseconds(3).ns);
+        EXPECT_EQ(member_delay_ms(), 0u);
+    }
+}
+
 TEST_F(GatewayReads, StopAbortsStreamsAndCompletesAppends) {
     const io::HttpId stream = open_event_stream();
     ASSERT_TRUE(run_until([&] { return response(stream).begun; }));
