@@ -228,7 +228,11 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
     // Reserve some cursors for admins, so that consumers cannot use them all.
     const auto& cursors = state_.retention().cursors();
     const uint64_t max = state_.limits().retention.cursors_max;
-    if (!remove && !conn.can_administer() && !cursors.contains(params.name())) {
+    // A gateway forwards every reader's advance of that reader's own cursor (gateway/http/auth.cpp), so such a
+    // request does not inherit the gateway's admin permission.
+    const bool is_callers_advance = conn.principal && conn.principal->is_gateway &&
+                                    params.op() == pb::CursorChange::ADVANCE && params.name() == request.caller();
+    if (!remove && (!conn.can_administer() || is_callers_advance) && !cursors.contains(params.name())) {
         const uint64_t limit = max - max / kAdminCursorDivisor;
         if (cursors.size() >= limit) return send_error(clients_, from, error_of(Rejection::full));
         if (cursors.size() + pending_.change_count() >= limit)  // pending changes may create cursors

@@ -241,6 +241,19 @@ TEST_F(ClientLimitsTest, ReservesCursorsForAdmins) {
     while (created < 200 && set_cursor("c" + std::to_string(created))) ++created;
     EXPECT_EQ(created, 99);
     EXPECT_TRUE(set_cursor("c1")) << "moving an existing cursor is still allowed";
+    // A gateway with the admin permission lets every reader advance the cursor with that reader's name.
+    Principal gateway = make_principal("gateway");
+    gateway.is_gateway = true;
+    harness.reconnect_client(gateway);
+    const auto advance_as = [&](const std::string& caller) {
+        pb::Request request;
+        pb::CursorChange& change = *request.mutable_change_cursor();
+        change.set_op(pb::CursorChange::ADVANCE), change.set_name(caller), change.set_lsn(1);
+        request.set_caller(caller);
+        return harness.rpc(request).has_retained();
+    };
+    EXPECT_FALSE(advance_as("alice"));
+    EXPECT_TRUE(advance_as("c1"));
     harness.reconnect_client(make_principal("operator"));
     EXPECT_TRUE(set_cursor("mine"));
     EXPECT_FALSE(set_cursor("another"));
