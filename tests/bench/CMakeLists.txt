@@ -1,8 +1,8 @@
 # Benchmark programs. scripts/bench builds them on demand.
 
-# bench_baseline replicates records without Raft, as a baseline. bench_load generates load for raftd or the baseline.
-add_library(raftd_load STATIC EXCLUDE_FROM_ALL load.cpp)
-target_link_libraries(raftd_load PUBLIC raftd_proto fmt::fmt Threads::Threads)
+# bench_baseline replicates records without Raft, as a baseline. bench_load generates load for raftd, etcd or NATS.
+add_library(raftd_load STATIC EXCLUDE_FROM_ALL load.cpp peer_protocols.cpp)
+target_link_libraries(raftd_load PUBLIC raftd_client_asio raftd_proto fmt::fmt Threads::Threads)
 add_executable(bench_baseline EXCLUDE_FROM_ALL baseline.cpp)
 target_link_libraries(bench_baseline PRIVATE raftd_load)
 add_executable(bench_load EXCLUDE_FROM_ALL load_main.cpp)

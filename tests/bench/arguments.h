@@ -26,6 +26,8 @@ public:
     LoadOptions load_options() const {
         LoadOptions options;
         options.address = text("--address", "");
+        options.protocol = text("--protocol", "wire");
+        options.kill = static_cast<int>(number("--kill", 0));
         options.in_flight = static_cast<uint32_t>(number("--in-flight", 1));
         options.connections = static_cast<uint32_t>(number("--connections", 1));
         options.record_bytes = static_cast<uint32_t>(number("--bytes", 256));

@@ -13,16 +13,20 @@
 #include <array>
 #include <cerrno>
 #include <chrono>
+#include <csignal>
 #include <cstdio>
 #include <cstring>
 #include <memory>
+#include <optional>
 
 #include "base/checksum.h"
 #include "base/entry.h"
 #include "base/random.h"
+#include "client/client.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
+#include "tests/bench/peer_protocols.h"
 
 namespace raftd::bench {
 namespace {
@@ -125,6 +129,7 @@ struct Connection {
     size_t begin = 0, sent = 0;
     uint32_t in_flight = 0;
     bool first = true;
+    std::unique_ptr<PeerProtocol> peer;  // null for raftd and the baseline
 };
 
 class LoadGenerator {
@@ -141,16 +146,15 @@ public:
     }
 
     LoadResult run() {
-        for (uint32_t i = 0; i < options_.connections; ++i) {
-            connections_.push_back(std::make_unique<Connection>());
-            if (!connections_[i]->open(options_.address, result_.error)) return result_;
-            if (options_.hello && !connections_[i]->handshake(result_.error)) return result_;
-        }
+        const bool is_client = options_.protocol == "client" || options_.protocol == "unbatched";
+        if (!(is_client ? open_client() : open_connections())) return result_;
         start_ = now_ns();
+        if (options_.kill > 0 && ::kill(options_.kill, SIGKILL) != 0) result_.error = "cannot kill the process";
         count_from_ = start_ + static_cast<int64_t>(options_.warm_up * 1e9);
         stop_ = count_from_ + static_cast<int64_t>(options_.seconds * 1e9);
         double cpu_before = cpu_seconds();
         run_until_done();
+        result_.elapsed = static_cast<double>(now_ns() - start_) * 1e-9;
         result_.cpu_seconds = cpu_seconds() - cpu_before;
         summarize();
         return result_;
@@ -162,30 +166,76 @@ private:
         uint64_t checksum = 0;
     };
 
+    bool open_client() {
+        client::ClientOptions settings;
+        settings.endpoints = {options_.address};
+        settings.window_batches = std::max(settings.window_batches, options_.in_flight);
+        settings.automatic_batching = options_.protocol == "client";
+        auto opened = client::Client::open(settings);
+        if (opened) client_.emplace(std::move(*opened));
+        if (!client_ || !client_->open_producer(seconds(10))) result_.error = "cannot connect to " + options_.address;
+        outcomes_.resize(options_.in_flight);
+        return result_.error.empty();
+    }
+
+    bool open_connections() {
+        for (uint32_t i = 0; i < options_.connections; ++i) {
+            Connection& connection = *connections_.emplace_back(std::make_unique<Connection>());
+            if (!connection.open(options_.address, result_.error)) return false;
+            if (options_.protocol == "wire") {
+                if (options_.hello && !connection.handshake(result_.error)) return false;
+                continue;
+            }
+            connection.peer = make_peer_protocol(options_.protocol, options_.seed << 8 | i, connection.out);
+            if (!connection.peer) result_.error = "unknown protocol " + options_.protocol;
+        }
+        poll_fds_.resize(connections_.size());
+        return result_.error.empty();
+    }
+
     void run_until_done() {
-        std::vector<pollfd> poll_fds(connections_.size());
-        int64_t last_response = start_;
-        while (result_.error.empty()) {
-            int64_t now = now_ns();
+        int64_t last_progress = start_;
+        while (result_.error.empty() && result_.failover_ms == 0) {
+            const int64_t now = now_ns();
+            if (in_flight_ == 0) last_progress = now;
             if (now < stop_) send_due(now);
             if (now >= stop_ && in_flight_ == 0) break;
-            if (in_flight_ > 0 && now - last_response > 10'000'000'000) result_.error = "no response for 10 s";
-            for (size_t i = 0; i < connections_.size(); ++i) {
-                if (!connections_[i]->flush()) result_.error = "connection lost";
-                poll_fds[i] = {connections_[i]->socket,
-                               static_cast<short>(connections_[i]->out.empty() ? POLLIN : POLLIN | POLLOUT), 0};
-            }
-            timespec wait{1, 0};
+            if (now - last_progress > 30'000'000'000) result_.error = "no acknowledgment for 30 s";
+            int64_t wait_ns = 100'000'000;
             if (options_.rate > 0 && now < stop_)
-                wait = {0, static_cast<long>(std::clamp<int64_t>(scheduled_time(sent_) - now_ns(), 0, 100'000'000))};
-            if (in_flight_ == 0 && options_.rate == 0) last_response = now;
-            ::ppoll(poll_fds.data(), poll_fds.size(), &wait, nullptr);
-            for (size_t i = 0; i < connections_.size(); ++i) {
-                if ((poll_fds[i].revents & (POLLIN | POLLHUP | POLLERR)) == 0) continue;
-                if (!connections_[i]->fill()) result_.error = "connection lost";
-                read_responses(*connections_[i]);
-                last_response = now;
-            }
+                wait_ns = std::clamp<int64_t>(scheduled_time(sent_) - now_ns(), 0, wait_ns);
+            const uint64_t acknowledged_before = result_.acknowledged;
+            client_ ? poll_client(wait_ns) : poll_connections(wait_ns);
+            if (result_.acknowledged != acknowledged_before) last_progress = now;
+        }
+        if (options_.kill > 0 && result_.failover_ms == 0 && result_.error.empty()) result_.error = "no failover";
+    }
+
+    void poll_client(int64_t wait_ns) {
+        const timespec wait{0, wait_ns};
+        if (in_flight_ == 0) ::nanosleep(&wait, nullptr);  // Client::poll() would not block
+        const size_t count = client_->poll(outcomes_, Duration{wait_ns});
+        const int64_t now = now_ns();
+        for (size_t i = 0; i < count; ++i) {
+            if (outcomes_[i].outcome == Outcome::committed)
+                on_acknowledged(sent_ - in_flight_, now);  // outcomes arrive in order
+            else
+                on_refused(outcomes_[i].error->message);
+        }
+    }
+
+    void poll_connections(int64_t wait_ns) {
+        for (size_t i = 0; i < connections_.size(); ++i) {
+            if (!connections_[i]->flush()) result_.error = "connection lost";
+            poll_fds_[i] = {connections_[i]->socket,
+                            static_cast<short>(connections_[i]->out.empty() ? POLLIN : POLLIN | POLLOUT), 0};
+        }
+        const timespec wait{0, wait_ns};
+        ::ppoll(poll_fds_.data(), poll_fds_.size(), &wait, nullptr);
+        for (size_t i = 0; i < connections_.size(); ++i) {
+            if ((poll_fds_[i].revents & (POLLIN | POLLHUP | POLLERR)) == 0) continue;
+            if (!connections_[i]->fill()) result_.error = "connection lost";
+            connections_[i]->peer ? read_peer_responses(*connections_[i]) : read_responses(*connections_[i]);
         }
     }
 
@@ -196,30 +246,41 @@ private:
     void send_due(int64_t now) {
         while (in_flight_ < options_.in_flight) {
             int64_t scheduled = options_.rate > 0 ? scheduled_time(sent_) : now;
-            if (scheduled > now || scheduled >= stop_) return;
-            send_one(*connections_[sent_ % connections_.size()], scheduled);
+            if (scheduled > now || scheduled >= stop_ || !send_one(scheduled)) return;
         }
     }
 
-    void send_one(Connection& connection, int64_t scheduled) {
-        uint64_t number = sent_++;
-        uint64_t stamp = number ^ (options_.seed << 40);  // makes every record unique
+    /// Queues the next record. Returns false if flow control does not allow it yet.
+    bool send_one(int64_t scheduled) {
+        uint64_t stamp = sent_ ^ (options_.seed << 40);  // makes every record unique
         std::memcpy(record_.data(), random_bytes_.data() + random_.next() % kRandomBytes, record_.size());
         std::memcpy(record_.data(), &stamp, std::min(sizeof stamp, record_.size()));
-        ByteView record(record_);
+        const ByteView record(record_);
+        if (client_) {
+            if (client_->submit(as_text(record)) == 0) return false;
+        } else if (Connection& connection = *connections_[sent_ % connections_.size()]; connection.peer) {
+            if (!connection.peer->can_send(record.size())) return false;
+            connection.peer->encode(sent_, as_text(record), connection.out);
+        } else {
+            encode_append(connection, record);
+        }
+        pending_[sent_++ & (pending_.size() - 1)] = {scheduled, checksum(record)};
+        ++in_flight_;
+        return true;
+    }
+
+    void encode_append(Connection& connection, ByteView record) {
         encode_body({&record, 1}, body_);
         AppendRequest append{};
         append.size = sizeof append;
         append.flags = connection.first ? kAppendResume : 0;
         append.draft = make_batch_header(1, body_);
         connection.first = false;
-        auto stream = static_cast<uint32_t>(number);
+        auto stream = static_cast<uint32_t>(sent_);
         FrameHeader header = make_header(FrameType::append, stream, fixed_bytes(append), sizeof append + body_.size());
         connection.out.append(reinterpret_cast<const char*>(&header), sizeof header);
         connection.out.append(reinterpret_cast<const char*>(&append), sizeof append);
         connection.out.append(as_text(body_));
-        pending_[stream & (pending_.size() - 1)] = {scheduled, checksum(record)};
-        ++in_flight_;
     }
 
     void read_responses(Connection& connection) {
@@ -233,24 +294,40 @@ private:
             for (uint32_t i = 0; i < done.count; ++i) {
                 AppendResponseItem item{};
                 std::memcpy(&item, payload.data() + sizeof done + i * sizeof item, sizeof item);
-                on_append_done(item, now);
+                if (item.code == AppendCode::committed)
+                    on_acknowledged(item.stream, now);
+                else
+                    on_refused("refused with code " + std::to_string(static_cast<uint32_t>(item.code)));
             }
         }
     }
 
-    void on_append_done(const AppendResponseItem& item, int64_t now) {
+    void read_peer_responses(Connection& connection) {
+        const int64_t now = now_ns();
+        const std::string_view in = connection.in;
+        std::vector<Response> responses;
+        while (size_t size = connection.peer->decode(in.substr(connection.begin), responses, connection.out))
+            connection.begin += size;
+        for (const Response& response : responses)
+            response.error.empty() ? on_acknowledged(response.number, now) : on_refused(response.error);
+    }
+
+    void on_refused(const std::string& reason) {
         --in_flight_;
-        if (item.code != AppendCode::committed) {
-            ++result_.refused;
-            result_.error = "refused with code " + std::to_string(static_cast<uint32_t>(item.code));
-            return;
-        }
-        const Pending& pending = pending_[item.stream & (pending_.size() - 1)];
+        ++result_.refused;
+        if (options_.kill == 0) result_.error = reason;  // refusals are expected during a failover
+    }
+
+    void on_acknowledged(uint64_t number, int64_t now) {
+        --in_flight_;
+        if (options_.kill > 0) result_.failover_ms = static_cast<double>(now - start_) / 1e6;
+        const Pending& pending = pending_[number & (pending_.size() - 1)];
         ++result_.acknowledged;
         result_.content += pending.checksum;
-        if (pending.scheduled_ns < count_from_ || now > stop_ + 1'000'000'000) return;
-        latencies_.push_back(now - pending.scheduled_ns);
-        if (now <= stop_) ++result_.counted;
+        // Count by the time of the response. Counting only appends that were also sent in the measurement period
+        // would understate the rate of a system with a high latency.
+        if (now >= count_from_ && now <= stop_) ++result_.counted;
+        if (pending.scheduled_ns >= count_from_) latencies_.push_back(now - pending.scheduled_ns);
     }
 
     void summarize() {
@@ -275,6 +352,9 @@ private:
     Random random_;
     LoadResult result_;
     std::vector<std::unique_ptr<Connection>> connections_;
+    std::vector<pollfd> poll_fds_;
+    std::optional<client::Client> client_;  // if set, there are no connections_
+    std::vector<client::AppendResult> outcomes_;
     std::vector<Pending> pending_;
     std::vector<std::byte> body_, record_;
     std::vector<std::byte> random_bytes_;  // records are random slices, so they are incompressible
@@ -349,13 +429,13 @@ std::string to_json(const LoadOptions& options, const LoadResult& result) {
     std::snprintf(text.data(), text.size(),
                   "{\"in_flight\":%u,\"connections\":%u,\"record_bytes\":%u,\"rate\":%.0f,\"seconds\":%.2f,"
                   "\"per_second\":%.1f,\"p50_us\":%.1f,\"p99_us\":%.1f,\"p999_us\":%.1f,\"max_us\":%.1f,"
-                  "\"mean_us\":%.1f,"
+                  "\"mean_us\":%.1f,\"elapsed_s\":%.3f,\"failover_ms\":%.1f,"
                   "\"acknowledged\":%lu,\"refused\":%lu,\"content\":\"%016lx\",\"generator_cpu_s\":%.3f,"
                   "\"cpu_s\":%.3f,\"written\":%lu,\"error\":\"%s\"}",
                   options.in_flight, options.connections, options.record_bytes, options.rate, result.seconds,
                   result.per_second, result.p50_us, result.p99_us, result.p999_us, result.max_us, result.mean_us,
-                  result.acknowledged, result.refused, result.content, result.cpu_seconds, result.servers_cpu_seconds,
-                  result.servers_written, result.error.c_str());
+                  result.elapsed, result.failover_ms, result.acknowledged, result.refused, result.content,
+                  result.cpu_seconds, result.servers_cpu_seconds, result.servers_written, result.error.c_str());
     return text.data();
 }
 

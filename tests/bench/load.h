@@ -1,7 +1,6 @@
-// A single-threaded load generator that sends single-record batches. It implements the client protocol
-// directly, so that it measures the server and not the client library. In a closed loop, it keeps a fixed
-// number of appends in flight. In an open loop, it measures each latency from the scheduled send time, which
-// avoids coordinated omission.
+// A single-threaded load generator that appends one record at a time. In a closed loop, it keeps a fixed number of
+// appends in flight. In an open loop, it measures each latency from the scheduled send time, which avoids coordinated
+// omission. All systems are measured by the same loop; only the protocol differs.
 #pragma once
 
 #include <cstdint>
@@ -11,7 +10,10 @@
 namespace raftd::bench {
 
 struct LoadOptions {
-    std::string address;     // 127.0.0.1:PORT
+    std::string address;  // 127.0.0.1:PORT
+    // "wire" implements raftd's protocol directly and sends one batch per record. "client" and "unbatched" use one
+    // instance of the C++ client, with and without automatic batching. "etcd" and "nats" are in peer_protocols.h.
+    std::string protocol = "wire";
     bool hello = true;       // perform the handshake; bench_baseline has none
     uint32_t in_flight = 1;  // appends in flight; in an open loop, the maximum
     uint32_t connections = 1;
@@ -20,6 +22,7 @@ struct LoadOptions {
     double seconds = 5;
     double warm_up = 1;  // seconds before the measurement starts
     uint64_t seed = 1;
+    int kill = 0;  // if not 0, the process to kill after connecting; the run ends at the first acknowledgment
 };
 
 struct LoadResult {
@@ -30,6 +33,8 @@ struct LoadResult {
     uint64_t counted = 0;  // acknowledged after the warm-up
     double seconds = 0;
     double per_second = 0, p50_us = 0, p99_us = 0, p999_us = 0, max_us = 0, mean_us = 0;
+    double elapsed = 0;      // seconds from the first request to the last response
+    double failover_ms = 0;  // time from LoadOptions::kill to the first acknowledgment
     double cpu_seconds = 0;  // CPU time of the generator
     // Only bench_baseline sets these fields, which include the warm-up. raftd is measured externally.
     double servers_cpu_seconds = 0;

@@ -1,7 +1,7 @@
 // Runs one measurement against a running member and prints the result as one line of JSON.
 //
 // usage: bench_load append|tail --address HOST:PORT [--in-flight N] [--connections N] [--bytes N]
-//        [--rate N] [--seconds S] [--warm-up S] [--seed N]
+//        [--rate N] [--seconds S] [--warm-up S] [--seed N] [--protocol wire|client|unbatched|etcd|nats] [--kill PID]
 #include <cstring>
 
 #include "tests/bench/arguments.h"
