@@ -1,5 +1,7 @@
 """Implements `scripts/bench` without a subcommand: compares a three-member cluster with a baseline without Raft."""
 
+import contextlib
+import importlib
 import json
 import os
 import platform
@@ -9,23 +11,34 @@ import statistics
 import subprocess
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 
 from common import ROOT, fail, run, run_json
 from disk import sync_us, wait_for_idle
+from publish import publish
 
 PROGRAMS = ["raftd", "raftctl", "bench_baseline", "bench_load", "bench_archive"]
 CLOSED = [(1, 1), (64, 4), (1000, 4), (64, 4, 0, 64 << 10)]  # requests in flight, connections, rate, record size
-LABELS = {"floor": "baseline", "keeps": "baseline retaining data", "ours": "raftd"}
+SINGLE, MANY = CLOSED[0], CLOSED[2]
+LABELS = {"floor": "baseline", "keeps": "baseline retaining data", "ours": "raftd", "unbatched": "raftd, batching off",
+          "wire": "raftd, no client library", "previous": "previous raftd, no client library"}
 OPEN_PARTS = [0.50, 0.80, 0.95]  # open-loop rates, as fractions of raftd's peak rate
 SMALL = 256
-TICKS = os.sysconf("SC_CLK_TCK")
 
 
 def add_arguments(add):
     add("--what", choices=["appends", "snapshots"], default="appends", help="the suite to run (default: %(default)s)")
-    add("--seconds", type=float, default=5, help="duration of each measurement after a 1 s warm-up (default: 5)")
-    add("--rounds", type=int, default=5, help="number of alternating runs of the baseline and raftd (default: 5)")
+    add("--peers", dest="what", action="store_const", const="peers", help="compare with etcd and NATS JetStream")
+    add("--scaling", dest="what", action="store_const", const="scaling",
+        help="measure larger clusters, learners and network delays")
+    add("--publish", action="store_true", help="peers, scaling: write the results to docs/ and README.md")
+    add("--previous", type=Path, metavar="DIR",
+        help="appends, peers: also measure the raftd, raftctl and bench_load of an older commit in this directory")
+    add("--etcd", type=Path, metavar="PATH", help="peers: use this etcd instead of downloading Debian's")
+    add("--nats", type=Path, metavar="PATH", help="peers: use this nats-server instead of downloading Debian's")
+    add("--seconds", type=float, help="duration of each measurement after a warm-up (default: 5; peers, scaling: 1)")
+    add("--rounds", type=int, help="number of alternating runs of each system (default: 5; scaling: 3)")
     add("--strict", action="store_true", help="exit with code 1 if a target is missed")
     add("--part", action="append", choices=["archiving", "beside", "away", "take", "backup"],
         help="snapshots: run only this part; may be repeated")
@@ -60,10 +73,53 @@ def file_system(path):
     return f"{kind} on {device}, {journal}"
 
 
-class Cluster:
-    def __init__(self, programs, work):
-        self.programs, self.directory = programs, work / "bench"
-        self.ctl("init", self.directory, "--nodes", 3, cwd=work)
+class Servers:
+    """A group of server processes. Subclasses set `directory` and `processes`, which maps names to process IDs."""
+
+    def usage(self):
+        """Returns the members' total CPU seconds, bytes written, context switches and read and write calls (which
+        exclude send and receive calls), and the highest peak memory of any member."""
+        total = {"cpu_s": 0.0, "written": self.written(), "switches": 0, "file_calls": 0, "peak_mib": 0.0}
+        for name, process in self.processes.items():
+            directory = Path(f"/proc/{process}")
+            total["cpu_s " + name] = time.clock_gettime(~process << 3 | 2)  # as clock_getcpuclockid(3) does
+            total["cpu_s"] += total["cpu_s " + name]
+            for task in (directory / "task").iterdir():
+                total["switches"] += sum(int(line.split()[1]) for line in (task / "status").read_text().splitlines()
+                                         if "ctxt_switches" in line)
+            counts = dict(line.split(": ") for line in (directory / "io").read_text().splitlines())
+            total["file_calls"] += int(counts["syscr"]) + int(counts["syscw"])
+            total["peak_mib"] = max(total["peak_mib"], next(int(line.split()[1]) / 1024 for line in (
+                directory / "status").read_text().splitlines() if line.startswith("VmHWM")))
+        return total
+
+    def written(self):
+        """Returns the bytes written to the block device so far, or 0 if unknown. The per-process counters in /proc are
+        unsuitable because they count whole folios."""
+        device = os.stat(self.directory).st_dev
+        counts = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+        return 512 * int(counts.read_text().split()[6]) if counts.exists() else 0
+
+    def wait_for_background_writes(self):
+        """Waits for work such as archiving to finish, so that its cost is attributed to the run that caused it."""
+        before, end, quiet = self.written(), time.monotonic() + 30, 0
+        while quiet < 2:
+            if time.monotonic() > end:
+                fail("the disk is still busy after 30s; another process may be writing to it")
+            time.sleep(0.2)
+            now = self.written()
+            quiet = quiet + 1 if now - before < 1 << 20 else 0
+            before = now
+
+
+class Cluster(Servers):
+    def __init__(self, programs, work, name="bench", flags=("--nodes", 3), has_faults=False):
+        self.programs, self.directory = programs, work / name
+        self.appended, self.content = 0, 0
+        self.singles = 0  # appends that each required a separate sync
+        self.ctl("init", self.directory, *flags, cwd=work)
+        for path in self.directory.glob("*/raftd.toml") if has_faults else ():
+            path.write_text(path.read_text().replace("[debug]\n", "[debug]\nfaults = true\n"))
         self.ctl("start", "--wait", "leader")
         self.ctl("wait", "healthy")
         status = json.loads(self.ctl("status", "-o", "json"))
@@ -84,30 +140,6 @@ class Cluster:
     def leader(self):
         return json.loads(self.ctl("status", "-o", "json"))["leader"]
 
-    def usage(self):
-        """Returns the members' total CPU seconds, bytes written, context switches and read and write calls (which
-        exclude send and receive calls), and the highest peak memory of any member."""
-        total = {"cpu_s": 0.0, "written": self.written(), "switches": 0, "file_calls": 0, "peak_mib": 0.0}
-        for process in self.processes.values():
-            directory = Path(f"/proc/{process}")
-            fields = (directory / "stat").read_text().rsplit(")", 1)[1].split()
-            total["cpu_s"] += (int(fields[11]) + int(fields[12])) / TICKS
-            for task in (directory / "task").iterdir():
-                total["switches"] += sum(int(line.split()[1]) for line in (task / "status").read_text().splitlines()
-                                         if "ctxt_switches" in line)
-            counts = dict(line.split(": ") for line in (directory / "io").read_text().splitlines())
-            total["file_calls"] += int(counts["syscr"]) + int(counts["syscw"])
-            total["peak_mib"] = max(total["peak_mib"], next(int(line.split()[1]) / 1024 for line in (
-                directory / "status").read_text().splitlines() if line.startswith("VmHWM")))
-        return total
-
-    def written(self):
-        """Returns the bytes written to the block device so far, or 0 if unknown. The per-process counters in /proc are
-        unsuitable because they count whole folios."""
-        device = os.stat(self.directory).st_dev
-        counts = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
-        return 512 * int(counts.read_text().split()[6]) if counts.exists() else 0
-
     def pause(self):
         """Suspends the members, so that their background work does not slow down the baseline."""
         for process in self.processes.values():
@@ -119,7 +151,23 @@ class Cluster:
         self.ctl("wait", "healthy")
 
     def stop(self):
+        for process in self.processes.values():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(process, signal.SIGCONT)
         self.ctl("stop")
+
+    def restart(self, name):
+        self.ctl("start", name)
+        self.processes[name] = int((self.directory / name / "raftd.pid").read_text())
+        self.ctl("wait", "healthy")
+
+    def read(self, name):
+        """Reads the log of a member, checks that it has exactly the acknowledged records, and returns the result."""
+        read = run_json(self.programs / "bench_load", "tail", "--address", self.addresses[name])
+        if (read["records"], int(read["content"], 16)) != (self.appended, self.content):
+            fail(f"the records on {name} differ from the acknowledged records: found {read['records']}, "
+                 f"expected {self.appended}")
+        return read
 
     def leader_events(self):
         """Returns log lines that may explain a failed run, such as a leader stepping down after a disk stall."""
@@ -138,25 +186,55 @@ class Cluster:
         return found
 
 
-class Bench:
+class Bench(contextlib.ExitStack):
+    """Runs measurements. Only one raftd cluster runs at a time, and the others are suspended. Leaving the `with` block
+    stops all clusters."""
+
     def __init__(self, options, programs, work):
+        super().__init__()
         self.options, self.programs, self.work = options, programs, work
-        self.cluster = Cluster(programs, work)
-        self.appended, self.content, self.seed = 0, 0, 0
-        self.singles = 0  # appends that each required a separate sync
+        self.is_quick = options.what != "appends"  # Use short runs, and wait for an idle disk only between rounds.
+        self.active, self.seed = None, 0
         self.noisy_runs = 0  # runs that started while the disk was still stalling
 
+    def start(self, name, *flags, programs=None, has_faults=False):
+        """Starts a cluster and loads it until segments are recycled, as in a long-running cluster."""
+        self.activate(None)
+        self.active = Cluster(programs or self.programs, self.work, name, ("--no-http", *flags), has_faults)
+        self.callback(self.active.stop)
+        self.run_raftd(self.active, "wire", *CLOSED[-1])
+        return self.active
+
+    def start_systems(self):
+        """Starts raftd and the previous version, if any. Returns a function that measures a load for each row."""
+        self.cluster = self.start("bench")
+        systems = {"ours": partial(self.run_raftd, self.cluster, "client"),
+                   "unbatched": partial(self.run_raftd, self.cluster, "unbatched")}
+        if self.options.previous:  # Every version of bench_load has the protocol "wire".
+            previous = self.start("previous", programs=self.options.previous.resolve())
+            systems["wire"] = partial(self.run_raftd, self.cluster, "wire")
+            systems["previous"] = partial(self.run_raftd, previous, "wire")
+        return systems
+
+    def activate(self, cluster):
+        if self.active and self.active is not cluster:
+            self.active.pause()
+        if cluster and self.active is not cluster:
+            cluster.resume()
+        self.active = cluster
+
+    def wait_for_idle(self):
+        self.noisy_runs += not wait_for_idle(self.work)
+
     def load(self, in_flight, connections, rate=0.0, record_bytes=SMALL):
+        self.seed += 1
+        seconds = self.options.seconds / (2 if self.is_quick and in_flight == 1 else 1)
         return ["--in-flight", in_flight, "--connections", connections, "--rate", rate, "--bytes", record_bytes,
-                "--seconds", self.options.seconds, "--seed", self.seed]
+                "--seconds", seconds, "--warm-up", seconds / 4 if self.is_quick else 1, "--seed", self.seed]
 
     def run_baseline(self, *load, keep=0):
-        self.noisy_runs += not wait_for_idle(self.work)
-        self.cluster.pause()
-        try:
-            result = run_json(self.programs / "bench_baseline", "--dir", self.work, "--keep", keep, *self.load(*load))
-        finally:
-            self.cluster.resume()
+        self.activate(None)
+        result = run_json(self.programs / "bench_baseline", "--dir", self.work, "--keep", keep, *self.load(*load))
         return self.each(result, result)
 
     @staticmethod
@@ -164,67 +242,58 @@ class Bench:
         """Adds the CPU time per append and the write amplification to `result`, and returns it."""
         appends = max(result["acknowledged"], 1)
         result["cpu_s_each"] = used["cpu_s"] / appends
+        result["generator_cpu_s_each"] = result["generator_cpu_s"] / appends
         result["written_ratio"] = used["written"] / appends / result["record_bytes"]
         return result
 
-    def wait_for_archiving(self):
-        """Waits until the members finish archiving, so that the cost is attributed to the run that caused it."""
-        before, end, quiet = self.cluster.written(), time.monotonic() + 30, 0
-        while quiet < 2:
-            if time.monotonic() > end:
-                fail("the disk is still busy after 30s; another process may be writing to it")
-            time.sleep(0.5)
-            now = self.cluster.written()
-            quiet = quiet + 1 if now - before < 2 << 20 else 0
-            before = now
-
-    def run_raftd(self, *load):
-        self.seed += 1
-        self.noisy_runs += not wait_for_idle(self.work)
-        before = self.cluster.usage()
-        result = run_json(self.programs / "bench_load", "append", "--address",
-                          self.cluster.addresses[self.cluster.leader()], *self.load(*load),
-                          explain=self.cluster.leader_events)
-        self.wait_for_archiving()
-        after = self.cluster.usage()
-        self.appended += result["acknowledged"]
-        self.content = (self.content + int(result["content"], 16)) % 2**64
-        if load[0] == 1:
-            self.singles += result["acknowledged"]
+    def run_servers(self, servers, protocol, load, **options):
+        """Runs one load against the leader of `servers`. Returns the result with the servers' resource usage."""
+        leader = servers.leader()
+        before = servers.usage()
+        result = run_json(servers.programs / "bench_load", "append", "--address", servers.addresses[leader],
+                          "--protocol", protocol, *self.load(*load), **options)
+        if load[0] > 1 or not self.is_quick:
+            servers.wait_for_background_writes()
+        after = servers.usage()
+        servers.appended += result["acknowledged"]
         used = {name: after[name] - before[name] for name in before}
-        for name in ("switches", "file_calls"):
+        used["leader_cpu_s"] = used["cpu_s " + leader]
+        for name in ("switches", "file_calls", "leader_cpu_s"):
             result[name + "_each"] = used[name] / max(result["acknowledged"], 1)
         result["peak_mib"] = after["peak_mib"]
         return self.each(result, used)
 
-    def compare(self, *load):
+    def run_raftd(self, cluster, protocol, *load):
+        self.activate(cluster)
+        result = self.run_servers(cluster, protocol, load, explain=cluster.leader_events)
+        cluster.content = (cluster.content + int(result["content"], 16)) % 2**64
+        if load[0] == 1:
+            cluster.singles += result["acknowledged"]
+        return result
+
+    def compare(self, systems, *load):
+        """Measures each of `systems` once per round. Returns the load and a list of results for each system."""
         found = {"in_flight": load[0], "rate": load[2] if len(load) > 2 else 0,
-                 "record_bytes": load[3] if len(load) > 3 else SMALL, "floor": [], "keeps": [], "ours": []}
+                 "record_bytes": load[3] if len(load) > 3 else SMALL, **{name: [] for name in systems}}
         for _ in range(self.options.rounds):
-            found["floor"].append(self.run_baseline(*load))
-            if found["record_bytes"] != SMALL:  # With large records, block allocation limits the throughput.
-                found["keeps"].append(self.run_baseline(*load, keep=1))
-            found["ours"].append(self.run_raftd(*load))
+            for number, (name, measure_system) in enumerate(systems.items()):
+                if not self.is_quick or (number == 0 and load != SINGLE):  # A stall does not affect the p50.
+                    self.wait_for_idle()
+                found[name].append(measure_system(*load))
         return found
 
-    def read_back(self):
-        """Checks that each member has exactly the acknowledged records. Returns each member's fastest of 3 reads."""
-        tails = {}
-        for name, address in self.cluster.addresses.items():
-            reads = [run_json(self.programs / "bench_load", "tail", "--address", address) for _ in range(3)]
-            for read in reads:
-                if (read["records"], int(read["content"], 16)) != (self.appended, self.content):
-                    fail(f"the records on {name} differ from the acknowledged records: found {read['records']}, "
-                         f"expected {self.appended}")
-            tails[name] = max(reads, key=lambda read: read["megabytes_per_second"])
-        return tails
+    def read_back(self, cluster, times=1):
+        """Checks that each member has exactly the acknowledged records. Returns each member's fastest read."""
+        self.activate(cluster)
+        return {name: max((cluster.read(name) for _ in range(times)), key=lambda read: read["megabytes_per_second"])
+                for name in cluster.addresses}
 
     def check_syncs(self):
         """Checks that a majority of the members synced at least once per unbatched append. Returns the counters."""
-        counters = self.cluster.counters()
-        enough = [name for name, values in counters.items() if int(values.get("syncs", 0)) >= self.singles]
+        counters, singles = self.cluster.counters(), self.cluster.singles
+        enough = [name for name, values in counters.items() if int(values.get("syncs", 0)) >= singles]
         if len(enough) < 2:
-            fail(f"{self.singles} unbatched appends were acknowledged with too few syncs: {counters}")
+            fail(f"{singles} unbatched appends were acknowledged with too few syncs: {counters}")
         return counters
 
 
@@ -246,31 +315,50 @@ def rows(measured):
         if each["record_bytes"] != SMALL:
             load += f", {each['record_bytes'] >> 10} KiB"
         for system, name in LABELS.items():
-            results = each[system]
+            results = each.get(system)
             if not results:
                 continue
-            switches = f"{median(results, 'switches_each'):.2f}" if system == "ours" else ""
+            switches = f"{median(results, 'switches_each'):.2f}" if "switches_each" in results[0] else ""
             yield (f"| {load} | {name} | {median(results, 'per_second'):,.0f} "
                    f"| {spread(results, 'per_second')} | {median(results, 'p50_us'):,.0f} "
                    f"| {median(results, 'p99_us'):,.0f} | {median(results, 'p999_us'):,.0f} "
                    f"| {median(results, 'cpu_s_each') * 1e6:.1f} | {median(results, 'written_ratio'):.1f} "
                    f"| {switches} |")
         for system in ("floor", "keeps"):
-            if not each[system]:
+            if system not in each:
                 continue
             ratios = [median(each["ours"], name) / median(each[system], name)
                       for name in ("per_second", "p50_us", "p99_us", "p999_us", "cpu_s_each", "written_ratio")]
             rate, *others = (f"{ratio:.2f} x" for ratio in ratios)
-            yield f"| | ratio to {LABELS[system]} | {rate} | | {' | '.join(others)} | |"
+            yield f"| | raftd / {LABELS[system]} | {rate} | | {' | '.join(others)} | |"
 
 
-def missed_targets(closed, tails):
-    single, many = closed[0], closed[2]
-    ratio = median(single["ours"], "p50_us") / median(single["floor"], "p50_us")
-    if ratio > 1.5:
-        yield f"p50 with one append in flight is {ratio:.2f} x the baseline (target: at most 1.5)"
-    if median(many["ours"], "per_second") < 60000:
-        yield f"{median(many['ours'], 'per_second'):,.0f} appends/s with {many['in_flight']} in flight (target: 60,000)"
+def ratio(measured, system, other, name):
+    return median(measured[system], name) / median(measured[other], name)
+
+
+def target_rows(single, many):
+    """Yields a Markdown table of the ratios for which raftd has targets."""
+    yield "| Ratio to the baseline | Batching on | Batching off | Target |"
+    yield "|---|---|---|---|"
+    for title, measured, name, target in [
+            ("Appends/s, 1,000 in flight", many, "per_second", "at least 0.8"),
+            ("CPU per append, 1,000 in flight", many, "cpu_s_each", "at most 2"),
+            ("p50, 1 in flight", single, "p50_us", "at most 1.5")]:
+        on, off = (ratio(measured, system, "floor", name) for system in ("ours", "unbatched"))
+        yield f"| {title} | {on:.2f} | {off:.2f} | {target} |"
+    if "previous" in single:
+        yield (f"\nWithout the client library, the p50 with 1 in flight is "
+               f"{ratio(single, 'wire', 'previous', 'p50_us'):.2f} times that of the previous version.")
+
+
+def missed_targets(single, many, tails):
+    if (found := ratio(single, "ours", "floor", "p50_us")) > 1.5:
+        yield f"p50 with one append in flight is {found:.2f} x the baseline (target: at most 1.5)"
+    if (found := ratio(many, "ours", "floor", "per_second")) < 0.8:
+        yield f"the rate with 1,000 in flight is {found:.2f} x the baseline (target: at least 0.8)"
+    if (found := ratio(many, "ours", "floor", "cpu_s_each")) > 2:
+        yield f"the CPU time per append with 1,000 in flight is {found:.2f} x the baseline (target: at most 2)"
     if max(tail["megabytes_per_second"] for tail in tails.values()) < 500:
         yield "no tail reaches 500 MB/s"
 
@@ -284,21 +372,22 @@ def describe(options, programs, work):
     return {"commit": commit or "?", "build": build_type(programs), "kernel": platform.release(),
             "cores": f"{os.cpu_count()} x {model}", "host": socket.gethostname(), "disk": file_system(work),
             "sync alone": f"p10 {fastest:.0f} us, p50 {middle:.0f} us", "sync_p10_us": fastest,
-            "each": f"{options.seconds:g} s after 1 s of warm-up, {options.rounds} rounds, random records of 256 bytes",
+            "date": time.strftime("%Y-%m-%d"),
+            "each": f"{options.seconds:g} s after a warm-up, {options.rounds} rounds, random records of 256 bytes",
             "load before": "%.1f %.1f %.1f" % os.getloadavg()}
 
 
 def measure_appends(options, programs, work):
     facts = describe(options, programs, work)
-    bench = Bench(options, programs, work)
-    try:
-        bench.run_raftd(*CLOSED[-1])  # Warm up until segments are recycled, as in a long-running cluster.
-        closed = [bench.compare(*load) for load in CLOSED]
+    with Bench(options, programs, work) as bench:
+        systems = {"floor": bench.run_baseline, **bench.start_systems()}
+        closed = [bench.compare(systems, *load) for load in CLOSED[:-1]]
+        # With large records, block allocation limits the throughput.
+        closed.append(bench.compare({**systems, "keeps": partial(bench.run_baseline, keep=1)}, *CLOSED[-1]))
         peak = median(closed[2]["ours"], "per_second")
-        opened = [bench.compare(20000, 4, round(peak * part)) for part in OPEN_PARTS]
-        tails = bench.read_back()
-    finally:
-        bench.cluster.stop()
+        pair = {name: systems[name] for name in ("floor", "ours")}
+        opened = [bench.compare(pair, 20000, 4, round(peak * part)) for part in OPEN_PARTS]
+        tails = bench.read_back(bench.cluster, times=3)
     counters = bench.check_syncs()
     facts["runs that began on a restless machine"] = bench.noisy_runs
     facts["load after"] = "%.1f %.1f %.1f" % os.getloadavg()
@@ -306,7 +395,7 @@ def measure_appends(options, programs, work):
     if quick < facts["sync_p10_us"]:
         fail(f"invalid result: an append ({quick:.0f} us) was faster than a sync ({facts['sync_p10_us']:.0f} us)")
     return {"facts": facts, "closed": closed, "open": opened, "tails": tails, "counters": counters,
-            "appended": bench.appended, "missed": list(missed_targets(closed, tails))}
+            "appended": bench.cluster.appended, "missed": list(missed_targets(closed[0], closed[2], tails))}
 
 
 def report_appends(found):
@@ -315,6 +404,7 @@ def report_appends(found):
             print(f"- {name}: {value}")
     print()
     print("\n".join(rows(found["closed"] + found["open"])))
+    print("", *target_rows(found["closed"][0], found["closed"][2]), sep="\n")
     print(f"\n{found['appended']:,} records acknowledged; checksums confirm that every member has them.")
     for name, tail in found["tails"].items():
         print(f"- tail of {name}: {tail['megabytes_per_second']:,.0f} MB/s, "
@@ -342,8 +432,33 @@ def report_snapshots(found):
 
 
 def measure(options, programs, work):
-    return (measure_snapshots if options.what == "snapshots" else measure_appends)(options, programs, work)
+    is_publishable = options.what in ("peers", "scaling")
+    if options.publish and not is_publishable:
+        fail("--publish requires --peers or --scaling")
+    if options.seconds is None:
+        options.seconds = 1 if is_publishable else 5
+    if options.rounds is None:
+        options.rounds = 3 if options.what == "scaling" else 5
+    if options.seconds <= 0 or options.rounds <= 0:
+        fail("--seconds and --rounds must be positive")
+    for name in ("raftd", "raftctl", "bench_load") if options.previous else ():
+        if not (options.previous / name).exists():
+            fail(f"cannot find {name} in {options.previous}; build it in a checkout of the older commit")
+    if not is_publishable:
+        return (measure_snapshots if options.what == "snapshots" else measure_appends)(options, programs, work)
+    suite = importlib.import_module(options.what)  # These modules import this one.
+    found = {"suite": options.what, **suite.measure(options, programs, work)}
+    del found["facts"]["host"]
+    if options.publish:
+        publish(suite, found)
+    return found
 
 
 def report(found):
-    (report_snapshots if "rows" in found else report_appends)(found)
+    if "suite" not in found:
+        return (report_snapshots if "rows" in found else report_appends)(found)
+    for (path, _), lines in importlib.import_module(found["suite"]).sections(found).items():
+        if path != "README.md":
+            print(*lines, "", sep="\n")
+    for missed in found["missed"]:
+        print(f"- missed: {missed}")
