@@ -16,6 +16,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         sequenced_appender.cpp
         session.cpp
         tail_stream.cpp
+        topic_resolver.cpp
         use_check.cpp
     LINK raftd_proto raftd_io)
 

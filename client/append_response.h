@@ -3,6 +3,7 @@
 
 #include <cstring>
 
+#include "base/codec.h"
 #include "client/types.h"
 #include "proto/client.h"
 #include "proto/frame.h"
@@ -13,12 +14,21 @@ namespace raftd::client {
 struct AppendResponseView {
     proto::AppendResponse header;
     const void* items = nullptr;
+    ByteView positions;  // empty if no batch was committed to a topic
 
     /// Returns false if `payload` is malformed.
     bool decode(ByteView payload) {
         if (!proto::read_fixed(payload, header)) return false;
         items = payload.data() + sizeof header;
-        return proto::fixed_size(payload) >= sizeof header + uint64_t{header.count} * sizeof(proto::AppendResponseItem);
+        const uint64_t items_end = sizeof header + uint64_t{header.count} * sizeof(proto::AppendResponseItem);
+        const uint64_t positions_bytes = uint64_t{header.count} * sizeof(uint64_t);
+        if (proto::fixed_size(payload) >= items_end + positions_bytes)
+            positions = payload.subspan(items_end, positions_bytes);
+        return proto::fixed_size(payload) >= items_end;
+    }
+    /// Returns the topic position that belongs to the item at `index`, or 0 if there is none.
+    uint64_t position(uint32_t index) const {
+        return positions.empty() ? 0 : ByteReader(positions.subspan(index * sizeof(uint64_t))).get<uint64_t>();
     }
     /// Returns the item at `index`, which must be less than header.count.
     proto::AppendResponseItem item(uint32_t index) const {
@@ -59,6 +69,7 @@ constexpr AppendCodeInfo classify_append_code(proto::AppendCode code) {
         case Code::too_large: return {refused, if_sequenced, Errc::bad_input, Refusal::too_large};
         case Code::denied: return {refused, always, Errc::denied};
         case Code::condition_failed: return {refused, always, Errc::conflict, Refusal::condition};
+        case Code::no_topic: return {refused, always, Errc::not_found, Refusal::no_topic};
         case Code::fenced: return {refused, always, Errc::conflict, Refusal::fenced, true};
         case Code::expired: return {refused, always, Errc::conflict, Refusal::expired, true};
         case Code::out_of_order: return {refused, always, Errc::conflict, Refusal::out_of_order, true};

@@ -26,13 +26,16 @@ const char* describe_deferral(AppendCode code, NodeId leader) {
     }
 }
 
-std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem& item, Lsn expected) {
+std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem& item, const Batch& batch) {
     const Errc errc = classify_append_code(item.code).errc;
     switch (item.code) {
         case AppendCode::too_large: return make_shared_error(errc, "the batch exceeds the member's size limit");
         case AppendCode::condition_failed:
             return make_shared_error(
-                errc, "the next LSN is " + std::to_string(item.lsn_first) + ", not " + std::to_string(raw(expected)));
+                errc, std::string(batch.expected_position != 0 ? "the next position" : "the next LSN") + " is " +
+                          std::to_string(item.lsn_first) + ", not " +
+                          std::to_string(std::max(raw(batch.expected_lsn), batch.expected_position)));
+        case AppendCode::no_topic: return std::make_shared<const Error>(deleted_topic_error(batch.topic));
         case AppendCode::sequence_reused:
             return make_shared_error(errc, "the producer already used this sequence number for different data");
         case AppendCode::denied:
@@ -42,6 +45,14 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
             return make_shared_error(errc, "the leader stepped down and the append was overwritten");
         default: return make_shared_error(errc, "the member rejected the batch as malformed");
     }
+}
+
+/// Returns the reason why no cluster can accept `batch`, or nullptr if the batch is well formed.
+const char* find_problem(const Batch& batch) {
+    if (batch.count == 0) return "a batch must have at least one record and be smaller than 4 GiB";
+    if (batch.expected_position == 0) return nullptr;
+    if (batch.topic.empty() && batch.topic_id == 0) return "an expected position requires a topic";
+    return batch.expected_lsn != Lsn{} ? "an expected position cannot be combined with an expected LSN" : nullptr;
 }
 
 }  // namespace
@@ -55,11 +66,11 @@ uint64_t Appender::submit(Batch&& batch, Instant now) {
     pending.result.ticket = first_ticket_ + window_.size() - 1;
     pending.result.count = batch.count;
     pending.batch = std::move(batch);
-    if (pending.batch.count == 0) {
-        refuse(pending,
-               make_shared_error(Errc::bad_input, "a batch must have at least one record and be smaller than 4 GiB"),
-               now);
+    if (const char* problem = find_problem(pending.batch)) {
+        refuse(pending, make_shared_error(Errc::bad_input, problem), now);
         skip_done();
+    } else if (!pending.batch.topic.empty() && pending.batch.topic_id == 0) {
+        look_up_topic(pending);
     }
     if (halted_) refuse_unsent(halt_error_, now);
     return first_ticket_ + window_.size() - 1;
@@ -89,6 +100,7 @@ void Appender::share_result() {
         part->result.offset = offset;
         part->result.leader_latency = {};
         if (shared.first_lsn != Lsn{}) part->result.first_lsn = shared.first_lsn + offset;
+        if (shared.first_position != 0) part->result.first_position += offset;
         offset += count;
     }
 }
@@ -122,6 +134,9 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     if (pending.state == State::sent) --in_flight_;
     pending.state = State::done;
     pending.result.outcome = outcome;
+    pending.result.topic = pending.batch.topic_id;
+    if (outcome != Outcome::committed) pending.result.first_position = 0;
+    pending.lookup.reset();
     if (outcome == Outcome::unknown && producer_.is_named())
         in_doubt_.emplace(pending.result.ticket, InDoubtBatch{pending.sequence(), pending.batch.body_checksum(),
                                                               pending.result.ticket + pending.absorbed});
@@ -198,6 +213,7 @@ void Appender::on_append_done(io::ConnId conn, ByteView payload, Instant now) {
         if (i == 0)
             pending->result.leader_latency =
                 Duration{static_cast<int64_t>(response.header.commit_latency_ns & INT64_MAX)};
+        pending->result.first_position = response.position(i);
         on_result(*pending, item, NodeId{response.header.leader}, now);
     }
 }
@@ -240,8 +256,26 @@ void Appender::on_refusal(Pending& pending, const proto::AppendResponseItem& ite
             producer_.require_reopen();
             stall(pending);
             return back_off(now, {});
+        case AppendCode::no_topic:
+        case AppendCode::condition_failed:
+            // The later batches of the run were rejected only because of this batch, so they need not wait.
+            retry_at_ = kDistantPast;
+            backoff_ = {};
+            return item.code == AppendCode::no_topic ? on_no_topic(pending, item, now)
+                                                     : refuse_permanently(pending, item, now);
         default: return refuse_permanently(pending, item, now);
     }
+}
+
+/// Handles the deletion of the batch's topic. If the batch may create its topic, send() redirects it to the new topic
+/// of that name. The batch keeps its sequence number: the deletion is committed and the leader has found no duplicate,
+/// so no earlier attempt can be committed.
+void Appender::on_no_topic(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
+    deleted_topic_ = pending.batch.topic_id;
+    topics_.forget(pending.batch.topic, deleted_topic_);
+    if (!pending.batch.may_create_topic()) return refuse_permanently(pending, item, now);
+    pending.is_in_doubt = false;
+    stall(pending);
 }
 
 void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
@@ -264,7 +298,7 @@ void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& i
 /// Handles a rejection that retrying cannot fix. The next batch reuses the sequence number. If an earlier
 /// attempt could still commit this batch under that number, the producer is reopened first.
 void Appender::refuse_permanently(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
-    auto cause = make_refusal_error(item, pending.batch.expected_lsn);
+    auto cause = make_refusal_error(item, pending.batch);
     uint64_t sequence = pending.sequence();
     pending.result.refusal = classify_append_code(item.code).refusal;
     if (item.code == AppendCode::condition_failed) pending.result.observed = Lsn{item.lsn_first};
@@ -423,6 +457,7 @@ void Appender::on_resolution(Pending& pending, const LeaderResponse& response, I
     bool is_same_batch = response.batch && response.batch->body_checksum == pending.batch.body_checksum();
     if (is_same_batch) {
         pending.result.first_lsn = response.batch->first_lsn;
+        pending.result.first_position = response.batch->first_position;
         pending.result.term = response.batch->term;
         pending.result.timestamp_ms = response.batch->timestamp_ms;
         pending.result.is_duplicate = true;
@@ -462,6 +497,8 @@ void Appender::on_timeout(Instant now) {
         cause = std::make_shared<const Error>(pool_.make_connect_error(Errc::unreachable));
     else if (producer_.state() == Producer::State::opening && producer_.last_error())
         cause = producer_.last_error();
+    else if (topics_.last_error())
+        cause = topics_.last_error();
     else if (defer_error_)
         cause = defer_error_;
     else
@@ -516,10 +553,37 @@ bool Appender::check_size_limits(Pending& pending, Instant now) {
     return false;
 }
 
-/// Returns true if the batch may share an entry with others, because it cannot fail for a reason of its own.
-bool Appender::can_combine(const Pending& pending) const {
+/// Returns true if the batch must be redirected, because its topic was deleted and the batch cannot be in a log.
+bool Appender::has_deleted_topic(const Pending& pending) const {
+    return deleted_topic_ != 0 && pending.batch.topic_id == deleted_topic_ && pending.batch.may_create_topic() &&
+           pending.state == State::queued && !pending.is_in_doubt;
+}
+
+/// Takes the ID of the batch's topic from the cache, or starts a lookup.
+void Appender::look_up_topic(Pending& pending) {
+    Batch& batch = pending.batch;
+    batch.topic_id = topics_.find_cached(batch.topic);
+    if (batch.topic_id == 0) pending.lookup = topics_.look_up(batch.topic, batch.may_create_topic());
+}
+
+/// Returns true if the batch has the ID of its topic or needs none. Otherwise refuses the batch. Requires that the
+/// batch's lookup, if any, is done.
+bool Appender::check_topic(Pending& pending, Instant now) {
+    const std::shared_ptr<const TopicLookup> lookup = std::move(pending.lookup);
+    if (!lookup) return true;
+    pending.batch.topic_id = lookup->id;
+    if (!lookup->error) return true;
+    if (lookup->error->reason == Reason::no_topic) pending.result.refusal = Refusal::no_topic;
+    refuse(pending, lookup->error, now);
+    return false;
+}
+
+/// Returns true if the batch may share an entry with `first`, because it cannot fail for a reason of its own.
+bool Appender::can_combine(const Pending& pending, const Batch& first) const {
     const Batch& batch = pending.batch;
-    return pending.state == State::queued && !pending.was_sent && batch.expected_lsn == Lsn{} && !batch.series &&
+    const TopicId topic = pending.lookup ? pending.lookup->id : batch.topic_id;
+    if (topic != first.topic_id || batch.topic != first.topic || batch.has_metadata) return false;
+    return pending.state == State::queued && !pending.was_sent && !batch.is_conditional() && !batch.series &&
            batch.record_bytes_max <= pool_.lowest_limits().record_bytes_max;
 }
 
@@ -528,12 +592,13 @@ void Appender::combine_waiting() {
     const uint64_t bytes_max = std::min(kCombinedBytesMax, pool_.lowest_limits().batch_bytes_max);
     const auto first = window_.begin() + static_cast<ptrdiff_t>(next_unsent_);
     auto end = first;
-    for (uint64_t bytes = 0; end != window_.end() && can_combine(*end); ++end)
+    for (uint64_t bytes = 0; end != window_.end() && can_combine(*end, first->batch); ++end)
         if ((bytes += end->batch.body_bytes()) > bytes_max) break;
     if (end - first < 2) return;
     for (auto part = first; part != end; ++part) {
         bytes_ -= part->batch.frame.size();
         parts_.push_back(std::move(part->batch));
+        part->lookup.reset();
         if (part != first) part->state = State::done;  // take_result() reaches the slot only after `first`
     }
     first->batch = Batch::concatenate(parts_);
@@ -566,7 +631,9 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
             pending.batch.series->has_failed)
             refuse(pending,
                    make_shared_error(Errc::unavailable, "the batch was not sent because an earlier batch failed"), now);
-        if (pending.state == State::done || !check_size_limits(pending, now)) {
+        if (has_deleted_topic(pending)) look_up_topic(pending);
+        if (pending.lookup && !pending.lookup->is_done()) break;
+        if (pending.state == State::done || !check_size_limits(pending, now) || !check_topic(pending, now)) {
             ++next_unsent_;
             continue;
         }

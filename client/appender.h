@@ -22,15 +22,18 @@
 #include "client/batch.h"
 #include "client/connection_pool.h"
 #include "client/producer.h"
+#include "client/topic_resolver.h"
 
 namespace raftd::client {
 
 /// Pipelines batches to the leader and reports their outcomes in order. Single-threaded and sans-I/O.
 class Appender {
 public:
-    Appender(io::Network& network, ConnectionPool& pool, const ClientOptions& options, uint32_t& last_stream)
+    Appender(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const ClientOptions& options,
+             uint32_t& last_stream)
         : network_(network),
           pool_(pool),
+          topics_(topics),
           options_(options),
           producer_(network, pool, options, last_stream),
           query_(network, pool, options, last_stream) {}
@@ -92,6 +95,7 @@ private:
         uint32_t absorbed = 0;     // number of following slots whose records are part of `batch`
         // The error to refuse the batch with if reopening the producer shows that it was not committed.
         std::shared_ptr<const Error> deferred_error;
+        std::shared_ptr<const TopicLookup> lookup;  // set until the topic's ID is known
         AppendResult result;
         uint64_t sequence() const { return result.sequence; }
     };
@@ -108,6 +112,7 @@ private:
     void on_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader, Instant now);
     void on_unsequenced_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader, Instant now);
     void on_refusal(Pending& pending, const proto::AppendResponseItem& item, Instant now);
+    void on_no_topic(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void on_committed(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void refuse_permanently(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void defer(Pending& pending, proto::AppendCode code, NodeId leader, Instant now);
@@ -129,7 +134,10 @@ private:
         return link.pinged && in_flight_ > 0 && options_.exactly_once;
     }
     void send(ConnectionPool::Link& link, Instant now);
-    bool can_combine(const Pending& pending) const;
+    bool has_deleted_topic(const Pending& pending) const;
+    void look_up_topic(Pending& pending);
+    bool check_topic(Pending& pending, Instant now);
+    bool can_combine(const Pending& pending, const Batch& first) const;
     void combine_waiting();
     void share_result();
     void add_frame(Pending& pending);
@@ -138,6 +146,7 @@ private:
 
     io::Network& network_;
     ConnectionPool& pool_;
+    TopicResolver& topics_;
     const ClientOptions& options_;
     Producer producer_;
     LeaderCall query_;  // resolves the batches of a fenced producer, one at a time
@@ -161,6 +170,7 @@ private:
     bool producer_expired_ = false;  // handled by rewind() once no batch is in flight
     bool halted_ = false;            // stop_on_failure was triggered
     uint64_t renumber_from_ = 0;     // first sequence number to reuse; 0 if none
+    TopicId deleted_topic_ = 0;      // from the latest `no_topic` response
     Instant progress_at_{};          // start of the current timeout period
     Instant retry_at_ = kDistantPast;
     Duration backoff_{};

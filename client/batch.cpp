@@ -10,29 +10,36 @@ void write_draft(Batch& batch) {
     proto::AppendRequest append{};
     append.size = sizeof append;
     append.draft = make_batch_header(batch.count, batch.frame.view().subspan(Batch::kHeaderBytes));
+    append.draft.flags = batch.has_metadata ? kEntryHasMetadata : 0;
     std::memcpy(batch.frame.data() + proto::kFrameHeaderBytes, &append, sizeof append);
 }
 
 }  // namespace
 
-Batch Batch::encode(std::span<const ByteView> records) {
+Batch Batch::encode(std::span<const ByteView> records, std::span<const ByteView> metadata) {
     Batch batch;
     uint64_t payload_bytes = 0;
     for (ByteView record : records) {
         payload_bytes += record.size();
         batch.record_bytes_max = std::max<uint64_t>(batch.record_bytes_max, record.size());
     }
-    uint64_t total_bytes = kHeaderBytes + body_bytes_for(records.size(), payload_bytes);
+    const uint64_t records_end = kHeaderBytes + body_bytes_for(records.size(), payload_bytes);
+    uint64_t total_bytes = records_end + body_bytes_for(metadata.size(), 0);
+    for (ByteView item : metadata) total_bytes += item.size();
     if (records.empty() || total_bytes > UINT32_MAX) return batch;
     batch.count = static_cast<uint32_t>(records.size());
     batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
-    encode_body(records, batch.frame.writable().subspan(kHeaderBytes));
+    encode_body(records, batch.frame.writable().first(records_end).subspan(kHeaderBytes));
+    encode_body(metadata, batch.frame.writable().subspan(records_end));
+    batch.has_metadata = !metadata.empty();
     write_draft(batch);
     return batch;
 }
 
 Batch Batch::concatenate(std::span<const Batch> parts) {
     Batch batch;
+    batch.topic = parts.front().topic;
+    batch.topic_id = parts.front().topic_id;
     uint64_t total_bytes = kHeaderBytes;
     for (const Batch& part : parts) {
         total_bytes += part.body_bytes();
@@ -55,7 +62,8 @@ Batch Batch::concatenate(std::span<const Batch> parts) {
 uint64_t Batch::body_checksum() const {
     proto::AppendRequest append;
     std::memcpy(&append, frame.data() + proto::kFrameHeaderBytes, sizeof append);
-    return append.draft.body_checksum;
+    append.draft.topic = topic_id;
+    return batch_fingerprint(append.draft);
 }
 
 void Batch::append_frame(std::vector<Slice>& buffers, const SendParams& params) const {
@@ -65,6 +73,8 @@ void Batch::append_frame(std::vector<Slice>& buffers, const SendParams& params) 
     std::memcpy(&append, frame.data() + proto::kFrameHeaderBytes, sizeof append);
     append.flags = params.flags;
     append.expect_lsn = raw(expected_lsn);
+    append.draft.topic = topic_id;
+    append.draft.position = expected_position;
     append.draft.producer = params.producer;
     append.draft.producer_epoch = params.epoch;
     append.draft.sequence = params.sequence;

@@ -3,9 +3,11 @@
 
 #include <memory>
 #include <span>
+#include <string>
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/topic.h"
 #include "proto/client.h"
 #include "proto/frame.h"
 #include "raftd/types.h"
@@ -21,7 +23,8 @@ struct SendParams {
 };
 
 /// Links batches that must be committed without a gap. Once one of them is not committed, the appender
-/// refuses those that cannot be in a log yet.
+/// refuses those that cannot be in a log yet. The batches must select their topic by ID, because a name could refer to
+/// different topics over time.
 struct BatchSeries {
     bool has_failed = false;
 };
@@ -33,19 +36,30 @@ struct Batch {
     uint64_t record_bytes_max = 0;             // size of the largest record
     Lsn expected_lsn{};                        // the LSN that the first record must get; 0 for any
     std::shared_ptr<BatchSeries> series = {};  // null for an independent batch
+    /// The name of the topic, or empty for none. Appender looks up the ID and creates a missing topic, unless
+    /// `expected_position` is above 1. Without a name, `topic_id` alone selects the topic.
+    std::string topic = {};
+    TopicId topic_id = 0;
+    uint64_t expected_position = 0;  // the position that the first record must get; 0 for any
+    bool has_metadata = false;
 
     static constexpr uint32_t kHeaderBytes = proto::kFrameHeaderBytes + sizeof(proto::AppendRequest);
     uint64_t body_bytes() const { return frame.size() - kHeaderBytes; }
+    /// Returns the checksum by which the cluster recognizes a retry of this batch. It covers `topic_id`.
     uint64_t body_checksum() const;
+    /// Returns true if the batch creates its topic if that is missing or was deleted.
+    bool may_create_topic() const { return !topic.empty() && expected_position <= 1; }
+    /// Returns true if the batch has an expected LSN or position.
+    bool is_conditional() const { return expected_lsn != Lsn{} || expected_position != 0; }
     /// Completes the header with `params` and adds the frame to `buffers`. A resend uses a copy of the
     /// header, because the network may still reference the previous attempt.
     void append_frame(std::vector<Slice>& buffers, const SendParams& params) const;
     /// Encodes `records` as a batch. If there are no records or they need 4 GiB or more, the result has a
-    /// `count` of 0 and the appender refuses it.
-    static Batch encode(std::span<const ByteView> records);
+    /// `count` of 0 and the appender refuses it. `metadata` must be empty or have one item per record.
+    static Batch encode(std::span<const ByteView> records, std::span<const ByteView> metadata = {});
     static Batch encode(ByteView record) { return encode({&record, 1}); }
-    /// Returns a batch with the records of all `parts`, in order. The parts must have records, and their total size
-    /// must be below 4 GiB.
+    /// Returns a batch with the records of all `parts`, in order. The parts must have records, the same topic
+    /// and no metadata, and their total size must be below 4 GiB.
     static Batch concatenate(std::span<const Batch> parts);
 };
 

@@ -15,11 +15,25 @@ constexpr size_t kConcurrentCallsMax = 64;  // connections
 constexpr Duration kCancelPollInterval = milliseconds(50);
 
 Cursor decode_cursor(const pb::CursorInfo& source) {
-    return {source.name(),        Lsn{source.lsn()},
-            source.hold(),        source.hold_bytes_max() == 0 ? std::nullopt : std::optional(source.hold_bytes_max()),
-            source.set_ms(),      source.hold_over(),
-            source.lag_records(), source.has_lag_ms() ? std::optional(source.lag_ms()) : std::nullopt,
-            source.is_trimmed()};
+    const bool has_topic = source.topic() != 0;
+    return {source.name(),
+            Lsn{has_topic ? 0 : source.lsn()},
+            source.hold(),
+            source.hold_bytes_max() == 0 ? std::nullopt : std::optional(source.hold_bytes_max()),
+            source.set_ms(),
+            source.hold_over(),
+            source.lag_records(),
+            source.has_lag_ms() ? std::optional(source.lag_ms()) : std::nullopt,
+            source.is_trimmed(),
+            source.topic_name(),
+            has_topic ? source.lsn() : 0};
+}
+
+std::vector<TopicInfo> decode_topics(const pb::Topics& source) {
+    std::vector<TopicInfo> topics;
+    for (const pb::TopicInfo& topic : source.topics())
+        topics.push_back({topic.id(), topic.name(), topic.next_position(), topic.is_new()});
+    return topics;
 }
 
 RetentionInfo decode_retention(const pb::RetentionInfo& source) {
@@ -32,11 +46,12 @@ RetentionInfo decode_retention(const pb::RetentionInfo& source) {
             source.time_ms()};
 }
 
-std::string cursor_change_request(pb::CursorChange::Op op, std::string_view name, Lsn lsn,
+std::string cursor_change_request(pb::CursorChange::Op op, TopicId topic, std::string_view name, Lsn lsn,
                                   std::optional<Lsn> expected = {}) {
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
     change.set_op(op);
+    change.set_topic(topic);
     change.set_name(std::string(name));
     change.set_lsn(raw(lsn));
     if (expected) set_expected_lsn(request, *expected);
@@ -121,8 +136,6 @@ Client& Client::operator=(Client&& other) noexcept {
     return *this;
 }
 
-namespace {
-
 Batch make_batch(std::span<const std::string_view> records, Lsn expected_lsn) {
     std::vector<ByteView> views;
     views.reserve(records.size());
@@ -132,9 +145,11 @@ Batch make_batch(std::span<const std::string_view> records, Lsn expected_lsn) {
     return batch;
 }
 
-}  // namespace
-
 AppendResult Client::append(std::span<const std::string_view> records, Lsn expected_lsn) {
+    return append_batch(make_batch(records, expected_lsn));
+}
+
+AppendResult Client::append_batch(const Batch& batch) {
     const auto scope = impl_->use_check.enter();
     std::optional<AppendResult> result;
     uint64_t ticket = 0;
@@ -150,15 +165,19 @@ AppendResult Client::append(std::span<const std::string_view> records, Lsn expec
     };
     // A full window eventually drains, because every earlier batch finishes or times out.
     const Appender& appender = impl_->session.appender();
-    while ((ticket = impl_->session.submit(make_batch(records, expected_lsn))) == 0)
+    while ((ticket = impl_->session.submit(batch)) == 0)
         impl_->pump_until(seconds(1), [&, before = appender.size()] { return collect() || appender.size() < before; });
     while (!result) impl_->pump_until(seconds(1), collect);
     return std::move(*result);
 }
 
 uint64_t Client::submit(std::span<const std::string_view> records, Lsn expected_lsn) {
+    return submit_batch(make_batch(records, expected_lsn));
+}
+
+uint64_t Client::submit_batch(Batch batch) {
     const auto scope = impl_->use_check.enter();
-    return impl_->session.submit(make_batch(records, expected_lsn));
+    return impl_->session.submit(std::move(batch));
 }
 
 size_t Client::poll(std::span<AppendResult> out, Duration wait) {
@@ -243,6 +262,7 @@ Result<Resolution> Client::resolve(const AppendResult& unknown, const std::funct
     TRY(resolution, resolve_batch(unknown, should_cancel));
     if (resolution.first_lsn == Lsn{}) return resolution;
     resolution.first_lsn = resolution.first_lsn + unknown.offset;
+    if (resolution.first_position != 0) resolution.first_position += unknown.offset;
     resolution.count = unknown.count;
     return resolution;
 }
@@ -390,6 +410,11 @@ uint64_t Tail::commit_lsn() const {
     return impl_->session.tail(TailId{id_}).commit_lsn();
 }
 
+TopicId Tail::topic_id() const {
+    const auto scope = impl_->use_check.enter();
+    return impl_->session.tail(TailId{id_}).topic_id();
+}
+
 // Client: control requests to the leader, to one member, or to all of them at once.
 
 Result<LeaderResponse> Client::Impl::call_leader(std::string request, const std::function<bool()>& should_cancel,
@@ -469,6 +494,62 @@ std::vector<Reply> Client::call_each(const pb::Request& request, const std::func
     return replies;
 }
 
+// Client: topics.
+
+Result<std::vector<TopicInfo>> Client::find_topics(std::span<const std::string> names, bool may_create) {
+    if (names.empty()) return std::vector<TopicInfo>();
+    pb::Request request;
+    for (const std::string& name : names) {
+        TRY_VOID(check_topic_name(name));
+        may_create ? request.mutable_create_topics()->add_names(name) : request.mutable_get_topics()->add_names(name);
+    }
+    TRY(response, impl_->call_leader(request.SerializeAsString(), {}));
+    std::vector<TopicInfo> topics = decode_topics(response.message->topics());
+    const auto scope = impl_->use_check.enter();
+    for (size_t i = 0; i < names.size(); ++i) {
+        if (i == topics.size() || topics[i].name != names[i])
+            return no_topic_error(names[i], response.message->topics().closest());
+        impl_->session.topics().remember(names[i], topics[i].id);
+    }
+    return topics;
+}
+
+Result<TopicInfo> Client::topic(std::string_view name) {
+    const std::string names[] = {std::string(name)};
+    TRY(found, find_topics(names, false));
+    return found.front();
+}
+
+Result<TopicPage> Client::topics(std::string_view prefix, std::string_view after, uint32_t limit) {
+    pb::Request request;
+    request.mutable_get_topics()->set_prefix(std::string(prefix));
+    request.mutable_get_topics()->set_after(std::string(after));
+    request.mutable_get_topics()->set_limit(limit);
+    TRY(response, impl_->call_leader(request.SerializeAsString(), {}));
+    const pb::Topics& page = response.message->topics();
+    return TopicPage{decode_topics(page), page.more(), page.total()};
+}
+
+Result<std::vector<TopicInfo>> Client::create_topics(std::span<const std::string> names) {
+    return find_topics(names, true);
+}
+
+// Deleting by ID makes the request safe to repeat: a delayed attempt cannot delete a newer topic of the same name.
+Result<std::vector<TopicInfo>> Client::delete_topics(std::span<const std::string> names) {
+    TRY(topics, find_topics(names, false));
+    if (topics.empty()) return topics;
+    pb::Request request;
+    for (const TopicInfo& topic : topics) request.mutable_delete_topics()->add_topics()->set_id(topic.id);
+    const auto response = impl_->call_leader(request.SerializeAsString(), {});
+    const auto scope = impl_->use_check.enter();
+    if (!response && impl_->session.leader_call().take_lost_attempts() != 0)
+        return error(Errc::unknown, "the topics may have been deleted: " + response.error().message,
+                     "raftctl topic list");
+    if (!response) return response.error();
+    for (const TopicInfo& topic : topics) impl_->session.topics().forget(topic.name, topic.id);
+    return topics;
+}
+
 // Client: trim, policy, cursors.
 
 Result<std::shared_ptr<const pb::RetentionInfo>> Client::Impl::call_retention(std::string request) {
@@ -504,8 +585,9 @@ Result<RetentionInfo> Client::set_retention(const RetentionChange& change) {
     return decode_retention(*state);
 }
 
-Result<Cursor> Client::cursor(std::string_view name) {
+Result<Cursor> Client::cursor(std::string_view name, TopicId topic) {
     pb::Request request;
+    request.mutable_cursors()->set_topic(topic);
     request.mutable_cursors()->set_name(std::string(name));
     TRY(state, impl_->call_retention(request.SerializeAsString()));
     if (state->cursors().empty())
@@ -513,9 +595,9 @@ Result<Cursor> Client::cursor(std::string_view name) {
     return decode_cursor(state->cursors(0));
 }
 
-Result<std::vector<Cursor>> Client::cursors() {
+Result<std::vector<Cursor>> Client::cursors(TopicId topic) {
     pb::Request request;
-    request.mutable_cursors();
+    request.mutable_cursors()->set_topic(topic);
     TRY(state, impl_->call_retention(request.SerializeAsString()));
     std::vector<Cursor> cursors;
     for (const pb::CursorInfo& info : state->cursors()) cursors.push_back(decode_cursor(info));
@@ -527,24 +609,25 @@ Result<void> Client::change_cursor(std::string request) {
     return {};
 }
 
-Result<void> Client::set_cursor(const Cursor& cursor, std::optional<Lsn> expected) {
+Result<void> Client::set_cursor(const Cursor& cursor, std::optional<Lsn> expected, TopicId topic) {
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
     change.set_op(pb::CursorChange::SET);
     change.set_name(cursor.name);
-    change.set_lsn(raw(cursor.lsn));
+    change.set_topic(topic);
+    change.set_lsn(topic != 0 ? cursor.position : raw(cursor.lsn));
     change.set_hold(cursor.hold);
     change.set_hold_bytes_max(cursor.hold_bytes_max.value_or(0));
     if (expected) set_expected_lsn(request, *expected);
     return change_cursor(request.SerializeAsString());
 }
 
-Result<void> Client::advance_cursor(std::string_view name, Lsn lsn, std::optional<Lsn> expected) {
-    return change_cursor(cursor_change_request(pb::CursorChange::ADVANCE, name, lsn, expected));
+Result<void> Client::advance_cursor(std::string_view name, Lsn lsn, std::optional<Lsn> expected, TopicId topic) {
+    return change_cursor(cursor_change_request(pb::CursorChange::ADVANCE, topic, name, lsn, expected));
 }
 
-Result<void> Client::delete_cursor(std::string_view name) {
-    auto result = change_cursor(cursor_change_request(pb::CursorChange::REMOVE, name, Lsn{}));
+Result<void> Client::delete_cursor(std::string_view name, TopicId topic) {
+    auto result = change_cursor(cursor_change_request(pb::CursorChange::REMOVE, topic, name, Lsn{}));
     const auto scope = impl_->use_check.enter();
     // An attempt whose response was lost may have deleted the cursor.
     const bool lost = impl_->session.leader_call().take_lost_attempts() != 0;

@@ -14,6 +14,7 @@
 #include <span>
 #include <string_view>
 
+#include "client/batch.h"
 #include "client/types.h"
 
 namespace raftd::pb {
@@ -46,6 +47,9 @@ struct ClusterInfo {
     Limits limits;
     std::vector<Member> members;
 };
+
+/// Encodes a copy of `records` as one batch.
+Batch make_batch(std::span<const std::string_view> records, Lsn expected_lsn = {});
 
 /// A client of one cluster. Follows leader changes and reconnects automatically. Not thread-safe: calls on a
 /// Client and its tails must not overlap, so callbacks must not use the Client either.
@@ -80,6 +84,10 @@ public:
     /// Appends a single record and blocks until it has an outcome. If `expected_lsn` is not 0, the record is
     /// refused unless it gets that LSN.
     AppendResult append(std::string_view record, Lsn expected_lsn = {}) { return append({&record, 1}, expected_lsn); }
+    /// Appends an encoded batch, which may have a topic, and blocks until it has an outcome.
+    AppendResult append_batch(const Batch& batch);
+    /// Queues an encoded batch, which may have a topic. Returns its ticket, or 0 if the send window is full.
+    uint64_t submit_batch(Batch batch);
 
     /// Queues a copy of `records` as one atomic batch and returns immediately. The next call to poll() sends
     /// the batch, so an event loop must call poll() before it waits on wait_fd(). poll() later reports the
@@ -137,6 +145,22 @@ public:
     Result<Resolution> resolve(std::string_view producer, uint64_t sequence,
                                const std::function<bool()>& should_cancel = {});
 
+    // Topics. The class comment lists the timeout and the errors common to these functions. Except for topics(), they
+    // also fail with `bad_input` if a name is invalid or there are more than 1,024 names, and with `conflict` and
+    // Reason::feature_level if the cluster does not support topics yet.
+
+    /// Returns the topic called `name`, using a linearizable read. Fails with `not_found` and Reason::no_topic if there
+    /// is none.
+    Result<TopicInfo> topic(std::string_view name);
+    /// Returns up to `limit` topics (at most 1,000) whose names start with `prefix` and sort after `after`.
+    Result<TopicPage> topics(std::string_view prefix = {}, std::string_view after = {}, uint32_t limit = 0);
+    /// Atomically creates those of the topics that do not exist, and returns all of them in the order of `names`.
+    /// Fails with `conflict` and Reason::topic_limit if they do not fit.
+    Result<std::vector<TopicInfo>> create_topics(std::span<const std::string> names);
+    /// Atomically deletes the topics and their cursors, and returns the topics. Fails with `not_found` and
+    /// Reason::no_topic, and deletes nothing, if one of them does not exist.
+    Result<std::vector<TopicInfo>> delete_topics(std::span<const std::string> names);
+
     // Retention and cursors. The class comment lists the timeout and the errors common to these functions.
 
     /// Removes the records with an LSN below `before`, stopping at the first cursor that has a hold. Returns
@@ -148,26 +172,29 @@ public:
     /// Changes the retention limits that are set in `change`, and returns the resulting state.
     Result<RetentionInfo> set_retention(const RetentionChange& change);
     /// Returns the cursor called `name`, using a linearizable read. Fails with `not_found` if there is none.
-    Result<Cursor> cursor(std::string_view name);
-    /// Returns all cursors, using a linearizable read.
-    Result<std::vector<Cursor>> cursors();
-    /// Creates the cursor or moves it to `cursor.lsn`, and sets its hold. Fails with `not_found` if the LSN
-    /// was trimmed or is beyond the end of the log, and with `unavailable` if the cursor limit is reached.
+    ///
+    /// In this and the following functions, a nonzero `topic` selects the cursors of that topic. LSN arguments are then
+    /// positions, and the call fails with Reason::no_topic if the topic was deleted.
+    Result<Cursor> cursor(std::string_view name, TopicId topic = 0);
+    /// Returns the cursors of `topic`, or all cursors if `topic` is 0, using a linearizable read.
+    Result<std::vector<Cursor>> cursors(TopicId topic = 0);
+    /// Creates the cursor or moves it to `cursor.lsn` or `cursor.position`, and sets its hold. Fails with `not_found`
+    /// if the LSN was trimmed or is beyond the end of the log, and with `unavailable` if the cursor limit is reached.
     ///
     /// If `expected` is set, the change is a compare-and-set: the cursor must be at that LSN, or must not exist
     /// if the LSN is 0. Otherwise the call changes nothing and fails with `conflict` and Reason::cursor_moved.
     /// If a response is lost, the retry succeeds if the lost attempt may have made the latest change to the cursor.
     /// Otherwise the call fails with `unknown` and Reason::cursor_moved, because the lost attempt may have taken
     /// effect before another client's change. A leader of version 0.1.0 rejects the call with `bad_input`.
-    Result<void> set_cursor(const Cursor& cursor, std::optional<Lsn> expected = {});
+    Result<void> set_cursor(const Cursor& cursor, std::optional<Lsn> expected = {}, TopicId topic = 0);
     /// Creates the cursor or moves it forward to `lsn`, to record a consumer's progress. Never moves the
     /// cursor back and does not change its hold. Fails with `not_found` if `lsn` is outside the log.
     ///
     /// If `expected` is set, the change is a compare-and-set with the errors described at set_cursor(): it fails
     /// with Reason::cursor_moved unless the cursor is at that LSN. An LSN of 0 means that the cursor must not exist.
-    Result<void> advance_cursor(std::string_view name, Lsn lsn, std::optional<Lsn> expected = {});
+    Result<void> advance_cursor(std::string_view name, Lsn lsn, std::optional<Lsn> expected = {}, TopicId topic = 0);
     /// Deletes the cursor and releases its hold. Fails with `not_found` if there is no such cursor.
-    Result<void> delete_cursor(std::string_view name);
+    Result<void> delete_cursor(std::string_view name, TopicId topic = 0);
 
     // Checkpoints.
 
@@ -237,6 +264,7 @@ private:
     friend class Tail;
     struct Impl;
     Result<Resolution> resolve_batch(const AppendResult& unknown, const std::function<bool()>& should_cancel);
+    Result<std::vector<TopicInfo>> find_topics(std::span<const std::string> names, bool may_create);
     Result<void> change_cursor(std::string request);
     std::unique_ptr<Impl> impl_;
 };
@@ -266,6 +294,8 @@ public:
     bool is_caught_up() const;
     /// Returns the last committed LSN that the member reported with its most recent data.
     uint64_t commit_lsn() const;
+    /// Returns the ID of the tail's topic. Is 0 without a topic, and until a member has confirmed the ID.
+    TopicId topic_id() const;
 
 private:
     friend class Client;

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/uuid.h"
+#include "proto/client.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
 
@@ -11,7 +12,7 @@ namespace raftd::client {
 namespace {
 
 constexpr uint32_t kMagic = 0x52414654;
-constexpr uint32_t kVersion = 1;
+constexpr uint32_t kVersionMin = 1;
 constexpr uint32_t kPingStream = UINT32_MAX;
 constexpr Duration kSilenceTimeoutMin = milliseconds(250);  // tolerates a busy machine
 constexpr uint32_t kFailFastRefusals = 3;                   // per endpoint, before fail_fast gives up
@@ -135,8 +136,8 @@ void ConnectionPool::mark_rejected(Link& link, Errc code, std::string descriptio
 void ConnectionPool::send_hello(Link& link) {
     pb::Hello hello;
     hello.set_magic(kMagic);
-    hello.set_version_min(kVersion);
-    hello.set_version_max(kVersion);
+    hello.set_version_min(kVersionMin);
+    hello.set_version_max(proto::kClientProtocolVersion);
     if (cluster_) {
         hello.mutable_cluster_id()->set_high(cluster_->high);
         hello.mutable_cluster_id()->set_low(cluster_->low);
@@ -159,7 +160,8 @@ void ConnectionPool::send_ping(Link& link) {
 void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) {
     pb::HelloAccept accept;
     ByteView message = proto::extract_message(payload);
-    if (!accept.ParseFromArray(message.data(), static_cast<int>(message.size())) || accept.version() != kVersion)
+    if (!accept.ParseFromArray(message.data(), static_cast<int>(message.size())) || accept.version() < kVersionMin ||
+        accept.version() > proto::kClientProtocolVersion)
         return fail(link, now, Errc::failed, "sent an invalid handshake response");
     ClusterId cluster_id = decode_cluster_id(accept.cluster_id());
     if (cluster_ && cluster_id != *cluster_)
@@ -169,6 +171,7 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
     cluster_name_ = accept.cluster_name();
     genesis_ = accept.genesis();
     link.state = State::ready;
+    link.supports_topics = accept.version() == proto::kClientProtocolVersion;
     link.leaderless_pongs = 0;
     link.id = NodeId{accept.node_id()};
     link.name = accept.name();

@@ -53,6 +53,7 @@ public:
         bool watch_requested = false;  // watch() was called in this turn
         bool watched = false;          // watch() was called in the previous turn
         bool pinged = false;
+        bool supports_topics = false;             // according to the protocol version in the handshake
         Duration requested_timeout = kNoTimeout;  // shortest timeout passed to watch() in this turn
         Duration silence_timeout = kNoTimeout;    // the same value from the previous turn
         uint32_t leaderless_pongs = 0;            // consecutive ping responses that named no leader

@@ -10,8 +10,8 @@ namespace raftd::client {
 namespace {
 
 BatchInfo decode_batch_info(const pb::SequenceInfo& batch) {
-    return {Lsn{batch.lsn_first()}, batch.record_count(), Term{batch.term()}, batch.timestamp_ms(),
-            batch.body_checksum()};
+    return {Lsn{batch.lsn_first()}, batch.record_count(),  Term{batch.term()},
+            batch.timestamp_ms(),   batch.body_checksum(), batch.position()};
 }
 
 /// Larger requests upload checkpoints or change the membership, and are safe to repeat.
@@ -39,6 +39,7 @@ std::string encode_precondition(const pb::Precondition& precondition) {
 /// Fills in the lag that follows from the extent of the log, because a leader of version 0.1.0 reports no lag.
 void derive_lag(pb::RetentionInfo& log) {
     for (pb::CursorInfo& cursor : *log.mutable_cursors()) {
+        if (cursor.topic() != 0) continue;
         cursor.set_lag_records(log.last_lsn() + 1 - cursor.lsn());
         cursor.set_is_trimmed(cursor.lsn() < log.first_lsn());
         if (cursor.lag_records() == 0) cursor.set_lag_ms(0);
@@ -95,6 +96,7 @@ Resolution resolve_sequence(const LeaderResponse& response, uint64_t sequence) {
         if (response.batch) {
             resolution.first_lsn = response.batch->first_lsn;
             resolution.count = response.batch->count;
+            resolution.first_position = response.batch->first_position;
         }
     }
     return resolution;
@@ -107,6 +109,7 @@ void LeaderCall::start(std::string request, bool accept_any) {
     if (request_.size() <= kInspectedBytesMax) parsed.ParseFromString(request_);
     precondition_ = needs_precondition(parsed) ? encode_precondition(pb::Precondition()) : std::string();
     is_overwrite_ = is_overwrite(parsed);
+    is_topic_request_ = parsed.has_create_topics() || parsed.has_delete_topics() || parsed.has_get_topics();
     has_precondition_ = is_in_doubt_ = false;
     accept_any_ = accept_any;
     last_error_ = nullptr;
@@ -165,7 +168,8 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     const pb::Response& response = *parsed_response;
     ByteView message = proto::extract_message(payload);
     bool is_valid = parsed_response->ParseFromArray(message.data(), static_cast<int>(message.size())) &&
-                    (accept_any_ || response.has_error() || response.has_producer() || response.has_retained());
+                    (accept_any_ || response.has_error() || response.has_producer() || response.has_retained() ||
+                     response.has_topics());
     if (!is_valid) {
         record_lost_attempt();
         last_error_ = std::make_shared<const Error>(error(Errc::failed, "a member sent a malformed response"));
@@ -177,6 +181,10 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     if (response.has_error()) {
         const pb::Error& wire_error = response.error();
         failure = raftd::decode_error(wire_error);
+        // Version 0.1.0 rejects topic requests as unknown.
+        if (is_topic_request_ && failure->code == Errc::bad_input && !link.supports_topics)
+            failure = error(Errc::conflict, Reason::feature_level, "the leader's version does not support topics",
+                            "upgrade all members, then run raftctl feature raise");
         // The leader stepped down with the request in its log, so the request may still take effect.
         if (failure->code == Errc::unknown) record_lost_attempt();
         if (failure->code == Errc::unavailable || failure->code == Errc::unknown)

@@ -53,7 +53,7 @@ public:
         : network_(network), pool_(pool), options_(options), last_stream_(last_stream) {}
 
     /// Cancels the current request and schedules the serialized `request` for the next turn. Only errors and
-    /// producer or retention responses are accepted unless `accept_any` is true, in which case the caller
+    /// producer, retention or topic responses are accepted unless `accept_any` is true, in which case the caller
     /// reads LeaderResponse::message. If `request` already has a precondition, the call does not renew it and
     /// reports the leader's refusal.
     void start(std::string request, bool accept_any = false);
@@ -94,6 +94,7 @@ private:
     std::string precondition_;       // a serialized Request with only that field; empty if the call adds none
     bool has_precondition_ = false;  // the leader issued precondition_
     bool is_overwrite_ = false;      // repeating the request could undo another client's change
+    bool is_topic_request_ = false;
     bool is_in_doubt_ = false;
     bool accept_any_ = false;
     std::optional<LeaderResponse> response_;

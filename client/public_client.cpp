@@ -13,6 +13,7 @@ Reason reason_of_refusal(client::Refusal refusal) {
         case client::Refusal::expired: return Reason::producer_expired;
         case client::Refusal::out_of_order: return Reason::out_of_order;
         case client::Refusal::sequence_reused: return Reason::sequence_reused;
+        case client::Refusal::no_topic: return Reason::no_topic;
         case client::Refusal::other: break;
     }
     return Reason::none;

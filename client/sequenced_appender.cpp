@@ -13,7 +13,7 @@ using proto::AppendCode;
 
 constexpr uint32_t kStreamMask = 0x7fffffff;
 
-std::string describe_response(const proto::AppendResponseItem& item, uint64_t producer) {
+std::string describe_response(const proto::AppendResponseItem& item, uint64_t producer, const Batch& batch) {
     const std::string label = "producer " + std::to_string(producer), value = std::to_string(item.lsn_first);
     switch (item.code) {
         case AppendCode::not_leader: return "no leader accepted the append";
@@ -22,7 +22,11 @@ std::string describe_response(const proto::AppendResponseItem& item, uint64_t pr
         case AppendCode::bad_batch: return "the member rejected the batch as malformed";
         case AppendCode::too_large: return "the batch exceeds the cluster's size limit";
         case AppendCode::denied: return "this client does not have the append permission";
-        case AppendCode::condition_failed: return "the expected LSN does not match; the next LSN is " + value;
+        case AppendCode::condition_failed:
+            if (batch.expected_position != 0)
+                return "the expected position does not match; the next position is " + value;
+            return "the expected LSN does not match; the next LSN is " + value;
+        case AppendCode::no_topic: return deleted_topic_error(batch.topic).message;
         case AppendCode::fenced: return label + " was reopened: its epoch is now " + value;
         case AppendCode::expired: return label + " does not exist or has expired";
         case AppendCode::out_of_order: return "the last sequence number of " + label + " is " + value;
@@ -40,6 +44,7 @@ uint64_t SequencedAppender::submit(Batch batch, const BatchId& batch_id, Instant
     bytes_ += batch.frame.size();
     pending.result.ticket = last_ticket_;
     pending.result.count = batch.count;
+    pending.result.topic = batch.topic_id;
     pending.result.producer = batch_id.producer;
     pending.result.sequence = batch_id.sequence;
     pending.batch = std::move(batch);
@@ -91,7 +96,8 @@ bool SequencedAppender::has_pending_predecessor(const Pending& pending) const {
     });
 }
 
-void SequencedAppender::on_result(const proto::AppendResponseItem& item, NodeId leader, Instant now) {
+void SequencedAppender::on_result(const proto::AppendResponseItem& item, uint64_t position, NodeId leader,
+                                  Instant now) {
     const uint64_t distance = (last_ticket_ - item.stream) & kStreamMask;
     const PendingIterator it = pending_.find(last_ticket_ - distance);
     if (it == pending_.end() || !it->second.sent) return;
@@ -102,13 +108,14 @@ void SequencedAppender::on_result(const proto::AppendResponseItem& item, NodeId 
         case AttemptOutcome::committed:
             if (item.code != AppendCode::committed) result.is_duplicate = !pending.is_in_doubt;
             result.first_lsn = Lsn{item.code == AppendCode::repeated_forgotten ? 0 : item.lsn_first};
+            result.first_position = position;
             result.term = Term{item.term};
             result.timestamp_ms = item.timestamp_ms;
             return finish(it, Outcome::committed);
         case AttemptOutcome::deferred:
             if (item.code == AppendCode::not_leader) pool_.suggest_leader(leader);
             if (info.refusal != Refusal::other) result.refusal = info.refusal;
-            return defer(pending, describe_response(item, pending.id.producer), now);
+            return defer(pending, describe_response(item, pending.id.producer, pending.batch), now);
         case AttemptOutcome::unknown:
             pending.is_in_doubt = true;
             return defer(pending, "the leader stepped down before the append was committed", now);
@@ -122,9 +129,9 @@ void SequencedAppender::on_result(const proto::AppendResponseItem& item, NodeId 
             !pending.had_no_predecessor)
             return defer(pending, "the preceding batch was not committed", now);
     }
-    // The sequence number belongs to other bytes, so no earlier attempt can have been committed.
-    if (item.code == AppendCode::sequence_reused) pending.is_in_doubt = false;
-    refuse(it, info.refusal, info.errc, describe_response(item, pending.id.producer));
+    // No earlier attempt can be committed if the sequence number belongs to other bytes or the topic is gone.
+    if (item.code == AppendCode::sequence_reused || item.code == AppendCode::no_topic) pending.is_in_doubt = false;
+    refuse(it, info.refusal, info.errc, describe_response(item, pending.id.producer, pending.batch));
 }
 
 void SequencedAppender::handle(io::Event& event) {
@@ -137,7 +144,7 @@ void SequencedAppender::handle(io::Event& event) {
         return;
     }
     for (uint32_t i = 0; i < response.header.count; ++i)
-        on_result(response.item(i), NodeId{response.header.leader}, event.now);
+        on_result(response.item(i), response.position(i), NodeId{response.header.leader}, event.now);
 }
 
 /// Marks the in-flight batches as in doubt, because they may have reached the log, and schedules their

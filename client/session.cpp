@@ -11,7 +11,8 @@ Session::Session(io::Network& network, io::Clock& clock, ClientOptions options)
       clock_(clock),
       options_(std::move(options)),
       pool_(network_, options_),
-      appender_(network_, pool_, options_, last_request_stream_) {
+      topics_(network_, pool_, options_, last_request_stream_),
+      appender_(network_, pool_, topics_, options_, last_request_stream_) {
     open_leader_call();
 }
 
@@ -23,7 +24,7 @@ void Session::handle(io::Event& event) {
         case proto::FrameType::append_response:
             return appender_.on_append_done(frame.conn, frame.bytes.view(), event.now);
         case proto::FrameType::response:
-            if (appender_.on_response(frame, event.now)) return;
+            if (appender_.on_response(frame, event.now) || topics_.on_frame(frame, event.now)) return;
             for (LeaderCall& leader_call : leader_calls_)
                 if (leader_call.on_frame(frame, event.now)) return;
             return;  // response to an abandoned request
@@ -43,14 +44,16 @@ void Session::end_turn(Instant now) {
     appender_.run(now);
     for (LeaderCall& leader_call : leader_calls_) leader_call.run(now);
     for (auto& [id, tail] : tails_) tail->run(now);
+    topics_.run(now);
     ConnectionDemand demand;
     demand.any = needs_member_;
     demand.leader = needs_leader_;
     appender_.add_demand(demand);
+    topics_.add_demand(demand);
     for (const LeaderCall& leader_call : leader_calls_) leader_call.add_demand(demand);
     for (const auto& [id, tail] : tails_) tail->add_demand(demand);
     pool_.dial(now, demand);
-    Instant earliest = std::min(pool_.deadline(), appender_.deadline());
+    Instant earliest = std::min({pool_.deadline(), appender_.deadline(), topics_.deadline()});
     for (const LeaderCall& leader_call : leader_calls_) earliest = std::min(earliest, leader_call.deadline());
     for (const auto& [id, tail] : tails_) earliest = std::min(earliest, tail->deadline());
     for (MemberCall& call : member_calls_) earliest = std::min(earliest, call.run(now));
@@ -65,7 +68,8 @@ void Session::close_producer() {
 
 TailId Session::open_tail(TailOptions options) {
     TailId id{++last_tail_id_};
-    tails_.emplace(id, std::make_unique<TailStream>(network_, pool_, options_, std::move(options), last_tail_stream_));
+    tails_.emplace(
+        id, std::make_unique<TailStream>(network_, pool_, topics_, options_, std::move(options), last_tail_stream_));
     return id;
 }
 

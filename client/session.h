@@ -36,6 +36,9 @@ public:
     /// Makes the session open its producer even if there is no batch to send.
     void require_producer() { appender_.require_producer(); }
 
+    /// Returns the resolver that the session's appends and tails use. Other callers may share it.
+    TopicResolver& topics() { return topics_; }
+
     TailId open_tail(TailOptions options);
     /// Returns the open tail with `id`. The reference is valid until close_tail().
     TailStream& tail(TailId id) { return *tails_.at(id); }
@@ -76,6 +79,7 @@ private:
     ClientOptions options_;
     ConnectionPool pool_;
     uint32_t last_request_stream_ = 0;  // last stream ID of a control request
+    TopicResolver topics_;
     Appender appender_;
     std::list<LeaderCall> leader_calls_;
     std::list<MemberCall> member_calls_;

@@ -3,6 +3,8 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/codec.h"
+#include "proto/control.pb.h"
 #include "proto/frame.h"
 
 namespace raftd::client {
@@ -39,9 +41,17 @@ void send_fixed_frame(io::Network& network, io::ConnId conn, proto::FrameType ty
 
 }  // namespace
 
-TailStream::TailStream(io::Network& network, ConnectionPool& pool, const ClientOptions& options, TailOptions tail,
-                       uint32_t& last_stream)
-    : network_(network), pool_(pool), options_(options), tail_options_(std::move(tail)), last_stream_(last_stream) {
+TailStream::TailStream(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const ClientOptions& options,
+                       TailOptions tail, uint32_t& last_stream)
+    : network_(network),
+      pool_(pool),
+      topics_(topics),
+      options_(options),
+      tail_options_(std::move(tail)),
+      topic_id_(tail_options_.topic_id),
+      is_topic_confirmed_(topic_id_ != 0),
+      last_stream_(last_stream) {
+    if (topic_id_ == 0 && tail_options_.has_topic()) topic_id_ = topics_.find_cached(tail_options_.topic);
     if (tail_options_.from == StartPosition::lsn) next_lsn_ = Lsn{std::max<uint64_t>(tail_options_.value, 1)};
 }
 
@@ -83,19 +93,23 @@ void TailStream::open(ConnectionPool::Link& link) {
     params.flags = tail_options_.follow         ? proto::kTailFollow
                    : tail_options_.linearizable ? proto::kTailLinearizable
                                                 : 0;
-    params.from = resume_lsn_ != Lsn{} ? proto::TailFrom::lsn
-                  : position_          ? proto::TailFrom::index
-                                       : encode_start(tail_options_.from);
-    params.value = resume_lsn_ != Lsn{}                       ? raw(resume_lsn_)
+    if (topic_id_ != 0) params.flags |= proto::kTailTopic;
+    const Lsn resume_at = topic_id_ != 0 ? Lsn{topic_position_} : resume_lsn_;
+    params.from = resume_at != Lsn{} ? proto::TailFrom::lsn
+                  : position_        ? proto::TailFrom::index
+                                     : encode_start(tail_options_.from);
+    params.value = resume_at != Lsn{}                         ? raw(resume_at)
                    : position_                                ? raw(position_->index) + 1
                    : tail_options_.from == StartPosition::lsn ? raw(next_lsn_)
                                                               : tail_options_.value;
     params.to_lsn = tail_options_.to ? raw(*tail_options_.to) : 0;
     params.max_lag_ms = tail_options_.follow || !tail_options_.linearizable ? tail_options_.max_lag_ms : 0;
     params.credit = tail_options_.window_bytes - std::min(queued_bytes_, tail_options_.window_bytes);
-    params.size = sizeof(proto::TailOpenWithOptions);
-    const proto::TailOpenWithOptions request{params, proto::kTailCanWait};
-    Slice frame = proto::make_frame(proto::FrameType::tail_open, stream_, proto::fixed_bytes(request));
+    params.size = topic_id_ != 0 ? sizeof(proto::TopicTailOpen) : sizeof(proto::TailOpenWithOptions);
+    const uint64_t extras = proto::kTailCanWait | (tail_options_.with_topic_names ? proto::kTailTopicNames : 0);
+    const proto::TopicTailOpen request{{params, extras}, topic_id_};
+    Slice frame =
+        proto::make_frame(proto::FrameType::tail_open, stream_, proto::fixed_bytes(request).first(params.size));
     network_.send(conn_, {&frame, 1});
 }
 
@@ -109,12 +123,14 @@ void TailStream::close() {
 void TailStream::finish(std::optional<Error> failure) {
     close();
     finished_ = true;
+    lookup_.reset();
     failure_ = std::move(failure);
 }
 
 /// Handles a report that the requested position was trimmed. This is an error only if requested records are
-/// missing or, for a tail by index, requested entries.
+/// missing or, for a tail by index or with deletions, any entries.
 void TailStream::on_trimmed(Lsn first, Instant now) {
+    if (topic_id_ != 0 || (tail_options_.with_deletions && position_)) return fail_trimmed(first);
     const bool by_index = tail_options_.from == StartPosition::command_index;
     if (!by_index && position_ && first <= position_->lsn_next && resume_lsn_ == Lsn{}) {
         resume_lsn_ = position_->lsn_next;
@@ -129,7 +145,8 @@ void TailStream::on_trimmed(Lsn first, Instant now) {
 void TailStream::fail_trimmed(Lsn first) {
     nearest_lsn_ = first;
     finish(error(Errc::not_found, Reason::trimmed,
-                 "the requested records were trimmed; the oldest available LSN is " + std::to_string(raw(first))));
+                 std::string("the requested records were trimmed; the oldest available ") + unit() + " is " +
+                     std::to_string(raw(first))));
 }
 
 /// Reopens the tail after a backoff, preferably on another member.
@@ -151,7 +168,7 @@ void TailStream::on_invalid_data(const char* violation, Instant now) {
 void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
     if (conn != conn_ || finished_) return;
     if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::tail_data)
-        on_data(std::move(frame.bytes), now);
+        topic_id_ != 0 ? on_topic_data(std::move(frame.bytes), now) : on_data(std::move(frame.bytes), now);
     else
         on_end(frame.bytes.view(), now);
 }
@@ -217,6 +234,13 @@ void TailStream::on_data(Slice payload, Instant now) {
     if (const char* violation = check_position(data)) return on_invalid_data(violation, now);
     uint32_t header_bytes = proto::fixed_size(payload.view());
     ByteView entries = payload.view().subspan(header_bytes);
+    QueuedFrame frame{payload, entries, payload.size() - sizeof data};
+    for (ByteReader names(payload.view().first(header_bytes).subspan(sizeof data));
+         tail_options_.with_topic_names && !names.is_at_end();) {
+        frame.topic_names.push_back({names.get<TopicId>(), names.get_text()});
+        if (!names.ok() || !check_topic_name(frame.topic_names.back().second))
+            return on_invalid_data("malformed frame", now);
+    }
     const std::optional<LogPoint> previous = position_;
     const bool first = !position_;
     if (first || resume_lsn_ != Lsn{})
@@ -230,16 +254,79 @@ void TailStream::on_data(Slice payload, Instant now) {
         return on_invalid_data(violation, now);
     }
     resume_lsn_ = {};
+    enqueue(std::move(frame), data.commit_lsn, data.flags, now);
+}
+
+/// Checks that `entries` continue the topic at `data.position`, and advances topic_position_ past them. Returns a
+/// description of the violation, or nullptr.
+const char* TailStream::check_topic_entries(const proto::TopicData& data, ByteView chains, ByteView entries) {
+    const uint64_t expected = topic_position_ != 0 ? topic_position_ : raw(next_lsn_);
+    const bool may_lack_start = entries.empty() && tail_options_.from == StartPosition::time_ms;
+    if (expected != 0 ? data.position != expected : data.position == 0 && !may_lack_start)
+        return "the entries do not start at the requested position";
+    uint64_t position = data.position;
+    ByteReader previous_chains(chains);
+    EntryCursor cursor(entries);
+    while (const EntryHeader* header = cursor.next()) {
+        EntryError violation = check_header_format(*header);
+        if (header->chain != chain_after(previous_chains.get<uint64_t>(), *header))
+            violation = EntryError::chain_mismatch;
+        if (violation == EntryError::none) violation = check_body(*header, cursor.body());
+        if (violation != EntryError::none) return text_of(violation);
+        const uint64_t skipped_max = position == data.position ? header->record_count - 1 : 0;
+        if (header->topic != topic_id_ || position - header->position > skipped_max)
+            return "the entries are not contiguous with the previous ones";
+        position = header->position + header->record_count;
+    }
+    if (cursor.remaining() != 0 || !previous_chains.is_at_end()) return text_of(EntryError::truncated);
+    topic_position_ = position;
+    return nullptr;
+}
+
+void TailStream::on_topic_data(Slice payload, Instant now) {
+    proto::TopicData data;
+    if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
+    const ByteView chains = payload.view().first(data.size).subspan(sizeof data),
+                   entries = payload.view().subspan(data.size);
+    if (const char* violation = check_topic_entries(data, chains, entries)) return on_invalid_data(violation, now);
+    if (next_lsn_ == Lsn{}) next_lsn_ = Lsn{data.position};
+    is_topic_confirmed_ = true;
+    caught_up_lsn_ = Lsn{data.last_lsn};
+    enqueue({std::move(payload), entries, entries.size()}, data.last_position, data.flags, now);
+}
+
+void TailStream::enqueue(QueuedFrame frame, uint64_t commit_lsn, uint32_t flags, Instant now) {
     corrupt_since_ = kDistantPast;
-    commit_lsn_ = data.commit_lsn;
-    caught_up_ = (data.flags & proto::kTailCaughtUp) != 0;
-    if (entries.empty()) return;
+    commit_lsn_ = commit_lsn;
+    caught_up_ = (flags & proto::kTailCaughtUp) != 0;
+    if (frame.entries.empty()) return;
     invalid_frames_ = 0;
     backoff_ = {};
     needs_leader_ = false;
     progress_at_ = now;  // only entries count as progress, so repeated refusals time out
-    queued_bytes_ += entries.size();
-    queue_.push_back({std::move(payload), entries, entries.size()});
+    queued_bytes_ += frame.bytes;
+    queue_.push_back(std::move(frame));
+}
+
+/// Returns true if the tail has the ID of its topic or needs none. Otherwise starts a lookup or ends the tail.
+bool TailStream::resolve_topic() {
+    if (topic_id_ != 0 || !tail_options_.has_topic()) return true;
+    if (!lookup_) lookup_ = topics_.look_up(tail_options_.topic, false);
+    if (const std::shared_ptr<const Error> cause = lookup_->error) {
+        finish(*cause);
+        return false;
+    }
+    topic_id_ = lookup_->id;
+    is_topic_confirmed_ = topic_id_ != 0;
+    return is_topic_confirmed_;
+}
+
+/// Ends the tail, unless the ID came from the cache and the name may belong to a newer topic.
+void TailStream::on_no_topic() {
+    topics_.forget(tail_options_.topic, topic_id_);
+    if (is_topic_confirmed_) return finish(deleted_topic_error(tail_options_.topic));
+    topic_id_ = 0;
+    was_open_ = false;
 }
 
 void TailStream::on_end(ByteView payload, Instant now) {
@@ -258,10 +345,20 @@ void TailStream::on_end(ByteView payload, Instant now) {
         case TailCode::trimmed: return on_trimmed(Lsn{tail_end.lsn}, now);
         case TailCode::beyond_end:
             nearest_lsn_ = Lsn{tail_end.lsn};
-            if (position_) return finish({});  // resumed after the last record
+            is_topic_confirmed_ = true;
+            if (position_ || topic_position_ != 0) return finish({});  // resumed after the last record
+            if (topic_id_ != 0)
+                return finish(
+                    error(Errc::not_found,
+                          tail_end.lsn == 0
+                              ? "the topic has no records yet"
+                              : "the requested position is beyond the end of the topic; the last position is " + lsn));
             if (tail_end.lsn == 0) return finish(error(Errc::not_found, "the log has no records yet"));
             return finish(
                 error(Errc::not_found, "the requested LSN is beyond the end of the log; the last LSN is " + lsn));
+        case TailCode::no_topic:
+            if (topic_id_ == 0) break;
+            return on_no_topic();
         case TailCode::unavailable:
             needs_leader_ = true;
             return retry(now, Errc::unavailable, name + ": no leader confirmed the read");
@@ -309,6 +406,8 @@ bool TailStream::check_timeout(Instant now) {
     if (now < timeout_at()) return false;
     if (!pool_.has_ready())
         finish(pool_.make_connect_error(Errc::unreachable));
+    else if (lookup_ && topic_id_ == 0 && topics_.last_error())
+        finish(*topics_.last_error());
     else
         finish(last_error_ ? *last_error_ : error(Errc::unavailable, "timed out waiting for a response"));
     return true;
@@ -324,7 +423,7 @@ void TailStream::run(Instant now) {
     if (check_timeout(now)) return;
     if (now >= retry_at_) retry_at_ = kDistantPast;
     if (now >= avoid_until_) avoid_until_ = kDistantPast;
-    if (!is_open_ && retry_at_ <= now) {
+    if (!is_open_ && retry_at_ <= now && resolve_topic()) {
         if (ConnectionPool::Link* link = select_link()) open(*link);
     }
     if (!is_open_) return;
@@ -352,7 +451,24 @@ bool TailStream::is_requested(const EntryHeader& header) const {
     if (tail_options_.from == StartPosition::command_index) return header.kind == EntryKind::command;
     if (header.kind != EntryKind::batch) return false;
     if (next_lsn_ == Lsn{}) return header.timestamp_ms >= tail_options_.value;  // time_ms, before the start
-    return header.lsn_first + header.record_count > raw(next_lsn_);
+    return first_number(header) + header.record_count > next_lsn_;
+}
+
+void TailStream::collect_deletions(ByteView command) {
+    pb::Command parsed;
+    parsed.ParseFromArray(command.data(), static_cast<int>(command.size()));
+    for (const pb::TopicInfo& topic : parsed.request().delete_topics().topics()) deleted_topics_.push_back(topic.id());
+}
+
+void TailStream::start_entry(const EntryHeader& header, ByteView body, const QueuedFrame& frame) {
+    header_ = header;
+    body_ = body;
+    reader_.emplace(header, body);
+    metadata_reader_ = read_metadata(header, body);
+    record_offset_ = 0;
+    const auto name = std::ranges::lower_bound(frame.topic_names, std::pair(header.topic, std::string_view()));
+    const bool has_name = name != frame.topic_names.end() && name->first == header.topic;
+    topic_name_ = has_name ? name->second : std::string_view(tail_options_.topic);
 }
 
 /// Advances to the next entry with a requested record. Returns false if none has arrived.
@@ -361,11 +477,9 @@ bool TailStream::next_entry() {
         QueuedFrame& queued = queue_.front();
         EntryCursor cursor(queued.entries);
         while (const EntryHeader* header = cursor.next()) {
+            if (tail_options_.with_deletions && header->kind == EntryKind::command) collect_deletions(cursor.body());
             if (!is_requested(*header)) continue;
-            header_ = *header;
-            body_ = cursor.body();
-            reader_.emplace(header_, body_);
-            record_lsn_ = Lsn{header_.lsn_first};
+            start_entry(*header, cursor.body(), queued);
             queued.entries = queued.entries.subspan(cursor.offset());
             return true;
         }
@@ -392,8 +506,9 @@ size_t TailStream::next(std::span<Record> out) {
             reader_.reset();
             continue;
         }
-        Lsn lsn = record_lsn_;
-        ++record_lsn_;
+        const ByteView metadata = metadata_reader_ ? *metadata_reader_->next() : ByteView();
+        const uint32_t offset = record_offset_++;
+        const Lsn lsn = first_number(header_) + offset;
         if (lsn < next_lsn_ || lsn < first_lsn_) continue;
         if (tail_options_.to && lsn > *tail_options_.to) {
             finish({});
@@ -405,7 +520,14 @@ size_t TailStream::next(std::span<Record> out) {
             break;
         }
         next_lsn_ = lsn + 1;
-        out[count++] = {lsn, *record, Term{header_.term}, header_.timestamp_ms};
+        out[count++] = {Lsn{header_.lsn_first + offset},
+                        *record,
+                        Term{header_.term},
+                        header_.timestamp_ms,
+                        header_.topic,
+                        header_.topic != 0 ? header_.position + offset : 0,
+                        topic_name_,
+                        metadata};
     }
     if (count > 0) has_delivered_ = true;
     return count;

@@ -3,6 +3,9 @@
 // Records are delivered in LSN order, without gaps or duplicates, across members and reconnects. The client
 // verifies the body, position and hash chain of every entry itself, so a diverging history is always reported
 // as an error (H24). TailOptions::window_bytes bounds the unconsumed data.
+//
+// A tail of one topic receives only that topic's entries. The client then verifies each entry's body and chain value,
+// and detects gaps by position. In such a tail, positions take the place of LSNs (see TailOptions).
 #pragma once
 
 #include <deque>
@@ -10,7 +13,7 @@
 #include <span>
 
 #include "base/entry.h"
-#include "client/connection_pool.h"
+#include "client/topic_resolver.h"
 #include "proto/client.h"
 
 namespace raftd::client {
@@ -19,16 +22,16 @@ namespace raftd::client {
 class TailStream {
 public:
     /// Creates a tail that starts in the next turn. `last_stream` is the session's counter for stream IDs.
-    TailStream(io::Network& network, ConnectionPool& pool, const ClientOptions& options, TailOptions tail,
-               uint32_t& last_stream);
+    TailStream(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const ClientOptions& options,
+               TailOptions tail, uint32_t& last_stream);
 
     /// Stores received records in `out` and returns their number, which is 0 if none is available. The data
     /// of the records is valid until the next call.
     size_t next(std::span<Record> out);
     /// Returns true if no more records will arrive and all received records were consumed.
     bool has_ended() const { return finished_ && queue_.empty(); }
-    /// Returns the error that ended the tail early, if any: not_found (trimmed or beyond the end),
-    /// unreachable, unavailable, damaged or bad_input.
+    /// Returns the error that ended the tail early, if any: not_found (trimmed, beyond the end or
+    /// Reason::no_topic), unreachable, unavailable, damaged, bad_input, or an error of TopicResolver::look_up().
     const std::optional<Error>& failure() const { return failure_; }
     /// After a not_found failure, returns the first LSN of the log (trimmed) or the last LSN (beyond the
     /// end).
@@ -37,6 +40,13 @@ public:
     uint64_t commit_lsn() const { return commit_lsn_; }  // as of the last frame
     /// Returns true if all received records were consumed and the member last reported no newer ones.
     bool is_caught_up() const { return (is_open_ || finished_) && caught_up_ && queue_.empty(); }
+    /// Returns the ID of the tail's topic. Is 0 without a topic, and until a member has confirmed the ID.
+    TopicId topic_id() const { return is_topic_confirmed_ ? topic_id_ : 0; }
+    /// For a tail of one topic that is caught up, returns an LSN up to which the topic has no further record.
+    Lsn caught_up_lsn() const { return caught_up_lsn_; }
+    /// Returns and clears the IDs of the topics whose deletion next() has passed. Requires
+    /// TailOptions::with_deletions. The deletions may follow records that the latest call to next() returned.
+    std::vector<TopicId> take_deleted_topics() { return std::exchange(deleted_topics_, {}); }
 
     bool owns_stream(uint32_t stream) const { return stream == stream_ && is_open_; }
     void on_frame(io::ConnId conn, io::Frame& frame, Instant now);
@@ -53,10 +63,16 @@ private:
         Slice frame;       // keeps `entries` alive
         ByteView entries;  // not yet decoded
         uint64_t bytes;
+        std::vector<std::pair<TopicId, std::string_view>> topic_names = {};  // in order of ID
     };
 
     void open(ConnectionPool::Link& link);
     void on_data(Slice payload, Instant now);
+    void on_topic_data(Slice payload, Instant now);
+    const char* check_topic_entries(const proto::TopicData& data, ByteView chains, ByteView entries);
+    void enqueue(QueuedFrame frame, uint64_t commit_lsn, uint32_t flags, Instant now);
+    bool resolve_topic();
+    void on_no_topic();
     void on_end(ByteView payload, Instant now);
     /// Checks that `data` continues at the expected position. Returns a description of the violation, or
     /// nullptr.
@@ -69,6 +85,13 @@ private:
     void on_trimmed(Lsn first, Instant now);
     void fail_trimmed(Lsn first);
     bool next_entry();
+    void start_entry(const EntryHeader& header, ByteView body, const QueuedFrame& frame);
+    void collect_deletions(ByteView command);
+    /// Returns the LSN of the entry's first record, or its position in a tail of one topic.
+    Lsn first_number(const EntryHeader& header) const {
+        return Lsn{topic_id_ != 0 ? header.position : header.lsn_first};
+    }
+    const char* unit() const { return topic_id_ != 0 ? "position" : "LSN"; }
     bool is_requested(const EntryHeader& header) const;
     void grant_credit(ConnectionPool::Link& link);
     Instant timeout_at() const;
@@ -77,8 +100,15 @@ private:
 
     io::Network& network_;
     ConnectionPool& pool_;
+    TopicResolver& topics_;
     const ClientOptions& options_;
     TailOptions tail_options_;
+    TopicId topic_id_;
+    std::shared_ptr<const TopicLookup> lookup_;
+    bool is_topic_confirmed_ = false;  // topic_id_ cannot be a stale entry of the resolver's cache
+    uint64_t topic_position_ = 0;      // after the last received record; 0 until the start is known
+    Lsn caught_up_lsn_{};
+    std::vector<TopicId> deleted_topics_;
     io::ConnId conn_ = io::kNoConn;
     io::ConnId avoid_conn_ = io::kNoConn;  // the connection that failed last
     bool needs_leader_ = false;            // a follower may be partitioned, so use the leader
@@ -109,8 +139,9 @@ private:
     // Iteration state for the entry that next() is decoding.
     EntryHeader header_{};
     ByteView body_;  // in the frame at the front of queue_
-    std::optional<RecordReader> reader_;
-    Lsn record_lsn_{};
+    std::optional<RecordReader> reader_, metadata_reader_;
+    std::string_view topic_name_;
+    uint32_t record_offset_ = 0;  // within the entry
 };
 
 }  // namespace raftd::client

@@ -12,6 +12,7 @@
 
 #include "base/bytes.h"
 #include "base/result.h"
+#include "base/topic.h"
 #include "raftd/client_types.h"
 #include "raftd/instant.h"
 #include "raftd/types.h"
@@ -23,6 +24,7 @@ using raftd::Checkpoint;
 using raftd::Cursor;
 using raftd::Outcome;
 using raftd::ProducerInfo;
+using raftd::TopicInfo;
 using raftd::TrimResult;
 
 /// Settings for Client::open(). Only `endpoints` is required.
@@ -58,6 +60,8 @@ struct ClientOptions {
     /// The producer name. A later client with the same name continues after the last committed batch and
     /// fences this client. If empty, the client uses an anonymous producer.
     std::string producer = {};
+    /// The maximum memory in bytes for remembering the IDs of topic names.
+    uint64_t topic_cache_bytes = 32u << 20;
     uint64_t seed = 1;  // random seed for the backoff jitter
     /// If set, is called every 50 ms during a control request to the leader. Returning true cancels the
     /// request.
@@ -76,11 +80,12 @@ enum class Refusal : uint8_t {
     busy,             // backpressure: too much data is waiting to be committed or archived
     disk_full,        // the leader or a majority of the members is low on disk space
     too_large,        // the batch or a record exceeds the cluster's Limits
-    condition,        // the expected LSN is not the next LSN
+    condition,        // the expected LSN or position is not the next one
     fenced,           // another client has opened the named producer
     expired,          // the cluster no longer knows the producer
     out_of_order,     // the sequence number is not the next one
     sequence_reused,  // the sequence number was already used for different data
+    no_topic,         // the topic does not exist, and the append may not create it
 };
 
 /// The result of one append. Appends that were combined into one batch share its outcome and sequence number.
@@ -92,8 +97,10 @@ struct AppendResult {
     /// If committed, the LSN of the first record; the other records follow consecutively. Is 0 in the rare
     /// case that the batch was resent after the cluster had forgotten its position.
     Lsn first_lsn{};
-    Term term{};                // if committed, the Raft term of the batch
-    uint64_t timestamp_ms = 0;  // if committed, the batch's time in milliseconds since the Unix epoch
+    TopicId topic = 0;            // if the batch was sent to a topic, its ID
+    uint64_t first_position = 0;  // like `first_lsn`, for the position in the topic; 0 without a topic
+    Term term{};                  // if committed, the Raft term of the batch
+    uint64_t timestamp_ms = 0;    // if committed, the batch's time in milliseconds since the Unix epoch
     /// If committed, the time that the leader took to commit the batch. When one response acknowledges
     /// several batches, only the first has this value and the others have 0.
     Duration leader_latency{};
@@ -101,7 +108,7 @@ struct AppendResult {
     uint64_t producer = 0;               // ID of the producer that sent the batch; 0 if none
     uint64_t sequence = 0;               // the batch's sequence number within the producer
     Refusal refusal = Refusal::other;    // if not committed, the category of the reason
-    Lsn observed{};                      // for Refusal::condition, the next LSN of the log
+    Lsn observed{};                      // for Refusal::condition, the next LSN or position
     std::shared_ptr<const Error> error;  // set if not committed; may be shared between batches
     /// Returns the LSN of the last record. Meaningful only if `first_lsn` is not 0.
     Lsn last_lsn() const { return first_lsn + (count == 0 ? 0 : count - 1); }
@@ -112,7 +119,9 @@ struct BatchInfo {
     Lsn first_lsn{};
     uint32_t count = 0;
     Term term{};
-    uint64_t timestamp_ms = 0, body_checksum = 0;
+    uint64_t timestamp_ms = 0;
+    uint64_t body_checksum = 0;   // see Batch::body_checksum()
+    uint64_t first_position = 0;  // 0 if the batch has no topic or the position is no longer known
 };
 
 /// The result of Client::resolve(): whether a batch with an unknown outcome was committed.
@@ -122,6 +131,7 @@ struct Resolution {
     Lsn first_lsn{};  // of a committed batch; 0 if no longer remembered
     uint32_t count = 0;
     ProducerInfo producer;
+    uint64_t first_position = 0;  // of a committed batch with a topic; 0 if no longer remembered
 };
 
 /// Returns the stable name of `status` that is used in machine-readable output.
@@ -153,6 +163,9 @@ enum class StartPosition : uint8_t {
 };
 
 /// Settings for Client::tail(). By default, the tail reads the entire log and then ends.
+///
+/// In a tail of one topic, positions take the place of LSNs: in `value` and `to`, and in the results of next_lsn(),
+/// commit_lsn() and nearest_lsn().
 struct TailOptions {
     StartPosition from = StartPosition::first;
     uint64_t value = 0;          // the argument of `from`
@@ -167,6 +180,12 @@ struct TailOptions {
     uint32_t max_lag_ms = 0;
     uint64_t window_bytes = 8u << 20;  // flow control: maximum bytes sent but not yet consumed
     std::string member = {};           // if not empty, read only from the member with this name
+    std::string topic = {};            // if not empty, read only the topic with this name
+    TopicId topic_id = 0;              // if not 0, read only the topic with this ID, without looking up the name
+    bool with_topic_names = false;     // set Record::topic_name in a tail of the entire log
+    bool with_deletions = false;       // collect the deletions for TailStream::take_deleted_topics()
+
+    bool has_topic() const { return !topic.empty() || topic_id != 0; }
 };
 
 /// The limits beyond which the cluster trims the log automatically. A value of 0 means no limit.
@@ -187,12 +206,24 @@ struct RetentionInfo {
     uint64_t time_ms = 0;          // the log's clock (Unix milliseconds), which determines record ages
 };
 
-/// A record read from the log. `data` is valid until the next call to Tail::next().
+/// One page of a list of topics, in order of name.
+struct TopicPage {
+    std::vector<TopicInfo> topics;
+    bool has_more = false;
+    uint64_t total = 0;  // the number of topics in the cluster
+};
+
+/// A record read from the log. The views are valid until the next call to Tail::next().
 struct Record {
     Lsn lsn{};
     ByteView data;
     Term term{};                // the Raft term in which the record was appended
     uint64_t timestamp_ms = 0;  // append time in milliseconds since the Unix epoch
+    TopicId topic = 0;          // 0 if the record has no topic
+    uint64_t position = 0;      // within the topic
+    /// Is empty if the record has no topic, its topic was deleted, or the tail does not provide names.
+    std::string_view topic_name = {};
+    ByteView metadata = {};  // a serialized pb::RecordMetadata; empty if there is none
 };
 
 }  // namespace raftd::client

@@ -19,6 +19,8 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         clients/snapshot_requests.cpp
         clients/status_requests.cpp
         clients/tail_service.cpp
+        clients/topic_service.cpp
+        clients/topic_tail.cpp
         clients/verify_requests.cpp
         event_log.cpp
         health.cpp
@@ -30,6 +32,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         log/log_buffer.cpp
         log/log_reader.cpp
         log/replica.cpp
+        log/topic_index.cpp
         log_clock.cpp
         node.cpp
         node_impl.cpp

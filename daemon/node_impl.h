@@ -37,8 +37,10 @@ struct Node::Impl {
     HealthMonitor health{context, replica, *wal, disk, applier, peers, divergence, compaction};
     PendingRequests pending{context, replica, *wal, applier.state(), clients};
     ProducerService producers{context, replica, applier.state(), clients, pending};
-    AppendService appends{context, replica, *wal, compaction, peers, clients, producers};
-    TailService tails{context, replica, reader, clients, applier.state()};
+    TopicService topics{context, replica, applier.state(), clients, pending};
+    AppendService appends{context, replica, *wal, compaction, peers, clients, producers, topics};
+    TopicIndex topic_index{context, applier.state(), reader};
+    TailService tails{context, replica, reader, topic_index, clients, applier.state()};
     FollowerLatencies follower_latencies;
     Pump pump{context, replica, *wal, reader, applier, peers, divergence, appends, tails, health, follower_latencies};
     MemberRequests member_requests{context, replica, peers, clients, disk};
@@ -49,7 +51,7 @@ struct Node::Impl {
     VerifyRequests verify_requests{context, replica, clients, *wal, reader, applier, scrubber};
     FeatureRequests feature_requests{context, replica, applier.state(), peers, clients, pending};
     AutoTrimmer auto_trimmer{context, replica, applier.state(), peers, compaction};
-    CursorLag cursor_lag{context, replica, applier.state(), reader};
+    CursorLag cursor_lag{context, replica, applier.state(), reader, topic_index};
     RetentionRequests retention_requests{context, replica, applier.state(), clients, pending, cursor_lag};
     SnapshotRequests snapshot_requests{context, replica, clients, pending, reader, applier, compaction};
     BackupRequests backup_requests{context, clients, applier.state(), compaction, reader};
@@ -61,8 +63,8 @@ struct Node::Impl {
                          replica,
                          clients,
                          {status_requests, member_requests, producers, feature_requests, fault_requests,
-                          retention_requests, snapshot_requests, verify_requests, backup_requests}};
-    ClientDispatcher dispatcher{context, replica, clients, appends, tails, router};
+                          retention_requests, snapshot_requests, verify_requests, backup_requests, topics}};
+    ClientDispatcher dispatcher{context, replica, applier.state(), clients, appends, tails, router};
     Shutdown shutdown{context, replica, peers, pump, appends};
     bool closing = false, stopped = false;
     std::map<NodeId, bool> peer_may_lead;

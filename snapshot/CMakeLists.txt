@@ -19,8 +19,10 @@ raftd_add_library(raftd_snapshot PCH raftd_fmt_pch
         state/leveldb_store.cpp
         state/state_format.cpp
         state/store.cpp
+        state/topic_table.cpp
         state_file.cpp
-    LINK raftd_io fmt::fmt nlohmann_json::nlohmann_json OpenSSL::Crypto)
+        topic_rows.cpp
+    LINK raftd_io raftd_proto fmt::fmt nlohmann_json::nlohmann_json OpenSSL::Crypto)
 target_link_libraries(raftd_snapshot PRIVATE leveldb::leveldb PkgConfig::ZSTD)
 
 # The files that include the JSON parser form their own unity batch, with less optimization.

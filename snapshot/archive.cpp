@@ -193,6 +193,7 @@ Result<void> ArchiveWriter::write_frame(TempFile& file, ByteView tail) {
     const ByteView content = frame_.empty() ? tail : ByteView(frame_);
     CHECK_LE(content.size(), kFrameContentBytesMax);
     encoder_->hasher.add(content);
+    for (const TopicRow& row : make_topic_rows(content)) topic_rows_.push_back(row);
     OutputBuffer& output = encoder_->output;
     if (frame_records_.size() % kFramesPerSample == 0) frame_level_ = encoder_->choose_level(content, level_);
     const ByteView compressed = output.commit(encoder_->compress(content, frame_level_));
@@ -205,24 +206,49 @@ Result<void> ArchiveWriter::write_frame(TempFile& file, ByteView tail) {
     return output.flush(file, file_bytes_ - output.bytes(), false);
 }
 
+Result<void> ArchiveWriter::write_bytes(TempFile& file, ByteView bytes) {
+    OutputBuffer& output = encoder_->output;
+    if (output.bytes() >= kFlushThresholdBytes) TRY_VOID(output.flush(file, file_bytes_ - output.bytes(), false));
+    std::ranges::copy(bytes, output.prepare(bytes.size()).begin());
+    file_bytes_ += output.commit(bytes.size()).size();
+    return {};
+}
+
+/// Writes the skippable frame with the topic rows, if there are any, and returns the records of their blocks.
+Result<std::vector<TopicBlockRecord>> ArchiveWriter::write_topic_rows(TempFile& file) {
+    std::vector<TopicBlockRecord> blocks;
+    if (topic_rows_.empty()) return blocks;
+    std::sort(topic_rows_.begin(), topic_rows_.end());
+    const uint32_t frame_header[] = {kSkippableMagic, static_cast<uint32_t>(topic_rows_.size() * sizeof(TopicRow))};
+    TRY_VOID(write_bytes(file, std::as_bytes(std::span(frame_header))));
+    for (size_t next = 0; next < topic_rows_.size();) {
+        std::vector<TopicRow> block;
+        while (next < topic_rows_.size() && block.size() < kTopicRowsPerBlock) block.push_back(topic_rows_[next++]);
+        const ByteView bytes = std::as_bytes(std::span(block));
+        blocks.push_back({block.back(), checksum(bytes)});
+        TRY_VOID(write_bytes(file, bytes));
+    }
+    return blocks;
+}
+
 Result<void> ArchiveWriter::write_index(TempFile& file, const ContentHash& hash) {
-    const auto index_bytes =
-        sizeof(ArchiveHeader) + frame_records_.size() * sizeof(FrameRecord) + sizeof(ArchiveFooter);
+    const uint64_t frames_bytes = file_bytes_, magic = topic_rows_.empty() ? kArchiveMagic : kTopicArchiveMagic;
+    TRY(blocks, write_topic_rows(file));
     ByteWriter index;
-    index.put(ArchiveHeader{kArchiveMagic, before_, end_, content_bytes_, file_bytes_, hash,
-                            static_cast<uint32_t>(frame_records_.size()), 0});
+    index.put(ArchiveHeader{magic, before_, end_, content_bytes_, frames_bytes, hash,
+                            static_cast<uint32_t>(frame_records_.size()), static_cast<uint32_t>(topic_rows_.size())});
     for (const FrameRecord& record : frame_records_) index.put(record);
-    index.put(kArchiveMagic);
-    index.put(uint64_t{index_bytes});
+    for (const TopicBlockRecord& record : blocks) index.put(record);
+    const uint64_t index_bytes = index.view().size() + sizeof(ArchiveFooter);
+    index.put(magic);
+    index.put(index_bytes);
     index.put(checksum(index.view()));
     ByteWriter frame;
     frame.put(kSkippableMagic);
     frame.put(static_cast<uint32_t>(index_bytes));
     frame.put_bytes(index.view());
-    OutputBuffer& output = encoder_->output;
-    std::ranges::copy(frame.view(), output.prepare(frame.view().size()).begin());
-    file_bytes_ += output.commit(frame.view().size()).size();
-    return output.flush(file, file_bytes_ - output.bytes(), true);
+    TRY_VOID(write_bytes(file, frame.view()));
+    return encoder_->output.flush(file, file_bytes_ - encoder_->output.bytes(), true);
 }
 
 Result<ArchiveInfo> ArchiveWriter::finish(io::Files& files) {

@@ -10,6 +10,7 @@
 #pragma once
 
 #include <array>
+#include <deque>
 #include <memory>
 #include <string>
 #include <vector>
@@ -18,6 +19,7 @@
 #include "base/result.h"
 #include "base/uuid.h"
 #include "io/files.h"
+#include "snapshot/topic_rows.h"
 
 namespace raftd::snapshot {
 
@@ -58,19 +60,25 @@ const ArchiveInfo* find_archive(const std::vector<ArchiveInfo>& archives, Index 
 const ArchiveInfo* find_archive(const std::vector<ArchiveInfo>& archives, std::string_view name);
 
 // --- File layout: data frames, then one skippable frame with the header, the frame records and the footer.
+// An archive that contains topics has format 2. Its sorted TopicRows are in another skippable frame after the data
+// frames, and one TopicBlockRecord per block of rows follows the frame records.
 
 /// The first of zstd's 16 magic numbers for skippable frames. The size of the frame's content follows it.
 inline constexpr uint32_t kSkippableMagic = 0x184D2A50;
 inline constexpr uint64_t kSkippableHeaderBytes = 8;
-inline constexpr uint64_t kArchiveMagic = 0x0176'6968'6372'6172;  // "rarchiv" and format version 1
+inline constexpr uint64_t kArchiveMagic = 0x0176'6968'6372'6172;       // "rarchiv" and format version 1
+inline constexpr uint64_t kTopicArchiveMagic = 0x0276'6968'6372'6172;  // "rarchiv" and format version 2
+inline constexpr uint64_t kTopicRowsPerBlock = 256;
+/// Returns the number of blocks that hold `rows` topic rows.
+constexpr uint64_t topic_block_count(uint64_t rows) { return (rows + kTopicRowsPerBlock - 1) / kTopicRowsPerBlock; }
 
 /// On-disk header of an archive's index.
 struct ArchiveHeader {
     uint64_t magic_version;
     LogPoint before, end;
-    uint64_t content_bytes, frames_bytes;  // frames_bytes is the offset of the skippable frame
+    uint64_t content_bytes, frames_bytes;  // frames_bytes is the offset of the first skippable frame
     ContentHash hash;
-    uint32_t frame_count, reserved;
+    uint32_t frame_count, topic_row_count;
 };
 static_assert(sizeof(ArchiveHeader) == 144);
 
@@ -83,10 +91,17 @@ struct FrameRecord {
 };
 static_assert(sizeof(FrameRecord) == 64);
 
+/// On-disk index record that describes one block of topic rows, so that a search reads only the blocks that it needs.
+struct TopicBlockRecord {
+    TopicRow last;
+    uint64_t checksum;  // of the block's rows
+};
+static_assert(sizeof(TopicBlockRecord) == 40);
+
 /// On-disk footer at the end of an archive, which locates and protects the index.
 struct ArchiveFooter {
     uint64_t magic_version;
-    uint64_t index_bytes;  // total size of the header, frame records and footer
+    uint64_t index_bytes;  // total size of the header, records and footer
     uint64_t checksum;     // covers the index up to this field
 };
 static_assert(sizeof(ArchiveFooter) == 24);
@@ -119,6 +134,8 @@ private:
     class OutputBuffer;
     struct Encoder;  // zstd and SHA-256 contexts
     Result<void> write_frame(TempFile& file, ByteView tail);
+    Result<std::vector<TopicBlockRecord>> write_topic_rows(TempFile& file);
+    Result<void> write_bytes(TempFile& file, ByteView bytes);
     Result<void> write_index(TempFile& file, const ContentHash& hash);
 
     std::string dir_;
@@ -130,6 +147,7 @@ private:
     LogPoint frame_before_;
     std::vector<std::byte> frame_;  // uncompressed content of the unfinished frame
     std::vector<FrameRecord> frame_records_;
+    std::deque<TopicRow> topic_rows_;
     std::unique_ptr<Encoder> encoder_;
 };
 

@@ -2,6 +2,7 @@
 
 #include <zstd.h>
 
+#include <algorithm>
 #include <bit>
 #include <cerrno>
 #include <cstring>
@@ -10,15 +11,25 @@
 #include "base/checksum.h"
 #include "base/codec.h"
 #include "base/format.h"
-#include "snapshot/sha256.h"
 
 namespace raftd::snapshot {
 namespace {
 
 constexpr uint64_t kIndexBytesMin = sizeof(ArchiveHeader) + sizeof(FrameRecord) + sizeof(ArchiveFooter);
-constexpr uint64_t kIndexBytesMax =
-    sizeof(ArchiveHeader) + kArchiveFramesMax * sizeof(FrameRecord) + sizeof(ArchiveFooter);
 constexpr uint64_t kVersionMask = 0xffull << 56;
+
+constexpr uint64_t index_bytes_for(uint64_t frames, uint64_t topic_rows) {
+    return sizeof(ArchiveHeader) + frames * sizeof(FrameRecord) +
+           topic_block_count(topic_rows) * sizeof(TopicBlockRecord) + sizeof(ArchiveFooter);
+}
+constexpr uint64_t kIndexBytesMax = index_bytes_for(kArchiveFramesMax, kArchiveEntriesMax);
+
+/// Returns a checksum of `rows` that does not depend on their order or grouping.
+uint64_t sum_of_checksums(std::span<const TopicRow> rows) {
+    uint64_t sum = 0;
+    for (const TopicRow& row : rows) sum += checksum(std::as_bytes(std::span(&row, 1)));
+    return sum;
+}
 
 /// Returns true if `later` could be a position at least one entry after `earlier` in the same log.
 bool can_precede(const LogPoint& earlier, const LogPoint& later) {
@@ -51,6 +62,9 @@ ArchiveReader::ArchiveReader(ArchiveReader&& other) noexcept
       file_(std::exchange(other.file_, io::kNoFile)),
       info_(other.info_),
       frames_(std::move(other.frames_)),
+      topic_blocks_(std::move(other.topic_blocks_)),
+      frames_bytes_(other.frames_bytes_),
+      topic_row_count_(other.topic_row_count_),
       compressed_(std::move(other.compressed_)),
       content_(std::move(other.content_)) {}
 
@@ -63,8 +77,7 @@ Result<void> ArchiveReader::read_at(uint64_t offset, MutableBytes into, std::str
     return {};
 }
 
-/// Reads the index with its skippable frame header. Verifies the checksum as if the footer had the current
-/// format version, so that a bit flip in the version is not mistaken for a newer format.
+/// Reads the index with its skippable frame header, and verifies its checksum as if the file ended with `footer`.
 Result<std::vector<std::byte>> ArchiveReader::read_index_bytes(ArchiveFooter footer) {
     const uint64_t footer_offset = info_.file_bytes - sizeof footer;
     if (footer.index_bytes < kIndexBytesMin || footer.index_bytes > kIndexBytesMax ||
@@ -73,7 +86,6 @@ Result<std::vector<std::byte>> ArchiveReader::read_index_bytes(ArchiveFooter foo
     std::vector<std::byte> bytes(kSkippableHeaderBytes + footer.index_bytes);
     const uint64_t index_offset = info_.file_bytes - bytes.size();
     TRY_VOID(read_at(index_offset, bytes, "the index"));
-    footer.magic_version = kArchiveMagic;
     std::memcpy(bytes.data() + bytes.size() - sizeof footer, &footer, sizeof footer);
     const ByteView index = ByteView(bytes).subspan(kSkippableHeaderBytes);
     if (checksum(index.first(index.size() - sizeof footer.checksum)) != footer.checksum)
@@ -81,7 +93,8 @@ Result<std::vector<std::byte>> ArchiveReader::read_index_bytes(ArchiveFooter foo
     return bytes;
 }
 
-Result<void> ArchiveReader::read_index() {
+/// Reads the footer and checks that this version supports its format.
+Result<ArchiveFooter> ArchiveReader::read_footer() {
     const io::FileResult size = files_->size(file_);
     if (size.error != 0) return error_in_file(Errc::io, {path_, {}, std::strerror(size.error)});
     info_.file_bytes = size.bytes;
@@ -93,30 +106,40 @@ Result<void> ArchiveReader::read_index() {
     TRY_VOID(read_at(footer_offset, {reinterpret_cast<std::byte*>(&footer), sizeof footer}, "the footer"));
     if ((footer.magic_version & ~kVersionMask) != (kArchiveMagic & ~kVersionMask))
         return corruption_error(footer_offset, "invalid archive footer");
-    auto index_result = read_index_bytes(footer);
-    if (footer.magic_version != kArchiveMagic) {
-        const uint64_t format = footer.magic_version >> 56;
-        if (index_result)
+    if (footer.magic_version == kArchiveMagic || footer.magic_version == kTopicArchiveMagic) return footer;
+    // A bit flip in the version must not be mistaken for a newer format.
+    const uint64_t format = footer.magic_version >> 56;
+    for (const uint64_t known : {kArchiveMagic, kTopicArchiveMagic})
+        if (read_index_bytes({known, footer.index_bytes, footer.checksum}))
             return corruption_error(
                 footer_offset,
-                fmt::format("the footer specifies format {}, but the checksum matches format 1", format));
-        return error_in_file(
-            Errc::too_new,
-            {path_, {}, fmt::format("the archive has format {}, but this version supports only format 1", format)});
-    }
-    TRY(bytes, std::move(index_result));
-    const uint64_t index_offset = size.bytes - bytes.size();
+                fmt::format("the footer specifies format {}, but the checksum matches format {}", format, known >> 56));
+    return error_in_file(
+        Errc::too_new,
+        {path_, {}, fmt::format("the archive has format {}, but this version supports only formats 1 and 2", format)});
+}
+
+Result<void> ArchiveReader::read_index() {
+    TRY(footer, read_footer());
+    TRY(bytes, read_index_bytes(footer));
+    const uint64_t index_offset = info_.file_bytes - bytes.size();
     ByteReader reader(bytes);
     if (reader.get<uint32_t>() != kSkippableMagic || reader.get<uint32_t>() != footer.index_bytes)
         return corruption_error(index_offset, "invalid skippable frame header before the index");
     const auto header = reader.get<ArchiveHeader>();
-    if (header.magic_version != kArchiveMagic || header.reserved != 0 || header.frames_bytes != index_offset)
+    frames_bytes_ = header.frames_bytes;
+    topic_row_count_ = header.topic_row_count;
+    const bool has_topics = topic_row_count_ != 0;
+    const uint64_t rows_bytes = has_topics ? kSkippableHeaderBytes + topic_row_count_ * sizeof(TopicRow) : 0;
+    if (header.magic_version != footer.magic_version || has_topics != (footer.magic_version == kTopicArchiveMagic) ||
+        rows_bytes > index_offset || frames_bytes_ != index_offset - rows_bytes)
         return corruption_error(index_offset + kSkippableHeaderBytes, "invalid index header");
-    if (footer.index_bytes !=
-        sizeof(ArchiveHeader) + uint64_t{header.frame_count} * sizeof(FrameRecord) + sizeof(ArchiveFooter))
+    if (footer.index_bytes != index_bytes_for(header.frame_count, topic_row_count_))
         return corruption_error(index_offset + kSkippableHeaderBytes,
                                 "the index length does not match the frame count");
     for (uint32_t i = 0; i < header.frame_count; ++i) frames_.push_back(reader.get<FrameRecord>());
+    topic_blocks_.resize(topic_block_count(topic_row_count_));
+    for (TopicBlockRecord& block : topic_blocks_) block = reader.get<TopicBlockRecord>();
     return check_frames(header);
 }
 
@@ -238,16 +261,70 @@ Result<ArchiveReadResult> ArchiveReader::read(const ArchiveReadRequest& request,
     return result;
 }
 
+Result<std::vector<TopicRow>> ArchiveReader::read_topic_block(size_t block) {
+    const uint64_t first_row = block * kTopicRowsPerBlock;
+    const uint64_t offset = frames_bytes_ + kSkippableHeaderBytes + first_row * sizeof(TopicRow);
+    std::vector<TopicRow> rows(std::min(kTopicRowsPerBlock, topic_row_count_ - first_row));
+    const MutableBytes bytes = std::as_writable_bytes(std::span(rows));
+    TRY_VOID(read_at(offset, bytes, "the topic index"));
+    if (checksum(bytes) != topic_blocks_[block].checksum)
+        return corruption_error(offset, "topic index checksum mismatch");
+    const auto is_in_archive = [this](const TopicRow& row) {
+        return row.first >= info_.first() && row.first <= row.last() && row.last() <= info_.last();
+    };
+    if (rows.back() != topic_blocks_[block].last || !std::is_sorted(rows.begin(), rows.end()) ||
+        (block != 0 && rows.front() < topic_blocks_[block - 1].last) || !std::ranges::all_of(rows, is_in_archive))
+        return corruption_error(offset, "invalid rows in the topic index");
+    return rows;
+}
+
+Result<std::vector<TopicRow>> ArchiveReader::find_topic_rows(const TopicQuery& query) {
+    const auto block =
+        std::partition_point(topic_blocks_.begin(), topic_blocks_.end(),
+                             [&](const TopicBlockRecord& record) { return query.is_after(record.last); });
+    if (block == topic_blocks_.end()) return std::vector<TopicRow>();
+    TRY(rows, read_topic_block(static_cast<size_t>(block - topic_blocks_.begin())));
+    const std::span<const TopicRow> selected = query.select(rows);
+    return std::vector(selected.begin(), selected.end());
+}
+
+Result<uint64_t> ArchiveReader::verify_topic_rows() {
+    uint64_t sum = 0;
+    if (topic_row_count_ == 0) return sum;
+    uint32_t frame_header[2];
+    TRY_VOID(read_at(frames_bytes_, std::as_writable_bytes(std::span(frame_header)), "the topic index"));
+    if (frame_header[0] != kSkippableMagic || frame_header[1] != topic_row_count_ * sizeof(TopicRow))
+        return corruption_error(frames_bytes_, "invalid skippable frame header before the topic index");
+    for (size_t block = 0; block < topic_blocks_.size(); ++block) {
+        TRY(rows, read_topic_block(block));
+        sum += sum_of_checksums(rows);
+    }
+    return sum;
+}
+
 Result<void> ArchiveReader::verify() {
-    Sha256Hasher hasher;
+    ContentVerifier verifier;
     for (size_t i = 0; i < frames_.size(); ++i) {
         TRY(bytes, read_frame(i));
-        hasher.add(bytes);
+        verifier.add(bytes);
     }
-    const auto hash = std::bit_cast<ContentHash>(hasher.finish());
-    if (hash == info_.hash) return {};
-    return corruption_error(0, fmt::format("content hash mismatch: the SHA-256 is {}, but the index specifies {}",
-                                           to_hex(hash), to_hex(info_.hash)));
+    return verifier.finish(*this);
+}
+
+void ContentVerifier::add(ByteView frame) {
+    hasher_.add(frame);
+    topic_rows_sum_ += sum_of_checksums(make_topic_rows(frame));
+}
+
+Result<void> ContentVerifier::finish(ArchiveReader& reader) {
+    const auto hash = std::bit_cast<ContentHash>(hasher_.finish());
+    if (hash != reader.info().hash)
+        return reader.corruption_error(
+            0, fmt::format("content hash mismatch: the SHA-256 is {}, but the index specifies {}", to_hex(hash),
+                           to_hex(reader.info().hash)));
+    TRY(stored_sum, reader.verify_topic_rows());
+    if (stored_sum == topic_rows_sum_) return {};
+    return reader.corruption_error(reader.frames_bytes_, "the topic index does not match the entries");
 }
 
 Result<ArchiveInfo> verify_archive(io::Files& files, const std::string& dir, const std::string& name) {

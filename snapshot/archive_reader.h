@@ -7,6 +7,7 @@
 #pragma once
 
 #include "snapshot/archive.h"
+#include "snapshot/sha256.h"
 
 namespace raftd::snapshot {
 
@@ -57,14 +58,23 @@ public:
     /// Copies the first entry even if it exceeds that limit. If the first entry does not fit in `into`,
     /// succeeds without copying and sets ArchiveReadResult::bytes_needed. Errors: damaged, io.
     Result<ArchiveReadResult> read(const ArchiveReadRequest& request, MutableBytes into);
-    /// Reads the entire archive and verifies every frame and the content hash. Errors: damaged, io.
+    /// Returns the first topic rows that `query` selects: at least one unless there is none, and at most one block.
+    /// Errors: damaged, io.
+    Result<std::vector<TopicRow>> find_topic_rows(const TopicQuery& query);
+    /// Reads all topic rows and verifies their checksums and order. Returns the sum of the rows' individual checksums.
+    /// Errors: damaged, io.
+    Result<uint64_t> verify_topic_rows();
+    /// Reads the entire archive and verifies every frame, the content hash and the topic rows. Errors: damaged, io.
     Result<void> verify();
 
 private:
+    friend class ContentVerifier;
     ArchiveReader(io::Files& files, std::string path, io::FileId file)
         : files_(&files), path_(std::move(path)), file_(file) {}
     Result<void> read_index();
     Result<std::vector<std::byte>> read_index_bytes(ArchiveFooter footer);
+    Result<ArchiveFooter> read_footer();
+    Result<std::vector<TopicRow>> read_topic_block(size_t block);
     Result<void> check_frames(const ArchiveHeader& header);
     Result<void> read_at(uint64_t offset, MutableBytes into, std::string_view description);
     Result<void> check_entries(size_t frame, ByteView content) const;
@@ -76,7 +86,23 @@ private:
     io::FileId file_;
     ArchiveInfo info_;
     std::vector<FrameRecord> frames_;
+    std::vector<TopicBlockRecord> topic_blocks_;
+    uint64_t frames_bytes_ = 0, topic_row_count_ = 0;
     std::vector<std::byte> compressed_, content_;
+};
+
+/// Recomputes the content hash and the topic rows of an archive from its frames. The frames may come from several
+/// readers of the same file.
+class ContentVerifier {
+public:
+    /// Adds the result of ArchiveReader::read_frame(). All frames must be added in order.
+    void add(ByteView frame);
+    /// Compares the results with the archive's index. Errors: damaged, io.
+    Result<void> finish(ArchiveReader& reader);
+
+private:
+    Sha256Hasher hasher_;
+    uint64_t topic_rows_sum_ = 0;
 };
 
 /// Verifies the archive `name` in `dir`, including that the name matches the content, and returns its

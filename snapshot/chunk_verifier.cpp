@@ -1,9 +1,7 @@
 #include "snapshot/chunk_verifier.h"
 
-#include <cstring>
+#include <bit>
 #include <utility>
-
-#include "snapshot/archive_reader.h"
 
 namespace raftd::snapshot {
 
@@ -16,6 +14,7 @@ Result<void> ChunkVerifier::verify(io::Files& files, const ChunkView& chunk) {
         is_hashing_ = chunk.offset == 0;
         next_frame_ = 0;
         hasher_ = Sha256Hasher();
+        content_ = ContentVerifier();
     }
     if (state_) TRY_VOID(verify_state(chunk));
     if (is_archive_name(name_)) TRY_VOID(verify_archive_chunk(files, chunk));
@@ -30,11 +29,12 @@ Result<void> ChunkVerifier::verify_state(const ChunkView& chunk) {
     if (!is_hashing_) return {};
     hasher_.add(chunk.bytes);
     if (chunk.end < chunk.file_bytes) return {};
-    is_hashing_ = false;  // compare_hash() resets the hasher, and an empty chunk may follow
-    return compare_hash(state_->hash);
+    is_hashing_ = false;  // finish() resets the hasher, and an empty chunk may follow
+    if (std::bit_cast<ContentHash>(hasher_.finish()) == state_->hash) return {};
+    return corruption_error(0, "content hash mismatch");
 }
 
-/// The bytes after the frames are the index, which ArchiveReader::open() verifies on every call.
+/// ArchiveReader::open() verifies the index on every call. The topic rows are verified together with the last frame.
 Result<void> ChunkVerifier::verify_archive_chunk(io::Files& files, const ChunkView& chunk) {
     TRY(reader, ArchiveReader::open(files, path_));
     if (reader.info().name() != name_)
@@ -50,10 +50,12 @@ Result<void> ChunkVerifier::verify_archive_chunk(io::Files& files, const ChunkVi
             continue;
         }
         TRY(content, reader.read_frame(next_frame_));
-        if (is_hashing_) hasher_.add(content);
+        if (is_hashing_) content_.add(content);
     }
-    if (depth_ == Depth::frames || next_frame_ < frames.size() || !std::exchange(is_hashing_, false)) return {};
-    return compare_hash(reader.info().hash);
+    if (next_frame_ < frames.size()) return {};
+    if (depth_ == Depth::content && std::exchange(is_hashing_, false)) return content_.finish(reader);
+    if (chunk.offset < frames.back().offset + frames.back().compressed_bytes) TRY_VOID(reader.verify_topic_rows());
+    return {};
 }
 
 /// Verifies the next frame. Reads it from disk only if it is not entirely within `chunk`.
@@ -64,12 +66,6 @@ Result<void> ChunkVerifier::verify_frame(ArchiveReader& reader, const ChunkView&
                                              chunk.bytes.subspan(frame.offset - chunk.offset, frame.compressed_bytes));
     TRY_VOID(reader.read_compressed_frame(next_frame_));
     return {};
-}
-
-Result<void> ChunkVerifier::compare_hash(const ContentHash& expected) {
-    const Sha256 actual = hasher_.finish();
-    if (std::memcmp(actual.data(), expected.data(), expected.size()) == 0) return {};
-    return corruption_error(0, "content hash mismatch");
 }
 
 }  // namespace raftd::snapshot

@@ -5,12 +5,10 @@
 #include <optional>
 #include <string>
 
-#include "snapshot/sha256.h"
+#include "snapshot/archive_reader.h"
 #include "snapshot/state_file.h"
 
 namespace raftd::snapshot {
-
-class ArchiveReader;
 
 /// Verifies consecutive chunks of one state file or archive. Keeps a running hash but no open file between
 /// chunks, so each connection can have its own verifier. verify() blocks and must run in a background job.
@@ -49,16 +47,16 @@ private:
     Result<void> verify_state(const ChunkView& chunk);
     Result<void> verify_archive_chunk(io::Files& files, const ChunkView& chunk);
     Result<void> verify_frame(ArchiveReader& reader, const ChunkView& chunk) const;
-    Result<void> compare_hash(const ContentHash& expected);
     Error corruption_error(uint64_t offset, const std::string& reason) const;
 
     std::string path_, name_;
     std::optional<StateFileInfo> state_;
     Depth depth_;
     uint64_t tag_ = 0, next_offset_ = 0;  // where the next sequential chunk starts; tag 0 if there is none
-    bool is_hashing_ = false;             // true if hasher_ covers all data so far
+    bool is_hashing_ = false;             // true if hasher_ or content_ covers all data so far
     size_t next_frame_ = 0;               // next archive frame to verify
-    Sha256Hasher hasher_;
+    Sha256Hasher hasher_;                 // for a state file
+    ContentVerifier content_;             // for an archive
 };
 
 }  // namespace raftd::snapshot

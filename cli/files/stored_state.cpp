@@ -20,6 +20,10 @@ bool decode_state_entry(StoredState& state, std::string_view key, std::string_vi
         if (!snapshot::decode_evicted_producer(value)) return false;
     } else if (snapshot::parse_results_key(key)) {
         if (!snapshot::decode_results(value)) return false;
+    } else if (snapshot::parse_results_key(key, snapshot::kPositionKeys)) {
+        if (value.size() % sizeof(uint64_t) != 0) return false;
+    } else if (auto first_topic = snapshot::parse_state_key(key, snapshot::kTopicKeys)) {
+        if (!state.topics.decode_block(*first_topic, value)) return false;
     } else if (auto used = snapshot::parse_state_key(key, snapshot::kUsedIdKeys)) {
         state.used_ids.push_back(*used);
     } else if (auto index = snapshot::parse_state_key(key, snapshot::kConfigKeys)) {
@@ -32,7 +36,7 @@ bool decode_state_entry(StoredState& state, std::string_view key, std::string_vi
         if (!snapshot::decode_retention_record(value)) return false;
     } else if (auto cursor = snapshot::parse_cursor_key(key)) {
         if (!snapshot::decode_cursor_record(value)) return false;
-        state.cursors.emplace_back(*cursor);
+        state.cursors.emplace_back(cursor->name);
     } else if (auto checkpoint_id = snapshot::parse_state_key(key, snapshot::kCheckpointKeys)) {
         if (!snapshot::decode_checkpoint_record(value)) return false;
         state.checkpoints.push_back(*checkpoint_id);

@@ -7,6 +7,7 @@
 
 #include "snapshot/state/state_format.h"
 #include "snapshot/state/store.h"
+#include "snapshot/state/topic_table.h"
 
 namespace raftd::cli {
 
@@ -24,6 +25,7 @@ struct StoredState {
     std::vector<StoredProducer> producers;
     std::vector<uint64_t> used_ids, configs;  // member IDs ever used; log indexes of configurations
     std::vector<std::pair<uint64_t, snapshot::ArchiveMarkRecord>> marks;
+    snapshot::TopicTable topics;
     std::vector<std::string> cursors;   // cursor names
     std::vector<uint64_t> checkpoints;  // checkpoint IDs
 };

@@ -18,7 +18,7 @@ constexpr uint32_t kInPlaceBytesMin = 64u << 10;
 }  // namespace
 
 AppendService::AppendService(Context& context, Replica& replica, wal::Wal& wal, const Compaction& compaction,
-                             Peers& peers, Clients& clients, ProducerService& producers)
+                             Peers& peers, Clients& clients, ProducerService& producers, TopicService& topics)
     : LogListener(context),
       context_(context),
       replica_(replica),
@@ -27,6 +27,7 @@ AppendService::AppendService(Context& context, Replica& replica, wal::Wal& wal, 
       peers_(peers),
       clients_(clients),
       producers_(producers),
+      topics_(topics),
       refusals_(context, replica) {}
 
 bool AppendService::on_frame(ClientConn& conn, const io::Frame& frame) {
@@ -54,7 +55,7 @@ std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest
     const EntryHeader& draft = append.draft;
     bool sequenced = draft.producer != 0;
     if ((append.flags & ~proto::kAppendResume) != 0 || draft.kind != EntryKind::batch ||
-        check_header_format(draft) != EntryError::none ||
+        check_header_format(draft) != EntryError::none || (draft.position != 0 && append.expect_lsn != 0) ||
         (!sequenced && (draft.producer_epoch != 0 || draft.sequence != 0)))
         return AppendCode::bad_batch;
     // A batch is at most batch_bytes_max, or one record of at most record_bytes_max.
@@ -114,16 +115,27 @@ std::string_view AppendService::refusal_reason() const {
     return is_out_of_space() ? "disk_full" : std::string_view();
 }
 
-/// Checks for a duplicate, for capacity and for the expected LSN (H12), in that order, and then proposes the
-/// batch. Requires a valid body and leadership.
+/// Checks for a duplicate, for capacity, for the topic and for the expected LSN or position (H12), in that order, and
+/// then proposes the batch. Requires a valid body and leadership.
 void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body) {
     bool sequenced = append.draft.producer != 0;
     if (sequenced && deduplicate(conn, frame, append.draft)) return;
     if (auto code = check_capacity(conn, body.size())) return refuse(conn, frame.stream, *code, sequenced);
+    if (append.draft.flags != 0 && !topics_.is_enabled())
+        return refuse(conn, frame.stream, AppendCode::bad_batch, sequenced);
+    uint64_t position = 0;
+    if (append.draft.topic != 0) {
+        const auto topic = topics_.find_end(append.draft.topic);
+        if (!topic) return refuse(conn, frame.stream, AppendCode::retry, sequenced);
+        position = topic->next_position;
+        if (position == 0) return defer_refusal(conn, frame.stream, AppendCode::no_topic, 0, topic->depends_on);
+        if (append.draft.position != 0 && append.draft.position != position)
+            return defer_refusal(conn, frame.stream, AppendCode::condition_failed, position, topic->depends_on);
+    }
     uint64_t next = raw(replica_.buffer().end().lsn_next);
     if (append.expect_lsn != 0 && append.expect_lsn != next)
         return defer_refusal(conn, frame.stream, AppendCode::condition_failed, next, replica_.buffer().last());
-    propose(conn, frame, append, body);
+    propose(conn, frame, append, body, position);
 }
 
 /// Returns false if the batch is its producer's next batch. Otherwise queues or defers a response and returns
@@ -145,7 +157,7 @@ bool AppendService::deduplicate(ClientConn& conn, const io::Frame& frame, const 
             if (const BatchResult* original = dedup.result)
                 item = {frame.stream, AppendCode::repeated, original->lsn_first, original->term,
                         original->timestamp_ms};
-            queue_response(conn, item);
+            queue_response(conn, item, dedup.result != nullptr ? dedup.result->position : 0);
         }
     }
     return true;
@@ -158,8 +170,8 @@ void AppendService::wait_for_original(ClientConn& conn, const io::Frame& frame, 
     conn.pipeline_broken = false;
     ++context_.counters.appends_repeated;
     EntryHeader original = replica_.buffer().header(index);
-    add_pending(conn, {index, conn.id, frame.stream, frame.bytes.size(), original.lsn_first, original.term,
-                       original.timestamp_ms, true});
+    add_pending(conn, {index, conn.id, frame.stream, frame.bytes.size(), original.lsn_first, original.position,
+                       original.term, original.timestamp_ms, true});
 }
 
 void AppendService::defer_refusal(ClientConn& conn, uint32_t stream, AppendCode code, uint64_t value,
@@ -208,11 +220,14 @@ uint64_t AppendService::quorum_write_budget() const {
     return any_behind ? budget : kCapacityUnknown;
 }
 
-void AppendService::propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append,
-                            ByteView body) {
+void AppendService::propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body,
+                            uint64_t position) {
     conn.pipeline_broken = false;
     EntryHeader draft{};
     draft.kind = EntryKind::batch;
+    draft.flags = append.draft.flags;
+    draft.topic = append.draft.topic;
+    draft.position = position;
     draft.body_bytes = append.draft.body_bytes;
     draft.record_count = append.draft.record_count;
     draft.body_checksum = append.draft.body_checksum;
@@ -234,7 +249,7 @@ void AppendService::propose(ClientConn& conn, const io::Frame& frame, const prot
     ++context_.counters.appends;
     context_.counters.append_bytes += encoded_bytes(header);
     add_pending(conn, {Index{header.index}, conn.id, frame.stream, static_cast<uint32_t>(encoded_bytes(header)),
-                       header.lsn_first, header.term, header.timestamp_ms, false});
+                       header.lsn_first, header.position, header.term, header.timestamp_ms, false});
 }
 
 void AppendService::add_pending(ClientConn& conn, const PendingAppend& pending) {
@@ -257,9 +272,12 @@ void AppendService::refuse(ClientConn& conn, uint32_t stream, AppendCode code, b
     queue_response(conn, {stream, code, 0, 0, 0});
 }
 
-void AppendService::queue_response(ClientConn& conn, const proto::AppendResponseItem& item) {
+void AppendService::queue_response(ClientConn& conn, const proto::AppendResponseItem& item, uint64_t position) {
     if (conn.append_responses.empty()) conns_to_flush_.push_back(conn.id);
     conn.append_responses.push_back(item);
+    if (position == 0) return;
+    conn.append_positions.resize(conn.append_responses.size());
+    conn.append_positions.back() = position;
 }
 
 void AppendService::finish(const PendingAppend& pending, AppendCode code) {
@@ -271,8 +289,10 @@ void AppendService::finish(const PendingAppend& pending, AppendCode code) {
     if (conn->append_responses.empty() && code == AppendCode::committed)
         conn->first_commit_latency = context_.now - pending.admitted_at;
     if (code == AppendCode::committed)
-        queue_response(*conn, {pending.stream, pending.is_duplicate ? AppendCode::repeated : code, pending.lsn_first,
-                               pending.term, pending.timestamp_ms});
+        queue_response(*conn,
+                       {pending.stream, pending.is_duplicate ? AppendCode::repeated : code, pending.lsn_first,
+                        pending.term, pending.timestamp_ms},
+                       pending.position);
     else
         queue_response(*conn, {pending.stream, code, 0, pending.term, 0});
 }
@@ -310,23 +330,28 @@ void AppendService::flush(NodeId leader) {
     if (replica_.core().role() == raft::Role::leader) update_quorum_capacity();
     if (const auto proposed_at = std::exchange(first_proposed_at_, std::nullopt))
         latencies_.turns.add(context_.now - *proposed_at);
-    for (io::ConnId id : conns_to_flush_) {
-        ClientConn* conn = clients_.find(id);
-        if (conn == nullptr || conn->append_responses.empty()) continue;
-        auto items = static_cast<uint32_t>(conn->append_responses.size() * sizeof(proto::AppendResponseItem));
-        auto size = static_cast<uint32_t>(sizeof(proto::AppendResponse)) + items;
-        Slice frame = Chunk::allocate(proto::kFrameHeaderBytes + size);
-        std::byte* payload = frame.data() + proto::kFrameHeaderBytes;
-        const auto held_ns = static_cast<uint64_t>(std::exchange(conn->first_commit_latency, {}).ns);
-        proto::AppendResponse fixed{size, static_cast<uint32_t>(conn->append_responses.size()), raw(leader), held_ns};
-        std::memcpy(payload, &fixed, sizeof fixed);
-        std::memcpy(payload + sizeof fixed, conn->append_responses.data(), items);
-        auto header = proto::make_header(proto::FrameType::append_response, 0, {payload, size}, size);
-        std::memcpy(frame.data(), &header, sizeof header);
-        clients_.send(id, frame);
-        conn->append_responses.clear();
-    }
+    for (io::ConnId id : conns_to_flush_)
+        if (ClientConn* conn = clients_.find(id); conn != nullptr && !conn->append_responses.empty())
+            send_responses(*conn, leader);
     conns_to_flush_.clear();
+}
+
+void AppendService::send_responses(ClientConn& conn, NodeId leader) {
+    if (!conn.append_positions.empty()) conn.append_positions.resize(conn.append_responses.size());
+    const ByteView items = std::as_bytes(std::span(conn.append_responses));
+    const ByteView positions = std::as_bytes(std::span(conn.append_positions));
+    const auto size = static_cast<uint32_t>(sizeof(proto::AppendResponse) + items.size() + positions.size());
+    Slice frame = Chunk::allocate(proto::kFrameHeaderBytes + size);
+    std::byte* payload = frame.data() + proto::kFrameHeaderBytes;
+    const auto held_ns = static_cast<uint64_t>(std::exchange(conn.first_commit_latency, {}).ns);
+    proto::AppendResponse fixed{size, static_cast<uint32_t>(conn.append_responses.size()), raw(leader), held_ns};
+    std::memcpy(payload, &fixed, sizeof fixed);
+    std::ranges::copy(positions, std::ranges::copy(items, payload + sizeof fixed).out);
+    auto header = proto::make_header(proto::FrameType::append_response, 0, {payload, size}, size);
+    std::memcpy(frame.data(), &header, sizeof header);
+    clients_.send(conn.id, frame);
+    conn.append_responses.clear();
+    conn.append_positions.clear();
 }
 
 }  // namespace raftd::daemon

@@ -4,8 +4,8 @@
 // Once a batch is in this leader's log, the response is `committed`, `repeated` or `unknown`. Any other
 // response means that the attempt had no effect (H10). Batches from idempotent producers are deduplicated
 // against the projected producer table (H8); a duplicate waits until the original is committed and gets the
-// same result. The expected LSN is checked afterwards, against the end of the log including uncommitted
-// entries (H12).
+// same result. The topic and the expected LSN or position are checked afterwards, against the end of the log
+// including uncommitted entries (H12).
 //
 // Loop thread only. See also daemon/clients/producer_service.h and daemon/clients/deferred_refusals.h.
 #pragma once
@@ -17,6 +17,7 @@
 #include "daemon/clients/clients.h"
 #include "daemon/clients/deferred_refusals.h"
 #include "daemon/clients/producer_service.h"
+#include "daemon/clients/topic_service.h"
 #include "daemon/log/replica.h"
 #include "daemon/peers/peers.h"
 #include "daemon/storage/compaction.h"
@@ -27,7 +28,7 @@ namespace raftd::daemon {
 class AppendService final : public LogListener {
 public:
     AppendService(Context& context, Replica& replica, wal::Wal& wal, const Compaction& compaction, Peers& peers,
-                  Clients& clients, ProducerService& producers);
+                  Clients& clients, ProducerService& producers, TopicService& topics);
 
     /// Handles an append frame. Returns false if the frame is malformed, in which case the caller closes the
     /// connection.
@@ -66,7 +67,7 @@ private:
         Index index;
         io::ConnId conn;
         uint32_t stream, bytes;
-        uint64_t lsn_first, term, timestamp_ms;
+        uint64_t lsn_first, position, term, timestamp_ms;
         bool is_duplicate;
         Instant admitted_at{};
     };
@@ -84,8 +85,10 @@ private:
     void add_pending(ClientConn& conn, const PendingAppend& pending);
     void update_quorum_capacity();
     uint64_t quorum_write_budget() const;
-    void propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body);
-    void queue_response(ClientConn& conn, const proto::AppendResponseItem& item);
+    void propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body,
+                 uint64_t position);
+    void queue_response(ClientConn& conn, const proto::AppendResponseItem& item, uint64_t position = 0);
+    void send_responses(ClientConn& conn, NodeId leader);
     void finish(const PendingAppend& pending, proto::AppendCode code);
     void refuse(ClientConn& conn, uint32_t stream, proto::AppendCode code, bool sequenced);
 
@@ -96,6 +99,7 @@ private:
     Peers& peers_;
     Clients& clients_;
     ProducerService& producers_;
+    TopicService& topics_;
     DeferredRefusals refusals_;
     std::deque<PendingAppend> pending_;  // sorted by index
     Latencies latencies_;

@@ -42,8 +42,8 @@ Permission required_permission(proto::FrameType type) {
 // so without the admin permission a client may only advance the held cursor that bears its own name.
 Permission required_permission(const pb::CursorChange& change, const RetentionState& retention,
                                std::string_view client) {
-    const auto it = retention.cursors().find(change.name());
-    const bool has_hold = it != retention.cursors().end() && it->second.hold;
+    const Cursor* cursor = retention.find_cursor(change.topic(), change.name());
+    const bool has_hold = cursor != nullptr && cursor->hold;
     if (change.op() == pb::CursorChange::ADVANCE)
         return has_hold && change.name() != client ? Permission::admin : Permission::read;
     return has_hold || change.hold() ? Permission::admin : Permission::read;

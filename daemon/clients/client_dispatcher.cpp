@@ -1,5 +1,6 @@
 #include "daemon/clients/client_dispatcher.h"
 
+#include "base/format.h"
 #include "daemon/peers/handshake.h"
 #include "proto/frame.h"
 
@@ -12,16 +13,33 @@ void ClientDispatcher::on_frame(const io::Frame& frame) {
     route(conn, frame);
 }
 
+/// Returns the oldest protocol version that clients may use. A client of version 1 would reject entries that have a
+/// topic as corrupt.
+uint32_t ClientDispatcher::version_min() const {
+    return state_.feature_level() >= kTopicsFeatureLevel ? proto::kClientProtocolVersion : kProtocolVersion;
+}
+
+void ClientDispatcher::end_turn() {
+    if (std::exchange(enforced_version_, version_min()) != version_min()) clients_.close_older_than(version_min());
+}
+
 void ClientDispatcher::on_hello(ClientConn& conn, const io::Frame& frame) {
     std::optional<HelloInfo> remote;
     if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::hello) remote = decode_hello(frame.bytes.view());
     if (!remote || remote->id != NodeId{}) return clients_.close(conn.id);
-    if (auto refusal = validate_hello(context_, *remote, conn.principal)) {
+    std::optional<HandshakeError> refusal = validate_hello(context_, *remote, conn.principal);
+    if (!refusal && remote->version_max < version_min())
+        refusal = {HandshakeError::Code::version,
+                   fmt::format("requires protocol version {}, because the cluster is at feature level {}",
+                               version_min(), state_.feature_level()),
+                   "upgrade the client"};
+    if (refusal) {
         clients_.send(conn.id, encode_hello_reject(context_, *refusal));
         return clients_.close(conn.id);
     }
     conn.handshake_done = true;
-    clients_.send(conn.id, encode_hello_accept(context_, replica_.core().leader(), false));
+    conn.protocol_version = std::min(remote->version_max, proto::kClientProtocolVersion);
+    clients_.send(conn.id, encode_hello_accept(context_, replica_.core().leader(), false, conn.protocol_version));
 }
 
 /// If the client lacks the permission for `frame`, sends a denial and returns true.

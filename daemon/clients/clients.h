@@ -25,14 +25,16 @@ struct ClientConn {
     bool is_admin_socket = false;  // connected through admin.sock
     bool was_denied = false;       // only the first denial is logged
     bool handshake_done = false;
-    Instant last_active_at{};  // when the last frame arrived
+    uint32_t protocol_version = 0;  // set by the handshake
+    Instant last_active_at{};       // when the last frame arrived
     ClientUsage* usage = nullptr;
     uint32_t open_requests = 0;  // control requests awaiting a response
     bool paused = false;         // reading is paused for backpressure
     // Appends
     std::vector<proto::AppendResponseItem> append_responses;  // queued in this turn
-    Duration first_commit_latency{};                          // commit latency of the first queued response
-    uint64_t in_flight_bytes = 0;                             // admitted and awaiting a response
+    std::vector<uint64_t> append_positions;  // of the queued responses, up to the last one that has a position
+    Duration first_commit_latency{};         // commit latency of the first queued response
+    uint64_t in_flight_bytes = 0;            // admitted and awaiting a response
     /// If true, appends are refused until one carries kAppendResume. Keeps pipelined batches from overtaking
     /// a refused batch.
     bool pipeline_broken = true;
@@ -81,6 +83,8 @@ public:
     /// Closes `conn`. Frames that are already queued are still sent.
     void close(io::ConnId conn);
     void close_all();
+    /// Closes the connections that have negotiated a protocol version below `version`.
+    void close_older_than(uint32_t version);
     /// Sends the current membership and `leader`, as another hello_accept frame, to every client that has
     /// completed its handshake.
     void broadcast_cluster_info(NodeId leader);

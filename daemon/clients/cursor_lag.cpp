@@ -11,87 +11,155 @@ constexpr size_t kSlowestCursorsMax = 100, kQueuedLagReadsMax = 256;
 constexpr Duration kLagReadInterval = seconds(1);
 /// How long a sample remains in use after its cursor has advanced. Longer than common scrape intervals.
 constexpr Duration kLagSampleLifetime = seconds(120);
+constexpr uint64_t kTopicLagReadBytes = 256u << 10;
 
 }  // namespace
 
-void CursorLag::describe(const std::string& name, const Cursor& cursor, pb::CursorInfo& info) const {
-    info.set_name(name);
+uint64_t CursorLag::lag_of(TopicId topic, const Cursor& cursor) const {
+    return (topic == 0 ? raw(state_.point().lsn_next) : state_.topics().find(topic)->next_position) - raw(cursor.lsn);
+}
+
+void CursorLag::describe(const CursorId& id, const Cursor& cursor, pb::CursorInfo& info) const {
+    info.set_name(id.name);
     info.set_lsn(raw(cursor.lsn));
     info.set_hold(cursor.hold);
     info.set_hold_bytes_max(cursor.hold_bytes_max);
     info.set_set_ms(cursor.updated_ms);
     info.set_hold_over(state_.retention().is_hold_exceeded(cursor, state_.archives()));
-    info.set_lag_records(raw(state_.point().lsn_next) - raw(cursor.lsn));
-    info.set_is_trimmed(cursor.lsn < state_.first_lsn());
+    info.set_topic(id.topic);
+    info.set_topic_name(std::string(state_.topics().name_of(id.topic)));
+    info.set_lag_records(lag_of(id.topic, cursor));
     if (info.lag_records() == 0) return info.set_lag_ms(0);
-    if (info.is_trimmed()) return;
-    if (const auto timestamp_ms = find_timestamp(name, cursor.lsn)) {
-        const uint64_t now_ms = raw(context_.log_time(replica_.buffer().end().timestamp_ms));
-        info.set_lag_ms(now_ms - std::min(now_ms, *timestamp_ms));
-    }
+    const Sample* sample = find_sample(id, cursor.lsn);
+    const bool is_sample_trimmed = sample != nullptr && sample->record_lsn < state_.first_lsn();
+    info.set_is_trimmed(id.topic == 0 ? cursor.lsn < state_.first_lsn()
+                                      : is_sample_trimmed && sample->at == cursor.lsn);
+    const LogBuffer& buffer = replica_.buffer();
+    const std::optional<Index> index = id.topic == 0 ? buffer.index_of(cursor.lsn) : std::nullopt;
+    if (info.is_trimmed() || (!index && (sample == nullptr || sample->record_lsn == Lsn{}))) return;
+    const uint64_t now_ms = raw(context_.log_time(buffer.end().timestamp_ms));
+    info.set_lag_ms(now_ms - std::min(now_ms, index ? buffer.header(*index).timestamp_ms : sample->timestamp_ms));
 }
 
-std::optional<uint64_t> CursorLag::find_timestamp(const std::string& name, Lsn lsn) const {
-    const LogBuffer& buffer = replica_.buffer();
-    if (const auto index = buffer.index_of(lsn)) return buffer.header(*index).timestamp_ms;
-    const auto found = samples_.find(name);
-    if (found == samples_.end() || found->second.lsn == Lsn{}) return std::nullopt;
+/// Returns the sample for a cursor that is at `at`, or nullptr if there is no usable sample.
+const CursorLag::Sample* CursorLag::find_sample(const CursorId& id, Lsn at) const {
+    const auto found = samples_.find(id);
+    if (found == samples_.end() || found->second.at == Lsn{}) return nullptr;
     // A consumer that is catching up has moved on by the time of the next request. Its recent position gives an
     // upper bound on the lag.
     const Sample& sample = found->second;
-    const bool is_recent = sample.lsn < lsn && context_.now < sample.read_at + kLagSampleLifetime;
-    return sample.lsn == lsn || is_recent ? std::optional(sample.timestamp_ms) : std::nullopt;
+    const bool is_recent = sample.at < at && context_.now < sample.read_at + kLagSampleLifetime;
+    return sample.at == at || is_recent ? &sample : nullptr;
 }
 
-bool CursorLag::is_only_on_disk(Lsn lsn) const {
-    return lsn >= std::max(state_.first_lsn(), reader_.base().lsn_next) && lsn < state_.point().lsn_next &&
-           !replica_.buffer().index_of(lsn);
+bool CursorLag::needs_sample(TopicId topic, const Cursor& cursor) const {
+    if (lag_of(topic, cursor) == 0) return false;
+    return topic != 0 || (cursor.lsn >= std::max(state_.first_lsn(), reader_.base().lsn_next) &&
+                          !replica_.buffer().index_of(cursor.lsn));
 }
 
-void CursorLag::refresh(const std::string& name, const Cursor& cursor) {
-    if (queue_.size() >= kQueuedLagReadsMax || !is_only_on_disk(cursor.lsn)) return;
-    const auto& cursors = state_.retention().cursors();
-    if (samples_.size() > 2 * cursors.size())
-        std::erase_if(samples_, [&](const auto& item) { return !cursors.contains(item.first); });
-    Sample& sample = samples_[name];
-    if (sample.lsn == cursor.lsn || context_.now < sample.requested_at + kLagReadInterval) return;
+void CursorLag::refresh(const CursorId& id, const Cursor& cursor) {
+    if (std::exchange(lookup_turn_, context_.counters.turns) != context_.counters.turns) lookups_in_turn_ = 0;
+    if (std::max(queue_.size(), lookups_in_turn_) >= kQueuedLagReadsMax || !needs_sample(id.topic, cursor)) return;
+    const RetentionState& retention = state_.retention();
+    if (samples_.size() > 2 * retention.cursor_count())
+        std::erase_if(samples_,
+                      [&](const auto& item) { return !retention.find_cursor(item.first.topic, item.first.name); });
+    Sample& sample = samples_[id];
+    if (sample.at == cursor.lsn || context_.now < sample.requested_at + kLagReadInterval) return;
     sample.requested_at = context_.now;
-    queue_.push_back(name);
+    ++lookups_in_turn_;
+    queue_.push_back(id);
     read_next();
 }
 
+/// Starts the queued lookups, until one of them has to wait for the disk.
 void CursorLag::read_next() {
-    const auto& cursors = state_.retention().cursors();
+    if (std::exchange(is_draining_, true)) return;
     while (!is_reading_ && !queue_.empty() && !context_.stopping) {
-        const auto found = cursors.find(*take_first(queue_));
-        if (found == cursors.end() || !is_only_on_disk(found->second.lsn)) continue;
-        auto on_read = [this, name = found->first, lsn = found->second.lsn](wal::ReadResult& result) {
-            EntryCursor entries(result.entries.view());
-            if (const EntryHeader* header = result.code == wal::ReadCode::ok ? entries.next() : nullptr) {
-                Sample& sample = samples_[name];
-                sample = {lsn, header->timestamp_ms, context_.now, sample.requested_at};
-            }
-            is_reading_ = false;
-            read_next();
-        };
+        const CursorId id = *take_first(queue_);
+        const Cursor* cursor = state_.retention().find_cursor(id.topic, id.name);
+        if (cursor == nullptr || !needs_sample(id.topic, *cursor)) continue;
         is_reading_ = true;
+        if (id.topic != 0) {
+            search_topic(id, topic_index_.make_query(id.topic, raw(cursor->lsn)));
+            continue;
+        }
+        auto on_read = [this, id, lsn = cursor->lsn](wal::ReadResult& result) {
+            if (result.code == wal::ReadCode::ok) sample_batch(id, lsn, result.entries.view());
+            finish_read();
+        };
         const Index upto = std::min(state_.applied(), reader_.durable());
-        reader_.read_from_files({wal::ReadRequest::By::lsn, raw(found->second.lsn), 1, upto},
-                                ReadFrom::segments_or_archives, on_read);
+        reader_.read_from_files({wal::ReadRequest::By::lsn, raw(cursor->lsn), 1, upto}, ReadFrom::segments_or_archives,
+                                on_read);
     }
+    is_draining_ = false;
+}
+
+void CursorLag::finish_read() {
+    is_reading_ = false;
+    read_next();
+}
+
+/// Searches for the topic's first batch that has a position of at least `query.position`.
+void CursorLag::search_topic(const CursorId& id, const snapshot::TopicQuery& query) {
+    const snapshot::TopicRecord* topic = state_.topics().find(id.topic);
+    if (topic == nullptr || query.from <= reader_.base().index || context_.stopping) return finish_read();
+    if (query.from > topic->last_index) {
+        samples_[id] = {Lsn{query.position}, {}, 0, context_.now, samples_[id].requested_at};
+        return finish_read();
+    }
+    topic_index_.find(query, [this, id, query](const TopicRanges& found) {
+        if (found.ranges.empty()) return search_topic(id, {query.topic, query.position, found.upto + 1});
+        read_range(id, query, {std::max(query.from, found.ranges.front().first), found.ranges.front().last});
+    });
+}
+
+void CursorLag::read_range(const CursorId& id, const snapshot::TopicQuery& query, IndexRange range) {
+    const Lsn at{query.position};
+    std::vector<Slice> entries;
+    if (const auto last = reader_.read_from_memory(range.first, range.last, UINT64_MAX, entries)) {
+        if (std::ranges::any_of(entries, [&](const Slice& slice) { return sample_batch(id, at, slice.view()); }))
+            return finish_read();
+        return search_topic(id, {query.topic, query.position, *last + 1});
+    }
+    reader_.read_from_files({wal::ReadRequest::By::index, raw(range.first), kTopicLagReadBytes, range.last},
+                            ReadFrom::segments_or_archives, [this, id, query, at](const wal::ReadResult& result) {
+                                if (result.code != wal::ReadCode::ok || sample_batch(id, at, result.entries.view()))
+                                    return finish_read();
+                                search_topic(id, {query.topic, query.position, result.last + 1});
+                            });
+}
+
+/// Stores the sample for the record at `at` and returns true, if `entries` contain that record or a later one.
+bool CursorLag::sample_batch(const CursorId& id, Lsn at, ByteView entries) {
+    for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
+        const uint64_t first = id.topic == 0 ? header->lsn_first : header->position;
+        if ((id.topic != 0 && header->topic != id.topic) || first + header->record_count <= raw(at)) continue;
+        const Lsn record_lsn{first <= raw(at) ? header->lsn_first + (raw(at) - first) : 0};
+        samples_[id] = {at, record_lsn, header->timestamp_ms, context_.now, samples_[id].requested_at};
+        return true;
+    }
+    return false;
 }
 
 void CursorLag::add_slowest(pb::Status& status) {
-    std::vector<const std::pair<const std::string, Cursor>*> cursors;
-    for (const auto& item : state_.retention().cursors()) cursors.push_back(&item);
-    const size_t count = std::min(cursors.size(), kSlowestCursorsMax);
-    std::ranges::partial_sort(cursors, cursors.begin() + static_cast<ptrdiff_t>(count), [](auto* a, auto* b) {
-        return a->second.lsn != b->second.lsn ? a->second.lsn < b->second.lsn : a->first < b->first;
+    struct Candidate {
+        uint64_t lag;
+        TopicId topic;
+        const CursorMap::value_type* cursor;
+    };
+    std::vector<Candidate> candidates;
+    for (const auto& [topic, cursors] : state_.retention().all_cursors())
+        for (const auto& item : cursors) candidates.push_back({lag_of(topic, item.second), topic, &item});
+    const size_t count = std::min(candidates.size(), kSlowestCursorsMax);
+    std::ranges::partial_sort(candidates, candidates.begin() + static_cast<ptrdiff_t>(count), [](auto& a, auto& b) {
+        return std::tie(b.lag, a.cursor->first, a.topic) < std::tie(a.lag, b.cursor->first, b.topic);
     });
-    cursors.resize(count);
-    for (const auto* item : cursors) {
-        describe(item->first, item->second, *status.add_slowest_cursors());
-        refresh(item->first, item->second);
+    for (const Candidate& slow : std::span(candidates).first(count)) {
+        const CursorId id{slow.topic, slow.cursor->first};
+        refresh(id, slow.cursor->second);
+        describe(id, slow.cursor->second, *status.add_slowest_cursors());
     }
 }
 

@@ -1,14 +1,14 @@
 // Computes consumer lag. The lag in time needs the timestamp of the record at the cursor. If that record is no
 // longer in memory, the timestamp is read from disk in the background and reported by later requests, so a
-// request never waits for the disk. Loop thread only.
+// request never waits for the disk. For the cursor of a topic, the same read reveals whether the record was trimmed.
+// Loop thread only.
 #pragma once
 
 #include <deque>
 #include <map>
 #include <string>
 
-#include "daemon/log/log_reader.h"
-#include "daemon/state/state.h"
+#include "daemon/log/topic_index.h"
 
 namespace raftd::pb {
 class CursorInfo;
@@ -17,38 +17,55 @@ class Status;
 
 namespace raftd::daemon {
 
+/// Identifies a cursor. `topic` is 0 for a cursor of the entire log.
+struct CursorId {
+    TopicId topic = 0;
+    std::string name;
+    auto operator<=>(const CursorId&) const = default;
+};
+
 /// Describes cursors and their lag for responses. Runs at most one disk read at a time.
 class CursorLag {
 public:
-    CursorLag(Context& context, const Replica& replica, const State& state, LogReader& reader)
-        : context_(context), replica_(replica), state_(state), reader_(reader) {}
+    CursorLag(Context& context, const Replica& replica, const State& state, LogReader& reader, TopicIndex& topic_index)
+        : context_(context), replica_(replica), state_(state), reader_(reader), topic_index_(topic_index) {}
 
     /// Fills `info` with the cursor and its lag. Leaves `lag_ms` unset if the age of the record is unknown.
-    void describe(const std::string& name, const Cursor& cursor, pb::CursorInfo& info) const;
-    /// Schedules a read of the timestamp that describe() needs for the cursor. Does nothing if the timestamp is
-    /// known, if it was requested within the last second, or if too many reads are queued.
-    void refresh(const std::string& name, const Cursor& cursor);
-    /// Describes and refreshes the 100 cursors with the most lag, and adds them to `status` in order of lag.
+    void describe(const CursorId& id, const Cursor& cursor, pb::CursorInfo& info) const;
+    /// Looks up the record that describe() needs for the cursor, or schedules a read. Does nothing if the record is
+    /// known, if it was requested within the last second, or if too many lookups are pending.
+    void refresh(const CursorId& id, const Cursor& cursor);
+    /// Refreshes and describes the 100 cursors with the most lag, and adds them to `status` in order of lag.
     void add_slowest(pb::Status& status);
 
 private:
     /// The result of the latest read for a cursor.
     struct Sample {
-        Lsn lsn{};  // 0 if no read has succeeded
+        Lsn at{};          // the cursor's LSN or position; 0 if no read has succeeded
+        Lsn record_lsn{};  // the LSN of that record; 0 if the log no longer contains it
         uint64_t timestamp_ms = 0;
         Instant read_at = kDistantPast, requested_at = kDistantPast;
     };
-    std::optional<uint64_t> find_timestamp(const std::string& name, Lsn lsn) const;
-    bool is_only_on_disk(Lsn lsn) const;
+    uint64_t lag_of(TopicId topic, const Cursor& cursor) const;
+    const Sample* find_sample(const CursorId& id, Lsn at) const;
+    bool needs_sample(TopicId topic, const Cursor& cursor) const;
     void read_next();
+    void search_topic(const CursorId& id, const snapshot::TopicQuery& query);
+    void read_range(const CursorId& id, const snapshot::TopicQuery& query, IndexRange range);
+    bool sample_batch(const CursorId& id, Lsn at, ByteView entries);
+    void finish_read();
 
     Context& context_;
     const Replica& replica_;
     const State& state_;
     LogReader& reader_;
-    std::map<std::string, Sample> samples_;  // by cursor name
-    std::deque<std::string> queue_;          // cursors that are waiting for a read
+    TopicIndex& topic_index_;
+    std::map<CursorId, Sample> samples_;
+    std::deque<CursorId> queue_;  // cursors that are waiting for a read
     bool is_reading_ = false;
+    bool is_draining_ = false;  // read_next() is running
+    uint64_t lookup_turn_ = 0;  // the latest turn in which refresh() started a lookup
+    size_t lookups_in_turn_ = 0;
 };
 
 }  // namespace raftd::daemon

@@ -26,8 +26,10 @@ bool PendingRequests::check_accepting(const Requester& from) {
 std::optional<Error> PendingRequests::check_capacity(const Requester& from, const pb::Command& command) const {
     const pb::Request& request = command.request();
     const uint64_t bytes = command.ByteSizeLong();
-    if (bytes > kSmallChangeBytes && !request.has_put_checkpoint())
-        return error(Errc::bad_input, fmt::format("the request is longer than {} bytes", kSmallChangeBytes));
+    const bool may_be_large =
+        request.has_put_checkpoint() || request.has_create_topics() || request.has_delete_topics();
+    const uint64_t bytes_max = may_be_large ? context_.options.settings.raft.batch_bytes_max : kSmallChangeBytes;
+    if (bytes > bytes_max) return error(Errc::bad_input, fmt::format("the request is longer than {} bytes", bytes_max));
     // Requests that can free disk space are accepted even when the disk is almost full.
     const bool frees_space = request.has_trim() || request.has_change_retention() || request.has_change_cursor();
     if (!frees_space && append_capacity(context_, wal_) == 0)

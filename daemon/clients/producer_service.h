@@ -30,7 +30,7 @@ public:
     /// Classifies the batch `draft` as its producer's next batch, a duplicate or an error. Requires that
     /// catch_up() has returned true.
     DedupResult look_up(const EntryHeader& draft) const {
-        return table_.look_up(draft.producer, draft.producer_epoch, draft.sequence, draft.body_checksum);
+        return table_.look_up(draft.producer, draft.producer_epoch, draft.sequence, batch_fingerprint(draft));
     }
     /// Adds a newly proposed batch to the ProducerTable, so that retries of the batch are detected. Requires
     /// that catch_up() returned true before the proposal.

@@ -1,5 +1,7 @@
 #include "daemon/clients/request_router.h"
 
+#include <google/protobuf/io/coded_stream.h>
+
 #include <algorithm>
 
 #include "base/format.h"
@@ -52,6 +54,11 @@ constexpr Route kRoutes[] = {
     {ControlRequest::kCloseProducer, Permission::append, RunsOn::leader, dispatch<&ProducerService::handle_close>},
     {ControlRequest::kQueryProducer, Permission::append, RunsOn::leader, dispatch<&ProducerService::handle_query>},
 
+    {ControlRequest::kCreateTopics, Permission::append, RunsOn::leader, dispatch<&TopicService::handle_create>},
+    {ControlRequest::kDeleteTopics, Permission::admin, RunsOn::leader, dispatch<&TopicService::handle_delete>},
+    // The handler requires the read permission, or the append permission for a lookup by name.
+    {ControlRequest::kGetTopics, Permission::any, RunsOn::leader, dispatch<&TopicService::handle_get>},
+
     {ControlRequest::kTrim, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_trim>},
     {ControlRequest::kRetention, Permission::read, RunsOn::leader, dispatch<&RetentionRequests::handle_get_policy>},
     {ControlRequest::kChangeRetention, Permission::admin, RunsOn::leader,
@@ -80,18 +87,37 @@ constexpr Route kRoutes[] = {
     {ControlRequest::kVerify, Permission::admin, RunsOn::any, dispatch<&VerifyRequests::handle_verify>},
 };
 
-/// Only checkpoint uploads and membership changes are larger. Parsing a large request costs time and memory.
-constexpr size_t kNonAdminRequestBytesMax = 4096;
+/// Returns true if `bytes` encode nothing but a create_topics request with an acceptable number and size of names.
+bool is_topic_creation(ByteView bytes) {
+    const auto tag_of = [](uint32_t field) { return field << 3 | 2; };  // 2 means length-delimited
+    google::protobuf::io::CodedInputStream input(reinterpret_cast<const uint8_t*>(bytes.data()),
+                                                 static_cast<int>(bytes.size()));
+    uint32_t length = 0;
+    if (input.ReadTag() != tag_of(ControlRequest::kCreateTopics) || !input.ReadVarint32(&length)) return false;
+    if (length != bytes.size() - static_cast<size_t>(input.CurrentPosition())) return false;
+    for (uint64_t count = 0; count < kTopicsPerCommandMax && !input.ExpectAtEnd(); ++count)
+        if (input.ReadTag() != tag_of(pb::CreateTopics::kNamesFieldNumber) || !input.ReadVarint32(&length) ||
+            length > kTopicNameBytesMax || !input.Skip(static_cast<int>(length)))
+            return false;
+    return input.ExpectAtEnd();
+}
+
+/// Returns the permission that a client needs before its request is parsed, because parsing a large request costs time
+/// and memory. Only lists of topics, checkpoint uploads and membership changes exceed 4 KiB.
+Permission permission_to_parse(ByteView bytes) {
+    constexpr size_t kSmallRequestBytesMax = 4096;
+    if (bytes.size() <= kSmallRequestBytesMax) return Permission::any;
+    return is_topic_creation(bytes) ? Permission::append : Permission::admin;
+}
 
 }  // namespace
 
 bool RequestRouter::on_frame(ClientConn& conn, const io::Frame& frame) {
     const ByteView bytes = proto::extract_message(frame.bytes.view());
-    if (bytes.size() > kNonAdminRequestBytesMax)
-        if (auto err = clients_.authorize(conn, Permission::admin)) {
-            send_error(clients_, {conn.id, frame.stream}, *err);
-            return true;
-        }
+    if (auto err = clients_.authorize(conn, permission_to_parse(bytes))) {
+        send_error(clients_, {conn.id, frame.stream}, *err);
+        return true;
+    }
     ControlRequest request;
     if (!request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return false;
     // Some requests become log entries. An unknown field would enter the log unvalidated, and a newer member

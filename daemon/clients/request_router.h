@@ -13,13 +13,14 @@
 #include "daemon/clients/retention_requests.h"
 #include "daemon/clients/snapshot_requests.h"
 #include "daemon/clients/status_requests.h"
+#include "daemon/clients/topic_service.h"
 #include "daemon/clients/verify_requests.h"
 
 namespace raftd::daemon {
 
 /// The objects that handle control requests.
 using Handlers = std::tuple<StatusRequests&, MemberRequests&, ProducerService&, FeatureRequests&, FaultRequests&,
-                            RetentionRequests&, SnapshotRequests&, VerifyRequests&, BackupRequests&>;
+                            RetentionRequests&, SnapshotRequests&, VerifyRequests&, BackupRequests&, TopicService&>;
 
 /// Parses and authorizes control requests and calls their handlers.
 class RequestRouter {

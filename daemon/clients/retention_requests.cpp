@@ -50,10 +50,17 @@ const pb::CursorChange& cursor_change_of(const pb::Request& request) {
     return request.has_change_cursor_if() ? request.change_cursor_if() : request.change_cursor();
 }
 
-/// Returns the cursor called `name`, or a cursor at LSN 0 if there is none.
-Cursor cursor_or_default(const State& state, const std::string& name) {
-    const auto found = state.retention().cursors().find(name);
-    return found == state.retention().cursors().end() ? Cursor{} : found->second;
+CursorId id_of_cursor(const pb::CursorChange& change) { return {change.topic(), change.name()}; }
+
+/// Returns the subject to which the preconditions of `change` refer.
+std::string subject_of(const pb::CursorChange& change) {
+    return fmt::format("cursor {} {}", change.topic(), change.name());
+}
+
+/// Returns the cursor that `change` refers to, or a cursor at LSN 0 if there is none.
+Cursor cursor_or_default(const State& state, const pb::CursorChange& change) {
+    const Cursor* cursor = state.retention().find_cursor(change.topic(), change.name());
+    return cursor == nullptr ? Cursor{} : *cursor;
 }
 
 /// Returns true if `cursor` has the position and the hold that `change` requests.
@@ -66,16 +73,17 @@ bool is_result_of(const pb::CursorChange& change, const Cursor& cursor) {
 }  // namespace
 
 /// Converts the rejection of a retention command into an error for the client.
-Error RetentionRequests::error_of(Rejection rejection, const std::string& cursor) const {
+Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) const {
     const Lsn first = state_.first_lsn(), last = state_.point().lsn_next - 1;
     switch (rejection) {
         case Rejection::not_found:
-            return !cursor.empty()
-                       ? error(Errc::not_found, "cursor " + cursor + " does not exist", "raftctl cursor list")
+            return !cursor.name.empty()
+                       ? error(Errc::not_found, "cursor " + cursor.name + " does not exist", "raftctl cursor list")
                        : error(Errc::not_found,
                                "the upload was discarded because its LSN was trimmed or it was idle for too "
                                "long",
                                "run raftctl checkpoint put again");
+        case Rejection::no_topic: return deleted_topic_error({});
         case Rejection::full:
             return error(Errc::unavailable,
                          fmt::format("all {} cursor slots are in use", state_.limits().retention.cursors_max),
@@ -84,6 +92,11 @@ Error RetentionRequests::error_of(Rejection rejection, const std::string& cursor
             return error(Errc::not_found, Reason::trimmed,
                          fmt::format("the requested LSN was trimmed; the oldest available LSN is {}", first));
         case Rejection::beyond_end:
+            if (const snapshot::TopicRecord* topic = state_.topics().find(cursor.topic))
+                return error(
+                    Errc::not_found, Reason::beyond_end,
+                    fmt::format("the requested position is beyond the end of the topic; the last position is {}",
+                                topic->next_position - 1));
             return error(Errc::not_found, Reason::beyond_end,
                          fmt::format("the requested LSN is beyond the end of the log; the last LSN is {}", last));
         case Rejection::stale_checkpoint:
@@ -148,10 +161,12 @@ void RetentionRequests::send_policy(const Requester& to, const pb::RetentionRequ
 }
 
 void RetentionRequests::handle_list_cursors(const Requester& from, const pb::Request& request) {
-    pending_.read(from, [this, name = request.cursors().name()](const Requester& to, Index) {
-        send_cursors(to, name);
-        if (!name.empty()) return lag_.refresh(name, cursor_or_default(state_, name));
-        for (const auto& [cursor_name, cursor] : state_.retention().cursors()) lag_.refresh(cursor_name, cursor);
+    const CursorId selection{request.cursors().topic(), request.cursors().name()};
+    pending_.read(from, [this, selection](const Requester& to, Index) {
+        if (selection.topic != 0 && state_.topics().find(selection.topic) == nullptr)
+            return send_error(clients_, to, error_of(Rejection::no_topic));
+        for_each_cursor(selection, [this](const CursorId& id, const Cursor& cursor) { lag_.refresh(id, cursor); });
+        send_cursors(to, selection);
     });
 }
 
@@ -167,7 +182,7 @@ bool RetentionRequests::has_applied_all_holds() const {
 
 /// Returns true if no unapplied entry in the log can change `cursor`. The applied state then shows the position
 /// that the cursor will have when the next proposed entry is applied.
-bool RetentionRequests::has_applied_all_changes(const std::string& cursor) const {
+bool RetentionRequests::has_applied_all_changes(const CursorId& cursor) const {
     const raft::Core& core = replica_.core();
     const bool has_applied_earlier_terms = core.term_at(state_.applied()) == core.term();
     const auto last = changing_cursors_.find(cursor);
@@ -182,10 +197,10 @@ bool RetentionRequests::check_expected_lsn(const Requester& from, const pb::Requ
     if (!params.has_expected_lsn() && !request.has_change_cursor_if()) return true;
     if (!params.has_expected_lsn()) {
         send_error(clients_, from, error(Errc::bad_input, "a compare-and-set requires an expected LSN"));
-    } else if (!has_applied_all_changes(params.name())) {
+    } else if (!has_applied_all_changes(id_of_cursor(params))) {
         send_error(clients_, from,
                    error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"));
-    } else if (raw(cursor_or_default(state_, params.name()).lsn) == params.expected_lsn()) {
+    } else if (raw(cursor_or_default(state_, params).lsn) == params.expected_lsn()) {
         return true;
     } else {
         // A deposed leader has a stale position, so only a linearizable read can establish a mismatch.
@@ -197,18 +212,38 @@ bool RetentionRequests::check_expected_lsn(const Requester& from, const pb::Requ
 /// Responds to a compare-and-set that did not match. A retry of a request that took effect succeeds.
 void RetentionRequests::send_mismatch(const Requester& to, const pb::Request& request) const {
     const pb::CursorChange& params = cursor_change_of(request);
-    const Cursor cursor = cursor_or_default(state_, params.name());
+    const Cursor cursor = cursor_or_default(state_, params);
     const Lsn expected{params.expected_lsn()};
     if (cursor.lsn == expected)
         return send_error(clients_, to, error(Errc::unavailable, "the cursor changed during the comparison"));
-    if (is_result_of(params, cursor) && pending_.may_have_changed(request, "cursor " + params.name()))
-        return send_cursors(to, params.name());
-    const std::string actual = cursor.lsn == Lsn{} ? "does not exist" : fmt::format("is at LSN {}", cursor.lsn);
-    const std::string wanted = expected == Lsn{} ? "not to exist" : fmt::format("to be at LSN {}", expected);
+    if (is_result_of(params, cursor) && pending_.may_have_changed(request, subject_of(params)))
+        return send_cursors(to, id_of_cursor(params));
+    if (params.topic() != 0 && state_.topics().find(params.topic()) == nullptr)
+        return send_error(clients_, to, error_of(Rejection::no_topic));
+    const char* unit = params.topic() != 0 ? "position" : "LSN";
+    const std::string actual = cursor.lsn == Lsn{} ? "does not exist" : fmt::format("is at {} {}", unit, cursor.lsn);
+    const std::string wanted = expected == Lsn{} ? "not to exist" : fmt::format("to be at {} {}", unit, expected);
     send_error(clients_, to,
                error(Errc::conflict, Reason::cursor_moved,
                      fmt::format("cursor {} {}, but was expected {}", params.name(), actual, wanted),
                      "check whether another consumer uses this cursor"));
+}
+
+/// Checks the parts of a cursor change that do not depend on earlier changes.
+Result<void> RetentionRequests::check_cursor_change(const pb::CursorChange& params) const {
+    if (params.name().empty() || params.name().size() > kCursorNameBytesMax)
+        return error(Errc::bad_input, fmt::format("a cursor name must be 1 to {} bytes long", kCursorNameBytesMax));
+    if (params.op() != pb::CursorChange::REMOVE && params.lsn() == 0)
+        return error(Errc::bad_input, params.topic() != 0 ? "positions start at 1" : "LSNs start at 1");
+    if (params.topic() == 0) return {};
+    if (params.hold())
+        return error(Errc::bad_input,
+                     "the cursor of a topic cannot have a hold, because retention applies to the entire log",
+                     "set the hold on a cursor without a topic");
+    // A client knows a topic's ID only after the feature level was committed, but this leader may not have applied it.
+    if (state_.feature_level() < kTopicsFeatureLevel)
+        return error(Errc::unavailable, check_topics_supported(state_.feature_level()).error().message);
+    return {};
 }
 
 void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Request& request) {
@@ -219,23 +254,21 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
     if (conn.principal && conn.principal->is_gateway && !request.caller().empty()) client = request.caller();
     if (auto err = clients_.authorize(conn, required_permission(params, state_.retention(), client)))
         return send_error(clients_, from, *err);
-    if (params.name().empty() || params.name().size() > kCursorNameBytesMax)
-        return send_error(
-            clients_, from,
-            error(Errc::bad_input, fmt::format("a cursor name must be 1 to {} bytes long", kCursorNameBytesMax)));
+    if (const Result<void> valid = check_cursor_change(params); !valid)
+        return send_error(clients_, from, valid.error());
     const bool remove = params.op() == pb::CursorChange::REMOVE;
-    if (!remove && params.lsn() == 0) return send_error(clients_, from, error(Errc::bad_input, "LSNs start at 1"));
     // Reserve some cursors for admins, so that consumers cannot use them all.
-    const auto& cursors = state_.retention().cursors();
+    const uint64_t count = state_.retention().cursor_count();
     const uint64_t max = state_.limits().retention.cursors_max;
     // A gateway forwards every reader's advance of that reader's own cursor (gateway/http/auth.cpp), so such a
     // request does not inherit the gateway's admin permission.
     const bool is_callers_advance = conn.principal && conn.principal->is_gateway &&
                                     params.op() == pb::CursorChange::ADVANCE && params.name() == request.caller();
-    if (!remove && (!conn.can_administer() || is_callers_advance) && !cursors.contains(params.name())) {
+    const bool is_new = !remove && state_.retention().find_cursor(params.topic(), params.name()) == nullptr;
+    if (is_new && (!conn.can_administer() || is_callers_advance)) {
         const uint64_t limit = max - max / kAdminCursorDivisor;
-        if (cursors.size() >= limit) return send_error(clients_, from, error_of(Rejection::full));
-        if (cursors.size() + pending_.change_count() >= limit)  // pending changes may create cursors
+        if (count >= limit) return send_error(clients_, from, error_of(Rejection::full));
+        if (count + pending_.change_count() >= limit)  // pending changes may create cursors
             return send_error(clients_, from, error(Errc::unavailable, "busy: too many requests are in progress"));
     }
     if (conn.principal && !conn.can_administer() && !has_applied_all_holds())
@@ -244,33 +277,41 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
             error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"));
     // Compare first, because a request that changes nothing must not invalidate other clients' preconditions.
     if (!check_expected_lsn(from, request)) return;
-    if (!pending_.check_precondition(from, request, "cursor " + params.name())) return;
-    auto on_applied = [this, name = params.name()](const Requester& to, const ApplyResult& effects) {
-        const auto last = changing_cursors_.find(name);
+    if (!pending_.check_precondition(from, request, subject_of(params))) return;
+    auto on_applied = [this, id = id_of_cursor(params)](const Requester& to, const ApplyResult& effects) {
+        const auto last = changing_cursors_.find(id);
         if (last != changing_cursors_.end() && last->second.index <= state_.applied()) changing_cursors_.erase(last);
         if (effects.retention->rejection != Rejection::none)
-            return send_error(clients_, to, error_of(effects.retention->rejection, name));
-        send_cursors(to, name);
+            return send_error(clients_, to, error_of(effects.retention->rejection, id));
+        send_cursors(to, id);
     };
     const auto entry = pending_.propose(from, command_of(request), on_applied);
     if (entry && params.hold()) last_hold_ = {Term{entry->term}, Index{entry->index}};
     if (!entry) return;
     if (!changing_cursors_.empty() && changing_cursors_.begin()->second.term != Term{entry->term})
         changing_cursors_.clear();
-    changing_cursors_[params.name()] = id_of(*entry);
+    changing_cursors_[id_of_cursor(params)] = id_of(*entry);
 }
 
-void RetentionRequests::send_cursors(const Requester& to, const std::string& name) const {
-    pb::Response response = make_response();
-    auto fill = [&](const std::string& cursor_name, const Cursor& cursor) {
-        lag_.describe(cursor_name, cursor, *response.mutable_retained()->add_cursors());
-    };
-    const auto& cursors = state_.retention().cursors();
-    if (name.empty()) {
-        for (const auto& [cursor_name, cursor] : cursors) fill(cursor_name, cursor);
-    } else if (auto found = cursors.find(name); found != cursors.end()) {
-        fill(name, found->second);
+/// Visits the cursor `selection`. If `selection` has no name, visits all cursors of its topic, or all cursors if it has
+/// no topic either.
+void RetentionRequests::for_each_cursor(const CursorId& selection,
+                                        const std::function<void(const CursorId&, const Cursor&)>& visit) const {
+    if (!selection.name.empty()) {
+        if (const Cursor* cursor = state_.retention().find_cursor(selection.topic, selection.name))
+            visit(selection, *cursor);
+        return;
     }
+    for (const auto& [topic, cursors] : state_.retention().all_cursors())
+        if (selection.topic == 0 || selection.topic == topic)
+            for (const auto& [name, cursor] : cursors) visit({topic, name}, cursor);
+}
+
+void RetentionRequests::send_cursors(const Requester& to, const CursorId& selection) const {
+    pb::Response response = make_response();
+    for_each_cursor(selection, [&](const CursorId& id, const Cursor& cursor) {
+        lag_.describe(id, cursor, *response.mutable_retained()->add_cursors());
+    });
     send_response(clients_, to, response);
 }
 

@@ -29,8 +29,8 @@ public:
     void handle_get_policy(const Requester& from, const pb::Request& request);
     /// Changes the retention policy and responds with the new policy.
     void handle_set_policy(const Requester& from, const pb::Request& request);
-    /// Responds with the requested cursor, or with all cursors if the request has no name. An unknown name
-    /// yields an empty list, not an error.
+    /// Responds with the requested cursor, or with all cursors of the cluster or of a topic if the request has no
+    /// name. An unknown name yields an empty list, not an error.
     void handle_list_cursors(const Requester& from, const pb::Request& request);
     /// Creates, moves or deletes a cursor. Changes that involve a hold may require the admin permission.
     ///
@@ -44,14 +44,17 @@ public:
 
 private:
     bool has_applied_all_holds() const;
-    bool has_applied_all_changes(const std::string& cursor) const;
+    bool has_applied_all_changes(const CursorId& cursor) const;
+    Result<void> check_cursor_change(const pb::CursorChange& params) const;
     bool check_expected_lsn(const Requester& from, const pb::Request& request);
     void send_mismatch(const Requester& to, const pb::Request& request) const;
     void send_policy(const Requester& to, const pb::RetentionRequest& query) const;
-    void send_cursors(const Requester& to, const std::string& name) const;  // all cursors if `name` is empty
-    void send_checkpoints(const Requester& to, uint64_t id) const;          // all checkpoints if `id` is 0
+    void for_each_cursor(const CursorId& selection,
+                         const std::function<void(const CursorId&, const Cursor&)>& visit) const;
+    void send_cursors(const Requester& to, const CursorId& selection) const;
+    void send_checkpoints(const Requester& to, uint64_t id) const;  // all checkpoints if `id` is 0
     pb::Response make_response() const;
-    Error error_of(RetentionResult::Rejection rejection, const std::string& cursor = {}) const;
+    Error error_of(RetentionResult::Rejection rejection, const CursorId& cursor = {}) const;
 
     Context& context_;
     const Replica& replica_;
@@ -61,7 +64,7 @@ private:
     CursorLag& lag_;
     EntryId last_hold_;  // the last proposed entry that sets a hold
     /// The last proposed entry of each cursor that has a change in flight. All entries are from the same term.
-    std::map<std::string, EntryId> changing_cursors_;
+    std::map<CursorId, EntryId> changing_cursors_;
 };
 
 /// Returns the approximate encoded size of the records that have been applied and not trimmed.

@@ -155,7 +155,8 @@ void StatusRequests::fill_status(pb::Status& status) const {
     const State& state = applier_.state();
     status.set_first_lsn(raw(std::max(reader_.base().lsn_next, state.first_lsn())));
     status.set_first_index(raw(state.first_index()));
-    status.set_cursors(state.retention().cursors().size());
+    status.set_cursors(state.retention().cursor_count());
+    status.set_topics(state.topics().size());
     if (const Checkpoint* newest = state.retention().latest_checkpoint()) status.set_checkpoint_upto(raw(newest->upto));
     status.set_data_bytes(retained_record_bytes(state));
     status.set_wal_bytes(wal_.total_bytes());
@@ -295,7 +296,8 @@ std::string StatusRequests::dump_text() const {
     line("state_used_ids", state.used_ids().size());
     line("state_first_index", raw(state.first_index()));
     line("state_first_lsn", raw(state.first_lsn()));
-    line("state_cursors", state.retention().cursors().size());
+    line("state_cursors", state.retention().cursor_count());
+    line("state_topics", state.topics().size());
     line("state_checkpoints", state.retention().checkpoints().size());
     line("state_archives", state.archives().marks().size());
     line("state_bytes", state.memory_bytes());

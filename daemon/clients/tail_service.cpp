@@ -11,7 +11,6 @@ using proto::TailCode;
 using proto::TailFrom;
 
 constexpr Index kNoEnd{UINT64_MAX};
-constexpr uint64_t kFrameBytesMax = 256u << 10;  // a single entry may exceed this
 // File reads start small and grow, so that a request for a few records does not wait for a 1 MiB read.
 constexpr uint64_t kFirstReadBytes = 64u << 10;
 constexpr uint64_t kReadGrowth = 4;
@@ -23,15 +22,23 @@ constexpr int64_t kLagMsMax = int64_t{UINT32_MAX} * 2;  // larger than any max_l
 
 bool is_well_formed(const proto::TailOpen& open) {
     bool needs_value = open.from == TailFrom::lsn || open.from == TailFrom::index;
-    uint32_t known_flags = proto::kTailFollow | proto::kTailLinearizable;
+    uint32_t known_flags = proto::kTailFollow | proto::kTailLinearizable | proto::kTailTopic;
+    if ((open.flags & proto::kTailTopic) != 0 && open.from == TailFrom::index) return false;
     if (open.max_lag_ms != 0 && (open.flags & proto::kTailLinearizable) != 0) return false;
     return open.from <= TailFrom::time_ms && (open.flags & ~known_flags) == 0 && !(needs_value && open.value == 0);
 }
 
 }  // namespace
 
-TailService::TailService(Context& context, Replica& replica, LogReader& reader, Clients& clients, const State& state)
-    : Component(context), LogListener(context), replica_(replica), reader_(reader), clients_(clients), state_(state) {}
+TailService::TailService(Context& context, Replica& replica, LogReader& reader, TopicIndex& topic_index,
+                         Clients& clients, const State& state)
+    : Component(context),
+      LogListener(context),
+      replica_(replica),
+      reader_(reader),
+      topic_index_(topic_index),
+      clients_(clients),
+      state_(state) {}
 
 bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
     proto::TailOpen open;
@@ -57,8 +64,16 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
               .linger = milliseconds(follow ? open.max_lag_ms : 0),
               .stop_at = kNoEnd,
               .read_bytes = kFirstReadBytes};
-    if (proto::TailOpenWithOptions extended; proto::read_fixed(frame.bytes.view(), extended))
+    if (proto::TailOpenWithOptions extended; proto::read_fixed(frame.bytes.view(), extended)) {
         tail.can_wait = (extended.options & proto::kTailCanWait) != 0;
+        tail.wants_names = (extended.options & proto::kTailTopicNames) != 0;
+    }
+    if ((open.flags & proto::kTailTopic) != 0) {
+        proto::TopicTailOpen with_topic;
+        if (!proto::read_fixed(frame.bytes.view(), with_topic)) return false;
+        tail.topic = TopicTail{.id = with_topic.topic, .to = std::exchange(tail.to_lsn, 0)};
+        tail.read_started.at = context_.now;  // starts the timeout for applying the topic's creation
+    }
     ++conn.tails;
     ++conn.usage->tails;
     Tail& added = tails_.emplace(key, tail).first->second;
@@ -185,7 +200,7 @@ bool TailService::serve(const LogPoint& committed) {
         if (!tail.done) more |= serve_one(tail, budget);
         if (!tail.done) {
             if (tail.phase == Phase::catching_up || (tail.follow && tail.next > committed_.index)) has_waiters_ = true;
-            if (tail.phase == Phase::awaiting_start) has_waiters_ = true;
+            if (tail.phase == Phase::awaiting_start || (tail.follow && tail.topic)) has_waiters_ = true;
             ++at;
             continue;
         }
@@ -209,7 +224,8 @@ bool TailService::serve_one(Tail& tail, uint64_t& budget) {
         return !tail.done;
     }
     if (tail.phase == Phase::awaiting_start && !starts_in_future(tail)) seek(tail);
-    if (tail.phase == Phase::catching_up && tail.read_index <= committed_.index) seek(tail);
+    if (tail.phase == Phase::catching_up && tail.read_index <= committed_.index)
+        tail.topic ? seek_topic(tail) : seek(tail);
     if (tail.done) return false;
     // This member may stay behind for a long time, for example with a full disk. Let the client try another
     // member.
@@ -217,7 +233,8 @@ bool TailService::serve_one(Tail& tail, uint64_t& budget) {
         end(tail, TailCode::lagging, 0);
         return false;
     }
-    while (tail.phase == Phase::streaming && !tail.done) {
+    if (tail.topic) return serve_topic(tail, budget);
+    while (tail.phase == Phase::streaming && !tail.done && tail.awaited_creation <= state_.applied()) {
         if (!tail.announced) {
             // Announce the stream's position even if there are no entries to send yet. Otherwise the first
             // frame with entries announces the position. An uncommitted position is never announced, because
@@ -349,6 +366,8 @@ void TailService::on_read_done(const Key& key, uint64_t generation, const wal::R
     Tail* tail = find(key, generation);
     if (tail == nullptr || tail->done) return;
     bool locating = tail->phase == Phase::locating;
+    if (tail->topic && result.code != wal::ReadCode::corrupt && result.code != wal::ReadCode::failed)
+        return on_topic_read(*tail, result);
     switch (result.code) {
         case wal::ReadCode::ok: {
             if (locating && result.before.lsn_next < first_lsn() && tail->from == TailFrom::time_ms)
@@ -405,19 +424,46 @@ void TailService::send(Tail& tail, const LogPoint& before, const LogPoint& after
     // The first frame reports the end of the log as of seek(). The client counts the last N records from that
     // LSN, and the log may have grown while files were read.
     uint64_t lsn_end = tail.announced ? raw(committed_.lsn_next) : tail.initial_lsn_end;
-    const proto::TailData fixed{
-        sizeof fixed,         flags,       raw(before.index),     raw(before.term), before.chain,
-        raw(before.lsn_next), lsn_end - 1, raw(committed_.index), raw(first_lsn())};
-    clients_.send(tail.key.first, proto::make_frame_prefix(proto::FrameType::tail_data, tail.key.second,
-                                                           proto::fixed_bytes(fixed), bytes));
+    ByteWriter names;
+    if (tail.wants_names && !add_topic_names(tail, entries, names)) return;
+    const auto size = static_cast<uint32_t>(sizeof(proto::TailData) + names.view().size());
+    ByteWriter fixed;
+    fixed.put(proto::TailData{size, flags, raw(before.index), raw(before.term), before.chain, raw(before.lsn_next),
+                              lsn_end - 1, raw(committed_.index), raw(first_lsn())});
+    fixed.put_bytes(names.view());
+    clients_.send(tail.key.first,
+                  proto::make_frame_prefix(proto::FrameType::tail_data, tail.key.second, fixed.view(), bytes));
     if (!entries.empty()) context_.world.network.send(tail.key.first, entries);
+    tail.next = after.index + 1;
+    on_sent(tail, bytes + names.view().size(), tail.next > committed_.index);
+    if (tail.to_lsn != 0 && raw(after.lsn_next) > tail.to_lsn) end(tail, TailCode::end, raw(committed_.lsn_next) - 1);
+}
+
+/// Encodes the names of the topics in `entries`. Returns false if the tail has to wait until a name is applied.
+bool TailService::add_topic_names(Tail& tail, const std::vector<Slice>& entries, ByteWriter& out) const {
+    std::vector<TopicId> topics;
+    for (const Slice& slice : entries)
+        for (EntryCursor cursor(slice.view()); const EntryHeader* header = cursor.next();)
+            if (header->topic != 0 && (topics.empty() || topics.back() != header->topic))
+                topics.push_back(header->topic);
+    std::sort(topics.begin(), topics.end());
+    topics.erase(std::unique(topics.begin(), topics.end()), topics.end());
+    if (!topics.empty()) tail.awaited_creation = creation_index(topics.back());
+    for (TopicId topic : topics) {
+        const std::string_view name = state_.topics().name_of(topic);
+        if (name.empty()) continue;
+        out.put(topic);
+        out.put_text(name);
+    }
+    return tail.awaited_creation <= state_.applied();
+}
+
+void TailService::on_sent(Tail& tail, uint64_t bytes, bool is_caught_up) {
     tail.announced = true;
     tail.credit -= std::min(tail.credit, bytes);
-    tail.next = after.index + 1;
-    if (tail.next > committed_.index) tail.linger_until = context_.now + tail.linger;
+    if (is_caught_up) tail.linger_until = context_.now + tail.linger;
     ++context_.counters.tail_frames;
     context_.counters.tail_bytes += bytes;
-    if (tail.to_lsn != 0 && raw(after.lsn_next) > tail.to_lsn) end(tail, TailCode::end, raw(committed_.lsn_next) - 1);
 }
 
 }  // namespace raftd::daemon

@@ -1,14 +1,19 @@
 // A tail is a stream of committed entries to a client. The stream starts at an LSN, an index, a time or
 // either end of the log, and can follow new commits. Flow control is credit-based, the bytes sent per turn
-// are limited, and only data in flight is buffered. Entries are sent in their log format. Loop thread only.
+// are limited, and only data in flight is buffered. Entries are sent in their log format.
+//
+// A tail of one topic filters the applied entries in the ranges that the topic index returns
+// (daemon/clients/topic_tail.cpp). Loop thread only.
 #pragma once
 
 #include <algorithm>
 #include <map>
 #include <vector>
 
+#include "base/codec.h"
 #include "daemon/clients/clients.h"
 #include "daemon/log/log_reader.h"
+#include "daemon/log/topic_index.h"
 #include "daemon/state/state.h"
 
 namespace raftd::daemon {
@@ -16,7 +21,8 @@ namespace raftd::daemon {
 /// Streams committed log entries to clients.
 class TailService final : public Component, public LogListener {
 public:
-    TailService(Context& context, Replica& replica, LogReader& reader, Clients& clients, const State& state);
+    TailService(Context& context, Replica& replica, LogReader& reader, TopicIndex& topic_index, Clients& clients,
+                const State& state);
 
     /// Opens a tail, or refuses the request with a tail_end frame. Returns false only if the frame is
     /// malformed or its stream is in use, in which case the caller closes the connection.
@@ -42,6 +48,7 @@ public:
     bool has_waiters() const { return has_waiters_; }
 
 private:
+    static constexpr uint64_t kFrameBytesMax = 256u << 10;  // a single entry may exceed this
     using Key = std::pair<io::ConnId, uint32_t>;
     /// A time on both the monotonic and the wall clock. Using both keeps a suspended machine or a clock that
     /// is set back from making stale data look fresh.
@@ -56,6 +63,27 @@ private:
         locating,        // looking up the first entry in files
         streaming,
         reading,  // reading entries from files
+    };
+    /// The part of a tail's state that concerns its topic.
+    struct TopicTail {
+        TopicId id = 0;
+        uint64_t to = 0;             // the last requested position, or 0 for no limit
+        uint64_t position = 0;       // of the next record to send
+        uint64_t stop = UINT64_MAX;  // the position after the last record to send
+        bool is_start_open = false;  // the tail starts at the first suitable record at or after `position`
+        uint64_t time_ms = 0;        // while is_start_open, records before this time are not suitable
+        Lsn lsn_min{1};              // the record at `position` has at least this LSN; 0 if unknown
+        Index index_min{};           // and is in this entry or a later one
+        bool uses_index = true;      // false once the index has proven wrong
+        TopicRanges found{};
+    };
+    /// The batches for one frame of a topic tail. The views point into `owners`.
+    struct TopicFrame {
+        uint64_t position = 0;
+        std::vector<uint64_t> previous_chains;
+        std::vector<ByteView> batches;
+        std::vector<Slice> owners;
+        uint64_t bytes = 0;
     };
     struct Tail {
         Key key;
@@ -77,7 +105,10 @@ private:
         uint64_t initial_lsn_end = 1;  // the committed lsn_next at the time of seek()
         bool announced = false;        // the first frame has been sent
         bool can_wait = false;         // the client sent kTailCanWait
+        bool wants_names = false;      // the client sent kTailTopicNames
+        Index awaited_creation{};      // no entries are sent until this entry, which names a topic, is applied
         bool done = false;
+        std::optional<TopicTail> topic{};
     };
 
     void start_read_index(Tail& tail);
@@ -97,6 +128,23 @@ private:
     void on_read_done(const Key& key, uint64_t generation, const wal::ReadResult& result);
     /// Sends `entries`, which lie between the log points `before` and `after`.
     void send(Tail& tail, const LogPoint& before, const LogPoint& after, const std::vector<Slice>& entries);
+    bool add_topic_names(Tail& tail, const std::vector<Slice>& entries, ByteWriter& out) const;
+    void on_sent(Tail& tail, uint64_t bytes, bool is_caught_up);
+
+    // Topic tails
+    void seek_topic(Tail& tail);
+    bool serve_topic(Tail& tail, uint64_t& budget);
+    void wait_or_end_topic(Tail& tail, const snapshot::TopicRecord& topic);
+    bool select_topic_range(Tail& tail);
+    void find_topic_ranges(Tail& tail);
+    void read_topic(Tail& tail, uint64_t& budget);
+    void on_topic_read(Tail& tail, const wal::ReadResult& result);
+    bool filter_topic(Tail& tail, uint64_t previous_chain, const std::vector<Slice>& entries, TopicFrame& frame);
+    bool add_topic_batch(Tail& tail, const EntryHeader& header, uint64_t previous_chain, ByteView entry,
+                         TopicFrame& frame);
+    bool skip_topic_gap(Tail& tail, uint64_t available);
+    void send_topic(Tail& tail, const TopicFrame& frame);
+
     void end(Tail& tail, proto::TailCode code, uint64_t lsn);
     void send_end(const Key& key, proto::TailCode code, uint64_t lsn);
     bool can_send(const Tail& tail) const;
@@ -107,6 +155,7 @@ private:
 
     Replica& replica_;
     LogReader& reader_;
+    TopicIndex& topic_index_;
     Clients& clients_;
     const State& state_;
     std::map<Key, Tail> tails_;

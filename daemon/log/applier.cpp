@@ -162,6 +162,11 @@ void Applier::apply(ByteView entries, Index upto) {
             context_.log(LogLevel::error, "producer_order")("index", header->index)("producer", header->producer)(
                 "epoch", header->producer_epoch)("sequence", header->sequence);
         }
+        if (effects.has_invalid_position) {
+            CHECK(!context_.options.simulated);
+            context_.log(LogLevel::error, "topic_order")("index", header->index)("topic", header->topic)(
+                "position", header->position);
+        }
         if (effects.ends_archive) on_archive_end(*header, cursor.body());
         for (LogListener* listener : context_.listeners) listener->on_applied(*header, effects);
     }

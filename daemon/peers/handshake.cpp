@@ -5,6 +5,7 @@
 #include "base/features.h"
 #include "base/format.h"
 #include "base/uuid.h"
+#include "proto/client.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
 
@@ -113,9 +114,9 @@ Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose)
     return frame_of(proto::FrameType::hello, hello);
 }
 
-Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member) {
+Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member, uint32_t version) {
     pb::HelloAccept hello;
-    hello.set_version(kProtocolVersion);
+    hello.set_version(version);
     encode_identity(context, to_member, hello);
     hello.set_name(context.dir.identity.name);
     hello.set_cluster_name(context.dir.identity.cluster_name);
@@ -247,11 +248,12 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
                                              const std::optional<Principal>& principal) {
     using Code = HandshakeError::Code;
     const auto& self = context.dir.identity;
-    if (remote.version_min > kProtocolVersion || remote.version_max < kProtocolVersion)
+    const uint32_t version_max = remote.id == NodeId{} ? proto::kClientProtocolVersion : kProtocolVersion;
+    if (remote.version_min > version_max || remote.version_max < kProtocolVersion)
         return HandshakeError{
             Code::version,
-            fmt::format("supports protocol versions {} to {}, but this member supports only version {}",
-                        remote.version_min, remote.version_max, kProtocolVersion),
+            fmt::format("supports protocol versions {} to {}, but this member supports versions {} to {}",
+                        remote.version_min, remote.version_max, kProtocolVersion, version_max),
             "upgrade the side that runs the older version"};
     if (remote.cluster_id && *remote.cluster_id != self.cluster_id)
         return HandshakeError{Code::other_cluster,

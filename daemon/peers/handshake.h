@@ -11,6 +11,7 @@
 namespace raftd::daemon {
 
 inline constexpr uint32_t kHelloMagic = 0x52414654;
+/// The version of the protocol between members, which is also the oldest version that clients may use.
 inline constexpr uint32_t kProtocolVersion = 1;
 
 /// The reason for rejecting a handshake, as sent in a HelloReject message.
@@ -64,8 +65,8 @@ std::optional<HandshakeError> decode_hello_reject(ByteView payload);
 /// Returns the Hello frame that opens a connection to member `expected`.
 Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose);
 /// Returns the HelloAccept frame that completes a handshake. `leader` is the known leader, or 0. The boot
-/// nonces are included only if `to_member` is true.
-Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member);
+/// nonces are included only if `to_member` is true. `version` is the negotiated protocol version.
+Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member, uint32_t version = kProtocolVersion);
 /// Returns the HelloReject frame that reports `refusal` to the remote side.
 Slice encode_hello_reject(const Context& context, const HandshakeError& refusal);
 /// Returns the plaintext HelloReject frame that is sent before closing a connection on which only one side

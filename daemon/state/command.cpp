@@ -1,5 +1,7 @@
 #include "daemon/state/command.h"
 
+#include "base/format.h"
+#include "base/topic.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -31,6 +33,8 @@ bool is_supported(const pb::Command& command) {
         case pb::Request::kChangeRetention:
         case pb::Request::kChangeCursor:
         case pb::Request::kPutCheckpoint:
+        case pb::Request::kCreateTopics:
+        case pb::Request::kDeleteTopics:
         case pb::Request::kTakeSnapshot: return true;
         default: return false;
     }
@@ -39,6 +43,21 @@ bool is_supported(const pb::Command& command) {
 bool is_within_bounds(const pb::Command& command) {
     return command.request().open_producer().name().size() <= kProducerNameBytesMax &&
            static_cast<size_t>(command.evict_size()) <= kEvictionsPerCommandMax;
+}
+
+Result<void> check_topics_supported(uint32_t feature_level) {
+    if (feature_level >= kTopicsFeatureLevel) return {};
+    return error(
+        Errc::conflict, Reason::feature_level,
+        fmt::format("topics need feature level {}, but the cluster is at level {}", kTopicsFeatureLevel, feature_level),
+        "raftctl feature raise");
+}
+
+Result<void> check_topic_count(int count) {
+    if (static_cast<uint64_t>(count) <= kTopicsPerCommandMax) return {};
+    return error(Errc::bad_input,
+                 fmt::format("the request names {} topics, but the limit is {}", count, kTopicsPerCommandMax),
+                 "split the request");
 }
 
 bool is_boundary_request(const EntryHeader& header, ByteView body) {

@@ -20,7 +20,7 @@ void ProducerTable::push(const EntryHeader& header, ByteView body) {
     CHECK_EQ(header.index, raw(last_index()) + 1);
     TailEntry entry;
     if (header.kind == EntryKind::batch)
-        entry = {header.producer, header.sequence, header.body_checksum, {}, header.producer_epoch};
+        entry = {header.producer, header.sequence, batch_fingerprint(header), {}, header.producer_epoch};
     tail_.push_back(entry);
     if (entry.producer != 0) return project(Index{header.index}, tail_.back());
     if (header.kind == EntryKind::command) project(Index{header.index}, decode_command(body));

@@ -52,8 +52,8 @@ public:
     /// log.
     Index last_index() const { return applied_ + tail_.size(); }
 
-    /// Classifies a producer's batch as new, a retry or invalid. Does not modify the table.
-    DedupResult look_up(uint64_t producer, uint32_t epoch, uint64_t sequence, uint64_t body_checksum) const;
+    /// Classifies a producer's batch as new, a retry or invalid. `checksum` is its batch_fingerprint().
+    DedupResult look_up(uint64_t producer, uint32_t epoch, uint64_t sequence, uint64_t checksum) const;
     size_t producer_count() const { return count_; }  // including the effects of the tail
     /// Returns true if `params` would register a new producer instead of reopening an existing producer.
     bool would_register(const pb::OpenProducer& params) const;

@@ -52,7 +52,7 @@ bool RetentionState::is_affected_by(const pb::Request& request) const {
 }
 
 RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Command& command,
-                                      const ArchiveBounds& archives, const LogPoint& end) {
+                                      const ArchiveBounds& archives, const LogPoint& end, const TopicTable& topics) {
     const pb::Request& request = command.request();
     const uint64_t bytes_total = archives.bytes_total();
     std::vector<uint64_t> stale;
@@ -67,7 +67,7 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
     } else if (request.has_change_retention()) {
         apply_change(request.change_retention());
     } else if (request.has_change_cursor()) {
-        effects.rejection = apply_change(header, request.change_cursor());
+        effects.rejection = apply_change(header, request.change_cursor(), topics);
     } else if (request.has_put_checkpoint()) {
         effects = put_chunk(header, request.put_checkpoint(), bytes_total);
     }
@@ -105,7 +105,7 @@ TrimTarget RetentionState::policy_trim_target(const ArchiveBounds& archives, con
 
 TrimFloor RetentionState::trim_floor(const ArchiveBounds& archives, Lsn lsn_next) const {
     TrimFloor floor{lsn_next, {}};
-    for (const auto& [name, cursor] : cursors_)
+    for (const auto& [name, cursor] : cursors())
         if (cursor.hold && cursor.lsn < floor.lsn && !is_hold_exceeded(cursor, archives)) floor = {cursor.lsn, name};
     return floor;
 }
@@ -116,7 +116,7 @@ RetentionResult RetentionState::trim(const TrimTarget& target, const ArchiveBoun
     TrimFloor floor = this->trim_floor(archives, lsn_next);
     if (floor.lsn < target.before) effects.floor = floor;
     const Lsn first = std::min(target.before, floor.lsn);
-    for (const auto& [name, cursor] : cursors_)
+    for (const auto& [name, cursor] : cursors())
         if (cursor.lsn < first && cursor.lsn >= first_lsn_ && is_hold_exceeded(cursor, archives))
             effects.exceeded_holds.push_back(name);
     if (first <= first_lsn_) return effects;
@@ -142,29 +142,62 @@ void RetentionState::apply_change(const pb::RetentionChange& change) {
     if (change.has_records()) policy_.records = change.records();
 }
 
-Rejection RetentionState::apply_change(const EntryHeader& header, const pb::CursorChange& change) {
+const CursorMap& RetentionState::cursors(TopicId topic) const {
+    static const CursorMap kNone;
+    const auto found = cursors_.find(topic);
+    return found == cursors_.end() ? kNone : found->second;
+}
+
+const Cursor* RetentionState::find_cursor(TopicId topic, std::string_view name) const {
+    const CursorMap& candidates = cursors(topic);
+    const auto found = candidates.find(name);
+    return found == candidates.end() ? nullptr : &found->second;
+}
+
+/// Returns the cursor, and creates it if it does not exist.
+Cursor& RetentionState::add_cursor(TopicId topic, std::string_view name) {
+    const auto [cursor, is_new] = cursors_[topic].try_emplace(std::string(name));
+    cursor_count_ += is_new;
+    name_bytes_ += is_new ? name.size() : 0;
+    return cursor->second;
+}
+
+void RetentionState::remove_cursor(TopicId topic, const std::string& name) {
+    --cursor_count_;
+    name_bytes_ -= name.size();
+    CursorMap& owner = cursors_.at(topic);
+    owner.erase(owner.find(name));
+    if (owner.empty()) cursors_.erase(topic);
+}
+
+void RetentionState::remove_cursors_of(TopicId topic) {
+    while (cursors_.contains(topic)) remove_cursor(topic, cursors(topic).begin()->first);
+}
+
+/// The state does not know which positions of a topic were trimmed, so a topic's cursor may be set to any of them.
+Rejection RetentionState::apply_change(const EntryHeader& header, const pb::CursorChange& change,
+                                       const TopicTable& topics) {
     const std::string& name = change.name();
     const Lsn lsn{change.lsn()};
     if (name.empty() || name.size() > kCursorNameBytesMax) return Rejection::malformed;
-    auto it = cursors_.find(name);
+    const TopicRecord* topic = topics.find(change.topic());
+    if (change.topic() != 0 && topic == nullptr) return Rejection::no_topic;
+    const Cursor* existing = find_cursor(change.topic(), name);
     if (change.op() == pb::CursorChange::REMOVE) {
-        if (it == cursors_.end()) return Rejection::not_found;
-        name_bytes_ -= name.size();
-        cursors_.erase(it);
+        if (existing == nullptr) return Rejection::not_found;
+        remove_cursor(change.topic(), name);
         return Rejection::none;
     }
     const bool is_set = change.op() == pb::CursorChange::SET;
-    if (!is_set && change.op() != pb::CursorChange::ADVANCE) return Rejection::malformed;
+    if ((!is_set && change.op() != pb::CursorChange::ADVANCE) || (topic != nullptr && change.hold()))
+        return Rejection::malformed;
+    const Lsn first = topic != nullptr ? Lsn{1} : first_lsn_;
     // Ignore an outdated advance, which comes from a slower consumer or is a delayed request.
-    if (!is_set && it != cursors_.end() && lsn < first_lsn_ && lsn <= it->second.lsn) return Rejection::none;
-    if (lsn < first_lsn_) return Rejection::trimmed;
-    if (raw(lsn) > header.lsn_first) return Rejection::beyond_end;
-    if (it == cursors_.end()) {
-        if (cursors_.size() >= limits_.cursors_max) return Rejection::full;
-        it = cursors_.emplace(name, Cursor{}).first;
-        name_bytes_ += name.size();
-    }
-    Cursor& cursor = it->second;
+    if (!is_set && existing != nullptr && lsn < first && lsn <= existing->lsn) return Rejection::none;
+    if (lsn < first) return Rejection::trimmed;
+    if (raw(lsn) > (topic != nullptr ? topic->next_position : header.lsn_first)) return Rejection::beyond_end;
+    if (existing == nullptr && cursor_count_ >= limits_.cursors_max) return Rejection::full;
+    Cursor& cursor = add_cursor(change.topic(), name);
     if (is_set) {
         cursor = {lsn, change.hold(), change.hold() ? change.hold_bytes_max() : 0, header.timestamp_ms};
     } else {
@@ -260,12 +293,12 @@ void RetentionState::drop_checkpoint(uint64_t id, std::vector<uint64_t>& dropped
 }
 
 uint64_t RetentionState::memory_bytes() const {
-    return cursors_.size() * (sizeof(Cursor) + kNodeBytes) + name_bytes_ +
+    return cursor_count_ * (sizeof(Cursor) + kNodeBytes) + cursors_.size() * kNodeBytes + name_bytes_ +
            checkpoints_.size() * (sizeof(Checkpoint) + kNodeBytes);
 }
 
 uint64_t RetentionState::memory_bytes_max(const RetentionLimits& limits) {
-    constexpr uint64_t kCursor = sizeof(Cursor) + kNodeBytes + kCursorNameBytesMax;
+    constexpr uint64_t kCursor = sizeof(Cursor) + 2 * kNodeBytes + kCursorNameBytesMax;
     return limits.cursors_max * kCursor +
            (limits.checkpoints_max + limits.uploads_max) * (sizeof(Checkpoint) + kNodeBytes) + (64u << 10);
 }
@@ -276,8 +309,9 @@ uint64_t RetentionState::memory_bytes_max(const RetentionLimits& limits) {
 void RetentionState::encode_into(StoreBatch& content) const {
     content.keys[std::string(kRetentionKey)] =
         encode_retention_record({raw(first_lsn_), policy_.bytes, policy_.age_ms, policy_.records});
-    for (const auto& [name, cursor] : cursors_)
-        content.keys[cursor_key(name)] = encode_cursor_record(record_of(cursor));
+    for (const auto& [topic, named] : cursors_)
+        for (const auto& [name, cursor] : named)
+            content.keys[cursor_key(name, topic)] = encode_cursor_record(record_of(cursor));
     for (const auto& [id, checkpoint] : checkpoints_)
         content.keys[state_key(kCheckpointKeys, id)] = encode_checkpoint_record(record_of(checkpoint));
 }
@@ -294,12 +328,13 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
         policy_ = {record->bytes, record->age_ms, record->records};
         return true;
     }
-    if (auto name = parse_cursor_key(key)) {
+    if (auto parsed = parse_cursor_key(key)) {
         auto record = decode_cursor_record(value);
-        if (!record || name->empty() || name->size() > kCursorNameBytesMax) return false;
-        name_bytes_ += name->size();
-        Cursor cursor{Lsn{record->lsn}, record->hold != 0, record->hold_bytes_max, record->set_ms};
-        return cursors_.emplace(*name, cursor).second;
+        const auto [name, topic] = *parsed;
+        if (!record || name.empty() || name.size() > kCursorNameBytesMax || find_cursor(topic, name) != nullptr)
+            return false;
+        add_cursor(topic, name) = {Lsn{record->lsn}, record->hold != 0, record->hold_bytes_max, record->set_ms};
+        return topic == 0 || record->hold == 0;
     }
     if (auto id = parse_state_key(key, kCheckpointKeys)) {
         auto record = decode_checkpoint_record(value);
@@ -312,13 +347,17 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
     return false;
 }
 
-bool RetentionState::is_consistent(const LogPoint& applied, uint64_t bytes_total) const {
+bool RetentionState::is_consistent(const LogPoint& applied, uint64_t bytes_total, const TopicTable& topics) const {
     if (first_lsn_ == Lsn{} || first_lsn_ > applied.lsn_next) return false;
-    if (cursors_.size() > limits_.cursors_max || uploads_ > limits_.uploads_max ||
+    if (cursor_count_ > limits_.cursors_max || uploads_ > limits_.uploads_max ||
         checkpoints_.size() - uploads_ > limits_.checkpoints_max)
         return false;
-    for (const auto& [name, cursor] : cursors_)
-        if (cursor.lsn > applied.lsn_next) return false;
+    for (const auto& [id, named] : cursors_) {
+        const TopicRecord* topic = topics.find(id);
+        const Lsn end = id == 0 ? applied.lsn_next : Lsn{topic != nullptr ? topic->next_position : 0};
+        for (const auto& [name, cursor] : named)
+            if (cursor.lsn > end) return false;
+    }
     for (const auto& [id, checkpoint] : checkpoints_) {
         const Index last = checkpoint.is_complete() ? checkpoint.committed : Index{id};
         if (id > raw(last) || last > applied.index || checkpoint.upto >= applied.lsn_next ||

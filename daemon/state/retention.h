@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "daemon/state/archive_bounds.h"
+#include "snapshot/state/topic_table.h"
 
 namespace raftd::pb {
 class CheckpointChunk;
@@ -52,14 +53,17 @@ struct RetentionLimits {
     bool operator==(const RetentionLimits&) const = default;
 };
 
-/// A consumer's stored position in the log.
+/// A consumer's stored position in the log or in a topic.
 struct Cursor {
-    Lsn lsn{};                    // the next LSN to read
+    Lsn lsn{};                    // the next LSN to read; for the cursor of a topic, the next position
     bool hold = false;            // if true, records from `lsn` on are protected from trimming
     uint64_t hold_bytes_max = 0;  // the most that the hold may retain; 0 for no limit
     uint64_t updated_ms = 0;      // the log time of the last update
     bool operator==(const Cursor&) const = default;
 };
+
+/// The cursors of the entire log or of one topic, by name.
+using CursorMap = std::map<std::string, Cursor, std::less<>>;
 
 /// The metadata of an application checkpoint, or of an upload in progress. Its ID is the index of the entry
 /// that started the upload.
@@ -87,6 +91,7 @@ struct RetentionResult {
         none,
         malformed,
         not_found,         // the cursor or upload does not exist
+        no_topic,          // the cursor's topic does not exist
         full,              // the limit on the number of cursors has been reached
         trimmed,           // below the first LSN
         beyond_end,        // past the end of the log
@@ -114,9 +119,11 @@ public:
     void set_feature_level(uint32_t feature_level) { hold_expiry_is_final_ = feature_level >= 2; }
 
     /// Applies the next log entry and returns its effect. `command` is empty if the entry is not a command.
-    /// `archives` and `end` describe the log before the entry.
+    /// `archives`, `end` and `topics` describe the log before the entry.
     RetentionResult apply(const EntryHeader& header, const pb::Command& command, const ArchiveBounds& archives,
-                          const LogPoint& end);
+                          const LogPoint& end, const snapshot::TopicTable& topics);
+    /// Removes the cursors of a deleted topic.
+    void remove_cursors_of(TopicId topic);
 
     /// Returns the oldest readable LSN. Reads of lower LSNs fail with TRIMMED.
     Lsn first_lsn() const { return first_lsn_; }
@@ -124,7 +131,13 @@ public:
     /// first_lsn(), or the start of the oldest checkpoint if that is earlier.
     Index first_index(const ArchiveBounds& archives) const;
     const RetentionPolicy& policy() const { return policy_; }
-    const std::map<std::string, Cursor, std::less<>>& cursors() const { return cursors_; }
+    /// Returns the cursors of `topic`, or those of the entire log if `topic` is 0.
+    const CursorMap& cursors(TopicId topic = 0) const;
+    /// Returns the cursor `name` of `topic`, or nullptr if there is none.
+    const Cursor* find_cursor(TopicId topic, std::string_view name) const;
+    /// Returns all cursors by topic. No CursorMap in the result is empty.
+    const std::map<TopicId, CursorMap>& all_cursors() const { return cursors_; }
+    uint64_t cursor_count() const { return cursor_count_; }
     /// Returns all checkpoints, including incomplete uploads, keyed by ID.
     const std::map<uint64_t, Checkpoint>& checkpoints() const { return checkpoints_; }
     /// Returns the ID of the checkpoint or upload whose size, LSN and hash match `chunk`, or 0 if there is
@@ -156,7 +169,7 @@ public:
     bool decode_entry(std::string_view key, std::string_view value);
     /// Returns true if the loaded values respect the limits and are consistent with a log that ends at
     /// `applied` and has `bytes_total` encoded bytes. Call this after decoding all keys.
-    bool is_consistent(const LogPoint& applied, uint64_t bytes_total) const;
+    bool is_consistent(const LogPoint& applied, uint64_t bytes_total, const snapshot::TopicTable& topics) const;
     /// Returns true if an entry containing `request` could change this state. Otherwise apply() can be
     /// skipped.
     bool is_affected_by(const pb::Request& request) const;
@@ -164,7 +177,10 @@ public:
 private:
     RetentionResult trim(const TrimTarget& target, const ArchiveBounds& archives, Lsn lsn_next);
     void apply_change(const pb::RetentionChange& change);
-    RetentionResult::Rejection apply_change(const EntryHeader& header, const pb::CursorChange& change);
+    RetentionResult::Rejection apply_change(const EntryHeader& header, const pb::CursorChange& change,
+                                            const snapshot::TopicTable& topics);
+    Cursor& add_cursor(TopicId topic, std::string_view name);
+    void remove_cursor(TopicId topic, const std::string& name);
     RetentionResult put_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk, uint64_t bytes_total);
     void begin_upload(uint64_t id, const pb::CheckpointChunk& chunk, std::vector<uint64_t>& dropped);
     void drop_stale_uploads(uint64_t bytes_total, std::vector<uint64_t>& dropped);
@@ -174,9 +190,9 @@ private:
     RetentionLimits limits_;
     Lsn first_lsn_;
     RetentionPolicy policy_;
-    std::map<std::string, Cursor, std::less<>> cursors_;
+    std::map<TopicId, CursorMap> cursors_;
     std::map<uint64_t, Checkpoint> checkpoints_;
-    uint64_t uploads_ = 0, name_bytes_ = 0;
+    uint64_t uploads_ = 0, cursor_count_ = 0, name_bytes_ = 0;
     bool hold_expiry_is_final_ = true;
 };
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/codec.h"
 #include "base/format.h"
 #include "proto/control.pb.h"
 
@@ -11,8 +12,8 @@ namespace {
 
 // Estimated overhead per producer: the nodes of the three maps and a share of the hash buckets.
 constexpr uint64_t kProducerNodeBytes = 48 + 32 + 16 + 64;
-// A deque allocates blocks of ten results, and its first and last blocks may be nearly empty.
-constexpr uint64_t kResultBytes = 55, kResultBlockBytes = 528, kEmptyResultsBytes = 80 + kResultBlockBytes;
+// A deque allocates blocks of nine results, and its first and last blocks may be nearly empty.
+constexpr uint64_t kResultBytes = 61, kResultBlockBytes = 528, kEmptyResultsBytes = 80 + kResultBlockBytes;
 constexpr uint64_t kSetEntryBytes = 64;  // estimated size of a node in a set or map
 
 /// Returns the number of entries between calls of prune_results().
@@ -27,9 +28,18 @@ void encode_results(const Producer& producer, StoreBatch& content) {
         const uint64_t sequence = producer.last_sequence - (results.size() - 1 - at);
         const size_t end = std::min(results.size(), at + kResultsPerBlock - sequence % kResultsPerBlock);
         std::string block;
-        block.reserve((end - at) * sizeof(BatchResult));
-        for (; at < end; ++at) block.append(reinterpret_cast<const char*>(&results[at]), sizeof(BatchResult));
+        block.reserve((end - at) * sizeof(BatchResultRecord));
+        uint64_t positions[kResultsPerBlock], count = 0;
+        bool has_positions = false;
+        for (; at < end; ++at) {
+            const BatchResultRecord& record = results[at];
+            block.append(reinterpret_cast<const char*>(&record), sizeof record);
+            has_positions |= (positions[count++] = results[at].position) != 0;
+        }
         content.keys[results_key(producer.id, sequence / kResultsPerBlock)] = std::move(block);
+        if (has_positions)
+            content.keys[results_key(producer.id, sequence / kResultsPerBlock, kPositionKeys)] =
+                as_text(std::as_bytes(std::span(positions, count)));
     }
 }
 
@@ -64,6 +74,9 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
 }
 
 void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {
+    if (header.topic != 0)
+        effects.has_invalid_position =
+            !topics_.add_batch(header.topic, header.position, header.record_count, Index{header.index});
     if (header.producer == 0) return;
     Producer* producer = find_mutable(header.producer);
     if (producer == nullptr || producer->epoch != header.producer_epoch ||
@@ -75,8 +88,9 @@ void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {
     producer->last_sequence = header.sequence;
     producer->records += header.record_count;
     producer->last_used_ms = header.timestamp_ms;
-    add_result(*producer, {header.index, header.lsn_first, header.term, header.timestamp_ms, header.body_checksum,
-                           header.record_count, static_cast<uint32_t>(header.sequence)});
+    add_result(*producer, {{header.index, header.lsn_first, header.term, header.timestamp_ms, batch_fingerprint(header),
+                            header.record_count, static_cast<uint32_t>(header.sequence)},
+                           header.position});
 }
 
 void State::add_result(Producer& producer, const BatchResult& result) {
@@ -112,8 +126,10 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
         effects.feature_level = feature_level_ = request.raise_feature().to();
         retention_.set_feature_level(feature_level_);
     }
+    if (request.has_create_topics()) create_topics(header, request.create_topics());
+    if (request.has_delete_topics()) delete_topics(request.delete_topics(), effects);
     if (!retention_.is_affected_by(request)) return;
-    effects.retention = retention_.apply(header, command, archives_, point_);
+    effects.retention = retention_.apply(header, command, archives_, point_, topics_);
     if (effects.retention->trimmed_to != Lsn{} || !effects.retention->dropped.empty())
         archives_.drop_below(retention_.first_index(archives_));
 }
@@ -143,7 +159,7 @@ void State::open_producer(const EntryHeader& header, const pb::Command& command,
             added.records = evicted->records;
             // Restore the last result, which lets the client verify that it is resuming the same input.
             if (evicted->last_result.index != 0 && evicted->last_sequence == added.last_sequence)
-                add_result(added, evicted->last_result);
+                add_result(added, {evicted->last_result});
         } else {
             added.history_unknown = !params.name().empty() && evicted_.is_incomplete();
         }
@@ -172,6 +188,44 @@ void State::close_producer(const pb::CloseProducer& params, ApplyResult& effects
     remove_producer(params.id());
     effects.producer = ApplyResult::ProducerChange::closed;
     effects.producer_id = params.id();
+}
+
+Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopics& params) const {
+    TRY_VOID(check_topics_supported(feature_level_));
+    TRY_VOID(check_topic_count(params.names_size()));
+    std::set<std::string_view> names;
+    uint64_t name_bytes = topics_.name_bytes();
+    for (const std::string& name : params.names()) {
+        TRY_VOID(check_topic_name(name));
+        if (topics_.find(name) == nullptr && names.insert(name).second) name_bytes += name.size();
+    }
+    const TopicLimits& limits = limits_.topics;
+    if (topics_.size() + names.size() <= limits.topics_max && name_bytes <= limits.name_bytes_max)
+        return std::vector(names.begin(), names.end());
+    return error(Errc::conflict, Reason::topic_limit,
+                 fmt::format("cannot create {}: the cluster has {} topics with {} bytes of names, and the limits are "
+                             "{} topics and {} bytes",
+                             names.size() == 1 ? fmt::format("topic {}", *names.begin())
+                                               : fmt::format("{} topics", names.size()),
+                             topics_.size(), topics_.name_bytes(), limits.topics_max, limits.name_bytes_max),
+                 "raftctl topic delete NAME");
+}
+
+void State::create_topics(const EntryHeader& header, const pb::CreateTopics& params) {
+    const auto names = plan_creation(params);
+    if (!names) return;
+    std::vector<NamedTopic> added;
+    for (std::string_view name : *names) added.push_back({{make_topic_id(Index{header.index}, added.size())}, name});
+    topics_.add(added);
+}
+
+void State::delete_topics(const pb::DeleteTopics& params, ApplyResult& effects) {
+    std::set<TopicId> ids;
+    for (const pb::TopicInfo& topic : params.topics())
+        if (topics_.find(topic.id()) != nullptr) ids.insert(topic.id());
+    effects.deleted_topics.assign(ids.begin(), ids.end());
+    topics_.remove(effects.deleted_topics);
+    for (TopicId id : ids) retention_.remove_cursors_of(id);
 }
 
 void State::apply_membership(const EntryHeader& header, ByteView body) {
@@ -257,7 +311,7 @@ uint64_t State::memory_bytes() const {
     return result_count_ * kResultBytes +
            producers_.size() * (sizeof(Producer) + kProducerNodeBytes + kEmptyResultsBytes) + names +
            by_id_.bucket_count() * sizeof(void*) + used_ids_.size() * kSetEntryBytes + configs +
-           archives_.memory_bytes() + retention_.memory_bytes() + evicted_.memory_bytes();
+           archives_.memory_bytes() + retention_.memory_bytes() + evicted_.memory_bytes() + topics_.memory_bytes();
 }
 
 uint64_t State::memory_bytes_max(const StateLimits& limits) {
@@ -267,7 +321,8 @@ uint64_t State::memory_bytes_max(const StateLimits& limits) {
            limits.producers_max * (sizeof(Producer) + kProducerNodeBytes + kEmptyResultsBytes + kResultBlockBytes +
                                    kResultBytes + kProducerNameBytesMax + 1 + kBuckets) +
            kConfigs + ArchiveBounds::memory_bytes_max(limits.archive) +
-           RetentionState::memory_bytes_max(limits.retention) + EvictedProducers::memory_bytes_max(limits.evicted_max);
+           RetentionState::memory_bytes_max(limits.retention) + EvictedProducers::memory_bytes_max(limits.evicted_max) +
+           TopicTable::memory_bytes_for(limits.topics.topics_max, limits.topics.name_bytes_max);
 }
 
 // Serialization. The store's contents are untrusted: invalid values are treated as corruption, and the state
@@ -314,6 +369,7 @@ StoreBatch State::encode() const {
     archives_.encode_into(content);
     retention_.encode_into(content);
     evicted_.encode_into(content);
+    topics_.encode([&](std::string key, std::string value) { content.keys[std::move(key)] = std::move(value); });
     return content;
 }
 
@@ -326,12 +382,9 @@ public:
             return header_.has_value();
         }
         if (auto id = parse_state_key(key, kProducerKeys)) return decode_producer(*id, value);
-        if (auto id = parse_results_key(key)) {
-            const auto decoded = decode_results(value);
-            std::vector<BatchResult>& results = results_[*id];
-            if (decoded) results.insert(results.end(), decoded->begin(), decoded->end());
-            return decoded.has_value();
-        }
+        if (auto id = parse_results_key(key)) return decode_result_block(*id, key, value);
+        if (auto id = parse_results_key(key, kPositionKeys)) return decode_positions(*id, key, value);
+        if (auto first = parse_state_key(key, kTopicKeys)) return topics_.decode_block(*first, value);
         if (auto id = parse_state_key(key, kUsedIdKeys)) return used_ids_.insert(NodeId{*id}).second && value.empty();
         if (auto index = parse_state_key(key, kConfigKeys)) {
             configs_[Index{*index}] = value;
@@ -351,13 +404,14 @@ public:
 
     /// Returns the assembled state, or std::nullopt if the decoded values are inconsistent.
     std::optional<State> finish(const StateLimits& limits, const LogPoint& applied) {
-        if (!header_ || !(limits_of(*header_, limits.archive.log_bytes) == limits) ||
+        if (!header_ || !(limits_of(*header_, limits) == limits) || !topics_.is_consistent(applied.index) ||
             producers_.size() > limits.producers_max || configs_.size() > kConfigsKept ||
             (!configs_.empty() && configs_.rbegin()->first > applied.index))
             return std::nullopt;
         State state(limits, applied, header_->feature_level);
         state.used_ids_ = std::move(used_ids_);
         state.configs_ = std::move(configs_);
+        state.topics_ = std::move(topics_);
         if (!restore_archives(state) || !restore_retention(state) || !restore_producers(state) ||
             !state.evicted_.load(*header_, evicted_))
             return std::nullopt;
@@ -365,15 +419,36 @@ public:
     }
 
 private:
-    /// `log_bytes` is not stored, because it does not affect the state.
-    static StateLimits limits_of(const StateHeader& header, uint64_t log_bytes) {
+    /// Takes the limits that the header does not store from `defaults`.
+    static StateLimits limits_of(const StateHeader& header, const StateLimits& defaults) {
         return {header.producers_max,
                 header.results_each_max,
                 header.results_total_max,
                 header.producer_idle_ms,
-                {header.archive_bytes_max, header.archive_entries_max, header.archive_marks_max, log_bytes},
+                {header.archive_bytes_max, header.archive_entries_max, header.archive_marks_max,
+                 defaults.archive.log_bytes},
                 {header.cursors_max, header.checkpoints_max, header.uploads_max, header.upload_distance},
-                header.evicted_max};
+                header.evicted_max,
+                defaults.topics};
+    }
+
+    bool decode_result_block(uint64_t id, std::string_view key, std::string_view value) {
+        const auto decoded = decode_results(value);
+        if (!decoded) return false;
+        std::vector<BatchResult>& results = results_[id];
+        result_blocks_[std::string(key.substr(1))] = {results.size(), decoded->size()};
+        for (const BatchResultRecord& record : *decoded) results.push_back({record});
+        return true;
+    }
+
+    /// Relies on the keys of all results sorting before the keys of their positions.
+    bool decode_positions(uint64_t id, std::string_view key, std::string_view value) {
+        const auto block = result_blocks_.find(key.substr(1));
+        if (block == result_blocks_.end()) return false;
+        ByteReader reader(as_bytes(value));
+        for (BatchResult& result : std::span(results_[id]).subspan(block->second.first, block->second.second))
+            result.position = reader.get<uint64_t>();
+        return reader.is_at_end();
     }
 
     bool decode_producer(uint64_t id, std::string_view value) {
@@ -403,7 +478,7 @@ private:
         RetentionState retention(state.limits_.retention, Lsn{}, header_->feature_level);
         for (const auto& [key, value] : retention_)
             if (!retention.decode_entry(key, value)) return false;
-        if (!retention.is_consistent(state.point_, state.archives_.bytes_total())) return false;
+        if (!retention.is_consistent(state.point_, state.archives_.bytes_total(), state.topics_)) return false;
         state.retention_ = std::move(retention);
         return true;
     }
@@ -437,6 +512,9 @@ private:
     std::optional<StateHeader> header_;
     std::map<uint64_t, Producer> producers_;
     std::map<uint64_t, std::vector<BatchResult>> results_;
+    /// The start and size of each block within results_, by its key without the kind.
+    std::map<std::string, std::pair<size_t, size_t>, std::less<>> result_blocks_;
+    TopicTable topics_;
     std::set<NodeId> used_ids_;
     std::map<Index, std::string> configs_;
     std::map<Index, ArchiveMarkRecord> marks_;

@@ -23,12 +23,22 @@
 #include "daemon/state/retention.h"
 #include "snapshot/state/state_format.h"
 #include "snapshot/state/store.h"
+#include "snapshot/state/topic_table.h"
 
 namespace raftd::pb {
 class CloseProducer;
-}
+class CreateTopics;
+class DeleteTopics;
+}  // namespace raftd::pb
 
 namespace raftd::daemon {
+
+/// Limits on topics. They must be identical on all members.
+struct TopicLimits {
+    uint64_t topics_max = 100'000;
+    uint64_t name_bytes_max = 8u << 20;  // for all names together
+    bool operator==(const TopicLimits&) const = default;
+};
 
 /// Limits on the replicated state. They must be identical on all members, so they are constants of a feature
 /// level and not settings. Only tests and the simulator use smaller values, for a whole cluster.
@@ -43,6 +53,7 @@ struct StateLimits {
     ArchiveLimits archive{};
     RetentionLimits retention{};
     uint64_t evicted_max = 50'000;  // the number of evicted producers to remember
+    TopicLimits topics{};
     bool operator==(const StateLimits&) const = default;
 };
 
@@ -50,7 +61,10 @@ struct StateLimits {
 /// when they are idle.
 inline constexpr uint64_t kProducerQuotaMin = 16;
 
-using BatchResult = snapshot::BatchResultRecord;
+/// The result of a producer's batch. `body_checksum` holds the batch_fingerprint().
+struct BatchResult : snapshot::BatchResultRecord {
+    uint64_t position = 0;  // of the first record; 0 if the batch has no topic or the position is no longer known
+};
 
 /// The replicated state of an idempotent producer, used to deduplicate its retried batches.
 struct Producer {
@@ -83,9 +97,11 @@ struct ApplyResult {
     std::optional<uint32_t> feature_level;     // the new level, if the entry raised it
     bool ends_archive = false;                 // the entry is the last of an archive
     std::optional<RetentionResult> retention;  // set if the entry could affect retention
+    std::vector<TopicId> deleted_topics;       // sorted
+    bool has_invalid_position = false;         // the batch does not continue its topic; a leader never appends one
 };
 
-/// The replicated state machine: producers, recent configurations, archive boundaries and retention.
+/// The replicated state machine: producers, topics, recent configurations, archive boundaries and retention.
 class State {
 public:
     /// Creates the initial state for a log that starts after `base`, with the members in `genesis`.
@@ -120,6 +136,10 @@ public:
     std::vector<uint64_t> idle_producers(uint64_t now_ms, size_t count) const;
     /// Returns the earliest log time at which idle_producers() can return a producer.
     uint64_t earliest_idle_ms() const;
+    const snapshot::TopicTable& topics() const { return topics_; }
+    /// Returns the distinct names in `params` that do not exist yet, in order of name. Fails with `bad_input` if the
+    /// request is invalid, and with `conflict` if the feature level is too low or a limit would be exceeded.
+    Result<std::vector<std::string_view>> plan_creation(const pb::CreateTopics& params) const;
     /// Returns every member ID that has appeared in a configuration. These IDs must not be reused.
     const std::set<NodeId>& used_ids() const { return used_ids_; }
     /// Returns the bodies of the last kConfigsKept membership entries, keyed by index.
@@ -153,6 +173,8 @@ private:
     void apply_command(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
     void open_producer(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
     void close_producer(const pb::CloseProducer& params, ApplyResult& effects);
+    void create_topics(const EntryHeader& header, const pb::CreateTopics& params);
+    void delete_topics(const pb::DeleteTopics& params, ApplyResult& effects);
     Producer* find_mutable(uint64_t id);
     void add_producer(Producer&& producer);
     bool remove_producer(uint64_t id);
@@ -165,6 +187,7 @@ private:
     uint32_t feature_level_;
     ArchiveBounds archives_;
     RetentionState retention_;
+    snapshot::TopicTable topics_;
     std::map<uint64_t, Producer> producers_;
     std::unordered_map<uint64_t, Producer*> by_id_;
     std::map<std::string_view, Producer*> by_name_;

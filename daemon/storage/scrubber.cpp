@@ -5,7 +5,6 @@
 #include "base/check.h"
 #include "daemon/storage/repair.h"
 #include "snapshot/archive_reader.h"
-#include "snapshot/sha256.h"
 
 namespace raftd::daemon {
 namespace {
@@ -22,7 +21,7 @@ constexpr Duration kReportLifetime = seconds(60);
 struct Scrubber::ArchiveJob {
     std::string dir;
     snapshot::ArchiveInfo archive;
-    snapshot::Sha256Hasher hasher;
+    snapshot::ContentVerifier verifier;
     size_t frame = 0;  // the next frame to read
     // Results:
     bool complete = false, missing = false;
@@ -45,19 +44,16 @@ struct Scrubber::ArchiveJob {
         for (; frame < reader.frames().size() && bytes < kVerifyStepBytes; ++frame) {
             at = reader.frames()[frame].before;
             TRY(content, reader.read_frame(frame));
-            hasher.add(content);
+            verifier.add(content);
             bytes += content.size();
             entries += reader.frame_end(frame).index - at.index;
             at = reader.frame_end(frame);
         }
         complete = frame == reader.frames().size();
         if (!complete) return {};
-        const snapshot::Sha256 hash = hasher.finish();
-        if (std::equal(hash.begin(), hash.end(), archive.hash.begin(),
-                       [](std::byte a, uint8_t b) { return static_cast<uint8_t>(a) == b; }))
-            return {};
-        at = archive.before;
-        return raftd::error(Errc::damaged, path + " at byte 0: content hash mismatch");
+        const Result<void> verified = verifier.finish(reader);
+        if (!verified) at = archive.before;
+        return verified;
     }
 };
 

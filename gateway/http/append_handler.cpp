@@ -85,6 +85,7 @@ HttpError to_append_error(const AppendResult& result) {
         case Refusal::out_of_order: add_observed(Reason::out_of_order, "last_sequence"); break;
         case Refusal::expired: http_error.error.reason = Reason::producer_expired; break;
         case Refusal::sequence_reused: http_error.error.reason = Reason::sequence_reused; break;
+        case Refusal::no_topic: http_error.error.reason = Reason::no_topic; break;
         case Refusal::other: break;
     }
     return http_error;

@@ -46,20 +46,32 @@ struct TrimResult {
     std::string held_by;           // name of the cursor with that hold
 };
 
-/// A named position in the log, stored by the cluster for a consumer.
+/// A named stream of records within the log. Its records have the positions 1, 2, 3 and so on.
+struct TopicInfo {
+    uint64_t id = 0;  // differs from the ID of an earlier topic with the same name
+    std::string name;
+    uint64_t next_position = 1;  // the position that the next appended record will get
+    bool is_new = false;         // the call that returned this value created the topic
+};
+
+/// A named position in the log or in a topic, stored by the cluster for a consumer.
 struct Cursor {
-    std::string name;   // unique within the cluster
-    Lsn lsn{};          // the next record to read
+    std::string name;   // unique within the topic, or among the cursors without a topic
+    Lsn lsn{};          // the next record to read; 0 for the cursor of a topic
     bool hold = false;  // if true, records at or above `lsn` are not trimmed
     /// If set, the hold expires once it retains more than this many bytes.
     std::optional<uint64_t> hold_bytes_max = {};
     uint64_t updated_ms = 0;    // time of the last update by the log's clock, in Unix milliseconds
     bool hold_expired = false;  // the hold expired because of `hold_bytes_max`
-    uint64_t lag_records = 0;   // number of records at or after `lsn`, including trimmed ones
+    uint64_t lag_records = 0;   // number of records at or after the cursor, including trimmed ones
     /// The age of the oldest unprocessed record in milliseconds. Is 0 without lag, and empty if
     /// the age is unknown.
     std::optional<uint64_t> lag_ms = {};
-    bool is_trimmed = false;  // `lsn` is below the first LSN of the log
+    /// True if the next record to read was trimmed. For the cursor of a topic, the leader finds this out in the
+    /// background, so the first request after the cursor has moved may report false.
+    bool is_trimmed = false;
+    std::string topic = {};  // empty for a cursor of the entire log
+    uint64_t position = 0;   // the next record to read in `topic`
 };
 
 /// Describes a snapshot of application state that the cluster stores. It covers all records through `upto`.

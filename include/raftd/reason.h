@@ -19,9 +19,12 @@ enum class Reason : uint32_t {
     trimmed = 5,             // the LSN is before the start of the log
     beyond_end = 6,          // the LSN is after the end of the log
     unsupported_header = 7,  // the gateway cannot honor a header of the HTTP request
+    no_topic = 8,            // the topic does not exist or was deleted
+    topic_limit = 9,         // the cluster cannot hold more topics
+    feature_level = 10,      // the request needs a higher feature level
 
     // Appends and conditional changes
-    condition_failed = 20,      // the next LSN is not the expected one
+    condition_failed = 20,      // the next LSN or position is not the expected one
     fenced = 21,                // the producer was reopened with a newer epoch
     out_of_order = 22,          // the sequence number is not the producer's next one
     producer_expired = 23,      // the cluster no longer knows the producer

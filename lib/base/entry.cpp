@@ -11,7 +11,25 @@ namespace {
 constexpr uint32_t kChainedBytes = 88;  // the header bytes before the `chain` field
 static_assert(offsetof(EntryHeader, chain) == kChainedBytes);
 
+/// Returns the size of the `count` lengths at the start of `body` plus their sum, or UINT64_MAX if `body` is too short
+/// for the lengths.
+uint64_t records_bytes(uint32_t count, ByteView body) {
+    uint64_t total = uint64_t{count} * 4;
+    if (total > body.size()) return UINT64_MAX;
+    for (uint32_t i = 0; i < count; ++i) {
+        uint32_t length;
+        std::memcpy(&length, body.data() + uint64_t{i} * 4, 4);
+        total += length;
+    }
+    return total;
+}
+
 }  // namespace
+
+uint64_t batch_fingerprint(const EntryHeader& header) {
+    if (header.topic == 0) return header.body_checksum;
+    return checksum({reinterpret_cast<const std::byte*>(&header.topic), sizeof header.topic}, header.body_checksum);
+}
 
 uint64_t chain_after(uint64_t previous_chain, const EntryHeader& header) {
     return checksum({reinterpret_cast<const std::byte*>(&header), kChainedBytes}, previous_chain);
@@ -41,10 +59,11 @@ const char* text_of(EntryError entry_error) {
 // Entry kinds from newer versions pass this check. A member that has to apply such an entry reports that it
 // is too old (H17).
 EntryError check_header_format(const EntryHeader& header) {
-    if (header.kind < EntryKind::batch || header.codec != 0 || header.flags != 0 || header.reserved[0] != 0 ||
-        header.reserved[1] != 0)
+    if (header.kind < EntryKind::batch || header.codec != 0 || (header.flags & ~kEntryHasMetadata) != 0 ||
+        (header.topic == 0 && header.position != 0))
         return EntryError::invalid_header;
     if (header.kind != EntryKind::batch) {
+        if (header.flags != 0 || header.topic != 0) return EntryError::invalid_header;
         return header.record_count == 0 ? EntryError::none : EntryError::invalid_records;
     }
     if (header.record_count == 0 || uint64_t{header.record_count} * 4 > header.body_bytes)
@@ -64,14 +83,9 @@ EntryError check_body(const EntryHeader& header, ByteView body) {
     if (body.size() != header.body_bytes) return EntryError::truncated;
     if (checksum(body) != header.body_checksum) return EntryError::checksum_mismatch;
     if (header.kind != EntryKind::batch) return EntryError::none;
-    uint64_t total = uint64_t{header.record_count} * 4;
-    if (header.record_count == 0 || total > body.size()) return EntryError::invalid_records;
-    for (uint32_t i = 0; i < header.record_count; ++i) {
-        uint32_t length;
-        std::memcpy(&length, body.data() + uint64_t{i} * 4, 4);
-        total += length;
-    }
-    return total == body.size() ? EntryError::none : EntryError::invalid_records;
+    const uint64_t total = records_bytes(header.record_count, body);
+    const bool has_valid_size = (header.flags & kEntryHasMetadata) != 0 ? total < body.size() : total == body.size();
+    return header.record_count != 0 && has_valid_size ? EntryError::none : EntryError::invalid_records;
 }
 
 const EntryHeader* EntryCursor::next() & {
@@ -119,6 +133,13 @@ std::optional<ByteView> RecordReader::next() {
     payload_ = payload_.subspan(length);
     --remaining_;
     return record;
+}
+
+std::optional<RecordReader> read_metadata(const EntryHeader& header, ByteView body) {
+    if ((header.flags & kEntryHasMetadata) == 0) return std::nullopt;
+    const ByteView block = body.subspan(records_bytes(header.record_count, body));
+    if (records_bytes(header.record_count, block) != block.size()) return std::nullopt;
+    return RecordReader(header, block);
 }
 
 }  // namespace raftd

@@ -1,8 +1,8 @@
 // The log entry format, which is the same on disk, on the wire and in memory (docs/formats.md).
 //
 // An entry is a 96-byte little-endian header followed by a body. The body of a batch consists of
-// `record_count` u32 lengths followed by the concatenated records. The chain is a running hash of the log, so
-// two members can compare their logs by comparing (index, chain).
+// `record_count` u32 lengths followed by the concatenated records and an optional metadata block. The chain is
+// a running hash of the log, so two members can compare their logs by comparing (index, chain).
 #pragma once
 
 #include <cstdint>
@@ -14,12 +14,15 @@
 
 namespace raftd {
 
+/// EntryHeader flag: the records of the batch are followed by a metadata block, which members never interpret.
+inline constexpr uint16_t kEntryHasMetadata = 1;
+
 /// The fixed-size header that precedes the body of every log entry.
 struct EntryHeader {
     uint32_t body_bytes;
     EntryKind kind;
     uint8_t codec;   // always 0 (uncompressed)
-    uint16_t flags;  // must be 0
+    uint16_t flags;  // kEntryHasMetadata
     uint32_t record_count;
     uint32_t producer_epoch;
     uint64_t term;
@@ -29,7 +32,8 @@ struct EntryHeader {
     uint64_t producer;      // index of the producer's registration, or 0 if there is no producer
     uint64_t sequence;
     uint64_t body_checksum;  // XXH3-64 of the body
-    uint64_t reserved[2];    // must be 0
+    uint64_t topic;          // ID of the batch's topic, or 0 if there is none
+    uint64_t position;       // position of the first record in the topic, or 0 if there is no topic
     uint64_t chain;          // XXH3-64 of the preceding 88 bytes, seeded with the previous chain
 };
 static_assert(sizeof(EntryHeader) == 96);
@@ -49,6 +53,9 @@ struct LogPoint {
 /// Returns the size in bytes of the entry, including its header.
 constexpr uint64_t encoded_bytes(const EntryHeader& header) { return uint64_t{kEntryHeaderBytes} + header.body_bytes; }
 inline EntryId id_of(const EntryHeader& header) { return {Term{header.term}, Index{header.index}}; }
+/// Returns the value by which a retry of a batch is distinguished from a different batch. The value covers the body
+/// and the topic, and equals the body checksum for a batch without a topic.
+uint64_t batch_fingerprint(const EntryHeader& header);
 
 /// Computes the `chain` field of `header` from its other fields and the chain of the previous entry.
 uint64_t chain_after(uint64_t previous_chain, const EntryHeader& header);
@@ -65,7 +72,7 @@ void finalize_header(EntryHeader& header, const LogPoint& previous, Term term, u
 enum class EntryError : uint8_t {
     none,
     truncated,        // the size of the body differs from body_bytes
-    invalid_header,   // invalid kind, unknown codec or flags, or nonzero reserved bytes
+    invalid_header,   // invalid kind, unknown codec or flags, or a misplaced topic or position
     out_of_sequence,  // the index, term, LSN or timestamp does not follow the previous entry
     chain_mismatch,
     checksum_mismatch,
@@ -74,14 +81,13 @@ enum class EntryError : uint8_t {
 /// Returns a short description of `entry_error` for use in messages.
 const char* text_of(EntryError entry_error);
 
-/// Checks that the kind of `header` is nonzero, that its codec, flags and reserved bytes are zero, and that
-/// its record count is possible. Returns EntryError::none if so. Accepts kinds that this version does not
-/// know.
+/// Checks that the kind of `header` is nonzero, that its codec and flags are known, and that its topic and record
+/// count are possible. Returns EntryError::none if so. Accepts kinds that this version does not know.
 EntryError check_header_format(const EntryHeader& header);
 /// Checks that the index, term, LSN, timestamp and chain of `header` follow `previous`. Returns
 /// EntryError::none if they do.
 EntryError check_continuity(const LogPoint& previous, const EntryHeader& header);
-/// Verifies the size and checksum of `body` and, for a batch, that the record lengths add up to its size
+/// Verifies the size and checksum of `body` and, for a batch, that the record lengths match its size
 /// (H16). Returns EntryError::none if the body is valid.
 EntryError check_body(const EntryHeader& header, ByteView body);
 
@@ -128,5 +134,9 @@ private:
     ByteView lengths_, payload_;
     uint32_t remaining_;
 };
+
+/// Returns a reader for the metadata block of a batch, which has the layout of a batch body with one item per record.
+/// Returns std::nullopt if there is no block or its layout is invalid. The body must have passed check_body().
+std::optional<RecordReader> read_metadata(const EntryHeader& header, ByteView body);
 
 }  // namespace raftd

@@ -9,6 +9,9 @@
 
 namespace raftd::proto {
 
+/// The newest version of the protocol between clients and members. Version 2 adds topics and record metadata.
+inline constexpr uint32_t kClientProtocolVersion = 2;
+
 /// The outcome of an append. `committed`, `repeated` and `repeated_forgotten` mean that the batch is
 /// committed, and `unknown` means that it may be. Every other code guarantees that this request had no effect
 /// and never will. An earlier request with the same sequence number may still have been committed; see
@@ -29,10 +32,11 @@ enum class AppendCode : uint32_t {
     expired = 10,             // unknown producer ID; the producer was closed or evicted
     out_of_order = 11,        // not the next sequence number; lsn_first is the last one used
     sequence_reused = 12,     // the sequence number was used for a different batch
-    condition_failed = 13,    // expect_lsn is not the next LSN; lsn_first is the next LSN
+    condition_failed = 13,    // the expected LSN or position is wrong; lsn_first is the next one
     repeated = 14,            // duplicate of a committed batch; repeats the original result
     repeated_forgotten = 15,  // duplicate of a committed batch whose LSNs are no longer known
-    denied = 16               // the client lacks the append permission
+    denied = 16,              // the client lacks the append permission
+    no_topic = 17,            // no topic has the batch's topic ID
 };
 
 /// The maximum number of in-flight appends per producer. The cluster remembers this many results per producer
@@ -47,7 +51,8 @@ inline constexpr uint32_t kAppendResume = 1;
 
 /// Appends one batch. The frame's `stream` identifies the request. The body directly follows `draft`, so that
 /// the leader can finalize the entry in place. `draft` contains the fields set by make_batch_header() and, if
-/// there is a producer, its ID, epoch and sequence number. All other fields are zero.
+/// there is a producer, its ID, epoch and sequence number. `draft` may also have a topic and flags. If its position is
+/// not 0, the first record must receive that position. All other fields are zero.
 struct AppendRequest {
     uint32_t size;        // size of this struct
     uint32_t flags;       // kAppendResume
@@ -57,7 +62,8 @@ struct AppendRequest {
 static_assert(sizeof(AppendRequest) == 112);
 
 /// The results of `count` appends, which follow as AppendResponseItems and are included in `size`. The items
-/// are not necessarily in request order, so match them to requests by `stream`.
+/// are not necessarily in request order, so match them to requests by `stream`. If any of the batches was committed
+/// to a topic, the items are followed by `count` u64 positions of first records, which `size` includes as well.
 struct AppendResponse {
     uint32_t size;
     uint32_t count;
@@ -87,6 +93,9 @@ enum class TailFrom : uint32_t {
 inline constexpr uint32_t kTailFollow = 1;
 /// TailOpen flag: perform a ReadIndex first, so that the tail includes every previously acknowledged append.
 inline constexpr uint32_t kTailLinearizable = 2;
+/// TailOpen flag: read only one topic. The request is a TopicTailOpen, and the data frames start with TopicData. All
+/// LSNs in the request and in TailEnd are positions. TailFrom::index is not allowed.
+inline constexpr uint32_t kTailTopic = 4;
 
 /// Opens a stream of committed entries, identified by the frame's `stream`. The member sends data as long as
 /// the stream has flow-control credit.
@@ -105,6 +114,14 @@ struct TailOpenWithOptions {
     uint64_t options;
 };
 inline constexpr uint64_t kTailCanWait = 1;  // option: the client understands kTailWaiting
+/// Option: append the names of a frame's topics to TailData, within `size`. Each name is encoded as the u64 topic ID,
+/// a u32 length and the text, in order of ID. Deleted topics are omitted. The names consume credit.
+inline constexpr uint64_t kTailTopicNames = 2;
+/// The request for a tail with kTailTopic.
+struct TopicTailOpen {
+    TailOpenWithOptions request;  // `size` includes the topic
+    uint64_t topic;
+};
 /// Grants a tail additional flow-control credit.
 struct TailCredit {
     uint32_t size;
@@ -136,6 +153,16 @@ struct TailData {
     uint64_t commit_index;
     uint64_t first_lsn;  // the oldest available LSN; earlier records in a batch count as trimmed
 };
+/// Carries batches of one topic. The struct is followed by one u64 per entry, within `size`: the chain of the entry
+/// that precedes it in the log. The client can therefore verify each header, and detects gaps by position. A batch
+/// that contains the start position is sent in full. The first frame is sent even if there are no entries yet.
+struct TopicData {
+    uint32_t size;
+    uint32_t flags;          // kTailCaughtUp
+    uint64_t position;       // of the next record to deliver; 0 until a record with the requested time exists
+    uint64_t last_position;  // of the topic, as known to the sender
+    uint64_t last_lsn;       // of the log; with kTailCaughtUp, the topic has no unsent record up to this LSN
+};
 /// The reason why a tail ended.
 enum class TailCode : uint32_t {
     end = 0,          // all requested records were sent
@@ -145,8 +172,9 @@ enum class TailCode : uint32_t {
     busy = 4,
     bad_request = 5,
     damaged = 6,
-    lagging = 7,  // the member has lagged for a long time or by more than max_lag_ms
-    denied = 8,   // the client lacks the read permission
+    lagging = 7,   // the member has lagged for a long time or by more than max_lag_ms
+    denied = 8,    // the client lacks the read permission
+    no_topic = 9,  // the topic was deleted
 };
 /// The last frame of a tail. The meaning of `lsn` depends on `code`.
 struct TailEnd {

@@ -4,7 +4,7 @@
 #include <cstring>
 
 #include "base/format.h"
-#include "view/json.h"
+#include "proto/control.pb.h"
 #include "view/text.h"
 
 namespace raftd::view {
@@ -123,16 +123,37 @@ std::string encode_base64(ByteView bytes) {
     return text;
 }
 
-std::string format_data_field(ByteView data, DataEncoding encoding) {
+std::string format_data_field(ByteView data, DataEncoding encoding, const std::string& name) {
     bool text = encoding == DataEncoding::text || (encoding == DataEncoding::automatic && is_utf8(as_text(data)));
-    if (text) return "\"data\":" + quote_json(as_text(data));
-    return "\"data_base64\":\"" + encode_base64(data) + "\"";
+    if (text) return "\"" + name + "\":" + quote_json(as_text(data));
+    return "\"" + name + "_base64\":\"" + encode_base64(data) + "\"";
+}
+
+/// Returns the `key` and `headers` fields, each followed by a comma. Omits metadata that cannot be parsed, because
+/// members store any bytes.
+static std::string format_metadata_fields(ByteView encoded, DataEncoding encoding) {
+    pb::RecordMetadata metadata;
+    if (!metadata.ParseFromArray(encoded.data(), static_cast<int>(encoded.size()))) return {};
+    std::string json = metadata.has_key() ? format_data_field(as_bytes(metadata.key()), encoding, "key") + "," : "";
+    if (metadata.headers().empty()) return json;
+    json += "\"headers\":[";
+    for (const pb::RecordMetadata::Header& header : metadata.headers())
+        json +=
+            "{" + format_data_field(as_bytes(header.name()), DataEncoding::automatic, "name") + "," +
+            (header.has_value() ? format_data_field(as_bytes(header.value()), encoding, "value") : "\"value\":null") +
+            "},";
+    json.back() = ']';
+    return json + ",";
 }
 
 std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView data, DataEncoding encoding,
-                               uint64_t bytes_max) {
+                               uint64_t bytes_max, const RecordExtras& extras) {
     std::string json =
         "{\"schema\":1,\"lsn\":" + std::to_string(lsn) + ",\"timestamp_ms\":" + std::to_string(timestamp_ms) + ",";
+    if (extras.topic != 0)
+        json += "\"topic\":" + (extras.topic_name.empty() ? "null" : quote_json(extras.topic_name)) +
+                ",\"position\":" + std::to_string(extras.position) + ",";
+    if (!extras.metadata.empty()) json += format_metadata_fields(extras.metadata, encoding);
     if (data.size() > bytes_max) {
         json += "\"size\":" + std::to_string(data.size()) + ",";
         size_t end = bytes_max;
@@ -141,6 +162,10 @@ std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView dat
         data = data.first(bytes_max - end < 4 ? end : bytes_max);
     }
     return json + format_data_field(data, encoding) + "}";
+}
+
+Json topic_to_json(std::string_view name, uint64_t id, uint64_t next_position) {
+    return Json::object().add("name", name).add("id", id).add("next_position", next_position);
 }
 
 }  // namespace raftd::view

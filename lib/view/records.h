@@ -8,6 +8,7 @@
 
 #include "base/bytes.h"
 #include "base/result.h"
+#include "view/json.h"
 
 namespace raftd::view {
 
@@ -61,12 +62,20 @@ private:
 /// Appends `data` to `into` with the given framing. If `escape` is true, writes control bytes as \xNN so that
 /// the output is safe for a terminal.
 void write_record(std::string& into, Framing framing, ByteView data, bool escape);
+/// The optional parts of a record in JSON. See client::Record for the meaning of the fields.
+struct RecordExtras {
+    uint64_t topic = 0, position = 0;
+    std::string_view topic_name = {};
+    ByteView metadata = {};
+};
 /// Returns a record in the format of `raftctl tail -o jsonl`, without a newline. Data longer than `bytes_max`
-/// is truncated, and a "size" field then gives the full length.
+/// is truncated, and a "size" field then gives the full length. "topic" is null if the topic was deleted.
 std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView data, DataEncoding encoding,
-                               uint64_t bytes_max = UINT64_MAX);
-/// Returns `"data":"..."` or `"data_base64":"..."` for inclusion in a record's JSON object.
-std::string format_data_field(ByteView data, DataEncoding encoding);
+                               uint64_t bytes_max = UINT64_MAX, const RecordExtras& extras = {});
+/// Returns `"data":"..."` or `"data_base64":"..."` for inclusion in a JSON object, with `name` in place of `data`.
+std::string format_data_field(ByteView data, DataEncoding encoding, const std::string& name = "data");
+/// Returns a topic in the form that raftctl and the gateway publish.
+Json topic_to_json(std::string_view name, uint64_t id, uint64_t next_position);
 std::string encode_base64(ByteView bytes);
 
 }  // namespace raftd::view

@@ -6,7 +6,7 @@
 // independently. Members confirm that their results match by exchanging the genesis hash in the handshake.
 //
 // A point-in-time restore ends the log at an earlier batch boundary, rewrites the last archive and drops all
-// producers and cursors from the state. All I/O blocks. Not thread-safe.
+// producers and cursors from the state. Topics are kept as of that boundary. All I/O blocks. Not thread-safe.
 #pragma once
 
 #include <functional>

@@ -1,8 +1,10 @@
 #include "snapshot/backup/restored_state.h"
 
 #include "base/format.h"
+#include "proto/control.pb.h"
 #include "snapshot/datadir/cluster_config.h"
 #include "snapshot/state/state_format.h"
+#include "snapshot/state/topic_table.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -50,7 +52,7 @@ Result<void> roll_back_state(const BackupReader& backup, const LogPoint& at, uin
         const auto& [key, value] = item;
         // It is unknown how much each named producer had appended at the restore point.
         if (is_named_producer(key, value) || is_key_kind(key, kEvictedProducerKeys)) header->evicted_incomplete = 1;
-        if (is_key_kind(key, kProducerKeys) || is_key_kind(key, kResultKeys) ||
+        if (is_key_kind(key, kProducerKeys) || is_key_kind(key, kResultKeys) || is_key_kind(key, kPositionKeys) ||
             is_key_kind(key, kEvictedProducerKeys) || parse_cursor_key(key))
             return true;
         if (auto first = parse_state_key(key, kArchiveMarkKeys)) {
@@ -64,6 +66,66 @@ Result<void> roll_back_state(const BackupReader& backup, const LogPoint& at, uin
     state.keys[state_key(kArchiveMarkKeys, raw(at.index) + 1)] =
         encode_archive_mark({raw(at.lsn_next), at.timestamp_ms, mark->bytes_before - dropped_bytes, record_bytes});
     state.keys[std::string(kStateHeaderKey)] = encode_state_header(*header);
+    return {};
+}
+
+/// Reconstructs the topics at a restore point from the final topic table and the entries after that point.
+class TopicRollback {
+public:
+    explicit TopicRollback(Index at) : at_(at) {}
+
+    /// Takes into account an entry after the restore point. Entries must be added in log order.
+    void add_dropped_entry(const EntryHeader& header, ByteView body) {
+        if (header.topic != 0) positions_.try_emplace(header.topic, header.position);
+        pb::Command command;
+        if (header.kind != EntryKind::command || !command.ParseFromArray(body.data(), static_cast<int>(body.size())))
+            return;
+        for (const pb::TopicInfo& deleted : command.request().delete_topics().topics())
+            add_topic({{deleted.id(), deleted.next_position(), at_}, deleted.name()});
+    }
+    /// Takes into account a topic as it was when it was deleted or when the backup ended.
+    void add_topic(const NamedTopic& topic) {
+        if (creation_index(topic.record.id) <= at_) topics_.try_emplace(topic.record.id, topic.record, topic.name);
+    }
+    TopicTable finish() const {
+        std::vector<NamedTopic> restored;
+        for (const auto& [id, topic] : topics_) {
+            const auto dropped = positions_.find(id);
+            const uint64_t next = dropped != positions_.end() ? dropped->second : topic.first.next_position;
+            restored.push_back({{id, next, next == 1 ? Index{} : std::min(topic.first.last_index, at_)}, topic.second});
+        }
+        TopicTable table;
+        table.add(restored);
+        return table;
+    }
+
+private:
+    Index at_;
+    std::map<TopicId, uint64_t> positions_;  // of each topic's first dropped batch
+    std::map<TopicId, std::pair<TopicRecord, std::string>> topics_;
+};
+
+/// Replaces the topics in `state` with those that existed at the plan's restore point.
+Result<void> roll_back_topics(const BackupReader& backup, const RestorePlan& plan, RestoredState& state) {
+    const RestorePoint& point = *plan.restore_point;
+    TopicTable saved;
+    for (const auto& [key, value] : state.keys)
+        if (const auto first = parse_state_key(key, kTopicKeys); first && !saved.decode_block(*first, value))
+            return corrupt_state_error(backup, "the topic table is invalid");
+    TopicRollback rollback(point.at.index);
+    for (size_t rank = 0; rank < saved.size(); ++rank) rollback.add_topic(saved.at_rank(rank));
+    for (size_t number = point.complete_archives; number < backup.snapshot().archives.size(); ++number) {
+        TRY(archive, backup.open_archive(number));
+        for (size_t frame = 0; frame < archive.frames().size(); ++frame) {
+            TRY(content, archive.read_frame(frame));
+            EntryCursor cursor(content);
+            while (const EntryHeader* header = cursor.next())
+                if (Index{header->index} > point.at.index) rollback.add_dropped_entry(*header, cursor.body());
+        }
+        if (!plan.should_continue()) return error(Errc::failed, "interrupted; nothing was created");
+    }
+    std::erase_if(state.keys, [](const auto& item) { return is_key_kind(item.first, kTopicKeys); });
+    rollback.finish().encode([&](std::string key, std::string value) { state.keys[key] = std::move(value); });
     return {};
 }
 
@@ -102,6 +164,8 @@ Result<RestoredState> build_restored_state(const BackupReader& backup, const Res
     if (plan.restore_point)
         TRY_VOID(roll_back_state(
             backup, at, total_content_bytes(backup.snapshot().archives) - total_content_bytes(archives), state));
+    if (plan.restore_point && header->feature_level >= kTopicsFeatureLevel)
+        TRY_VOID(roll_back_topics(backup, plan, state));
     ClusterConfig config;
     for (const GenesisMember& member : plan.members) {
         config.membership.current.push_back({.id = member.id, .learner = member.learner, .priority = member.priority});

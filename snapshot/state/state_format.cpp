@@ -48,11 +48,15 @@ std::optional<ArchiveMarkRecord> decode_archive_mark(std::string_view value) {
     return record;
 }
 
-std::string cursor_key(std::string_view name) { return std::string("n/").append(name); }
+std::string cursor_key(std::string_view name, TopicId topic) {
+    return (topic == 0 ? std::string("n/") : state_key(kTopicCursorKeys, topic)).append(name);
+}
 
-std::optional<std::string_view> parse_cursor_key(std::string_view key) {
-    if (!key.starts_with("n/")) return std::nullopt;
-    return key.substr(2);
+std::optional<CursorKey> parse_cursor_key(std::string_view key) {
+    if (key.starts_with("n/")) return CursorKey{key.substr(2)};
+    const TopicId topic = parse_state_key(key.substr(0, kKeyBytes), kTopicCursorKeys).value_or(0);
+    if (topic == 0) return std::nullopt;
+    return CursorKey{key.substr(kKeyBytes), topic};
 }
 
 std::string encode_retention_record(const RetentionRecord& record) { return encode_struct(record); }
@@ -104,13 +108,13 @@ std::optional<EvictedProducerRecord> decode_evicted_producer(std::string_view va
     return record;
 }
 
-std::string results_key(uint64_t producer, uint64_t block) {
-    return state_key(kResultKeys, producer) + state_key(kResultKeys, block).substr(2);
+std::string results_key(uint64_t producer, uint64_t block, char kind) {
+    return state_key(kind, producer) + state_key(kind, block).substr(2);
 }
 
-std::optional<uint64_t> parse_results_key(std::string_view key) {
+std::optional<uint64_t> parse_results_key(std::string_view key, char kind) {
     if (key.size() != kKeyBytes + 8) return std::nullopt;
-    return parse_state_key(key.substr(0, kKeyBytes), kResultKeys);
+    return parse_state_key(key.substr(0, kKeyBytes), kind);
 }
 
 std::optional<std::vector<BatchResultRecord>> decode_results(std::string_view value) {

@@ -7,6 +7,9 @@
 //   g/<number>   named producer that was evicted: EvictedProducerRecord
 //   a/<id><n>    results of a producer's recent batches, starting at sequence number
 //                n * kResultsPerBlock: BatchResultRecords
+//   b/<id><n>    topic positions of the results in a/<id><n>, as u64s; absent if all are 0
+//   o/<id>       a block of topics, starting with topic <id> (see snapshot/state/topic_table.h)
+//   q/<id><name> cursor of topic <id>: CursorRecord
 //   u/<id>       member ID that has been used; the value is empty
 //   c/<index>    body of a configuration entry
 //   m/<index>    start of an archive: ArchiveMarkRecord
@@ -23,18 +26,25 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/topic.h"
 
 namespace raftd::snapshot {
 
 inline constexpr std::string_view kStateHeaderKey = "f";
 inline constexpr char kProducerKeys = 'p', kResultKeys = 'a', kUsedIdKeys = 'u', kConfigKeys = 'c',
-                      kArchiveMarkKeys = 'm', kCheckpointKeys = 'k', kEvictedProducerKeys = 'g';
+                      kArchiveMarkKeys = 'm', kCheckpointKeys = 'k', kEvictedProducerKeys = 'g', kPositionKeys = 'b',
+                      kTopicKeys = 'o', kTopicCursorKeys = 'q';
 inline constexpr std::string_view kRetentionKey = "t";
 
-/// Returns the store key of the cursor `name`, which is `n/<name>`.
-std::string cursor_key(std::string_view name);
-/// Returns the cursor name in `key`, or std::nullopt if `key` is not a cursor key.
-std::optional<std::string_view> parse_cursor_key(std::string_view key);
+/// Returns the store key of the cursor `name` of `topic`, or of the entire log if `topic` is 0.
+std::string cursor_key(std::string_view name, TopicId topic = 0);
+/// The fields of a cursor's store key.
+struct CursorKey {
+    std::string_view name;  // points into the key
+    TopicId topic = 0;
+};
+/// Returns the fields of `key`, or std::nullopt if `key` is not a cursor key.
+std::optional<CursorKey> parse_cursor_key(std::string_view key);
 
 /// Returns the store key `<kind>/<number>`, with `number` encoded as 8 big-endian bytes.
 std::string state_key(char kind, uint64_t number);
@@ -133,10 +143,10 @@ std::optional<NamedProducer> decode_producer_record(std::string_view value);
 std::string encode_evicted_producer(const EvictedProducerRecord& record);
 std::optional<EvictedProducerRecord> decode_evicted_producer(std::string_view value);
 
-/// Returns the store key `a/<producer><block>` for one block of a producer's batch results.
-std::string results_key(uint64_t producer, uint64_t block);
-/// Returns the producer ID in a results key, or std::nullopt if `key` is not a results key.
-std::optional<uint64_t> parse_results_key(std::string_view key);
+/// Returns the store key `<kind>/<producer><block>` for one block of a producer's batch results or their positions.
+std::string results_key(uint64_t producer, uint64_t block, char kind = kResultKeys);
+/// Returns the producer ID in a key from results_key(), or std::nullopt if `key` has a different kind or form.
+std::optional<uint64_t> parse_results_key(std::string_view key, char kind = kResultKeys);
 /// Decodes a block of batch results, oldest first. Returns std::nullopt if `value` is empty or malformed.
 std::optional<std::vector<BatchResultRecord>> decode_results(std::string_view value);
 

@@ -113,7 +113,7 @@ struct Connection {
         pb::Hello hello;
         hello.set_magic(kMagic);
         hello.set_version_min(1);
-        hello.set_version_max(1);
+        hello.set_version_max(proto::kClientProtocolVersion);
         put(make_message_frame(FrameType::hello, 0, as_bytes(hello.SerializeAsString())));
         FrameHeader header{};
         ByteView payload;

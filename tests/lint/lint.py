@@ -26,7 +26,7 @@ LAYERS = {
     "raft": ["base"],
     "io": ["base"],
     "wal": ["io", "base"],
-    "snapshot": ["io", "base"],
+    "snapshot": ["io", "proto", "base"],
     "proto": ["base"], "conf": ["base"],
     "daemon": ["raft", "wal", "snapshot", "proto", "conf", "io", "base"],
     "client": ["proto", "io", "base"],

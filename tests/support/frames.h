@@ -28,7 +28,7 @@ inline pb::Hello client_hello() {
     pb::Hello hello;
     hello.set_magic(0x52414654);
     hello.set_version_min(1);
-    hello.set_version_max(1);
+    hello.set_version_max(proto::kClientProtocolVersion);
     return hello;
 }
 

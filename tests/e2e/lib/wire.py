@@ -24,8 +24,8 @@ def frame(kind, stream, fixed, rest=b""):
 
 
 def hello():
-    """Returns a Hello frame: magic 0x52414654 and versions 1 to 1, encoded as protobuf."""
-    message = bytes.fromhex("08d48c8592051001" "1801")
+    """Returns a Hello frame: magic 0x52414654 and versions 1 to 2, encoded as protobuf."""
+    message = bytes.fromhex("08d48c8592051001" "1802")
     return frame(1, 0, struct.pack("<I", 4 + len(message)) + message)
 
 

@@ -1,0 +1,61 @@
+// Translates topic names to IDs for a session's appends and tails, and creates missing topics on request.
+//
+// An ID stays valid until its topic is deleted, so IDs are cached without a time limit. A caller whose request is
+// refused with `no_topic` calls forget() and looks the name up again. Lookups that wait together share one request to
+// the leader.
+#pragma once
+
+#include <deque>
+#include <unordered_map>
+
+#include "client/leader_call.h"
+
+namespace raftd::client {
+
+/// A lookup of one name. The resolver abandons the lookup when the caller drops its reference.
+struct TopicLookup {
+    std::string name;
+    bool may_create = false;
+    TopicId id = 0;                      // set on success
+    std::shared_ptr<const Error> error;  // set on failure
+    bool is_done() const { return id != 0 || error; }
+};
+
+/// Looks up and caches topic IDs. A lookup has no timeout of its own. Single-threaded and sans-I/O.
+class TopicResolver {
+public:
+    TopicResolver(io::Network& network, ConnectionPool& pool, const ClientOptions& options, uint32_t& last_stream)
+        : options_(options), call_(network, pool, options, last_stream) {}
+
+    /// Returns the cached ID of the topic `name`, or 0 if there is none. The topic may have been deleted since.
+    TopicId find_cached(const std::string& name) const;
+    /// Starts a linearizable lookup, which completes in a later turn. If the topic does not exist, creates it if
+    /// `may_create` is true, and otherwise fails with Reason::no_topic. An invalid name fails immediately.
+    std::shared_ptr<const TopicLookup> look_up(std::string name, bool may_create);
+    /// Adds an ID to the cache. Empties a cache that has reached ClientOptions::topic_cache_bytes.
+    void remember(const std::string& name, TopicId id);
+    /// Removes `name` from the cache if it maps to the deleted topic `id`.
+    void forget(const std::string& name, TopicId id);
+    /// Returns the error of the latest failed attempt of the request in progress, or nullptr if there is none.
+    std::shared_ptr<const Error> last_error() const { return sent_.empty() ? nullptr : call_.last_error(); }
+
+    /// Handles a response frame. Returns false if `frame` does not belong to this resolver.
+    bool on_frame(const io::Frame& frame, Instant now);
+    /// Sends the next request when it is due. Call once per turn, after the components that start lookups.
+    void run(Instant now);
+    void add_demand(ConnectionDemand& demand) const { call_.add_demand(demand); }
+    Instant deadline() const { return call_.deadline(); }
+
+private:
+    void start_request();
+    void on_response(const LeaderResponse& response);
+
+    const ClientOptions& options_;
+    LeaderCall call_;
+    std::deque<std::shared_ptr<TopicLookup>> waiting_, sent_;
+    size_t lookups_to_send_alone_ = 0;  // at the front of waiting_
+    std::unordered_map<std::string, TopicId> ids_;
+    uint64_t cached_bytes_ = 0;
+};
+
+}  // namespace raftd::client

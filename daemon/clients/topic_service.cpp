@@ -1,0 +1,189 @@
+#include "daemon/clients/topic_service.h"
+
+#include <algorithm>
+
+#include "conf/units.h"
+#include "proto/control.pb.h"
+
+namespace raftd::daemon {
+namespace {
+
+constexpr uint32_t kListedTopicsMax = 1000;
+/// A suggestion for a misspelled name is computed on the event loop, so it considers only the names that sort near
+/// that name, and only short ones.
+constexpr size_t kSuggestionDistance = 64, kSuggestedNameBytesMax = 64;
+/// Each name that a suggestion considers delays the next suggestion by this long, which limits their CPU time.
+constexpr Duration kSuggestionPausePerName = microseconds(50);
+
+pb::TopicInfo& add_topic_info(pb::Response& response, const snapshot::TopicRecord& topic, std::string_view name) {
+    pb::TopicInfo& info = *response.mutable_topics()->add_topics();
+    info.set_id(topic.id);
+    info.set_name(std::string(name));
+    info.set_next_position(topic.next_position);
+    return info;
+}
+
+std::string find_closest_topic(const snapshot::TopicTable& topics, std::string_view name) {
+    if (name.size() > kSuggestedNameBytesMax) return {};
+    const size_t middle = topics.rank_of(name), end = std::min(topics.size(), middle + kSuggestionDistance);
+    std::vector<std::string_view> candidates;
+    for (size_t rank = middle - std::min(middle, kSuggestionDistance); rank < end; ++rank)
+        if (topics.at_rank(rank).name.size() <= kSuggestedNameBytesMax) candidates.push_back(topics.at_rank(rank).name);
+    return std::string(conf::closest_match(name, candidates).value_or(""));
+}
+
+}  // namespace
+
+/// Projects the entries that were added to the log since the last call. Returns false if some of them have left the
+/// buffer. Such entries are committed and will be applied shortly.
+bool TopicService::catch_up() {
+    if (std::exchange(term_, replica_.core().term()) != replica_.core().term()) {
+        projected_.clear();
+        projected_upto_ = {};
+    }
+    projected_upto_ = std::max(projected_upto_, state_.applied());
+    const LogBuffer& buffer = replica_.buffer();
+    while (buffer.contains(projected_upto_ + 1)) project(buffer.header(++projected_upto_));
+    return projected_upto_ == buffer.last();
+}
+
+void TopicService::project(const EntryHeader& header) {
+    const Index index{header.index};
+    if (header.topic != 0) projected_[header.topic] = {header.position + header.record_count, index};
+    if (header.kind != EntryKind::command) return;
+    std::vector<Slice> entry;
+    replica_.buffer().slices(index, index, entry);
+    const pb::Command command = decode_command(entry.front().view().subspan(kEntryHeaderBytes));
+    for (const pb::TopicInfo& deleted : command.request().delete_topics().topics())
+        projected_[deleted.id()] = {0, index};
+}
+
+void TopicService::on_applied(const EntryHeader& header, const ApplyResult& effects) {
+    if (header.topic != 0) forget_if_applied(header.topic);
+    for (TopicId topic : effects.deleted_topics) forget_if_applied(topic);
+}
+
+void TopicService::forget_if_applied(TopicId topic) {
+    const auto found = projected_.find(topic);
+    if (found != projected_.end() && found->second.depends_on <= state_.applied()) projected_.erase(found);
+}
+
+std::optional<TopicService::TopicEnd> TopicService::find_end(TopicId topic) {
+    if (!catch_up()) return std::nullopt;
+    if (const auto found = projected_.find(topic); found != projected_.end()) return found->second;
+    const Index created = creation_index(topic);
+    if (created > state_.applied() && created <= projected_upto_) return std::nullopt;
+    const snapshot::TopicRecord* applied = state_.topics().find(topic);
+    return TopicEnd{applied != nullptr ? applied->next_position : 0, state_.applied()};
+}
+
+void TopicService::handle_create(const Requester& from, const pb::Request& request) {
+    const pb::CreateTopics& params = request.create_topics();
+    const auto missing = state_.plan_creation(params);
+    if (!missing && missing.error().code == Errc::bad_input) return refuse(from, missing.error());
+    // The applied state may be stale, so only a linearizable read can establish that there is nothing to create.
+    if (!missing || missing->empty())
+        return pending_.read(from, [this, params](const Requester& to, Index) { send_created(to, params, {}); });
+    pending_.propose(from, command_of(request), [this, params](const Requester& to, const ApplyResult&) {
+        send_created(to, params, state_.applied());
+    });
+}
+
+/// `created_at` is the index of the request's command, or 0 if the request wrote nothing.
+void TopicService::send_created(const Requester& to, const pb::CreateTopics& params, Index created_at) {
+    const auto missing = state_.plan_creation(params);
+    if (!missing) return refuse(to, missing.error());
+    if (!missing->empty()) return refuse(to, error(Errc::unavailable, "the topics changed during the request"));
+    pb::Response response = make_response();
+    for (const std::string& name : params.names()) {
+        const snapshot::TopicRecord& topic = *state_.topics().find(name);
+        add_topic_info(response, topic, name).set_is_new(creation_index(topic.id) == created_at);
+    }
+    send_response(clients_, to, response);
+}
+
+void TopicService::handle_delete(const Requester& from, const pb::Request& request) {
+    if (auto valid = check_topic_count(request.delete_topics().topics_size()); !valid)
+        return refuse(from, valid.error());
+    pb::Response response = make_response();
+    Index depends_on{};
+    for (const pb::TopicInfo& requested : request.delete_topics().topics()) {
+        const std::optional<TopicEnd> end = find_end(requested.id());
+        if (!end) return refuse(from, error(Errc::unavailable, "the leader has not applied earlier requests yet"));
+        const std::string_view name = state_.topics().name_of(requested.id());
+        if (end->next_position == 0)
+            depends_on = std::max(depends_on, end->depends_on);
+        else if (!name.empty())
+            add_topic_info(response, {requested.id(), end->next_position}, name);
+    }
+    // Another request's deletion must be committed before this request reports that the topic is gone.
+    if (depends_on > state_.applied()) return refuse(from, error(Errc::unavailable, "the topic is being deleted"));
+    if (response.topics().topics().empty())
+        return pending_.read(from,
+                             [this, response](const Requester& to, Index) { send_response(clients_, to, response); });
+    pb::Command command;
+    *command.mutable_request()->mutable_delete_topics()->mutable_topics() = response.topics().topics();
+    pending_.propose(from, command, [this, response](const Requester& to, const ApplyResult&) mutable {
+        response.mutable_topics()->set_total(state_.topics().size());
+        send_response(clients_, to, response);
+    });
+}
+
+void TopicService::handle_get(const Requester& from, const pb::Request& request) {
+    const pb::GetTopics& query = request.get_topics();
+    ClientConn& conn = *clients_.find(from.conn);
+    const bool can_read = !conn.principal || has_permission(conn.principal->permissions, Permission::read);
+    if (!can_read)
+        if (auto denial = clients_.authorize(conn, query.names().empty() ? Permission::read : Permission::append))
+            return refuse(from, *denial);
+    if (auto valid = check_topic_count(query.names_size()); !valid) return refuse(from, valid.error());
+    pending_.read(from, [this, query, can_read](const Requester& to, Index) {
+        query.names().empty() ? send_list(to, query) : send_named(to, query, can_read);
+    });
+}
+
+void TopicService::send_named(const Requester& to, const pb::GetTopics& query, bool can_read) {
+    if (auto supported = check_topics_supported(state_.feature_level()); !supported)
+        return refuse(to, supported.error());
+    pb::Response response = make_response();
+    bool needs_suggestion = can_read && context_.now >= next_suggestion_at_;
+    for (const std::string& name : query.names()) {
+        if (const snapshot::TopicRecord* topic = state_.topics().find(name)) {
+            add_topic_info(response, *topic, name);
+        } else if (std::exchange(needs_suggestion, false)) {
+            response.mutable_topics()->set_closest(find_closest_topic(state_.topics(), name));
+            const auto considered = static_cast<int64_t>(std::min(state_.topics().size(), 2 * kSuggestionDistance));
+            next_suggestion_at_ = context_.now + kSuggestionPausePerName * considered;
+        }
+    }
+    send_response(clients_, to, response);
+}
+
+void TopicService::send_list(const Requester& to, const pb::GetTopics& query) {
+    const snapshot::TopicTable& topics = state_.topics();
+    const uint32_t limit = query.limit() == 0 ? kListedTopicsMax : std::min(query.limit(), kListedTopicsMax);
+    pb::Response response = make_response();
+    for (size_t rank = topics.rank_of(std::max(query.prefix(), query.after() + '\0')); rank < topics.size(); ++rank) {
+        const snapshot::NamedTopic topic = topics.at_rank(rank);
+        if (!topic.name.starts_with(query.prefix())) break;
+        if (response.topics().topics_size() == static_cast<int>(limit)) {
+            response.mutable_topics()->set_more(true);
+            break;
+        }
+        add_topic_info(response, topic.record, topic.name);
+    }
+    send_response(clients_, to, response);
+}
+
+pb::Response TopicService::make_response() const {
+    pb::Response response;
+    response.mutable_topics()->set_total(state_.topics().size());
+    return response;
+}
+
+/// Names this member as the leader if it still is, so that a client retries here.
+void TopicService::refuse(const Requester& to, const Error& cause) {
+    send_error(clients_, to, cause, replica_.core().leader());
+}
+
+}  // namespace raftd::daemon

@@ -1,0 +1,183 @@
+#include "daemon/log/topic_index.h"
+
+#include <algorithm>
+
+#include "snapshot/archive_reader.h"
+
+namespace raftd::daemon {
+namespace {
+
+using snapshot::TopicQuery;
+using snapshot::TopicRow;
+
+constexpr size_t kRowsPerPage = 4096;
+constexpr size_t kPagesMax = (32u << 20) / (kRowsPerPage * sizeof(TopicRow));
+/// Rows that are at most this many entries apart are read together, because a read has a high fixed cost.
+constexpr uint64_t kMergeDistance = 64;
+constexpr size_t kRangesPerSearch = 256, kArchivesPerSearch = 32;
+constexpr uint64_t kRebuildReadBytes = 1u << 20;
+
+void add_range(TopicRanges& found, const TopicRow& row) {
+    if (!found.ranges.empty() && row.first <= found.ranges.back().last + kMergeDistance)
+        found.ranges.back().last = row.last();
+    else
+        found.ranges.push_back({row.first, row.last()});
+    found.upto = row.last();
+}
+
+}  // namespace
+
+/// A background job for io::WorkQueue::read that searches archives until one of them has selected rows.
+struct TopicIndex::ArchiveSearch {
+    std::string dir;
+    std::vector<snapshot::ArchiveInfo> archives;
+    TopicQuery query;
+    TopicRanges found;
+    std::optional<std::string> corrupt_archive;
+
+    void run(io::Files& files) noexcept {
+        for (const snapshot::ArchiveInfo& archive : archives) {
+            found.upto = archive.last();
+            const auto rows = read_rows(files, archive);
+            if (!rows) {
+                found.ranges.push_back({archive.first(), archive.last()});
+                if (rows.error().code == Errc::damaged) corrupt_archive = archive.name();
+                return;
+            }
+            for (const TopicRow& row : *rows) add_range(found, row);
+            if (!rows->empty()) return;
+        }
+    }
+    Result<std::vector<TopicRow>> read_rows(io::Files& files, const snapshot::ArchiveInfo& archive) const {
+        TRY(reader, snapshot::ArchiveReader::open(files, dir + "/" + archive.name()));
+        if (reader.info() != archive) return error(Errc::damaged, "the archive does not match the snapshot manifest");
+        return reader.find_topic_rows(query);
+    }
+};
+
+void TopicIndex::Rows::add(const EntryHeader& header) {
+    upto = Index{header.index};
+    if (header.topic == 0) return;
+    if (pages.empty() || pages.back().is_sorted) pages.emplace_back();
+    pages.back().last = upto;
+    std::vector<TopicRow>& rows = pages.back().rows;
+    const bool is_adjacent = !rows.empty() && rows.back().topic == header.topic && rows.back().last() + 1 == upto;
+    if (is_adjacent && rows.back().entry_count < kMergeDistance) return rows.back().extend(TopicRow::of(header));
+    rows.push_back(TopicRow::of(header));
+    if (rows.size() == kRowsPerPage) sort_last_page();
+}
+
+void TopicIndex::Rows::sort_last_page() {
+    std::sort(pages.back().rows.begin(), pages.back().rows.end());
+    pages.back().is_sorted = true;
+}
+
+void TopicIndex::Rows::drop_first_page() {
+    after = pages.front().last;
+    pages.pop_front();
+}
+
+Index TopicIndex::archived_upto() const {
+    return reader_.archives().empty() ? reader_.base().index : reader_.archives().back().last();
+}
+
+/// An installed snapshot replaces the state without applying the entries before it.
+void TopicIndex::reset_if_state_replaced() {
+    if (recent_.upto == state_.applied()) return;
+    recent_ = Rows(state_.applied());
+    rebuilt_.reset();
+}
+
+void TopicIndex::on_applied(const EntryHeader& header, const ApplyResult&) {
+    if (Index{header.index} != recent_.upto + 1) {
+        recent_ = Rows(Index{header.index - 1});
+        rebuilt_.reset();
+    }
+    recent_.add(header);
+}
+
+void TopicIndex::end_turn() {
+    reset_if_state_replaced();
+    if (recent_.pages.size() + (rebuilt_ ? rebuilt_->pages.size() : 0) > kPagesMax) rebuilt_.reset();
+    while (!recent_.pages.empty() && (recent_.pages.size() > kPagesMax || recent_.pages[0].last <= archived_upto()))
+        recent_.drop_first_page();
+    if (std::exchange(needs_rebuild_, false) && state_.topics().size() != 0) rebuilt_.emplace(archived_upto());
+    if (rebuilt_ && !is_reading_) rebuild();
+}
+
+/// Reads the next part of the log that was applied before startup, or finishes the rebuild.
+void TopicIndex::rebuild() {
+    if (archived_upto() >= recent_.after || context_.stopping) return rebuilt_.reset();
+    if (rebuilt_->upto == recent_.after) {
+        if (!rebuilt_->pages.empty()) rebuilt_->sort_last_page();
+        std::move(rebuilt_->pages.rbegin(), rebuilt_->pages.rend(), std::front_inserter(recent_.pages));
+        recent_.after = rebuilt_->after;
+        return rebuilt_.reset();
+    }
+    is_reading_ = true;
+    reader_.read_from_files({wal::ReadRequest::By::index, raw(rebuilt_->upto) + 1, kRebuildReadBytes, recent_.after},
+                            ReadFrom::segments_or_archives,
+                            [this](const wal::ReadResult& result) { on_rebuild_read(result); });
+}
+
+/// Gives up after an error. Readers then scan those entries until they are archived.
+void TopicIndex::on_rebuild_read(const wal::ReadResult& result) {
+    is_reading_ = false;
+    if (!rebuilt_ || result.code != wal::ReadCode::ok) return rebuilt_.reset();
+    EntryCursor cursor(result.entries.view());
+    while (const EntryHeader* header = cursor.next()) rebuilt_->add(*header);
+}
+
+TopicQuery TopicIndex::make_query(TopicId topic, uint64_t position, uint64_t time_ms) const {
+    const auto& marks = state_.archives().marks();
+    const auto after = std::partition_point(marks.begin(), marks.end(), [&](const ArchiveMark& mark) {
+        return mark.lsn_first <= state_.first_lsn() || mark.timestamp_ms < time_ms;
+    });
+    const Index first = after == marks.begin() ? Index{} : std::prev(after)->first;
+    return {topic, position, std::max({first, creation_index(topic) + 1, reader_.base().index + 1})};
+}
+
+void TopicIndex::find(const TopicQuery& query, std::function<void(TopicRanges)> callback) {
+    reset_if_state_replaced();
+    if (query.from > recent_.after) return callback(find_in_memory(query));
+    if (snapshot::find_archive(reader_.archives(), query.from) != nullptr)
+        return find_in_archives(query, std::move(callback));
+    callback({{{query.from, recent_.after}}, recent_.after});
+}
+
+TopicRanges TopicIndex::find_in_memory(const TopicQuery& query) const {
+    TopicRanges found;
+    for (const Rows::Page& page : recent_.pages) {
+        if (page.last < query.from) continue;
+        const auto is_before = [&](const TopicRow& row) { return row.last() < query.from; };
+        const std::span<const TopicRow> candidates =
+            page.is_sorted ? query.select(page.rows)
+                           : std::span(std::ranges::partition_point(page.rows, is_before), page.rows.end());
+        for (const TopicRow& row : candidates) {
+            if (row.topic != query.topic || query.is_after(row)) continue;
+            add_range(found, row);
+            if (found.ranges.size() == kRangesPerSearch) return found;
+        }
+        if (candidates.size() >= kRangesPerSearch && !found.ranges.empty()) return found;
+    }
+    found.upto = recent_.upto;
+    return found;
+}
+
+void TopicIndex::find_in_archives(const TopicQuery& query, std::function<void(TopicRanges)> callback) {
+    const std::vector<snapshot::ArchiveInfo>& archives = reader_.archives();
+    const std::span remaining(snapshot::find_archive(archives, query.from), archives.data() + archives.size());
+    const std::span searched = remaining.first(std::min(remaining.size(), kArchivesPerSearch));
+    auto job = std::make_unique<ArchiveSearch>();
+    job->dir = context_.dir.path + "/snapshot";
+    job->archives.assign(searched.begin(), searched.end());
+    job->query = query;
+    auto on_done = [this, then = std::move(callback)](std::unique_ptr<ArchiveSearch> done) {
+        if (done->corrupt_archive && reader_.is_live_file(*done->corrupt_archive))
+            reader_.corrupt_files().insert(*done->corrupt_archive);
+        then(std::move(done->found));
+    };
+    context_.world.worker.submit(io::WorkQueue::read, std::move(job), std::move(on_done));
+}
+
+}  // namespace raftd::daemon

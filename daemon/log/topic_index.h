@@ -1,0 +1,81 @@
+// Finds the parts of the log that contain a topic's records (docs/decisions/0032-topics.md).
+//
+// Archives contain their own index. For the applied entries that are not archived yet, this class keeps rows in memory
+// and rebuilds them in the background after a restart. If no rows cover a part of the log, a search returns that entire
+// part, so the index only saves time: readers always filter the entries themselves. Loop thread only.
+#pragma once
+
+#include <deque>
+#include <functional>
+#include <vector>
+
+#include "daemon/log/log_reader.h"
+#include "daemon/state/state.h"
+
+namespace raftd::daemon {
+
+/// The entries from `first` to `last`, inclusive.
+struct IndexRange {
+    Index first{}, last{};
+};
+
+/// The result of one search step. Among the entries from the query's start up to `upto`, all selected records are
+/// within `ranges`.
+struct TopicRanges {
+    std::deque<IndexRange> ranges;  // in log order
+    Index upto{};
+};
+
+/// The index of all topics over this member's applied log.
+class TopicIndex final : public Component, public LogListener {
+public:
+    TopicIndex(Context& context, const State& state, LogReader& reader)
+        : Component(context), LogListener(context), state_(state), reader_(reader), recent_(state.applied()) {}
+
+    /// Returns a query for the untrimmed records of `topic` from `position` on that have a timestamp of at least
+    /// `time_ms`. The query may also select some earlier records.
+    snapshot::TopicQuery make_query(TopicId topic, uint64_t position, uint64_t time_ms = 0) const;
+    /// Searches the log from `query.from` on, which must be an applied entry that the log still contains. Calls
+    /// `callback` immediately if no file has to be read, and otherwise in a later turn. Each call searches at least
+    /// one entry.
+    void find(const snapshot::TopicQuery& query, std::function<void(TopicRanges)> callback);
+
+    void on_applied(const EntryHeader& header, const ApplyResult&) override;
+    /// Drops the rows of archived entries and continues the rebuild.
+    void end_turn() override;
+
+private:
+    /// The rows for the entries after `after` up to `upto`, in pages.
+    struct Rows {
+        /// A page is in log order until it is full, and is then sorted.
+        struct Page {
+            std::vector<snapshot::TopicRow> rows;
+            Index last{};
+            bool is_sorted = false;
+        };
+        explicit Rows(Index start) : after(start), upto(start) {}
+        void add(const EntryHeader& header);
+        void sort_last_page();
+        void drop_first_page();
+
+        Index after, upto;
+        std::deque<Page> pages;
+    };
+    struct ArchiveSearch;
+
+    Index archived_upto() const;
+    void reset_if_state_replaced();
+    TopicRanges find_in_memory(const snapshot::TopicQuery& query) const;
+    void find_in_archives(const snapshot::TopicQuery& query, std::function<void(TopicRanges)> callback);
+    void rebuild();
+    void on_rebuild_read(const wal::ReadResult& result);
+
+    const State& state_;
+    LogReader& reader_;
+    Rows recent_;                  // ends at the last applied entry
+    std::optional<Rows> rebuilt_;  // the rows before recent_, while they are being rebuilt
+    bool needs_rebuild_ = true;
+    bool is_reading_ = false;
+};
+
+}  // namespace raftd::daemon

@@ -1,0 +1,26 @@
+#include "snapshot/topic_rows.h"
+
+#include <algorithm>
+
+namespace raftd::snapshot {
+
+std::span<const TopicRow> TopicQuery::select(std::span<const TopicRow> sorted) const {
+    const auto first = std::partition_point(sorted.begin(), sorted.end(), [this](auto& row) { return is_after(row); });
+    return {first, std::partition_point(first, sorted.end(), [this](auto& row) { return row.topic == topic; })};
+}
+
+std::vector<TopicRow> make_topic_rows(ByteView entries) {
+    std::vector<TopicRow> batches, rows;
+    EntryCursor cursor(entries);
+    while (const EntryHeader* header = cursor.next())
+        if (header->topic != 0) batches.push_back(TopicRow::of(*header));
+    std::sort(batches.begin(), batches.end());
+    for (const TopicRow& batch : batches)
+        if (!rows.empty() && rows.back().topic == batch.topic)
+            rows.back().extend(batch);
+        else
+            rows.push_back(batch);
+    return rows;
+}
+
+}  // namespace raftd::snapshot
