@@ -149,8 +149,7 @@ bool Wal::can_accept_entries(uint64_t incoming_bytes) const {
     const uint64_t queued_bytes = pending_.bytes() + (group_.runs.empty() ? 0 : group_.header.group_bytes);
     if (spare_.state == SpareSegment::State::ready) {
         if (spare_.bytes >= options_.segment_bytes) return true;
-        const uint64_t bytes = queued_bytes + incoming_bytes;
-        return bytes <= spare_.bytes / 4 * 3 && min_segment_bytes(bytes) <= spare_.bytes;
+        if (min_segment_bytes(queued_bytes + incoming_bytes) <= spare_.bytes / 4 * 3) return true;
     }
     const uint64_t quarter = active().file_bytes / 4;
     return segment_free_bytes() > queued_bytes + std::max(incoming_bytes, quarter) + quarter;
