@@ -49,6 +49,7 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
 
 /// Returns the reason why no cluster can accept `batch`, or nullptr if the batch is well formed.
 const char* find_problem(const Batch& batch) {
+    if (batch.problem != nullptr) return batch.problem;
     if (batch.count == 0) return "a batch must have at least one record and be smaller than 4 GiB";
     if (batch.expected_position == 0) return nullptr;
     if (batch.topic.empty() && batch.topic_id == 0) return "an expected position requires a topic";
@@ -65,6 +66,7 @@ uint64_t Appender::submit(Batch&& batch, Instant now) {
     bytes_ += batch.frame.size();
     pending.result.ticket = first_ticket_ + window_.size() - 1;
     pending.result.count = batch.count;
+    pending.result.has_expected_position = batch.expected_position != 0;
     pending.batch = std::move(batch);
     if (const char* problem = find_problem(pending.batch)) {
         refuse(pending, make_shared_error(Errc::bad_input, problem), now);

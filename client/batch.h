@@ -42,6 +42,7 @@ struct Batch {
     TopicId topic_id = 0;
     uint64_t expected_position = 0;  // the position that the first record must get; 0 for any
     bool has_metadata = false;
+    const char* problem = nullptr;  // if set, Appender refuses the batch with `bad_input` and this message
 
     static constexpr uint32_t kHeaderBytes = proto::kFrameHeaderBytes + sizeof(proto::AppendRequest);
     uint64_t body_bytes() const { return frame.size() - kHeaderBytes; }

@@ -530,6 +530,15 @@ Result<TopicPage> Client::topics(std::string_view prefix, std::string_view after
     return TopicPage{decode_topics(page), page.more(), page.total()};
 }
 
+Result<std::vector<TopicInfo>> Client::all_topics(std::string_view prefix) {
+    std::vector<TopicInfo> all;
+    for (;;) {
+        TRY(page, topics(prefix, all.empty() ? std::string_view() : all.back().name));
+        all.insert(all.end(), page.topics.begin(), page.topics.end());
+        if (!page.has_more || page.topics.empty()) return all;
+    }
+}
+
 Result<std::vector<TopicInfo>> Client::create_topics(std::span<const std::string> names) {
     return find_topics(names, true);
 }

@@ -154,6 +154,8 @@ public:
     Result<TopicInfo> topic(std::string_view name);
     /// Returns up to `limit` topics (at most 1,000) whose names start with `prefix` and sort after `after`.
     Result<TopicPage> topics(std::string_view prefix = {}, std::string_view after = {}, uint32_t limit = 0);
+    /// Returns all topics whose names start with `prefix`. Sends one request per 1,000 topics.
+    Result<std::vector<TopicInfo>> all_topics(std::string_view prefix);
     /// Atomically creates those of the topics that do not exist, and returns all of them in the order of `names`.
     /// Fails with `conflict` and Reason::topic_limit if they do not fit.
     Result<std::vector<TopicInfo>> create_topics(std::span<const std::string> names);

@@ -1,4 +1,6 @@
-// Client::consume(), the at-least-once consumer loop.
+// Client::consume(), the at-least-once consumer loop. In the consumer of a topic, values of type Lsn are positions, and
+// every request names the topic by its ID, so the consumer never continues in a newer topic of the same name.
+#include "client/locate.h"
 #include "client/public_client.h"
 
 namespace raftd {
@@ -13,10 +15,17 @@ constexpr int kCursorCreateAttemptsMax = 3;
 class Consumer {
 public:
     using Handler = std::function<Result<void>(const Record&)>;
+    using TailOpener = std::function<Tail(Lsn start)>;
 
-    Consumer(Client& owner, const client::Client& clock, std::string_view name, const Handler& handler,
-             const ConsumeOptions& options)
-        : client_(owner), clock_(clock), name_(name), handler_(handler), options_(options) {}
+    /// `topic` has the ID 0 for a consumer of the entire log.
+    Consumer(client::Client& owner, TopicInfo topic, TailOpener open_tail, std::string_view name,
+             const Handler& handler, const ConsumeOptions& options)
+        : client_(owner),
+          topic_(std::move(topic)),
+          open_tail_(std::move(open_tail)),
+          name_(name),
+          handler_(handler),
+          options_(options) {}
 
     Result<void> run() {
         TRY(start, find_or_create_cursor());
@@ -24,22 +33,23 @@ public:
         for (;;) {
             const Result<void> result = process_and_save();
             if (result || has_handler_failed_ || result.error().reason != Reason::trimmed) return result;
-            TRY(log, client_.retention());
-            if (log.first_lsn <= next_) return result;
-            if (!options_.skip_trimmed) return make_trimmed_error(log.first_lsn);
-            next_ = log.first_lsn;
+            TRY(first, client::find_first_available(client_, topic_));
+            if (first <= next_) return result;
+            if (!options_.skip_trimmed) return make_trimmed_error(first);
+            next_ = first;
         }
     }
 
 private:
     Result<Lsn> find_or_create_cursor() {
-        const Result<Cursor> cursor = client_.cursor(name_);
-        if (cursor) return cursor->lsn;
+        const Result<Cursor> cursor = client_.cursor(name_, topic_.id);
+        if (cursor) return client::next_to_read(*cursor);
         if (cursor.error().code != Errc::not_found) return cursor.error();
         for (int attempt = 1;; ++attempt) {
-            TRY(log, client_.retention());
-            const Result<void> created = client_.set_cursor(name_, log.first_lsn, {.must_not_exist = true});
-            if (created) return log.first_lsn;
+            TRY(first, client::find_first_available(client_, topic_));
+            const Result<void> created =
+                client_.set_cursor({.name = name_, .lsn = first, .position = raw(first)}, Lsn{}, topic_.id);
+            if (created) return first;
             // A trim may have moved the start of the log between the two requests.
             if (created.error().reason != Reason::trimmed || attempt == kCursorCreateAttemptsMax)
                 return created.error();
@@ -62,7 +72,7 @@ private:
 
     Result<void> process_records() {
         TRY_VOID(save());  // next_ is ahead of the cursor after trimmed records were skipped
-        Tail tail = client_.tail(From::lsn(next_), {.follow = options_.follow});
+        Tail tail = open_tail_(next_);
         Lsn attempted = next_;  // the position that the last save tried to store
         while (!tail.has_ended() && !(options_.should_stop && options_.should_stop())) {
             TRY(record, tail.next(kStopPollInterval));
@@ -70,9 +80,9 @@ private:
                 const Result<void> handled = handler_(*record);
                 has_handler_failed_ = !handled;
                 if (!handled) return handled;
-                next_ = record->lsn + 1;
+                next_ = (topic_.id != 0 ? Lsn{*record->position} : record->lsn) + 1;
             }
-            const bool is_due = next_ - attempted >= kUnsavedRecordsMax || clock_.now() - saved_at_ >= kUnsavedTimeMax;
+            const bool is_due = next_ - attempted >= kUnsavedRecordsMax || client_.now() - saved_at_ >= kUnsavedTimeMax;
             if (!is_due && !tail.is_caught_up()) continue;
             attempted = next_;
             // The tail may already have received records that were trimmed since. Otherwise the tail reports the gap.
@@ -84,23 +94,25 @@ private:
     /// Advances the cursor to next_. Fails with Reason::cursor_moved if the cursor is no longer at saved_, and with
     /// Reason::trimmed if a trim has passed next_.
     Result<void> save() {
-        const Result<void> result = next_ == saved_ ? Result<void>() : client_.advance_cursor(name_, next_, saved_);
+        const Result<void> result =
+            next_ == saved_ ? Result<void>() : client_.advance_cursor(name_, next_, saved_, topic_.id);
         has_save_failed_ = !result && result.error().reason != Reason::trimmed;
-        saved_at_ = clock_.now();
+        saved_at_ = client_.now();
         if (result) saved_ = next_;
         return result;
     }
 
     Error make_trimmed_error(Lsn oldest) const {
-        const std::string oldest_text = std::to_string(raw(oldest));
+        const std::string oldest_text = std::to_string(raw(oldest)), unit = topic_.id != 0 ? "position " : "LSN ";
         return error(Errc::not_found, Reason::trimmed,
-                     "cannot read LSN " + std::to_string(raw(next_)) + " for cursor " + name_ +
-                         ": it was trimmed; the oldest available LSN is " + oldest_text,
-                     "set skip_trimmed to continue at LSN " + oldest_text);
+                     "cannot read " + unit + std::to_string(raw(next_)) + " for cursor " + name_ +
+                         ": it was trimmed; the oldest available " + unit + "is " + oldest_text,
+                     "set skip_trimmed to continue at " + unit + oldest_text);
     }
 
-    Client& client_;
-    const client::Client& clock_;
+    client::Client& client_;
+    const TopicInfo topic_;
+    const TailOpener open_tail_;
     const std::string name_;
     const Handler& handler_;
     const ConsumeOptions& options_;
@@ -116,7 +128,13 @@ private:
 Result<void> Client::consume(std::string_view name, const std::function<Result<void>(const Record&)>& handler,
                              const ConsumeOptions& options) {
     if (!handler) return error(Errc::bad_input, "consume() needs a handler");
-    return Consumer(*this, impl_->internal, name, handler, options).run();
+    if (name.empty()) return error(Errc::bad_input, "a cursor name must not be empty");
+    TRY(found, impl_->find_topic(options.topic));
+    const auto open = [&, id = found.id](Lsn start) {
+        return open_tail(id != 0 ? From::position(raw(start)) : From::lsn(start),
+                         {.follow = options.follow, .topic = options.topic}, id);
+    };
+    return Consumer(impl_->internal, found, open, name, handler, options).run();
 }
 
 }  // namespace raftd

@@ -29,19 +29,29 @@ AppendResult to_public_result(const client::AppendResult& source) {
     if (source.sequence != 0) result.id = BatchId{source.producer, source.sequence, source.offset};
     if (source.outcome == Outcome::committed) {
         result.first_lsn = unless_zero(source.first_lsn);
+        result.first_position = unless_zero(source.first_position);
         return result;
     }
     result.error = *source.error;
     if (source.outcome != Outcome::refused || source.refusal == client::Refusal::other) return result;
     result.error->reason = reason_of_refusal(source.refusal);
-    if (source.refusal == client::Refusal::condition) result.next_lsn = source.observed;
+    if (source.refusal != client::Refusal::condition) return result;
+    if (source.has_expected_position)
+        result.next_position = raw(source.observed);
+    else
+        result.next_lsn = source.observed;
     return result;
 }
 
-/// Returns the internal form of the condition. Internally 0 means that there is no condition, so an expected LSN of 0
-/// becomes another LSN that no record can get.
-Lsn to_internal_condition(const AppendOptions& options) {
-    return options.expected_lsn == Lsn{} ? Lsn{UINT64_MAX} : options.expected_lsn.value_or(Lsn{});
+/// Encodes an append. Internally 0 means that there is no condition, so an expected LSN or position of 0 becomes
+/// another number that no record can get.
+client::Batch to_internal_batch(std::span<const std::string_view> records, const AppendOptions& options) {
+    client::Batch batch = client::make_batch(records);
+    batch.expected_lsn = options.expected_lsn == Lsn{} ? Lsn{UINT64_MAX} : options.expected_lsn.value_or(Lsn{});
+    batch.expected_position = options.expected_position == 0u ? UINT64_MAX : options.expected_position.value_or(0);
+    batch.topic = options.topic.value_or("");
+    if (options.topic == "") batch.problem = "invalid topic name: the name is empty";
+    return batch;
 }
 
 RetentionInfo to_public_retention(const client::RetentionInfo& source) {
@@ -60,6 +70,16 @@ Result<void> check_cursor_change(std::string_view name, Lsn lsn, std::optional<L
     if (lsn == Lsn{} || expected_lsn == Lsn{})
         return error(Errc::bad_input, "a cursor cannot be at LSN 0: the first LSN is 1");
     return check_cursor_name(name);
+}
+
+Result<void> check_topic_cursor_change(std::string_view name, uint64_t position, std::optional<uint64_t> expected) {
+    if (position == 0 || expected == 0u)
+        return error(Errc::bad_input, "a cursor cannot be at position 0: the first position is 1");
+    return check_cursor_name(name);
+}
+
+std::optional<Lsn> to_internal_position(std::optional<uint64_t> position) {
+    return position ? std::optional(Lsn{*position}) : std::nullopt;
 }
 
 }  // namespace
@@ -94,11 +114,11 @@ std::vector<std::string_view> Batch::views() const {
 }
 
 AppendResult Client::append(const Batch& records, const AppendOptions& options) {
-    return to_public_result(impl_->internal.append(records.views(), to_internal_condition(options)));
+    return to_public_result(impl_->internal.append_batch(to_internal_batch(records.views(), options)));
 }
 
 std::optional<Ticket> Client::submit(const Batch& records, const AppendOptions& options) {
-    return unless_zero(Ticket{impl_->internal.submit(records.views(), to_internal_condition(options))});
+    return unless_zero(Ticket{impl_->internal.submit_batch(to_internal_batch(records.views(), options))});
 }
 
 std::vector<AppendResult> Client::poll(std::chrono::milliseconds wait) {
@@ -122,20 +142,25 @@ Result<Resolution> Client::resolve(const AppendResult& unknown) {
     converted.sequence = id.sequence;
     converted.offset = id.offset;
     TRY(resolution, impl_->internal.resolve(converted));
-    return Resolution{resolution.status, unless_zero(resolution.first_lsn)};
+    return Resolution{resolution.status, unless_zero(resolution.first_lsn), unless_zero(resolution.first_position)};
 }
 
 Result<ProducerInfo> Client::open_producer() { return impl_->internal.open_producer(impl_->timeout); }
 
-Result<Cursor> Client::cursor(std::string_view name) {
+Result<Cursor> Client::cursor(std::string_view name, std::optional<std::string_view> topic) {
     TRY_VOID(check_cursor_name(name));
-    return impl_->internal.cursor(name);
+    TRY(found, impl_->find_topic(topic));
+    return impl_->internal.cursor(name, found.id);
 }
 
-Result<std::vector<Cursor>> Client::cursors() { return impl_->internal.cursors(); }
+Result<std::vector<Cursor>> Client::cursors(std::optional<std::string_view> topic) {
+    TRY(found, impl_->find_topic(topic));
+    return impl_->internal.cursors(found.id);
+}
 
 Result<void> Client::set_cursor(std::string_view name, Lsn lsn, const CursorOptions& options) {
     TRY_VOID(check_cursor_change(name, lsn, options.expected_lsn));
+    if (options.expected_position) return error(Errc::bad_input, "expected_position requires the cursor of a topic");
     if (options.must_not_exist && options.expected_lsn)
         return error(Errc::bad_input, "must_not_exist cannot be combined with expected_lsn");
     if (options.hold_bytes_max && (!options.hold || *options.hold_bytes_max == 0))
@@ -144,14 +169,48 @@ Result<void> Client::set_cursor(std::string_view name, Lsn lsn, const CursorOpti
                                       options.must_not_exist ? Lsn{} : options.expected_lsn);
 }
 
+Result<void> Client::set_cursor(std::string_view name, std::string_view topic, uint64_t position,
+                                const CursorOptions& options) {
+    TRY_VOID(check_topic_cursor_change(name, position, options.expected_position));
+    if (options.hold || options.hold_bytes_max || options.expected_lsn)
+        return error(Errc::bad_input, "the cursor of a topic cannot have a hold or an expected LSN");
+    if (options.must_not_exist && options.expected_position)
+        return error(Errc::bad_input, "must_not_exist cannot be combined with expected_position");
+    TRY(found, impl_->internal.topic(topic));
+    return impl_->internal.set_cursor({.name = std::string(name), .position = position},
+                                      options.must_not_exist ? Lsn{} : to_internal_position(options.expected_position),
+                                      found.id);
+}
+
 Result<void> Client::advance_cursor(std::string_view name, Lsn lsn, std::optional<Lsn> expected_lsn) {
     TRY_VOID(check_cursor_change(name, lsn, expected_lsn));
     return impl_->internal.advance_cursor(name, lsn, expected_lsn);
 }
 
-Result<void> Client::delete_cursor(std::string_view name) {
+Result<void> Client::advance_cursor(std::string_view name, std::string_view topic, uint64_t position,
+                                    std::optional<uint64_t> expected_position) {
+    TRY_VOID(check_topic_cursor_change(name, position, expected_position));
+    TRY(found, impl_->internal.topic(topic));
+    return impl_->internal.advance_cursor(name, Lsn{position}, to_internal_position(expected_position), found.id);
+}
+
+Result<void> Client::delete_cursor(std::string_view name, std::optional<std::string_view> topic) {
     TRY_VOID(check_cursor_name(name));
-    return impl_->internal.delete_cursor(name);
+    TRY(found, impl_->find_topic(topic));
+    return impl_->internal.delete_cursor(name, found.id);
+}
+
+Result<TopicInfo> Client::topic(std::string_view name) { return impl_->internal.topic(name); }
+
+Result<std::vector<TopicInfo>> Client::topics(std::string_view prefix) { return impl_->internal.all_topics(prefix); }
+
+Result<std::vector<TopicInfo>> Client::create_topics(const std::vector<std::string>& names) {
+    return impl_->internal.create_topics(names);
+}
+
+Result<void> Client::delete_topics(const std::vector<std::string>& names) {
+    TRY_VOID(impl_->internal.delete_topics(names));
+    return {};
 }
 
 Result<TrimResult> Client::trim(Lsn before) { return impl_->internal.trim(before); }

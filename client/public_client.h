@@ -14,6 +14,11 @@ namespace raftd {
 struct Client::Impl {
     Impl(client::Client the_internal, Duration the_timeout) : internal(std::move(the_internal)), timeout(the_timeout) {}
 
+    /// Looks up the topic `name`. If `name` is not set, returns a topic with the ID 0, which stands for the entire log.
+    Result<TopicInfo> find_topic(std::optional<std::string_view> name) {
+        return name ? internal.topic(*name) : TopicInfo{};
+    }
+
     client::Client internal;
     Duration timeout;
 };

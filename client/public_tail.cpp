@@ -4,9 +4,19 @@
 namespace raftd {
 namespace {
 
-Result<void> check_tail_arguments(const client::TailOptions& start, const TailOptions& options) {
-    if ((start.from == client::StartPosition::lsn && start.value == 0) || options.to == Lsn{})
-        return error(Errc::bad_input, "a tail cannot start or end at LSN 0: the first LSN is 1");
+/// `is_position` is true if `start` comes from From::position().
+Result<void> check_tail_arguments(const client::TailOptions& start, bool is_position, const TailOptions& options) {
+    const bool has_number = start.from == client::StartPosition::lsn;
+    if (options.topic && ((has_number && !is_position) || options.to))
+        return error(Errc::bad_input, "the tail of a topic cannot start or end at an LSN",
+                     "use From::position() and to_position");
+    if (!options.topic && (is_position || options.to_position))
+        return error(Errc::bad_input, "a tail can start or end at a position only if it has a topic");
+    if ((has_number && start.value == 0) || start.to == Lsn{})
+        return error(Errc::bad_input, options.topic
+                                          ? "a tail cannot start or end at position 0: the first position is 1"
+                                          : "a tail cannot start or end at LSN 0: the first LSN is 1");
+    if (options.topic) TRY_VOID(check_topic_name(*options.topic));
     if (options.max_staleness && (options.follow || options.max_staleness->count() <= 0))
         return error(Errc::bad_input, "max_staleness must be positive and cannot be combined with follow");
     if (options.member == "") return error(Errc::bad_input, "member must not be an empty string");
@@ -29,8 +39,9 @@ struct Tail::Impl {
 
     std::shared_ptr<Client::Impl> owner;  // declared first because it must outlive `stream`
     std::optional<client::Tail> stream;   // empty if the arguments were invalid
-    Lsn start_lsn{};                      // 0 unless the tail starts at an LSN
-    std::optional<Error> failure;         // the error that next() returns from now on
+    Lsn start_lsn{};                      // 0 unless the tail starts at an LSN or position
+    bool has_topic = false;
+    std::optional<Error> failure;  // the error that next() returns from now on
     bool has_reported_failure = false;
     std::array<client::Record, 64> buffer;
     size_t position = 0, count = 0;  // next() has yet to return the records in [position, count)
@@ -41,17 +52,24 @@ From From::time(std::chrono::system_clock::time_point start) {
     return {Kind::time, static_cast<uint64_t>(std::max<int64_t>(unix_ms, 0))};
 }
 
-Tail Client::tail(From from, const TailOptions& options) {
+Tail Client::tail(From from, const TailOptions& options) { return open_tail(from, options, 0); }
+
+/// If `topic_id` is not 0, the tail reads that topic instead of the one that currently has the name `options.topic`.
+Tail Client::open_tail(From from, const TailOptions& options, uint64_t topic_id) {
     client::TailOptions converted;
     switch (from.kind_) {
         case From::Kind::first: converted.from = client::StartPosition::first; break;
         case From::Kind::end: converted.from = client::StartPosition::end; break;
+        case From::Kind::position:
         case From::Kind::lsn: converted.from = client::StartPosition::lsn; break;
         case From::Kind::last: converted.from = client::StartPosition::last_n; break;
         case From::Kind::time: converted.from = client::StartPosition::time_ms; break;
     }
     converted.value = from.value_;
-    converted.to = options.to;
+    converted.to = options.to_position ? Lsn{*options.to_position} : options.to;
+    converted.topic = options.topic.value_or("");
+    converted.topic_id = topic_id;
+    converted.with_topic_names = true;
     converted.follow = options.follow;
     converted.member = options.member.value_or("");
     if (options.max_staleness) {
@@ -60,8 +78,9 @@ Tail Client::tail(From from, const TailOptions& options) {
     }
     auto state = std::make_unique<Tail::Impl>();
     state->owner = impl_;
-    if (from.kind_ == From::Kind::lsn) state->start_lsn = Lsn{from.value_};
-    if (const auto checked = check_tail_arguments(converted, options))
+    state->has_topic = options.topic.has_value();
+    if (converted.from == client::StartPosition::lsn) state->start_lsn = Lsn{from.value_};
+    if (const auto checked = check_tail_arguments(converted, from.kind_ == From::Kind::position, options))
         state->stream.emplace(impl_->internal.tail(converted));
     else
         state->failure = checked.error();
@@ -105,7 +124,8 @@ Result<std::optional<Record>> Tail::next(std::optional<std::chrono::milliseconds
     }
     const client::Record& record = state.buffer[state.position++];
     const Timestamp time{std::chrono::milliseconds(static_cast<int64_t>(record.timestamp_ms))};
-    return std::optional(Record{record.lsn, as_text(record.data), time});
+    const auto position = record.topic != 0 ? std::optional(record.position) : std::nullopt;
+    return std::optional(Record{record.lsn, as_text(record.data), time, record.topic_name, position});
 }
 
 bool Tail::has_ended() const {
@@ -117,8 +137,13 @@ bool Tail::has_ended() const {
 bool Tail::is_caught_up() const { return impl_->stream && !impl_->has_buffered() && impl_->stream->is_caught_up(); }
 
 std::optional<Lsn> Tail::commit_lsn() const {
-    const uint64_t lsn = impl_->stream ? impl_->stream->commit_lsn() : 0;
+    const uint64_t lsn = impl_->stream && !impl_->has_topic ? impl_->stream->commit_lsn() : 0;
     return lsn == 0 ? std::nullopt : std::optional(Lsn{lsn});
+}
+
+std::optional<uint64_t> Tail::last_position() const {
+    const uint64_t position = impl_->stream && impl_->has_topic ? impl_->stream->commit_lsn() : 0;
+    return position == 0 ? std::nullopt : std::optional(position);
 }
 
 }  // namespace raftd

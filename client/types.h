@@ -109,6 +109,7 @@ struct AppendResult {
     uint64_t sequence = 0;               // the batch's sequence number within the producer
     Refusal refusal = Refusal::other;    // if not committed, the category of the reason
     Lsn observed{};                      // for Refusal::condition, the next LSN or position
+    bool has_expected_position = false;  // `observed` is a position
     std::shared_ptr<const Error> error;  // set if not committed; may be shared between batches
     /// Returns the LSN of the last record. Meaningful only if `first_lsn` is not 0.
     Lsn last_lsn() const { return first_lsn + (count == 0 ? 0 : count - 1); }

@@ -1,5 +1,6 @@
 // The client library: append records to a cluster's log, read them, and consume them through a cursor. A record's
 // position in the log is its log sequence number (LSN). LSNs are consecutive and start at 1. docs/cpp.md has examples.
+// A record may also belong to a topic, a named stream within the log that numbers its records 1, 2, 3 and so on.
 //
 // Threads: the library works on the caller's thread, inside its functions, and makes no progress between calls. Calls
 // on a Client and its tails must not overlap, so use one Client per thread. The process aborts if two calls overlap, or
@@ -64,6 +65,10 @@ struct Record {
     Lsn lsn{};              // the position in the log
     std::string_view data;  // arbitrary bytes; valid until the tail returns its next record or is destroyed
     Timestamp time{};       // when the leader appended the record
+    /// The name of the record's topic, which is valid as long as `data`. Is empty if the record has no topic or its
+    /// topic was deleted.
+    std::string_view topic = {};
+    std::optional<uint64_t> position = {};  // within the topic, even a deleted one; empty if the record has no topic
 };
 
 /// Matches the types that can be appended as one record: strings, contiguous std::byte ranges and Record.
@@ -119,6 +124,13 @@ struct AppendOptions {
     /// If set, the batch is committed only if its first record gets this LSN. Otherwise the batch is refused with
     /// `conflict` and Reason::condition_failed.
     std::optional<Lsn> expected_lsn = {};
+    /// If set, the batch is appended to this topic. A missing topic is created, unless `expected_position` is above 1,
+    /// in which case the batch is refused with `not_found` and Reason::no_topic.
+    std::optional<std::string> topic = {};
+    /// If set, the batch is committed only if its first record gets this position in `topic`, so 1 requires an empty
+    /// topic. Otherwise the batch is refused with `conflict` and Reason::condition_failed. Requires `topic`, and cannot
+    /// be combined with `expected_lsn`.
+    std::optional<uint64_t> expected_position = {};
 };
 
 /// Identifies a batch among those of one Client. Later batches have higher tickets.
@@ -141,11 +153,14 @@ struct [[nodiscard]] AppendResult {
     /// case that the batch was resent after the cluster had forgotten its position.
     std::optional<Lsn> first_lsn = {};
     /// Set if and only if the batch is not known to be committed. The `reason` of a refusal is one of `busy`,
-    /// `disk_full`, `too_large`, `condition_failed`, `fenced`, `producer_expired` and `sequence_reused`, if any
-    /// applies.
+    /// `disk_full`, `too_large`, `condition_failed`, `fenced`, `producer_expired`, `sequence_reused`, `no_topic`,
+    /// `topic_limit` and `feature_level`, if any applies.
     std::optional<Error> error = {};
-    std::optional<Lsn> next_lsn = {};  // after Reason::condition_failed, the LSN that the batch would have had
+    std::optional<Lsn> next_lsn = {};  // if `expected_lsn` did not match, the LSN that the batch would have had
     std::optional<BatchId> id = {};    // set if the batch was sent
+    /// The position of the first record of a batch that was committed to a topic. Like `first_lsn`, it may be unknown.
+    std::optional<uint64_t> first_position = {};
+    std::optional<uint64_t> next_position = {};  // if `expected_position` did not match, the topic's next position
 
     /// Returns true if the batch was committed.
     explicit operator bool() const { return outcome == Outcome::committed; }
@@ -155,6 +170,7 @@ struct [[nodiscard]] AppendResult {
 struct Resolution {
     ResolutionStatus status = ResolutionStatus::pending;  // whether the batch is in the log
     std::optional<Lsn> first_lsn = {};  // of the append's own records, if they are committed and the LSN is still known
+    std::optional<uint64_t> first_position = {};  // like `first_lsn`, for the position in the append's topic
 };
 
 /// The position at which a tail starts.
@@ -168,6 +184,8 @@ public:
     static From lsn(Lsn position) { return {Kind::lsn, raw(position)}; }
     /// Starts at the record whose LSN is the number `position`, which must not be 0.
     static From lsn(uint64_t position) { return {Kind::lsn, position}; }
+    /// Starts at the record with the position `number` in TailOptions::topic. The number must not be 0.
+    static From position(uint64_t number) { return {Kind::position, number}; }
     /// Starts `count` records before the end, or at the oldest record if there are fewer. With TailOptions::follow or
     /// `max_staleness`, the end is the last commit that the serving member knows of, so the tail can start earlier.
     static From last(uint64_t count) { return {Kind::last, count}; }
@@ -176,7 +194,7 @@ public:
 
 private:
     friend class Client;
-    enum class Kind : uint8_t { first, end, lsn, last, time };
+    enum class Kind : uint8_t { first, end, lsn, last, time, position };
     From(Kind kind, uint64_t value) : kind_(kind), value_(value) {}
 
     Kind kind_;
@@ -196,6 +214,10 @@ struct TailOptions {
     std::optional<std::chrono::milliseconds> max_staleness = {};
     /// If set, the tail reads only from the member with this name.
     std::optional<std::string> member = {};
+    /// If set, the tail returns only the records of this topic. Cannot be combined with From::lsn() or `to`.
+    std::optional<std::string> topic = {};
+    /// If set, the tail ends after the record with this position, which must not be 0. Requires `topic`.
+    std::optional<uint64_t> to_position = {};
 };
 
 /// A stream of records in LSN order, without gaps or duplicates, that survives reconnects and leader changes.
@@ -252,7 +274,8 @@ public:
     ///
     /// An error ends the tail. It is returned after all earlier records, and again by every later call:
     /// - `not_found` with Reason::trimmed if a requested record was trimmed;
-    /// - `not_found` with Reason::beyond_end if a tail without `follow` starts after the log's next LSN;
+    /// - `not_found` with Reason::beyond_end if a tail without `follow` starts after the next LSN or position;
+    /// - `not_found` with Reason::no_topic if the topic does not exist or is deleted, even if it is created again;
     /// - `not_found` with Reason::unknown_member if no member has the name TailOptions::member;
     /// - `bad_input` if the start position or the options are invalid;
     /// - `damaged` if no member can supply intact records;
@@ -264,8 +287,11 @@ public:
     /// data. Returns false while the tail is reconnecting. Does not block.
     [[nodiscard]] bool is_caught_up() const;
     /// Returns the last committed LSN that a member has reported to this tail. Returns std::nullopt before the first
-    /// report, and if the log has never had a record. Does not block.
+    /// report, if the log has never had a record, and for the tail of a topic. Does not block.
     [[nodiscard]] std::optional<Lsn> commit_lsn() const;
+    /// Returns the last position of the topic that a member has reported to this tail. Returns std::nullopt before the
+    /// first report, if the topic has never had a record, and for a tail of the entire log. Does not block.
+    [[nodiscard]] std::optional<uint64_t> last_position() const;
 
 private:
     friend class Client;
@@ -288,6 +314,9 @@ struct ConsumeOptions {
     /// If set, is called before each record and every 100 ms while the consumer waits for records. If the function
     /// returns true, consume() saves the cursor and returns successfully.
     std::function<bool()> should_stop = {};
+    /// If set, the consumer reads only this topic, and its cursor belongs to the topic. consume() fails with
+    /// `not_found` and Reason::no_topic if the topic does not exist or is deleted, even if it is created again.
+    std::optional<std::string> topic = {};
 };
 
 /// Settings for Client::set_cursor().
@@ -298,8 +327,10 @@ struct CursorOptions {
     std::optional<uint64_t> hold_bytes_max = {};
     /// If set, the cursor must exist and be at this LSN (compare-and-set).
     std::optional<Lsn> expected_lsn = {};
-    /// If true, the cursor must not exist yet. Cannot be combined with `expected_lsn`.
+    /// If true, the cursor must not exist yet. Cannot be combined with `expected_lsn` or `expected_position`.
     bool must_not_exist = false;
+    /// If set, the cursor of a topic must exist and be at this position (compare-and-set).
+    std::optional<uint64_t> expected_position = {};
 };
 
 /// The limits beyond which the cluster trims the log automatically. A limit that is not set does not apply.
@@ -327,6 +358,8 @@ struct RetentionInfo {
 /// - `unavailable` if members can be reached, but no leader responds;
 /// - `denied` if authentication fails or the client's certificate lacks the permission;
 /// - `conflict` if the members belong to another cluster, and `too_new` if their protocol is incompatible;
+/// - `not_found` with Reason::no_topic if an argument names a topic that must exist but does not;
+/// - `conflict` with Reason::feature_level if an argument names a topic before `raftctl feature raise` enabled topics;
 /// - `unknown` if a change was not acknowledged but may have taken effect.
 class Client {
 public:
@@ -397,19 +430,46 @@ public:
     }
 
     /// Returns the cursor `name`, using a linearizable read. Fails with `not_found` if there is no such cursor.
-    [[nodiscard]] Result<Cursor> cursor(std::string_view name);
-    /// Returns all cursors, using a linearizable read.
-    [[nodiscard]] Result<std::vector<Cursor>> cursors();
+    /// Each topic has its own cursors. If `topic` is not set, `name` refers to a cursor of the entire log.
+    [[nodiscard]] Result<Cursor> cursor(std::string_view name, std::optional<std::string_view> topic = {});
+    /// Returns the cursors of `topic`, or all cursors if `topic` is not set, using a linearizable read.
+    [[nodiscard]] Result<std::vector<Cursor>> cursors(std::optional<std::string_view> topic = {});
     /// Creates the cursor `name` or moves it in either direction, so that `lsn` is the next record to read, and sets
     /// its hold. Fails with `not_found` if `lsn` was trimmed or is after the log's next LSN, with `unavailable` if the
     /// cursor limit is reached, and with `conflict` and Reason::cursor_moved if a condition in `options` is false.
     [[nodiscard]] Result<void> set_cursor(std::string_view name, Lsn lsn, const CursorOptions& options = {});
+    /// Creates the cursor `name` of `topic` or moves it in either direction, so that `position` is the next record to
+    /// read. Of `options`, only `expected_position` and `must_not_exist` may be set. Fails with `not_found` if
+    /// `position` is after the topic's next position, with `unavailable` if the cursor limit is reached, and with
+    /// `conflict` and Reason::cursor_moved if a condition is false. A trimmed position is accepted, and reading from it
+    /// then fails.
+    [[nodiscard]] Result<void> set_cursor(std::string_view name, std::string_view topic, uint64_t position,
+                                          const CursorOptions& options = {});
     /// Creates the cursor `name` or moves it forward to `lsn`. Never moves the cursor back and does not change its
     /// hold. Fails with `not_found` if `lsn` is outside the log. If `expected_lsn` is set, fails with `conflict` and
     /// Reason::cursor_moved unless the cursor is at that LSN.
     [[nodiscard]] Result<void> advance_cursor(std::string_view name, Lsn lsn, std::optional<Lsn> expected_lsn = {});
-    /// Deletes the cursor `name` and releases its hold. Fails with `not_found` if there is no such cursor.
-    [[nodiscard]] Result<void> delete_cursor(std::string_view name);
+    /// Creates the cursor `name` of `topic` or moves it forward to `position`. Never moves the cursor back. Fails with
+    /// `not_found` if `position` is after the topic's next position. If `expected_position` is set, fails with
+    /// `conflict` and Reason::cursor_moved unless the cursor is at that position.
+    [[nodiscard]] Result<void> advance_cursor(std::string_view name, std::string_view topic, uint64_t position,
+                                              std::optional<uint64_t> expected_position = {});
+    /// Deletes the cursor `name` of `topic`, or of the entire log if `topic` is not set, and releases its hold. Fails
+    /// with `not_found` if there is no such cursor.
+    [[nodiscard]] Result<void> delete_cursor(std::string_view name, std::optional<std::string_view> topic = {});
+
+    /// Returns the topic `name`, using a linearizable read. Fails with `not_found` if there is no such topic.
+    [[nodiscard]] Result<TopicInfo> topic(std::string_view name);
+    /// Returns the topics whose names start with `prefix`, in order of name. Each request reads up to 1,000 topics, so
+    /// a longer list is not an atomic snapshot.
+    [[nodiscard]] Result<std::vector<TopicInfo>> topics(std::string_view prefix = {});
+    /// Atomically creates those of up to 1,024 topics that do not exist, and returns all of them in the order of
+    /// `names`. A name has 1 to 255 letters, digits and characters from `._-:/`, and must not start with `__` or have
+    /// only dots. Fails with `conflict` and Reason::topic_limit if the cluster cannot hold that many topics.
+    [[nodiscard]] Result<std::vector<TopicInfo>> create_topics(const std::vector<std::string>& names);
+    /// Atomically deletes up to 1,024 topics and their cursors, and ends their tails. The records stay in the log until
+    /// they are trimmed. Fails with `not_found` and deletes nothing if one of the topics does not exist.
+    [[nodiscard]] Result<void> delete_topics(const std::vector<std::string>& names);
 
     /// Removes the records with an LSN below `before`, stopping at the first cursor that has a hold. Returns the new
     /// start of the log. Fails with `not_found` if `before` is after the log's next LSN.
@@ -449,6 +509,8 @@ public:
     explicit Client(std::shared_ptr<Impl> impl) : impl_(std::move(impl)) {}
 
 private:
+    Tail open_tail(From from, const TailOptions& options, uint64_t topic_id);
+
     std::shared_ptr<Impl> impl_;
 };
 

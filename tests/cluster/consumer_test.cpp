@@ -125,6 +125,74 @@ TEST_F(PublicConsumer, TakingRecordsFromTailDoesNotReadAhead) {
     EXPECT_EQ(seen, (std::vector{Lsn{kRecords - 3}, Lsn{kRecords - 2}, Lsn{kRecords - 1}, Lsn{kRecords}}));
 }
 
+TEST_F(PublicConsumer, AppendsToTopicsAndReadsByPosition) {
+    const AppendResult first = api->append({"a", "b", "c"}, {.topic = "t", .expected_position = 1});
+    EXPECT_EQ(first.first_lsn, Lsn{kRecords + 1});
+    EXPECT_EQ(first.first_position, 1u);
+    const AppendResult stale = api->append("x", {.topic = "t", .expected_position = 0});
+    EXPECT_EQ(stale.next_position, 4u);
+    EXPECT_FALSE(stale.next_lsn);
+    EXPECT_EQ(api->append("x", {.expected_lsn = Lsn{1}, .topic = "t"}).next_lsn, Lsn{kRecords + 4});
+    EXPECT_EQ(api->append("x", {.topic = "u", .expected_position = 2}).error.value().reason, Reason::no_topic);
+    for (const AppendOptions& invalid : {AppendOptions{.topic = ""}, {.topic = "a b"}, {.expected_position = 1}})
+        EXPECT_EQ(api->append("x", invalid).error.value().code, Errc::bad_input);
+
+    Tail topic = api->tail(From::position(2), {.topic = "t", .to_position = 2});
+    EXPECT_EQ(topic.next().value().value().data, "b");
+    EXPECT_FALSE(topic.next().value());
+    EXPECT_EQ(topic.last_position(), 3u);
+    EXPECT_FALSE(topic.commit_lsn());
+    Tail log = api->tail(From::lsn(kRecords));
+    EXPECT_FALSE(log.next().value().value().position);
+    const Record record = log.next().value().value();
+    EXPECT_EQ(record.topic, "t");
+    EXPECT_EQ(record.position, 1u);
+    EXPECT_FALSE(api->tail(From::position(4), {.topic = "t"}).next().value());
+    EXPECT_EQ(api->tail(From::position(5), {.topic = "t"}).next().error().reason, Reason::beyond_end);
+    EXPECT_EQ(api->tail(From::first(), {.topic = "u"}).next().error().reason, Reason::no_topic);
+    EXPECT_EQ(api->tail(From::first(), {.topic = ""}).next().error().code, Errc::bad_input);
+    EXPECT_EQ(api->tail(From::lsn(1), {.topic = "t"}).next().error().code, Errc::bad_input);
+    EXPECT_EQ(api->tail(From::position(1)).next().error().code, Errc::bad_input);
+    EXPECT_TRUE(api->create_topics({"t", "u"}).value().at(1).is_new);
+    EXPECT_EQ(api->topics().value().size(), 2u);
+    EXPECT_EQ(api->topic("t").value().next_position, 4u);
+}
+
+TEST_F(PublicConsumer, ConsumerOfTopicUsesPositionsAndItsOwnCursor) {
+    ASSERT_TRUE(api->append({"a", "b", "c", "d"}, {.topic = "t"}));
+    ASSERT_TRUE(api->set_cursor("c", Lsn{7}));
+    ASSERT_TRUE(api->set_cursor("old", "t", 1, {.must_not_exist = true}));
+    ASSERT_TRUE(api->trim(Lsn{kRecords + 3}));
+    std::string data;
+    const auto handler = [&](const Record& record) { data += record.data; };
+    ASSERT_TRUE(api->consume("c", handler, {.follow = false, .topic = "t"}));
+    EXPECT_EQ(api->cursor("c", "t").value().position, 5u);
+    EXPECT_EQ(position(), 7u);
+    const Error failure = api->consume("old", handler, {.follow = false, .topic = "t"}).error();
+    EXPECT_TRUE(failure.message.ends_with("the oldest available position is 3")) << failure.message;
+    ASSERT_TRUE(api->consume("old", handler, {.follow = false, .skip_trimmed = true, .topic = "t"}));
+    EXPECT_EQ(data, "cdcd");
+    EXPECT_EQ(api->set_cursor("c", "t", 3, {.hold = true}).error().code, Errc::bad_input);
+    ASSERT_TRUE(api->set_cursor("c", "t", 3, {.expected_position = 5}));
+    EXPECT_EQ(api->advance_cursor("c", "t", 4, 5).error().reason, Reason::cursor_moved);
+    ASSERT_TRUE(api->advance_cursor("c", "t", 4, 3));
+    ASSERT_TRUE(api->delete_cursor("old", "t"));
+    EXPECT_EQ(api->cursors("t").value().size(), 1u);
+}
+
+// A consumer that looked up the name again would move the new topic's cursor past records that it has not read.
+TEST_F(PublicConsumer, ConsumerDoesNotContinueInRecreatedTopic) {
+    ASSERT_TRUE(api->append("old", {.topic = "t"}));
+    const auto recreate = [&](const Record& record) {
+        EXPECT_EQ(record.data, "old");
+        EXPECT_TRUE(api->delete_topics({"t"}));
+        EXPECT_TRUE(api->append({"new", "newer"}, {.topic = "t"}));
+        EXPECT_TRUE(api->set_cursor("c", "t", 1));
+    };
+    EXPECT_EQ(api->consume("c", recreate, {.follow = false, .topic = "t"}).error().reason, Reason::no_topic);
+    EXPECT_EQ(api->cursor("c", "t").value().position, 1u);
+}
+
 TEST_F(PublicConsumer, UnsetRetentionLimitIsRemoved) {
     ASSERT_TRUE(api->set_retention({.records = 1000}));
     const RetentionInfo info = api->set_retention({.age = std::chrono::hours(1)}).value();

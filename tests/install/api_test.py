@@ -19,6 +19,8 @@ IGNORED_RESULTS = [
     'client.cursor("c")', 'client.cursors()', 'client.set_cursor("c", {})', 'client.advance_cursor("c", {})',
     'client.delete_cursor("c")', 'client.trim({})', 'client.retention()', 'client.set_retention({})',
     'client.put_checkpoint({}, 0, {}, {})', 'client.checkpoints()', 'client.get_checkpoint({}, {})',
+    'client.topic("t")', 'client.topics()', 'client.create_topics({"t"})', 'client.delete_topics({"t"})',
+    'client.set_cursor("c", "t", 1)', 'client.advance_cursor("c", "t", 1)',
 ]
 ERRORS = [
     'raftd::ClientOptions().timeout = 5',  # no unit
