@@ -45,6 +45,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         commands/tls.cpp
         commands/tls_users.cpp
         commands/top.cpp
+        commands/topic.cpp
         commands/transfer_leader.cpp
         commands/trim.cpp
         commands/verify.cpp

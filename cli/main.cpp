@@ -60,6 +60,7 @@ static void add_commands(Command& raftctl) {
     ADD(status);
     ADD(stop);
     ADD(get);
+    ADD(topic);
     ADD(restart);
     ADD(wait);
     ADD(snapshot);

@@ -1,6 +1,6 @@
 // `raftctl append` appends records from arguments, files or standard input, in order, and prints their LSNs
-// as they are committed. It uses an idempotent producer, so a batch that is resent after a lost connection is
-// committed only once. If the outcome of a batch is still unknown, `--resolve` looks it up later.
+// or positions as they are committed. It uses an idempotent producer, so a batch that is resent after a lost connection
+// is committed only once. If the outcome of a batch is still unknown, `--resolve` looks it up later.
 #include <fcntl.h>
 #include <unistd.h>
 
@@ -12,6 +12,7 @@
 #include "cli/records/batcher.h"
 #include "cli/records/input_files.h"
 #include "cli/records/resume_skipper.h"
+#include "cli/records/topic_scope.h"
 #include "view/records.h"
 
 namespace raftd::cli {
@@ -31,6 +32,8 @@ struct AppendOptions {
     bool resume = false;               // --resume: skip the records that were already appended
     bool no_producer = false;          // --no-producer
     uint64_t expect_lsn = 0;           // --expect-lsn: required LSN of the first record
+    std::string topic;                 // --topic
+    uint64_t expect_position = 0;      // --expect-position: required position of the first record
     std::string resolve;               // --resolve PRODUCER:SEQUENCE
 };
 
@@ -62,10 +65,18 @@ public:
           client_(connection.client),
           limits_(client_.cluster().limits),
           splitter_(options.framing, limits_.record_bytes_max),
-          batcher_(client_, {options.batch, options.linger, Lsn{options.expect_lsn}}),
-          input_bytes_(bytes) {}
+          batcher_(client_, {options.batch, options.linger, Lsn{options.expect_lsn}, options.expect_position}),
+          input_bytes_(bytes) {
+        scope_.name = options.topic;
+    }
 
     ExitCode run() {
+        // Look up the topic first, so that a mistake neither waits for input nor fences another producer.
+        if (auto found = find_scope(client_, options_.topic))
+            scope_ = *found;
+        else if (found.error().reason != Reason::no_topic || options_.expect_position > 1)
+            return fail_with_cluster(context_, connection_, found.error(), "nothing was appended: ");
+        batcher_.set_topic(scope_.id);
         if (!options_.producer.empty()) {
             if (auto exit = open_producer()) return *exit;
         }
@@ -86,6 +97,18 @@ public:
 
 private:
     bool should_stop() const { return failure_ || is_interrupted(); }
+
+    bool is_topic_missing() const { return scope_.is_topic() && scope_.id == 0; }
+
+    /// Creates the topic, or sets `failure_`. This happens only once there is a record to append.
+    void create_topic() {
+        const auto topics = client_.create_topics({&options_.topic, 1});
+        if (!topics && !is_interrupted()) failure_ = topics.error();
+        if (!topics) return;
+        scope_ = {topics->front()};
+        batcher_.set_topic(scope_.id);
+        if (scope_.is_new) print_note(context_, "created topic " + scope_.name);
+    }
 
     /// Opens the named producer and reports how much it has appended. Returns an exit code on failure.
     std::optional<ExitCode> open_producer() {
@@ -119,11 +142,13 @@ private:
                                         "raftctl tail"));
         std::vector<client::BatchInfo> batches;
         if (info.records > 0) {
+            if (is_topic_missing())
+                return fail_with_cluster(context_, connection_, no_topic_error(scope_.name), "cannot resume: ");
             auto remembered = client_.last_batches(is_interrupted);
             if (!remembered) return fail_with_cluster(context_, connection_, remembered.error());
             batches = std::move(*remembered);
         }
-        skipper_ = ResumeSkipper(info.records, std::move(batches));
+        skipper_ = ResumeSkipper(info.records, std::move(batches), scope_.id);
         const bool is_lines = options_.records.empty() && options_.framing == Framing::lines;
         print_note(context_, fmt::format("resuming {} at input {} {}", options_.producer, is_lines ? "line" : "record",
                                          info.records + 1));
@@ -183,17 +208,20 @@ private:
         if (first_ == Lsn{}) first_ = result.first_lsn;
         committed_ += result.count;
         if (has_lsn) last_ = result.last_lsn();
+        if (first_position_ == 0) first_position_ = result.first_position;
+        if (result.first_position != 0) last_position_ = result.first_position + result.count - 1;
         ++batches_;
         producer_ = result.producer;
         if (context_.output == Output::text) {
+            const uint64_t first = scope_.is_topic() ? result.first_position : raw(result.first_lsn);
             for (uint64_t i = 0; i < result.count; ++i)
-                output_ += (has_lsn ? std::to_string(raw(result.first_lsn) + i) : std::string("?")) + "\n";
+                output_ += (first != 0 ? std::to_string(first + i) : std::string("?")) + "\n";
         } else if (context_.output == Output::jsonl) {
             output_ += result_to_json_line(result);
         }
     }
 
-    static std::string result_to_json_line(const client::AppendResult& result) {
+    std::string result_to_json_line(const client::AppendResult& result) const {
         auto if_known = [&result](uint64_t value) {
             return result.first_lsn == Lsn{} ? std::nullopt : std::optional(value);
         };
@@ -202,6 +230,7 @@ private:
                         .add("count", result.count)
                         .add("term", if_known(raw(result.term)))
                         .add("timestamp_ms", if_known(result.timestamp_ms));
+        if (scope_.is_topic()) line.add("topic", scope_.name).add("position", null_if_empty(result.first_position));
         if (result.producer != 0)
             line.add("producer", result.producer).add("sequence", result.sequence).add("repeated", result.is_duplicate);
         return line.to_line();
@@ -277,6 +306,7 @@ private:
                 continue;
             }
             if (batcher_.is_full_for(record)) flush_batch();
+            if (is_topic_missing() && !should_stop()) create_topic();
             if (should_stop()) return;
             batcher_.add(record);
         }
@@ -299,8 +329,10 @@ private:
         if (committed_ == 0) return "nothing was appended";
         std::string text =
             std::to_string(committed_) + (committed_ == 1 ? " record was" : " records were") + " appended";
-        return last_ == Lsn{} ? text : fmt::format("{}, ending at LSN {}", text, last_);
+        return last_number() == 0 ? text : fmt::format("{}, ending at {} {}", text, scope_.unit(), last_number());
     }
+
+    uint64_t last_number() const { return scope_.is_topic() ? last_position_ : raw(last_); }
 
     ExitCode finish() {
         client_.cancel_unsent();
@@ -310,7 +342,7 @@ private:
         if (in_doubt_.records > 0) return fail_unknown();
         if (failure_) {
             const char* rest = committed_ == 0 ? ": " : "; the remaining records were refused: ";
-            if (observed_ != Lsn{}) failure_->hint = command_with_expected_lsn(observed_);
+            if (observed_ != Lsn{}) failure_->hint = command_with_expected(observed_);
             return fail_with_cluster(context_, connection_, *failure_, describe_committed() + rest);
         }
         if (is_interrupted()) {
@@ -344,8 +376,8 @@ private:
                                                  in_doubt_.first, in_doubt_.last);
         if (is_interrupted() && !failure_) failure.message = "interrupted: " + failure.message;
         if (failure_) failure.message += " (" + failure_->message + ")";
-        std::string from = committed_ == 0 ? "-n 10" : "--from " + std::to_string(raw(last_) + 1);
-        failure.hint = "raftctl tail " + from;
+        std::string from = committed_ == 0 ? "-n 10" : "--from " + std::to_string(last_number() + 1);
+        failure.hint = fmt::format("raftctl tail{} {}", scope_.flag(), from);
         if (!options_.producer.empty())
             failure.hint = retry_command(true);  // resumes after the committed records
         else if (in_doubt_.first != 0)
@@ -359,8 +391,8 @@ private:
         if (!options_.producer.empty())
             print_hint(context_, retry_command(true));
         else if (is_lines)
-            print_hint(context_,
-                       fmt::format("tail -n +{} {} | raftctl append", committed_ + 1, shell_quote(options_.files[0])));
+            print_hint(context_, fmt::format("tail -n +{} {} | raftctl append{}", committed_ + 1,
+                                             shell_quote(options_.files[0]), scope_.flag()));
     }
 
     /// Returns the original command line with --resume added or removed.
@@ -372,13 +404,15 @@ private:
         return line;
     }
 
-    /// Returns the original command line with the value of --expect-lsn changed to `next`.
-    std::string command_with_expected_lsn(Lsn next) const {
+    /// Returns the original command line with the value of --expect-lsn or --expect-position changed to `next`.
+    std::string command_with_expected(Lsn next) const {
+        const std::string name = options_.expect_position != 0 ? "--expect-position" : "--expect-lsn";
+        const std::string value = std::to_string(std::max(options_.expect_position, options_.expect_lsn));
         std::string line = context_.command_line;
         for (const char* separator : {" ", "="}) {
-            const std::string flag = "--expect-lsn" + (separator + std::to_string(options_.expect_lsn));
+            const std::string flag = name + separator + value;
             if (const size_t pos = line.find(flag); pos != std::string::npos)
-                return line.replace(pos, flag.size(), "--expect-lsn " + std::to_string(raw(next)));
+                return line.replace(pos, flag.size(), name + " " + std::to_string(raw(next)));
         }
         return line;
     }
@@ -390,6 +424,10 @@ private:
                             .add("batches", batches_)
                             .add("first_lsn", null_if_empty(raw(first_)))
                             .add("last_lsn", has_lsn ? std::optional(raw(last_)) : std::nullopt);
+        if (scope_.is_topic())
+            document.add("topic", scope_.name)
+                .add("first_position", null_if_empty(first_position_))
+                .add("last_position", null_if_empty(last_position_));
         if (is_interrupted()) document.add("interrupted", true);
         if (producer_ != 0) document.add("producer", producer_);
         output_failed_ |= !print_json(document);
@@ -409,6 +447,8 @@ private:
     uint64_t input_bytes_, bytes_read_ = 0;
     Instant last_progress_at_ = client_.now(), next_warning_at_ = last_progress_at_ + seconds(1);
     uint64_t committed_ = 0, batches_ = 0, producer_ = 0;
+    TopicScope scope_;  // the ID is 0 until the topic exists
+    uint64_t first_position_ = 0, last_position_ = 0;
     ResumeSkipper skipper_;
     InDoubtRange in_doubt_;
     Lsn first_{}, last_{}, observed_{};
@@ -467,6 +507,8 @@ void add_append(Command& raftctl) {
     command.add_data("RECORD", options.records, options.use_stdin,
                      "records to append (put `--` before any that starts with a dash); default or `-`: "
                      "standard input, one per line");
+    Flag topic = add_topic_flag(command, options.topic,
+                                "append to this topic and print positions instead of LSNs; creates a missing topic");
     command.add_string("--file F", options.files, "read records from this file");
     command.add_choice("--format", options.framing, framing_names(),
                        "lines (default), nul, raw (all input is one record), length (big-endian u32 length prefix)");
@@ -480,8 +522,13 @@ void add_append(Command& raftctl) {
     command.add_flag("--resume", options.resume, "skip the records that this producer has already appended");
     command.add_flag("--no-producer", options.no_producer,
                      "disable retries; if the connection is lost, the outcome of pending appends is unknown");
-    command.add_number("--expect-lsn LSN", options.expect_lsn,
-                       "append only if the first record gets this LSN (otherwise exit code 7)", {1});
+    Flag expect_lsn = command.add_number("--expect-lsn LSN", options.expect_lsn,
+                                         "append only if the first record gets this LSN (otherwise exit code 7)", {1});
+    command
+        .add_number("--expect-position N", options.expect_position,
+                    "append only if the first record gets this position in the topic (otherwise exit code 7)", {1})
+        .needs(topic)
+        .excludes(expect_lsn);
     command.add_string("--resolve PRODUCER:SEQUENCE", options.resolve,
                        "look up the outcome of a batch after exit code 5, instead of appending; accepts a "
                        "range such as 17:42-45");

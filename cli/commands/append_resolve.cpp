@@ -33,9 +33,12 @@ std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
 
 std::string format_committed_lsns(const Resolution& resolution) {
     if (resolution.count == 0) return "committed, but the batch's LSN is no longer known";
-    if (resolution.count == 1) return fmt::format("committed at LSN {}", resolution.first_lsn);
-    return fmt::format("committed at LSNs {} to {}", resolution.first_lsn,
-                       raw(resolution.first_lsn) + resolution.count - 1);
+    const auto range = [&](const char* unit, uint64_t first) {
+        return resolution.count == 1 ? fmt::format("{} {}", unit, first)
+                                     : fmt::format("{}s {} to {}", unit, first, first + resolution.count - 1);
+    };
+    return "committed at " + range("LSN", raw(resolution.first_lsn)) +
+           (resolution.first_position == 0 ? "" : ", " + range("position", resolution.first_position));
 }
 
 std::string format_resolution(const Resolution& resolution) {
@@ -63,12 +66,14 @@ ExitCode resolution_exit_code(Resolution::Status status) {
 }
 
 Json resolution_to_json(const SequenceRange& range, uint64_t sequence, const Resolution& resolution) {
-    return Json::object()
-        .add("producer", range.producer)
-        .add("sequence", sequence)
-        .add("outcome", client::status_name(resolution.status))
-        .add("lsn", resolution.count == 0 ? std::nullopt : std::optional(raw(resolution.first_lsn)))
-        .add("count", null_if_empty(resolution.count));
+    Json json = Json::object()
+                    .add("producer", range.producer)
+                    .add("sequence", sequence)
+                    .add("outcome", client::status_name(resolution.status))
+                    .add("lsn", resolution.count == 0 ? std::nullopt : std::optional(raw(resolution.first_lsn)))
+                    .add("count", null_if_empty(resolution.count));
+    if (resolution.first_position != 0) json.add("position", resolution.first_position);
+    return json;
 }
 
 }  // namespace

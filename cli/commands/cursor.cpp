@@ -5,7 +5,9 @@
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/records/cursor_hint.h"
+#include "cli/records/topic_scope.h"
 #include "cli/records/trim_preview.h"
+#include "client/locate.h"
 #include "conf/units.h"
 #include "view/top.h"
 
@@ -16,17 +18,16 @@ constexpr Duration kLagTimeout = milliseconds(300), kLagPollInterval = milliseco
 
 struct CursorOptions {
     std::string name;
-    uint64_t lsn = 0;
-    std::optional<uint64_t> expect_lsn;
-    bool hold = false;       // --hold
-    std::string hold_max;    // --hold-max SIZE: the hold expires when it retains more than this
-    ConfirmOptions confirm;  // set, delete
+    std::string topic;
+    uint64_t lsn = 0;                    // a position if `topic` is set
+    std::optional<uint64_t> expect_lsn;  // --expect-lsn or --expect-position
+    bool hold = false;                   // --hold
+    std::string hold_max;                // --hold-max SIZE: the hold expires when it retains more than this
+    ConfirmOptions confirm;              // set, delete
 };
 
 Json cursor_to_json(const client::Cursor& cursor) {
-    return Json::object()
-        .add("name", cursor.name)
-        .add("lsn", raw(cursor.lsn))
+    return cursor_place_json(cursor)
         .add("hold", cursor.hold)
         .add("hold_max_bytes", cursor.hold_bytes_max)
         .add("hold_over", cursor.hold_expired)
@@ -36,14 +37,14 @@ Json cursor_to_json(const client::Cursor& cursor) {
         .add("trimmed", cursor.is_trimmed);
 }
 
-/// Returns all cursors. The leader reads the timestamps of old records in the background, so this function repeats
-/// the query for a short time while the age of a record is unknown.
-Result<std::vector<client::Cursor>> list_with_lag(client::Client& client) {
+/// Returns the cursors of `topic`, or all cursors if `topic` is 0. The leader reads the timestamps of old records in
+/// the background, so this function repeats the query for a short time while the age of a record is unknown.
+Result<std::vector<client::Cursor>> list_with_lag(client::Client& client, TopicId topic) {
     const auto is_pending = [](const client::Cursor& cursor) { return !cursor.lag_ms && !cursor.is_trimmed; };
-    auto cursors = client.cursors();
+    auto cursors = client.cursors(topic);
     Deadline deadline(kLagTimeout);
     while (cursors && std::ranges::any_of(*cursors, is_pending) && deadline.wait_to_poll(kLagPollInterval))
-        cursors = client.cursors();
+        cursors = client.cursors(topic);
     return cursors;
 }
 
@@ -72,20 +73,26 @@ std::string format_hold(const client::Cursor& cursor) {
     return cursor.hold_expired ? text + ", expired" : text;
 }
 
-Result<ExitCode> cursor_list(const Context& context) {
+Result<ExitCode> cursor_list(const Context& context, const CursorOptions& options) {
     TRY(connection, connect(context));
-    auto cursors = list_with_lag(connection.client);
+    const auto scope = find_scope(connection.client, options.topic);
+    auto cursors = scope ? list_with_lag(connection.client, scope->id) : scope.error();
     if (!cursors) return fail_with_cluster(context, connection, cursors.error());
     std::string text;
     if (context.output == Output::text) {
-        std::vector<std::vector<std::string>> rows{{"NAME", "LSN", "LAG", "LAG TIME", "HOLD"}};
+        const bool has_topics = std::ranges::any_of(*cursors, [](const auto& cursor) { return cursor.position != 0; });
+        std::vector<std::vector<std::string>> rows{
+            {"NAME", "TOPIC", has_topics ? "NEXT" : "LSN", "LAG", "LAG TIME", "HOLD"}};
         for (const client::Cursor& cursor : *cursors)
-            rows.push_back({cursor.name, std::to_string(raw(cursor.lsn)), std::to_string(cursor.lag_records),
+            rows.push_back({cursor.name, cursor.topic.empty() ? "-" : cursor.topic,
+                            std::to_string(raw(client::next_to_read(cursor))), std::to_string(cursor.lag_records),
                             view::format_lag_time(cursor.lag_ms, cursor.is_trimmed), format_hold(cursor)});
+        if (!has_topics)
+            for (auto& row : rows) row.erase(row.begin() + 1);
         if (cursors->empty())
             print_note(context, "there are no cursors");
         else
-            text = format_table(rows, "lrrrl");
+            text = format_table(rows, has_topics ? "llrrrl" : "lrrrl");
     } else if (context.output == Output::jsonl) {
         for (const client::Cursor& cursor : *cursors) text += cursor_to_json(cursor).to_line();
     } else {
@@ -99,16 +106,50 @@ Result<ExitCode> cursor_list(const Context& context) {
 
 Result<ExitCode> cursor_get(const Context& context, const CursorOptions& options) {
     TRY(connection, connect(context));
-    auto cursor = connection.client.cursor(options.name);
+    const auto scope = find_scope(connection.client, options.topic);
+    auto cursor = scope ? connection.client.cursor(options.name, scope->id) : scope.error();
     if (!cursor) return fail_with_cluster(context, connection, cursor.error());
     if (context.output == Output::text)
-        write_stdout(fmt::format("{}\n", cursor->lsn));
+        write_stdout(fmt::format("{}\n", client::next_to_read(*cursor)));
     else
         print_json(cursor_to_json(*cursor));
     return finish_output(ExitCode::success);
 }
 
+/// Sets `cursor` in its topic. Fails with `not_found` and suggests the nearest position if the cursor would be outside.
+Result<void> set_topic_cursor(client::Client& client, const TopicScope& scope, const client::Cursor& cursor,
+                              std::optional<Lsn> expected) {
+    const auto hint = [&](uint64_t at) { return cursor_set_command(cursor.name, std::to_string(at), scope.flag()); };
+    TRY(location, client::locate_position(client, scope, cursor.position));
+    if (location.available != cursor.position)
+        return error(
+            Errc::not_found, Reason::trimmed,
+            fmt::format("the requested position was trimmed; the oldest available position is {}", location.available),
+            hint(location.available));
+    const auto result = client.set_cursor(cursor, expected, scope.id);
+    if (result || result.error().reason != Reason::beyond_end) return result;
+    return wrap_error(result.error(), Errc::not_found, result.error().message, hint(scope.next_position));
+}
+
+Result<ExitCode> cursor_set_in_topic(const Context& context, const CursorOptions& options) {
+    if (options.hold || !options.hold_max.empty())
+        return error(Errc::bad_input,
+                     "the cursor of a topic cannot have a hold, because retention applies to the entire log",
+                     "set the hold on a cursor without --topic");
+    TRY(connection, connect(context));
+    const auto scope = find_scope(connection.client, options.topic);
+    if (!scope) return fail_with_cluster(context, connection, scope.error());
+    if (auto exit = confirm(context, connection, options.confirm, std::string())) return *exit;
+    const client::Cursor cursor{.name = options.name, .topic = options.topic, .position = options.lsn};
+    const auto expected = options.expect_lsn ? std::optional(Lsn{*options.expect_lsn}) : std::nullopt;
+    const auto result = set_topic_cursor(connection.client, *scope, cursor, expected);
+    if (!result) return fail_with_cluster(context, connection, result.error());
+    if (context.output != Output::text) print_json(cursor_place_json(cursor));
+    return finish_output(ExitCode::success);
+}
+
 Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options) {
+    if (!options.topic.empty()) return cursor_set_in_topic(context, options);
     client::Cursor cursor{options.name, Lsn{options.lsn}, options.hold, 0, 0, false};
     if (!options.hold_max.empty()) {
         auto bytes = conf::parse_bytes(options.hold_max);
@@ -141,17 +182,21 @@ Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options
                                               : options.hold            ? " --hold"
                                                                         : "")));
     if (!result) return fail_with_cluster(context, connection, result.error());
-    if (context.output != Output::text) print_json(Json::object().add("name", cursor.name).add("lsn", options.lsn));
+    if (context.output != Output::text) print_json(cursor_place_json(cursor));
     return finish_output(ExitCode::success);
 }
 
 Result<ExitCode> cursor_delete(const Context& context, const CursorOptions& options) {
     TRY(connection, connect(context));
-    auto loss = preview_hold_release(connection.client, options.name, {});
+    const auto scope = find_scope(connection.client, options.topic);
+    if (!scope) return fail_with_cluster(context, connection, scope.error());
+    auto loss = scope->is_topic() ? std::string() : preview_hold_release(connection.client, options.name, {});
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
-    auto result = connection.client.delete_cursor(options.name);
+    auto result = connection.client.delete_cursor(options.name, scope->id);
     if (!result) return fail_with_cluster(context, connection, result.error());
-    if (context.output != Output::text) print_json(Json::object().add("name", options.name).add("deleted", true));
+    Json json = Json::object().add("name", options.name);
+    if (scope->is_topic()) json.add("topic", scope->name);
+    if (context.output != Output::text) print_json(json.add("deleted", true));
     return finish_output(ExitCode::success);
 }
 
@@ -164,24 +209,30 @@ void add_cursor(Command& raftctl) {
          .group = "retention",
          .summary = "manage named consumer positions",
          .examples = "raftctl cursor set audit 1 --hold\nraftctl tail --cursor audit --exec ./job"});
-    cursor
-        .add_subcommand({.name = "list",
-                         .summary = "list all cursors and their lag",
-                         .examples = "raftctl cursor list\nraftctl cursor list -o jsonl"})
-        .set_handler(cursor_list);
+    Command& list = cursor.add_subcommand({.name = "list",
+                                           .summary = "list all cursors and their lag",
+                                           .examples = "raftctl cursor list\nraftctl cursor list -o jsonl"});
+    add_topic_flag(list, list.set_handler(cursor_list).topic, "list only the cursors of this topic");
     Command& get = cursor.add_subcommand({.name = "get",
                                           .summary = "print the next LSN to read",
                                           .examples = "raftctl cursor get audit\nraftctl cursor get audit -o json"});
-    get.add_string("CURSOR", get.set_handler(cursor_get).name, "name of the cursor").required();
+    CursorOptions& get_options = get.set_handler(cursor_get);
+    get.add_string("CURSOR", get_options.name, "name of the cursor").required();
+    add_topic_flag(get, get_options.topic, "the cursor's topic; prints a position instead of an LSN");
     Command& set = cursor.add_subcommand({.name = "set",
                                           .summary = "create a cursor or move it to an LSN",
                                           .examples = "raftctl cursor set audit 1042\n"
                                                       "raftctl cursor set audit 1 --hold-max 10GiB"});
     CursorOptions& options = set.set_handler(cursor_set);
     set.add_string("CURSOR", options.name, "name of the cursor").required();
-    set.add_number("LSN", options.lsn, "LSN of the next record to read", {1}).required();
+    set.add_number("LSN", options.lsn, "LSN of the next record to read, or its position with --topic", {1}).required();
+    Flag topic = add_topic_flag(set, options.topic, "the cursor's topic");
     set.add_number("--expect-lsn LSN", options.expect_lsn,
-                   "fail unless the cursor is at this LSN; 0 if it must not exist");
+                   "fail unless the cursor is at this LSN; 0 if it must not exist")
+        .excludes(topic);
+    set.add_number("--expect-position N", options.expect_lsn,
+                   "fail unless the cursor is at this position; 0 if it must not exist")
+        .needs(topic);
     set.add_flag("--hold", options.hold, "protect this and later records from trimming");
     set.add_string("--hold-max SIZE", options.hold_max,
                    "like --hold, but the hold expires once it retains more than SIZE");
@@ -192,6 +243,7 @@ void add_cursor(Command& raftctl) {
                                .examples = "raftctl cursor delete audit\nraftctl cursor delete audit --yes"});
     CursorOptions& remove_options = remove.set_handler(cursor_delete);
     remove.add_string("CURSOR", remove_options.name, "name of the cursor").required();
+    add_topic_flag(remove, remove_options.topic, "the cursor's topic");
     remove.add_confirm_flags(remove_options.confirm);
 }
 

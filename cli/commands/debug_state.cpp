@@ -46,7 +46,10 @@ Json stored_state_to_json(const StoredState& state) {
     for (uint64_t id : state.used_ids) used.add(Json::object().add("id", id));
     for (uint64_t index : state.configs) configs.add(Json::object().add("index", index));
     Json cursors = Json::array(), checkpoints = Json::array();
-    for (const std::string& name : state.cursors) cursors.add(Json::object().add("name", name));
+    for (const auto& [topic, name] : state.cursors) {
+        Json cursor = Json::object().add("name", name);
+        cursors.add(topic == 0 ? cursor : cursor.add("topic", state.topics.name_of(topic)));
+    }
     for (uint64_t id : state.checkpoints) checkpoints.add(Json::object().add("id", id));
     Json marks = Json::array();
     for (const auto& [first, record] : state.marks)
@@ -64,19 +67,21 @@ Json stored_state_to_json(const StoredState& state) {
                     .add("chain", to_hex(applied.chain))
                     .add("next_lsn", raw(applied.lsn_next))
                     .add("timestamp_ms", applied.timestamp_ms);
-    return Json::object()
-        .add("mark", mark)
-        .add("feature_level", uint64_t{state.header.feature_level})
-        .add("archive", Json::object()
-                            .add("bytes", state.header.archive_bytes)
-                            .add("entries", state.header.archive_entries)
-                            .add("changes", state.header.archive_changes))
-        .add("archives", marks)
-        .add("cursors", cursors)
-        .add("checkpoints", checkpoints)
-        .add("used_ids", used)
-        .add("configs", configs)
-        .add("producers", producers);
+    Json json = Json::object()
+                    .add("mark", mark)
+                    .add("feature_level", uint64_t{state.header.feature_level})
+                    .add("archive", Json::object()
+                                        .add("bytes", state.header.archive_bytes)
+                                        .add("entries", state.header.archive_entries)
+                                        .add("changes", state.header.archive_changes))
+                    .add("archives", marks)
+                    .add("cursors", cursors)
+                    .add("checkpoints", checkpoints)
+                    .add("used_ids", used)
+                    .add("configs", configs)
+                    .add("producers", producers);
+    if (state.topics.size() != 0) json.add("topic_count", state.topics.size());
+    return json;
 }
 
 std::string format_stored_state(const StoredState& state) {
@@ -95,6 +100,7 @@ std::string format_stored_state(const StoredState& state) {
     text += "; entries in the open archive: " + number(state.header.archive_entries);
     text += "\n" + format_count(state.cursors.size(), "cursor") + ", " +
             format_count(state.checkpoints.size(), "checkpoint") + "\n";
+    if (state.topics.size() != 0) text += format_count(state.topics.size(), "topic") + "\n";
     text += format_count(state.producers.size(), "producer") + "\n";
     if (state.producers.empty()) return text;
     std::vector<std::vector<std::string>> rows{{"ID", "EPOCH", "LAST", "RECORDS", "OPENED", "NAME"}};

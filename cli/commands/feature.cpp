@@ -1,4 +1,5 @@
 // `raftctl feature` shows the feature levels that the members support and raises the cluster's level.
+#include "base/topic.h"
 #include "cli/cluster/confirm.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
@@ -44,6 +45,14 @@ Json features_to_json(const pb::Features& features) {
         .add("members", members);
 }
 
+/// Warns if raising the level from that in `features` to `target` would exclude old clients.
+void warn_about_old_clients(const Context& context, const pb::Features& features, uint32_t target) {
+    if (features.level() < kTopicsFeatureLevel && target >= kTopicsFeatureLevel)
+        print_note(context,
+                   "warning: at feature level 2, clients and gateways of version 0.1.0 can no longer connect, and the "
+                   "level cannot be lowered again");
+}
+
 Result<ExitCode> feature_show(const Context& context) {
     TRY(cluster, find_cluster(context));
     pb::Request request;
@@ -58,6 +67,7 @@ Result<ExitCode> feature_show(const Context& context) {
         text += member.name() + "  " +
                 (member.level_max() == 0 ? "not connected" : "up to " + std::to_string(member.level_max())) + "\n";
     write_stdout(text);
+    warn_about_old_clients(context, features, highest_common_level(features));
     if (highest_common_level(features) > features.level()) print_hint(context, "raftctl feature raise");
     return finish_output(ExitCode::success);
 }
@@ -66,6 +76,12 @@ Result<ExitCode> feature_raise(const Context& context, const FeatureOptions& opt
     TRY(cluster, find_cluster(context));
     TRY_VOID(check_unambiguous_target(context, cluster));
     pb::Request request;
+    request.mutable_features();
+    // If permission is denied, the error of the change itself names the required permission.
+    if (const auto before = query_features(context, cluster, request))
+        warn_about_old_clients(context, *before, options.to != 0 ? options.to : before->level_max());
+    else if (before.error().code != Errc::denied)
+        return before.error();
     request.mutable_raise_feature()->set_to(options.to);
     TRY(features, query_features(context, cluster, request));
     if (context.output != Output::text)
@@ -93,7 +109,9 @@ void add_feature(Command& raftctl) {
                                              .summary = "enable new features after all members are upgraded",
                                              .examples = "raftctl feature raise\nraftctl feature raise --to 2"});
     raise.add_number("--to N", raise.set_handler(feature_raise).to,
-                     "target level; default: the highest level that all members support", {1, 1000});
+                     "target level; default: the highest level that all members support. From level 2 on, clients of "
+                     "version 0.1.0 can no longer connect",
+                     {1, 1000});
 }
 
 }  // namespace raftd::cli

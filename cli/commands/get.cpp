@@ -5,13 +5,15 @@
 #include "cli/cluster/connect.h"
 #include "cli/framework/flags.h"
 #include "cli/records/read_options.h"
+#include "cli/records/topic_scope.h"
 #include "view/position.h"
 
 namespace raftd::cli {
 namespace {
 
 struct GetOptions {
-    std::string lsn;
+    std::string lsn;  // a position if `topic` is set
+    std::string topic;
     DataEncoding data = DataEncoding::automatic;
     bool local = false;
     Duration max_lag{};
@@ -24,8 +26,7 @@ ExitCode print_record(const Context& context, const GetOptions& options, const c
         bool is_terminal = ::isatty(STDOUT_FILENO) != 0;
         write_record(output, is_terminal ? Framing::lines : Framing::raw, record.data, is_terminal);
     } else {
-        output = fmt::format("{{\"schema\":1,\"lsn\":{},\"timestamp_ms\":{},{}}}\n", record.lsn, record.timestamp_ms,
-                             format_data_field(record.data, options.data));
+        output = record_to_json(record, options.data) + "\n";
     }
     write_stdout(output);
     return finish_output(ExitCode::success);
@@ -46,17 +47,31 @@ Error record_not_found_error(client::Client& client, const client::Tail& tail, b
     return failure;
 }
 
+/// Returns a hint that names the topic's nearest existing record, or that explains an empty topic.
+std::string nearest_position_hint(const TopicScope& scope, uint64_t nearest) {
+    if (nearest == 0) return fmt::format("raftctl append{} hello", scope.flag());
+    if (nearest >= scope.next_position) return "raftctl retention show";  // all records were trimmed
+    return fmt::format("raftctl get{} {}", scope.flag(), nearest);
+}
+
 Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
-    TRY_VOID(check_data_flag(context, options.data, "raftctl get " + shell_quote(options.lsn)));
+    const TopicScope named{{.name = options.topic}};
+    TRY_VOID(check_data_flag(context, options.data,
+                             fmt::format("raftctl get{} {}", named.flag(), shell_quote(options.lsn))));
     auto position = parse_position(options.lsn, 0);
     if (!position || position->kind != LogPosition::Kind::lsn)
-        return error(Errc::bad_input,
-                     fmt::format("\"{}\" is not a valid LSN: expected a positive integer", options.lsn),
-                     "raftctl tail --with-lsn");
+        return error(
+            Errc::bad_input,
+            fmt::format("\"{}\" is not a valid {}: expected a positive integer", options.lsn, named.unit()),
+            named.is_topic() ? fmt::format("raftctl tail{} --with-position", named.flag()) : "raftctl tail --with-lsn");
     TRY(max_lag, parse_max_lag_ms(options.max_lag, options.local, false));
     TRY(connection, connect(context, {}, options.local ? Requirement::member : Requirement::leader));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
+    const auto scope = find_scope(connection.client, options.topic);
+    if (!scope) return fail_with_cluster(context, connection, scope.error());
     client::TailOptions tail_options;
+    scope->apply_to(tail_options);
+    tail_options.with_topic_names = context.output != Output::text;
     tail_options.from = client::StartPosition::lsn;
     tail_options.value = position->value;
     tail_options.to = Lsn{position->value};
@@ -69,9 +84,11 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
         if (is_interrupted()) return ExitCode::interrupted;
         if (!tail.has_ended()) continue;
         Error failure = tail.failure().value_or(error(Errc::not_found, "there is no such record"));
-        if (failure.code == Errc::not_found)
+        if (failure.code == Errc::not_found && scope->is_topic() && failure.hint.empty())
+            failure.hint = nearest_position_hint(*scope, raw(tail.nearest_lsn()));
+        else if (failure.code == Errc::not_found && !scope->is_topic())
             failure = record_not_found_error(connection.client, tail, options.local, std::move(failure));
-        return fail_with_cluster(context, connection, failure, "LSN " + options.lsn + ": ");
+        return fail_with_cluster(context, connection, failure, fmt::format("{} {}: ", scope->unit(), options.lsn));
     }
     return print_record(context, options, record);
 }
@@ -85,7 +102,8 @@ void add_get(Command& raftctl) {
                                                .summary = "print one record, byte for byte",
                                                .examples = "raftctl get 7\nraftctl get 7 -o json"});
     GetOptions& options = command.set_handler(run_get);
-    command.add_string("LSN", options.lsn, "LSN of the record").required();
+    command.add_string("LSN", options.lsn, "LSN of the record, or its position with --topic").required();
+    add_topic_flag(command, options.topic, "read from this topic");
     command.add_choice("--data", options.data, encoding_names(), "data encoding in JSON output: auto, text or base64");
     command.add_flag("--local", options.local, "read the member's local copy without contacting the leader");
     command.add_duration("--max-lag DUR", options.max_lag,

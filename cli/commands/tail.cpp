@@ -22,7 +22,9 @@ struct TailOptions {
     uint64_t count = UINT64_MAX;                  // --count: maximum number of records to print
     Framing framing = Framing::lines;             // --format
     DataEncoding data = DataEncoding::automatic;  // --data, for json and jsonl output
+    std::string topic;                            // --topic: positions take the place of LSNs
     bool with_lsn = false;
+    bool with_position = false;
     bool with_time = false;
     bool local = false;         // --local: read from a member without contacting the leader
     Duration max_lag{};         // --max-lag: staleness bound for --local; 0 if not given
@@ -39,6 +41,7 @@ constexpr size_t kOutputBufferBytes = 128u << 10;
 
 /// The range of records selected by --from, --to, -n and --count.
 struct TailRange {
+    TopicScope scope;
     client::TailOptions tail;
     uint64_t to_ms = UINT64_MAX;  // last timestamp to include, if --to is a time
     uint64_t count = UINT64_MAX;
@@ -85,6 +88,8 @@ Result<void> check_output_flags(const Context& context, const TailOptions& optio
         return error(Errc::bad_input, "--format cannot be used with JSON output", "omit --format or -o");
     if (context.output == Output::text && options.with_lsn && options.framing == Framing::length)
         return error(Errc::bad_input, "--with-lsn cannot be used with --format length", "raftctl tail -o jsonl");
+    if (context.output == Output::text && options.with_position && options.framing == Framing::length)
+        return error(Errc::bad_input, "--with-position cannot be used with --format length", "raftctl tail -o jsonl");
     if (context.output == Output::text && options.with_time && options.framing == Framing::length)
         return error(Errc::bad_input, "--with-time cannot be used with --format length", "raftctl tail -o jsonl");
     if (context.output != Output::text && !options.exec.empty())
@@ -94,14 +99,15 @@ Result<void> check_output_flags(const Context& context, const TailOptions& optio
 
 Result<TailRange> parse_tail_range(const Context& context, const TailOptions& options, int64_t now_ms) {
     TailRange range;
+    range.scope.name = options.topic;
     range.count = options.count;
     TRY_VOID(check_output_flags(context, options));
     if (options.follow && context.output == Output::json)
         return error(Errc::bad_input, "-f cannot be used with -o json, which prints a single document",
-                     "raftctl tail -f -o jsonl");
+                     fmt::format("raftctl tail{} -f -o jsonl", range.scope.flag()));
     if (!options.cursor.empty() && (!options.from.empty() || !options.lines.empty()))
         return error(Errc::bad_input, "--cursor cannot be used with --from or -n",
-                     "raftctl tail --cursor " + shell_quote(options.cursor));
+                     fmt::format("raftctl tail{} --cursor {}", range.scope.flag(), shell_quote(options.cursor)));
     // The shell would report success for a blank command, so the cursor would pass every record.
     if (!options.exec.empty() && options.exec.find_first_not_of(" \t\n") == std::string::npos)
         return error(Errc::bad_input, "the command for --exec must not be blank");
@@ -111,6 +117,7 @@ Result<TailRange> parse_tail_range(const Context& context, const TailOptions& op
     TRY(max_lag, parse_max_lag_ms(options.max_lag, options.local, options.follow));
     range.tail.max_lag_ms = max_lag;
     range.tail.member = options.node;
+    range.tail.with_topic_names = context.output != Output::text;
     if (options.follow && options.to == "end")
         return error(Errc::bad_input, "-f cannot be used with --to end", "omit -f or --to");
     if (options.to.empty() || options.to == "end") return range;
@@ -128,8 +135,7 @@ Result<TailRange> parse_tail_range(const Context& context, const TailOptions& op
     return range;
 }
 
-/// Returns the LSN of the first record after the --to position, or std::nullopt if there is no such record
-/// yet.
+/// Returns the LSN or position of the first record after --to, or std::nullopt if there is no such record yet.
 Result<std::optional<Lsn>> first_lsn_after(client::Client& client, const TailRange& range, bool local) {
     client::TailOptions tail_options = range.tail;
     tail_options.follow = false;
@@ -147,7 +153,7 @@ Result<std::optional<Lsn>> first_lsn_after(client::Client& client, const TailRan
         const bool is_trimmed = failure && raw(tail.nearest_lsn()) > tail_options.value;
         return is_trimmed ? std::optional(Lsn{tail_options.value}) : std::nullopt;
     }
-    return std::optional(record.lsn);
+    return std::optional(range.scope.number_of(record));
 }
 
 /// If the log extends past --to, fixes the end of `range` at an LSN, so that -n counts back from that LSN and
@@ -191,6 +197,7 @@ public:
             note_if_waiting(*tail);
             if (tail->has_ended()) {
                 auto failure = tail->failure();
+                if (failure && failure->reason == Reason::no_topic) return fail_run(*failure);
                 if (!failure || is_at_end(*failure, *tail)) break;
                 if (!skip_trimmed_records(*failure, tail->nearest_lsn())) return fail_tail(*failure, *tail);
                 tail.reset();
@@ -215,8 +222,8 @@ private:
         has_noted_wait_ = true;
         if (printed_ == 0 && range_.tail.from == client::StartPosition::lsn &&
             range_.tail.value > tail.commit_lsn() + 1)
-            print_note(context_, fmt::format("waiting for LSN {}; the last record is LSN {}", range_.tail.value,
-                                             tail.commit_lsn()));
+            print_note(context_, fmt::format("waiting for {0} {1}; the last record is {0} {2}", range_.scope.unit(),
+                                             range_.tail.value, tail.commit_lsn()));
     }
 
     void on_records(std::span<const client::Record> records) {
@@ -227,7 +234,7 @@ private:
             }
             format_record(record);
             ++printed_;
-            last_printed_ = record.lsn;
+            last_printed_ = range_.scope.number_of(record);
             if (output_.size() >= kOutputBufferBytes && !flush()) {
                 is_done_ = true;
                 return;
@@ -239,15 +246,16 @@ private:
     void format_record(const client::Record& record) {
         if (context_.output == Output::text) {
             if (options_.with_lsn) output_ += std::to_string(raw(record.lsn)) + "\t";
+            if (options_.with_position) output_ += std::to_string(record.position) + "\t";
             if (options_.with_time) output_ += format_time_ms(static_cast<int64_t>(record.timestamp_ms)) + "\t";
             write_record(output_, options_.framing, record.data, escape_);
             return;
         }
-        if (context_.output == Output::json && printed_ > 0) output_ += ",";
-        output_ += context_.output == Output::jsonl ? "{\"schema\":1,\"lsn\":" : "{\"lsn\":";
-        output_ += std::to_string(raw(record.lsn)) + ",\"timestamp_ms\":" + std::to_string(record.timestamp_ms) + ",";
-        output_ += format_data_field(record.data, options_.data) + "}";
-        if (context_.output == Output::jsonl) output_ += "\n";
+        const std::string json = record_to_json(record, options_.data);
+        if (context_.output == Output::jsonl)
+            output_.append(json).append("\n");
+        else  // the enclosing document has the schema version, which is the first field
+            output_.append(printed_ > 0 ? ",{" : "{").append(json, json.find(',') + 1);
     }
 
     bool flush() {
@@ -326,7 +334,8 @@ private:
         if (!can_skip) return false;
         if (range_.tail.to && *range_.tail.to < first) return false;
         if (!range_.counts_back_from_to)
-            print_note(context_, fmt::format("warning: {}; starting from that LSN", failure.message));
+            print_note(context_,
+                       fmt::format("warning: {}; starting from that {}", failure.message, range_.scope.unit()));
         range_.tail.from = client::StartPosition::lsn;
         range_.tail.value = raw(first);
         if (committer_ != nullptr) committer_->on_written(first - 1, 0);  // even if no record follows the gap
@@ -335,12 +344,13 @@ private:
 
     ExitCode fail_tail(Error failure, const client::Tail& tail) {
         if (committer_ != nullptr && failure.reason == Reason::trimmed && !options_.skip_trimmed)
-            failure = trimmed_cursor_error(options_.cursor, tail.nearest_lsn());
+            failure = trimmed_cursor_error(range_.scope, options_.cursor, tail.nearest_lsn());
         if (printed_ > 0 && context_.output == Output::text)
             failure.message += fmt::format(" (after {} records)", printed_);
         if (failure.code == Errc::not_found && range_.tail.from == client::StartPosition::lsn) {
             bool is_past_end = raw(tail.nearest_lsn()) < range_.tail.value;
-            if (is_past_end) failure.hint = fmt::format("raftctl tail --from {} -f", range_.tail.value);
+            if (is_past_end)
+                failure.hint = fmt::format("raftctl tail{} --from {} -f", range_.scope.flag(), range_.tail.value);
         }
         return fail_run(failure);
     }
@@ -365,16 +375,23 @@ Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
     // Use a separate clock, so that usage errors are reported before connecting.
     TRY(range, parse_tail_range(context, options, client::make_asio_runner({})->clock().wall_ms()));
     client::ClientOptions session;
-    session.should_cancel = [] { return false; };  // the cursor must still be committed after Ctrl-C
+    bool can_cancel = true;  // becomes false, because the cursor must still be committed after Ctrl-C
+    session.should_cancel = [&can_cancel] { return can_cancel && is_interrupted(); };
     TRY(connection, connect(context, session, range.tail.linearizable ? Requirement::leader : Requirement::member));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
+    const auto scope = find_scope(connection.client, options.topic);
+    if (!scope) return fail_with_cluster(context, connection, scope.error());
+    can_cancel = false;
+    range.scope = *scope;
+    scope->apply_to(range.tail);
     if (range.counts_back_from_to || (options.follow && !options.to.empty())) {
         auto resolved = resolve_range_end(connection.client, range, options.local);
         if (!resolved) return fail_with_cluster(context, connection, resolved.error());
     }
     if (!options.exec.empty())
         return run_exec_consumer(context, connection,
-                                 {.cursor = options.cursor,
+                                 {.scope = *scope,
+                                  .cursor = options.cursor,
                                   .command = options.exec,
                                   .follow = options.follow,
                                   .skip_trimmed = options.skip_trimmed,
@@ -383,7 +400,7 @@ Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
                                   .count = range.count});
     std::optional<CursorCommitter> committer;
     if (!options.cursor.empty()) {
-        committer.emplace(connection.client, options.cursor, options.commit);
+        committer.emplace(connection.client, *scope, options.cursor, options.commit);
         auto start = committer->load_position();
         if (!start) return fail_with_cluster(context, connection, start.error());
         // Tell the user, because if the cursor was deleted or lost in a restore, all records are delivered
@@ -407,6 +424,9 @@ void add_tail(Command& raftctl) {
     TailOptions& options = command.set_handler(run_tail);
     command.add_string("-n,--lines N", options.lines, "number of records to show, or `all`; default 10");
     command.add_flag("-f,--follow", options.follow, "print new records as they arrive");
+    Flag topic =
+        add_topic_flag(command, options.topic,
+                       "read only this topic; --from, --to and --cursor then use its positions instead of LSNs");
     command.add_string("--from P", options.from, "start position: an LSN, first, end, @TIME or -2h");
     command.add_string("--to P", options.to, "end position, inclusive");
     command.add_number("--count N", options.count, "stop after this many records");
@@ -415,6 +435,9 @@ void add_tail(Command& raftctl) {
     command.add_choice("--data", options.data, encoding_names(),
                        "data encoding for json and jsonl: auto, text or base64");
     Flag with_lsn = command.add_flag("--with-lsn", options.with_lsn, "show the LSN before each record");
+    Flag with_position =
+        command.add_flag("--with-position", options.with_position, "show the position in the topic before each record")
+            .needs(topic);
     Flag with_time = command.add_flag("--with-time", options.with_time, "show the timestamp (UTC) before each record");
     Flag local = command.add_flag("--local", options.local,
                                   "read from a member without contacting the leader; results may be stale");
@@ -425,7 +448,8 @@ void add_tail(Command& raftctl) {
     Flag exec = command.add_string(
         "--exec COMMAND", options.exec,
         "run this shell command for each record, and advance the cursor only if it succeeds; the record is on "
-        "standard input, and $RAFTD_LSN and $RAFTD_TIMESTAMP_MS are set");
+        "standard input, and $RAFTD_LSN and $RAFTD_TIMESTAMP_MS are set, as are $RAFTD_TOPIC and $RAFTD_POSITION "
+        "for a record in a topic");
     Flag commit = command.add_flag(
         "--commit", options.commit,
         "advance the cursor past the printed records; create the cursor if needed. Warning: a program that reads "
@@ -434,7 +458,7 @@ void add_tail(Command& raftctl) {
                                          "if records after the cursor were trimmed, skip them instead of failing");
     Flag node = command.add_string("--node NAME", options.node, "read from this member");
     for (Flag flag : {exec, commit, skip_trimmed}) flag.needs(cursor);
-    for (Flag flag : {commit, format, with_lsn, with_time, local, node}) exec.excludes(flag);
+    for (Flag flag : {commit, format, with_lsn, with_position, with_time, local, node}) exec.excludes(flag);
     skip_trimmed.excludes(strict);
 }
 

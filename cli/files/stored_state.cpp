@@ -36,7 +36,7 @@ bool decode_state_entry(StoredState& state, std::string_view key, std::string_vi
         if (!snapshot::decode_retention_record(value)) return false;
     } else if (auto cursor = snapshot::parse_cursor_key(key)) {
         if (!snapshot::decode_cursor_record(value)) return false;
-        state.cursors.emplace_back(cursor->name);
+        state.cursors.emplace_back(cursor->topic, cursor->name);
     } else if (auto checkpoint_id = snapshot::parse_state_key(key, snapshot::kCheckpointKeys)) {
         if (!snapshot::decode_checkpoint_record(value)) return false;
         state.checkpoints.push_back(*checkpoint_id);

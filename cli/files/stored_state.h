@@ -26,8 +26,8 @@ struct StoredState {
     std::vector<uint64_t> used_ids, configs;  // member IDs ever used; log indexes of configurations
     std::vector<std::pair<uint64_t, snapshot::ArchiveMarkRecord>> marks;
     snapshot::TopicTable topics;
-    std::vector<std::string> cursors;   // cursor names
-    std::vector<uint64_t> checkpoints;  // checkpoint IDs
+    std::vector<std::pair<TopicId, std::string>> cursors;  // topics and names
+    std::vector<uint64_t> checkpoints;                     // checkpoint IDs
 };
 
 /// Reads and decodes every key in `store`. Errors: not_found if the store is empty; damaged, with the first

@@ -13,13 +13,16 @@ namespace raftd::cli {
 class Batcher {
 public:
     struct Options {
-        uint32_t records_max = 0;  // the maximum records per batch; 0 applies only the cluster's size limit
-        Duration linger{};         // how long a partial batch waits for more records
-        Lsn expect{};              // the log sequence number (LSN) that the first record must get; 0 for any
+        uint32_t records_max = 0;      // the maximum records per batch; 0 applies only the cluster's size limit
+        Duration linger{};             // how long a partial batch waits for more records
+        Lsn expect{};                  // the log sequence number (LSN) that the first record must get; 0 for any
+        uint64_t expect_position = 0;  // the position in the topic that the first record must get; 0 for any
     };
     Batcher(client::Client& client, Options options)
         : client_(client), options_(options), bytes_max_(client.cluster().limits.batch_bytes_max) {}
 
+    /// Sends all later batches to `topic`. They are refused if that topic is deleted.
+    void set_topic(TopicId topic) { topic_ = topic; }
     /// Returns true if `record` does not fit in the current batch, in which case the caller must flush()
     /// first.
     bool is_full_for(ByteView record) const {
@@ -50,8 +53,12 @@ public:
             records.push_back(std::string_view(bytes_).substr(from, end - from));
             from = end;
         }
-        if (client_.submit(records, options_.expect) == 0) return false;
+        client::Batch batch = client::make_batch(records, options_.expect);
+        batch.topic_id = topic_;
+        batch.expected_position = options_.expect_position;
+        if (client_.submit_batch(std::move(batch)) == 0) return false;
         options_.expect = {};
+        options_.expect_position = 0;
         bytes_.clear();
         record_ends_.clear();
         return true;
@@ -61,6 +68,7 @@ private:
     client::Client& client_;
     Options options_;
     uint64_t bytes_max_;
+    TopicId topic_ = 0;
     std::string bytes_;
     std::vector<size_t> record_ends_;
     Instant first_record_at_{};

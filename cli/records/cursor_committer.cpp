@@ -8,6 +8,7 @@
 
 #include "cli/framework/command.h"
 #include "cli/records/cursor_hint.h"
+#include "client/locate.h"
 
 namespace raftd::cli {
 namespace {
@@ -50,15 +51,15 @@ bool CursorCommitter::has_unconsumed_output() {
 }
 
 Result<Lsn> CursorCommitter::load_position() {
-    auto cursor = client_.cursor(name_);
+    auto cursor = client_.cursor(name_, scope_.id);
     committed_at_ = client_.now();
-    if (cursor) return next_ = committed_ = cursor->lsn;
-    if (cursor.error().code != Errc::not_found) return cursor.error();
+    if (cursor) return next_ = committed_ = client::next_to_read(*cursor);
+    if (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic) return cursor.error();
     if (should_commit_) return Lsn{};
-    TRY(retention, client_.retention());
+    TRY(first, client::find_first_available(client_, scope_));
     return error(Errc::not_found,
                  "cursor " + name_ + " does not exist; create it, or pass --exec COMMAND to start a consumer",
-                 cursor_set_command(name_, std::to_string(raw(retention.first_lsn))));
+                 cursor_set_command(name_, std::to_string(raw(first)), scope_.flag()));
 }
 
 Result<void> CursorCommitter::commit(bool force) {
@@ -67,8 +68,8 @@ Result<void> CursorCommitter::commit(bool force) {
         return {};
     // Ignore `not_found`: the position may have been trimmed since it was read. No record was missed, and a
     // later commit moves the cursor past the trimmed range.
-    if (auto result = client_.advance_cursor(name_, next_); !result && result.error().code != Errc::not_found)
-        return result;
+    const auto result = client_.advance_cursor(name_, next_, {}, scope_.id);
+    if (!result && (result.error().code != Errc::not_found || result.error().reason == Reason::no_topic)) return result;
     committed_ = next_;
     committed_at_ = client_.now();
     return {};

@@ -5,7 +5,7 @@
 #include <optional>
 #include <string>
 
-#include "client/client.h"
+#include "cli/records/topic_scope.h"
 
 namespace raftd::cli {
 
@@ -14,10 +14,10 @@ namespace raftd::cli {
 /// not processed. See cli/records/exec_consumer.h for at-least-once processing.
 class CursorCommitter {
 public:
-    /// Tracks the cursor `name`. If `should_commit` is true, commit() advances the cursor and creates it if
-    /// necessary. Otherwise the cursor is only read.
-    CursorCommitter(client::Client& client, std::string name, bool should_commit)
-        : client_(client), name_(std::move(name)), should_commit_(should_commit) {}
+    /// Tracks the cursor `name` in `scope`. If `should_commit` is true, commit() advances the cursor and creates it
+    /// if necessary. Otherwise the cursor is only read.
+    CursorCommitter(client::Client& client, TopicScope scope, std::string name, bool should_commit)
+        : client_(client), scope_(std::move(scope)), name_(std::move(name)), should_commit_(should_commit) {}
 
     /// Returns the cursor's log sequence number (LSN). If the cursor does not exist, returns 0 (start at the
     /// oldest record) when committing is enabled, and otherwise a `not_found` error. Also returns errors from
@@ -27,13 +27,14 @@ public:
     void on_written(Lsn last, uint64_t bytes);
     /// Advances the cursor past the consumed records, at most once per second unless `force` is true. Does
     /// nothing if committing is disabled or the position has not changed. Returns errors from the client,
-    /// except that `not_found` (for example, the position was trimmed) counts as success.
+    /// except that a position outside the log (for example, one that was trimmed) counts as success.
     Result<void> commit(bool force);
     /// Returns true if written records are still in the pipe and the reading end is still open.
     bool has_unconsumed_output();
 
 private:
     client::Client& client_;
+    TopicScope scope_;
     std::string name_;
     bool should_commit_;
     void advance_consumed();

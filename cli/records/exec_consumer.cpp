@@ -5,6 +5,7 @@
 #include "base/format.h"
 #include "cli/records/cursor_hint.h"
 #include "cli/records/shell_command.h"
+#include "client/locate.h"
 
 namespace raftd::cli {
 namespace {
@@ -15,7 +16,7 @@ constexpr Duration kExecCommitInterval = seconds(1);
 class ExecConsumer {
 public:
     ExecConsumer(const Context& context, client::Client& client, const ExecConsumerOptions& options)
-        : context_(context), client_(client), options_(options) {}
+        : context_(context), client_(client), options_(options), scope_(options.scope) {}
 
     Result<void> run() {
         TRY_VOID(open_cursor());
@@ -29,12 +30,12 @@ public:
 
 private:
     Result<void> open_cursor() {
-        if (auto cursor = client_.cursor(options_.cursor)) {
+        if (auto cursor = client_.cursor(options_.cursor, scope_.id)) {
             cursor_ = *cursor;
-            next_ = cursor_.lsn;
+            next_ = cursor_.lsn = client::next_to_read(*cursor);
         } else if (cursor.error().code == Errc::not_found) {
-            TRY(retention, client_.retention());
-            next_ = retention.first_lsn;
+            TRY(first, client::find_first_available(client_, scope_));
+            next_ = first;
             print_note(context_, fmt::format("cursor {} does not exist; creating it at the first record",
                                              escape_unprintable(options_.cursor)));
         } else {
@@ -45,7 +46,12 @@ private:
     }
 
     client::Tail open_tail() {
-        return client_.tail({.from = client::StartPosition::lsn, .value = raw(next_), .follow = options_.follow});
+        client::TailOptions tail{.from = client::StartPosition::lsn,
+                                 .value = raw(next_),
+                                 .follow = options_.follow,
+                                 .with_topic_names = true};
+        scope_.apply_to(tail);
+        return client_.tail(tail);
     }
 
     /// Processes records until the loop must stop. A failed commit also stops the loop, but is reported by run().
@@ -66,9 +72,10 @@ private:
             const auto failure = tail->failure();
             if (!failure && cursor_.lsn == next_) break;
             if (!failure) {  // the last commit was refused, because a trim has passed the end of this tail
-                TRY(retention, client_.retention());
-                return skip_to(retention.first_lsn);
+                TRY(first, client::find_first_available(client_, scope_));
+                return skip_to(first);
             }
+            if (failure->reason == Reason::no_topic) return *failure;
             if (failure->reason != Reason::trimmed) {
                 const bool is_at_end = failure->code == Errc::not_found && tail->nearest_lsn() + 1 == next_;
                 return is_at_end ? Result<void>() : *failure;
@@ -80,14 +87,15 @@ private:
     }
 
     Result<void> process(const client::Record& record) {
-        auto result = run_shell_command(options_.command, record, [&] {
+        const Lsn number = scope_.number_of(record);
+        auto result = run_shell_command(options_.command, record, fmt::format("{} {}", scope_.unit(), number), [&] {
             if (is_interrupted() && !std::exchange(has_noted_interrupt_, true))
-                print_note(context_, fmt::format("waiting for the command for LSN {} to exit", record.lsn));
+                print_note(context_, fmt::format("waiting for the command for {} {} to exit", scope_.unit(), number));
             // A slow command must not delay the commit of earlier records. commit() remembers a failure.
             if (is_commit_due()) (void)commit();
         });
-        if (!result) return error(Errc::failed, result.error().message, retry_hint(record.lsn));
-        next_ = record.lsn + 1;
+        if (!result) return error(Errc::failed, result.error().message, retry_hint(number));
+        next_ = number + 1;
         ++processed_;
         return {};
     }
@@ -98,16 +106,17 @@ private:
                                  : !cursor_.hold_bytes_max ? " --hold"
                                                            : fmt::format(" --hold-max {}", *cursor_.hold_bytes_max);
         return "the next run retries this record; to skip it, run " +
-               cursor_set_command(options_.cursor, std::to_string(raw(failed + 1)), hold);
+               cursor_set_command(options_.cursor, std::to_string(raw(failed + 1)), scope_.flag() + hold);
     }
 
-    /// Continues at `first`, the oldest available LSN, or fails if skipping records is not allowed.
+    /// Continues at `first`, the oldest available record, or fails if skipping records is not allowed.
     Result<void> skip_to(Lsn first) {
         // A trim can prevent the creation of the cursor. A new consumer then has not lost its position.
         const bool is_new = cursor_.lsn == Lsn{} && processed_ == 0;
-        if (!is_new && !options_.skip_trimmed) return trimmed_cursor_error(options_.cursor, first);
+        if (!is_new && !options_.skip_trimmed) return trimmed_cursor_error(scope_, options_.cursor, first);
         if (!is_new)
-            print_note(context_, fmt::format("warning: skipping LSN {} to {}, which were trimmed", next_, first - 1));
+            print_note(context_, fmt::format("warning: skipping {} {} to {}, which were trimmed", scope_.unit(), next_,
+                                             first - 1));
         next_ = first;
         return {};
     }
@@ -122,7 +131,7 @@ private:
     Result<void> commit() {
         if (commit_error_) return *commit_error_;
         if (next_ == attempted_) return {};
-        const auto result = client_.advance_cursor(options_.cursor, next_, cursor_.lsn);
+        const auto result = client_.advance_cursor(options_.cursor, next_, cursor_.lsn, scope_.id);
         attempted_ = next_;
         attempted_at_ = client_.now();
         if (result) cursor_.lsn = next_;
@@ -130,8 +139,8 @@ private:
         // records. Otherwise, the tail reports the gap.
         if (result || result.error().reason == Reason::trimmed) return {};
         commit_error_ = result.error();
-        commit_error_->message =
-            fmt::format("cannot advance cursor {} to LSN {}: {}", options_.cursor, next_, result.error().message);
+        commit_error_->message = fmt::format("cannot advance cursor {} to {} {}: {}", options_.cursor, scope_.unit(),
+                                             next_, result.error().message);
         if (result.error().reason == Reason::cursor_moved)
             commit_error_->hint = "another process changed the cursor; run only one consumer for each cursor";
         return *commit_error_;
@@ -140,7 +149,8 @@ private:
     const Context& context_;
     client::Client& client_;
     const ExecConsumerOptions& options_;
-    client::Cursor cursor_;  // as last read or written; the LSN is 0 until the cursor exists
+    const TopicScope& scope_;
+    client::Cursor cursor_;  // as last read or written; `lsn` also holds a position, and is 0 until the cursor exists
     Lsn next_{};             // the first record that has not been processed
     Lsn attempted_{};        // the position that the last commit tried to store
     Instant attempted_at_{};
@@ -159,11 +169,11 @@ ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection
     return fail_with_cluster(context, connection, result.error());
 }
 
-Error trimmed_cursor_error(const std::string& cursor, Lsn first) {
-    return error(
-        Errc::not_found, Reason::trimmed,
-        fmt::format("records that cursor {} has not read were trimmed; the oldest available LSN is {}", cursor, first),
-        "add --skip-trimmed to continue at that LSN");
+Error trimmed_cursor_error(const TopicScope& scope, const std::string& cursor, Lsn first) {
+    return error(Errc::not_found, Reason::trimmed,
+                 fmt::format("records that cursor {} has not read were trimmed; the oldest available {} is {}", cursor,
+                             scope.unit(), first),
+                 fmt::format("add --skip-trimmed to continue at that {}", scope.unit()));
 }
 
 }  // namespace raftd::cli

@@ -4,16 +4,18 @@
 #include <string>
 
 #include "cli/cluster/connect.h"
+#include "cli/records/topic_scope.h"
 
 namespace raftd::cli {
 
 /// Settings for run_exec_consumer().
 struct ExecConsumerOptions {
+    TopicScope scope;
     std::string cursor;
     std::string command;          // a shell command line
     bool follow = false;          // wait for new records at the end of the log
     bool skip_trimmed = false;    // continue at the oldest available record if the next one was trimmed
-    Lsn to{UINT64_MAX};           // the last LSN to process
+    Lsn to{UINT64_MAX};           // the last LSN or position to process
     uint64_t to_ms = UINT64_MAX;  // the last timestamp to process
     uint64_t count = UINT64_MAX;  // the maximum number of records to process
 };
@@ -26,7 +28,7 @@ struct ExecConsumerOptions {
 /// waits for the running command. Reports any error and returns the exit code.
 ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection, const ExecConsumerOptions& options);
 
-/// Returns the error for a consumer whose unread records were trimmed. `first` is the oldest available LSN.
-Error trimmed_cursor_error(const std::string& cursor, Lsn first);
+/// Returns the error for a consumer whose unread records were trimmed. `first` is the oldest available record.
+Error trimmed_cursor_error(const TopicScope& scope, const std::string& cursor, Lsn first);
 
 }  // namespace raftd::cli

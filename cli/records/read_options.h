@@ -1,7 +1,8 @@
-// Validates the read flags that `tail` and `get` share.
+// The flag validation and the JSON format that `tail` and `get` share.
 #pragma once
 
 #include "cli/framework/command.h"
+#include "client/types.h"
 #include "view/records.h"
 
 namespace raftd::cli {
@@ -12,5 +13,7 @@ Result<void> check_data_flag(const Context& context, DataEncoding data, const st
 /// Converts --max-lag to milliseconds, or returns 0 if the flag was not given. Returns a `bad_input` error if
 /// the value is out of range, or if the flag is used without --local or with --follow.
 Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool local, bool follow);
+/// Returns `record` as a JSON object that starts with the schema version, without a newline.
+std::string record_to_json(const client::Record& record, DataEncoding data);
 
 }  // namespace raftd::cli

@@ -6,8 +6,8 @@
 
 namespace raftd::cli {
 
-ResumeSkipper::ResumeSkipper(uint64_t records, std::vector<client::BatchInfo> batches)
-    : records_(records), compared_(records), batches_(std::move(batches)) {
+ResumeSkipper::ResumeSkipper(uint64_t records, std::vector<client::BatchInfo> batches, TopicId topic)
+    : records_(records), compared_(records), batches_(std::move(batches)), topic_(topic) {
     for (const client::BatchInfo& batch : batches_) compared_ -= std::min<uint64_t>(compared_, batch.count);
 }
 
@@ -23,14 +23,18 @@ Result<void> ResumeSkipper::skip(ByteView record) {
     if (partial_batch_.size() < expected.count) return {};
     std::vector<ByteView> views;
     for (const std::string& text : partial_batch_) views.push_back(as_bytes(text));
-    if (client::Batch::encode(views).body_checksum() != expected.body_checksum) {
+    client::Batch batch = client::Batch::encode(views);
+    batch.topic_id = topic_;
+    if (batch.body_checksum() != expected.body_checksum) {
+        // The checksum covers the topic's ID, so it does not show which of the two differs.
+        const char* or_topic = topic_ != 0 || expected.first_position != 0 ? ", or the topic is not the same" : "";
         if (expected.count == 1)
             return error(Errc::bad_input,
-                         fmt::format("record {} of the input differs from the record previously appended at LSN {}",
-                                     skipped_, expected.first_lsn));
+                         fmt::format("record {} of the input differs from the record previously appended at LSN {}{}",
+                                     skipped_, expected.first_lsn, or_topic));
         return error(Errc::bad_input, fmt::format("records {} to {} of the input differ from the records "
-                                                  "previously appended starting at LSN {}",
-                                                  compared_ + 1, skipped_, expected.first_lsn));
+                                                  "previously appended starting at LSN {}{}",
+                                                  compared_ + 1, skipped_, expected.first_lsn, or_topic));
     }
     compared_ = skipped_;
     partial_batch_.clear();

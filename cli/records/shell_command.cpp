@@ -15,19 +15,23 @@
 namespace raftd::cli {
 namespace {
 
-Error shell_command_error(const client::Record& record, int error_number) {
-    return error(Errc::failed,
-                 fmt::format("cannot run the command for LSN {}: {}", record.lsn, std::strerror(error_number)));
+Error shell_command_error(const std::string& label, int error_number) {
+    return error(Errc::failed, fmt::format("cannot run the command for {}: {}", label, std::strerror(error_number)));
 }
 
 /// Returns the environment of this process with the variables that describe `record`.
 std::vector<std::string> record_environment(const client::Record& record) {
     std::vector<std::string> variables{fmt::format("RAFTD_LSN={}", record.lsn),
                                        fmt::format("RAFTD_TIMESTAMP_MS={}", record.timestamp_ms)};
+    if (record.topic != 0) {
+        variables.push_back(fmt::format("RAFTD_TOPIC={}", record.topic_name));
+        variables.push_back(fmt::format("RAFTD_POSITION={}", record.position));
+    }
     for (char** entry = environ; *entry != nullptr; ++entry) {
         const std::string_view variable = *entry;
         const std::string_view name = variable.substr(0, variable.find('='));
-        if (name != "RAFTD_LSN" && name != "RAFTD_TIMESTAMP_MS") variables.emplace_back(variable);
+        if (name != "RAFTD_LSN" && name != "RAFTD_TIMESTAMP_MS" && name != "RAFTD_TOPIC" && name != "RAFTD_POSITION")
+            variables.emplace_back(variable);
     }
     return variables;
 }
@@ -63,22 +67,22 @@ int spawn_shell(const std::string& command, std::vector<std::string> variables, 
     return code;
 }
 
-Result<pid_t> start_shell_command(const std::string& command, const client::Record& record) {
+Result<pid_t> start_shell_command(const std::string& command, const client::Record& record, const std::string& label) {
     // With an in-memory file instead of a pipe, raftctl cannot block on a command that does not read its input, and
     // the command cannot receive a partial record if raftctl is killed.
     const int input = ::memfd_create("record", MFD_CLOEXEC);
-    if (input < 0) return shell_command_error(record, errno);
+    if (input < 0) return shell_command_error(label, errno);
     pid_t pid = 0;
     int code = io::asio::posix::write_at(input, 0, record.data).error;
     if (code == 0) code = spawn_shell(command, record_environment(record), input, pid);
     ::close(input);
-    if (code != 0) return shell_command_error(record, code);
+    if (code != 0) return shell_command_error(label, code);
     return pid;
 }
 
 }  // namespace
 
-Result<void> run_shell_command(const std::string& command, const client::Record& record,
+Result<void> run_shell_command(const std::string& command, const client::Record& record, const std::string& label,
                                const std::function<void()>& on_wait) {
     // If the parent process left SIGCHLD ignored, the kernel would discard the exit status. The signal is blocked so
     // that it stays pending for sigtimedwait().
@@ -88,20 +92,18 @@ Result<void> run_shell_command(const std::string& command, const client::Record&
     ::sigaddset(&child_exit, SIGCHLD);
     ::sigprocmask(SIG_BLOCK, &child_exit, nullptr);
 
-    TRY(pid, start_shell_command(command, record));
+    TRY(pid, start_shell_command(command, record, label));
     int status = 0;
     for (pid_t exited = 0; exited != pid;) {
         constexpr timespec kWaitInterval{0, 100'000'000};
         if (::sigtimedwait(&child_exit, nullptr, &kWaitInterval) < 0 && errno == EAGAIN) on_wait();
         exited = ::waitpid(pid, &status, WNOHANG);
-        if (exited < 0) return shell_command_error(record, errno);
+        if (exited < 0) return shell_command_error(label, errno);
     }
     if (WIFSIGNALED(status))
-        return error(Errc::failed,
-                     fmt::format("the command for LSN {} was killed by signal {}", record.lsn, WTERMSIG(status)));
+        return error(Errc::failed, fmt::format("the command for {} was killed by signal {}", label, WTERMSIG(status)));
     if (WEXITSTATUS(status) == 0) return {};
-    return error(Errc::failed,
-                 fmt::format("the command for LSN {} failed with exit code {}", record.lsn, WEXITSTATUS(status)));
+    return error(Errc::failed, fmt::format("the command for {} failed with exit code {}", label, WEXITSTATUS(status)));
 }
 
 }  // namespace raftd::cli

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "client/locate.h"
 
 namespace raftd::cli {
 namespace {
@@ -19,6 +20,17 @@ Result<Lsn> first_lsn_since(client::Client& client, uint64_t time_ms, Lsn end) {
         return end;
     }
     return error(Errc::failed, "interrupted; nothing was done");
+}
+
+/// Returns true if `cursor` has not read all of its records that are before the LSN `before`.
+Result<bool> is_overtaken(client::Client& client, const client::Cursor& cursor, Lsn before) {
+    if (cursor.topic.empty()) return cursor.lsn < before;
+    if (cursor.lag_records == 0 || cursor.is_trimmed) return cursor.is_trimmed;
+    if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was done");
+    const auto next = client::locate_position(client, {.name = cursor.topic}, cursor.position);
+    if (next) return next->lsn < before;
+    if (next.error().reason == Reason::no_topic) return false;
+    return next.error();
 }
 
 }  // namespace
@@ -65,13 +77,15 @@ Result<TrimEffect> predict_trim(client::Client& client, const ProposedTrim& trim
         if (checkpoint.is_complete) newest = std::max(newest, checkpoint.upto);
     // The checkpoint becomes useless if the records that directly follow it are trimmed.
     if (newest != Lsn{} && newest + 1 < before) loss += fmt::format(", and the newest checkpoint, for LSN {}", newest);
-    std::erase_if(cursors, [&](const client::Cursor& cursor) {
-        return cursor.lsn >= before || cursor.name == trim.released_cursor;
-    });
+    std::vector<client::Cursor> overtaken;
+    for (const client::Cursor& cursor : cursors) {
+        TRY(is_behind, is_overtaken(client, cursor, before));
+        if (is_behind && (cursor.name != trim.released_cursor || !cursor.topic.empty())) overtaken.push_back(cursor);
+    }
     // Only the first names are printed, so list the cursors that have not lost any records yet first.
-    std::stable_partition(cursors.begin(), cursors.end(), [](const auto& cursor) { return !cursor.is_trimmed; });
-    if (!cursors.empty()) loss += ", and overtake " + format_overtaken_cursors(cursors);
-    return TrimEffect{std::move(loss), std::move(cursors)};
+    std::stable_partition(overtaken.begin(), overtaken.end(), [](const auto& cursor) { return !cursor.is_trimmed; });
+    if (!overtaken.empty()) loss += ", and overtake " + format_overtaken_cursors(overtaken);
+    return TrimEffect{std::move(loss), std::move(overtaken)};
 }
 
 Result<std::string> preview_trim(client::Client& client, const ProposedTrim& trim) {
@@ -83,16 +97,24 @@ std::string format_overtaken_cursors(const std::vector<client::Cursor>& cursors)
     constexpr size_t kNamesMax = 10;
     std::string text = format_count(cursors.size(), "cursor");
     for (size_t i = 0; i < std::min(cursors.size(), kNamesMax); ++i)
-        text += fmt::format("{} {} (LSN {})", i == 0 ? ':' : ',', escape_unprintable(cursors[i].name), cursors[i].lsn);
+        text += fmt::format("{} {} ({})", i == 0 ? ':' : ',', escape_unprintable(cursors[i].name),
+                            cursors[i].topic.empty()
+                                ? fmt::format("LSN {}", cursors[i].lsn)
+                                : fmt::format("position {} of {}", cursors[i].position, cursors[i].topic));
     if (cursors.size() > kNamesMax) text += fmt::format(" and {} more", cursors.size() - kNamesMax);
     return text;
+}
+
+Json cursor_place_json(const client::Cursor& cursor) {
+    Json json = Json::object().add("name", cursor.name).add("lsn", null_if_empty(raw(cursor.lsn)));
+    if (!cursor.topic.empty()) json.add("topic", cursor.topic).add("position", cursor.position);
+    return json;
 }
 
 std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect) {
     if (!effect) return std::nullopt;
     Json list = Json::array();
-    for (const client::Cursor& cursor : effect->overtaken)
-        list.add(Json::object().add("name", cursor.name).add("lsn", raw(cursor.lsn)));
+    for (const client::Cursor& cursor : effect->overtaken) list.add(cursor_place_json(cursor));
     return list;
 }
 

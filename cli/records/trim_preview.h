@@ -35,7 +35,10 @@ Result<std::string> preview_trim(client::Client& client, const ProposedTrim& tri
 
 /// Describes `cursors` as in "2 cursors: audit (LSN 5), billing (LSN 9)". Names at most ten of them.
 std::string format_overtaken_cursors(const std::vector<client::Cursor>& cursors);
-/// Returns the value of the JSON field `overtaken_cursors`: an array with the name and LSN of each overtaken cursor,
+/// Returns a JSON object with the name and LSN of `cursor`. For the cursor of a topic, the LSN is null, and the object
+/// also has the topic and the position.
+Json cursor_place_json(const client::Cursor& cursor);
+/// Returns the value of the JSON field `overtaken_cursors`: an array with cursor_place_json() of each overtaken cursor,
 /// or std::nullopt if the prediction failed.
 std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect);
 

@@ -60,6 +60,7 @@ constexpr StatusGauge kStatusGauges[] = {
     {"raftd_tails", [](StatusRef s) { return to_double(s.tails()); }, "Active log readers."},
     {"raftd_producers", [](StatusRef s) { return to_double(s.producers()); }, "Registered producers."},
     {"raftd_cursors", [](StatusRef s) { return to_double(s.cursors()); }, "Cursors stored in the cluster."},
+    {"raftd_topics", [](StatusRef s) { return to_double(s.topics()); }, "Topics in the cluster."},
 };
 
 /// Maps the key of a counter in daemon/clients/status_requests.cpp to its metric name and help text.
@@ -134,7 +135,8 @@ public:
     }
     void add_build_info();
     void add_alarms();
-    /// Adds a gauge with a `cursor` label. `value` returns std::nullopt if a cursor has no sample.
+    /// Adds a gauge with the label `cursor`, and `topic` for the cursor of a topic. `value` returns std::nullopt if a
+    /// cursor has no sample.
     void add_per_cursor(std::string name, std::string help, std::optional<double> (*value)(const pb::CursorInfo&));
     void add_append_latency();
     void add_counters();
@@ -184,13 +186,13 @@ void MetricsBuilder::add_per_cursor(std::string name, std::string help,
     MetricFamily family{std::move(name), std::move(help), false, {}};
     for (const MemberView* member : members_) {
         if (!member->status) continue;
-        std::set<std::string> seen;  // two names can have the same escaped form, and a series must be unique
+        std::set<Labels> seen;  // two names can have the same escaped form, and a series must be unique
         for (const pb::CursorInfo& cursor : member->status->slowest_cursors()) {
             Labels labels = member_labels(*member);
             labels.emplace_back("cursor", escape_unprintable(cursor.name()));
+            if (cursor.topic() != 0) labels.emplace_back("topic", escape_unprintable(cursor.topic_name()));
             const std::optional<double> found = value(cursor);
-            if (seen.insert(labels.back().second).second && found)
-                family.samples.push_back({std::move(labels), *found});
+            if (seen.insert(labels).second && found) family.samples.push_back({std::move(labels), *found});
         }
     }
     families_.push_back(std::move(family));

@@ -76,18 +76,25 @@ std::vector<Cell> make_member_row(const MemberView& member) {
 std::string format_cursor_table(const ClusterView& view, bool color) {
     if (view.leader == nullptr || view.leader->status->slowest_cursors().empty()) return {};
     const pb::Status& leader = *view.leader->status;
-    std::vector<std::vector<Cell>> rows = {{"CURSOR", "LSN", "LAG", "LAG TIME"}};
+    std::vector<std::vector<Cell>> rows = {{"CURSOR", "TOPIC", "NEXT", "LAG", "LAG TIME"}};
+    bool has_topics = false;
     for (int i = 0; i < std::min(leader.slowest_cursors_size(), kCursorRowsMax); ++i) {
         const pb::CursorInfo& cursor = leader.slowest_cursors(i);
         const auto lag_ms = cursor.has_lag_ms() ? std::optional(cursor.lag_ms()) : std::nullopt;
+        has_topics |= cursor.topic() != 0;
         rows.push_back(
             {cursor.name(),
+             cursor.topic() != 0 ? cursor.topic_name() : "-",
              std::to_string(cursor.lsn()),
              std::to_string(cursor.lag_records()),
              {format_lag_time(lag_ms, cursor.is_trimmed()), cursor.is_trimmed() ? Highlight::error : Highlight::none}});
     }
+    if (!has_topics) {
+        for (auto& row : rows) row.erase(row.begin() + 1);
+        rows[0][1] = "LSN";
+    }
     const uint64_t shown = rows.size() - 1;
-    return "\n" + format_table(rows, "lrrr", color) +
+    return "\n" + format_table(rows, has_topics ? "llrrr" : "lrrr", color) +
            (leader.cursors() > shown ? fmt::format("and {} more: raftctl cursor list\n", leader.cursors() - shown)
                                      : "");
 }

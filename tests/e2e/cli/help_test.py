@@ -147,7 +147,7 @@ class Aliases(unittest.TestCase):
         "settings": "config show", "upgrade": "feature raise", "log": "logs", "stats": "top", "monitor": "top",
         "help backup": "help snapshot save", "help member rm": "help member remove",
         "member join n9 --peer 127.0.0.1:1": "member add n9 --peer 127.0.0.1:1", "member ls": "member list",
-        "cursor rm x": "cursor delete x",
+        "cursor rm x": "cursor delete x", "topics": "topic list", "topic add x": "topic create x",
         "snapshot create": "snapshot take", "retention get": "retention show", "statsu": "status",
         "tail -3": "tail -n 3", "tail --since -2h": "tail --from -2h",
         "tail --since=@2026-01-01": "tail --from @2026-01-01",

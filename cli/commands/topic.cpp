@@ -1,0 +1,137 @@
+// `raftctl topic` lists, creates and deletes topics, which are named streams of records within the log.
+#include <algorithm>
+#include <set>
+
+#include "base/format.h"
+#include "cli/records/trim_preview.h"
+#include "view/records.h"
+
+namespace raftd::cli {
+namespace {
+
+struct TopicOptions {
+    std::string prefix;              // list
+    std::vector<std::string> names;  // create, delete
+    ConfirmOptions confirm;          // delete
+};
+
+/// Prints `topics` in one of the JSON formats. `extend` adds the command's own fields to each topic.
+void print_topics_json(const Context& context, const std::vector<client::TopicInfo>& topics,
+                       void (*extend)(Json&, const client::TopicInfo&) = nullptr) {
+    Json list = Json::array();
+    std::string lines;
+    for (const client::TopicInfo& topic : topics) {
+        Json json = topic_to_json(topic.name, topic.id, topic.next_position);
+        if (extend != nullptr) extend(json, topic);
+        if (context.output == Output::jsonl)
+            lines += json.to_line();
+        else
+            list.add(json);
+    }
+    write_stdout(context.output == Output::jsonl ? lines : Json::object().add("topics", list).to_line());
+}
+
+/// Returns `names` without duplicates. Fails with `bad_input` if a name is invalid or there are too many.
+Result<std::vector<std::string>> distinct_topic_names(std::vector<std::string> names) {
+    for (const std::string& name : names) TRY_VOID(check_topic_name(name));
+    std::set<std::string> seen;
+    std::erase_if(names, [&](const std::string& name) { return !seen.insert(name).second; });
+    if (names.size() <= kTopicsPerCommandMax) return names;
+    return error(Errc::bad_input,
+                 fmt::format("the command names {} topics, but the limit is {}", names.size(), kTopicsPerCommandMax),
+                 "split the list, for example with xargs -n 1000");
+}
+
+Result<ExitCode> topic_list(const Context& context, const TopicOptions& options) {
+    TRY(connection, connect(context));
+    const auto topics = connection.client.all_topics(options.prefix);
+    if (!topics) return fail_with_cluster(context, connection, topics.error());
+    if (context.output != Output::text) {
+        print_topics_json(context, *topics);
+    } else if (topics->empty()) {
+        print_note(context, options.prefix.empty() ? "there are no topics" : "no topic starts with " + options.prefix);
+    } else {
+        std::vector<std::vector<std::string>> rows{{"NAME", "NEXT POSITION"}};
+        for (const client::TopicInfo& topic : *topics)
+            rows.push_back({topic.name, std::to_string(topic.next_position)});
+        write_stdout(format_table(rows, "lr"));
+    }
+    return finish_output(ExitCode::success);
+}
+
+Result<ExitCode> topic_create(const Context& context, const TopicOptions& options) {
+    TRY(names, distinct_topic_names(options.names));
+    TRY(connection, connect(context));
+    const auto topics = connection.client.create_topics(names);
+    if (!topics) return fail_with_cluster(context, connection, topics.error());
+    if (context.output != Output::text)
+        print_topics_json(context, *topics, [](Json& json, const auto& topic) { json.add("created", topic.is_new); });
+    else
+        for (const client::TopicInfo& topic : *topics)
+            write_summary(context, topic.is_new ? fmt::format("created topic {}\n", topic.name)
+                                                : fmt::format("topic {} already exists\n", topic.name));
+    return finish_output(ExitCode::success);
+}
+
+std::string format_topic_subject(const std::vector<std::string>& names) {
+    return names.size() == 1 ? "topic " + names[0] : format_count(names.size(), "topic");
+}
+
+/// Describes the deletion of the topics for a confirmation. Fails if one of them does not exist.
+Result<std::string> preview_topic_deletion(client::Client& client, const std::vector<std::string>& names) {
+    uint64_t cursor_count = 0;
+    for (const std::string& name : names) {
+        TRY(topic, client.topic(name));
+        TRY(cursors, client.cursors(topic.id));
+        cursor_count += cursors.size();
+    }
+    return fmt::format("delete {}{} (the records stay in the log until they are trimmed)", format_topic_subject(names),
+                       cursor_count == 0 ? "" : " and " + format_count(cursor_count, "cursor"));
+}
+
+Result<ExitCode> topic_delete(const Context& context, const TopicOptions& options) {
+    TRY(names, distinct_topic_names(options.names));
+    TRY(connection, connect(context));
+    const auto loss = preview_topic_deletion(connection.client, names);
+    if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
+    const auto topics = connection.client.delete_topics(names);
+    if (!topics) return fail_with_cluster(context, connection, topics.error());
+    if (context.output != Output::text)
+        print_topics_json(context, *topics, [](Json& json, const auto&) { json.add("deleted", true); });
+    else
+        write_summary(context, fmt::format("deleted {}; the records stay in the log until they are trimmed\n",
+                                           format_topic_subject(names)));
+    return finish_output(ExitCode::success);
+}
+
+}  // namespace
+
+void add_topic(Command& raftctl) {
+    Command& topic = raftctl.add_subcommand({.name = "topic",
+                                             .arguments = "list|create|delete",
+                                             .group = "records",
+                                             .summary = "manage named streams within the log",
+                                             .examples = "raftctl topic list\nraftctl append --topic orders hello"});
+    Command& list = topic.add_subcommand({.name = "list",
+                                          .summary = "list topics and their next positions",
+                                          .examples = "raftctl topic list\nraftctl topic list orders/ -o jsonl"});
+    list.add_string("PREFIX", list.set_handler(topic_list).prefix, "list only the names that start with this prefix");
+    Command& create =
+        topic.add_subcommand({.name = "create",
+                              .summary = "create topics unless they exist",
+                              .examples = "raftctl topic create orders\nraftctl topic create orders/1 orders/2"});
+    create
+        .add_string("TOPIC", create.set_handler(topic_create).names,
+                    "names of up to 255 letters, digits and the characters . _ - : /")
+        .required();
+    Command& remove =
+        topic.add_subcommand({.name = "delete",
+                              .summary = "delete topics and their cursors",
+                              .examples = "raftctl topic delete orders --dry-run\nraftctl topic delete orders --yes"});
+    TopicOptions& options = remove.set_handler(topic_delete);
+    remove.add_string("TOPIC", options.names, "topics to delete; their records stay in the log until they are trimmed")
+        .required();
+    remove.add_confirm_flags(options.confirm);
+}
+
+}  // namespace raftd::cli

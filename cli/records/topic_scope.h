@@ -1,0 +1,45 @@
+// The --topic flag. In a command with this flag, positions in the topic take the place of LSNs, and variables of type
+// Lsn hold positions, as they do in a client::Tail of one topic.
+#pragma once
+
+#include <string>
+
+#include "cli/framework/flags.h"
+#include "client/client.h"
+
+namespace raftd::cli {
+
+/// The records that a command refers to: one topic, or the entire log if the name is empty. A command looks up the ID
+/// once, so it never continues in a newer topic of the same name.
+struct TopicScope : client::TopicInfo {
+    bool is_topic() const { return !name.empty(); }
+    /// Returns the word for a record's number in messages.
+    const char* unit() const { return is_topic() ? "position" : "LSN"; }
+    Lsn number_of(const client::Record& record) const { return is_topic() ? Lsn{record.position} : record.lsn; }
+    /// Returns the flag that selects this scope in a hint, with a leading space, or an empty string.
+    std::string flag() const { return !is_topic() ? "" : (name[0] == '-' ? " --topic=" : " --topic ") + name; }
+    /// Restricts `tail` to this scope.
+    void apply_to(client::TailOptions& tail) const {
+        tail.topic = name;
+        tail.topic_id = id;
+    }
+};
+
+/// Looks up the topic `name`, or returns the scope of the entire log if `name` is empty. Fails with the errors of
+/// Client::topic().
+inline Result<TopicScope> find_scope(client::Client& client, const std::string& name) {
+    if (name.empty()) return TopicScope{};
+    TRY(topic, client.topic(name));
+    return TopicScope{topic};
+}
+
+/// Declares --topic, which accepts only a valid topic name.
+inline Flag add_topic_flag(Command& command, std::string& target, const std::string& description) {
+    return command.add_custom("--topic TOPIC", description, [&target](const std::string& text) {
+        const Result<void> valid = check_topic_name(target = text);
+        if (valid) return std::string();
+        return valid.error().message + (valid.error().hint.empty() ? "" : "; " + valid.error().hint);
+    });
+}
+
+}  // namespace raftd::cli
