@@ -45,7 +45,7 @@ endfunction()
 
 raftd_e2e_programs(e2e/cli append_tail completion config confirm debug follow help init output running start status
     stop_restart timeline transcript why)
-raftd_e2e_programs(e2e/records checkpoint consumer data exactly_once kv lag retention tail time)
+raftd_e2e_programs(e2e/records checkpoint consumer data exactly_once kv lag retention tail time topics)
 raftd_e2e_programs(e2e/membership apply churn feature member member_change member_limits member_mistakes readdress
     recover)
 raftd_e2e_programs(e2e/storage backup catch_up directories disk_format fsck repair snapshot state verify)
