@@ -22,6 +22,7 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         http/read_query.cpp
         http/request_handler.cpp
         http/status_handler.cpp
+        http/topic_selector.cpp
         member_files.cpp
     LINK raftd_client raftd_view raftd_conf fmt::fmt OpenSSL::Crypto)
 

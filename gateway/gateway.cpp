@@ -48,6 +48,12 @@ io::HttpHeaders preflight_headers(const io::HttpRequest& request) {
             {"Access-Control-Max-Age", "600"}};
 }
 
+client::ClientOptions query_options(const GatewayOptions& options) {
+    client::ClientOptions session = options.session;
+    session.topic_cache_bytes = MemoryBudget(options.settings).topic_cache_bytes;
+    return session;
+}
+
 client::ClientOptions append_options(const GatewayOptions& options) {
     client::ClientOptions session = options.session;
     session.window_bytes = std::min(session.window_bytes, MemoryBudget(options.settings).append_window_bytes());
@@ -62,7 +68,7 @@ Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const G
       quotas_(settings_),
       rejections_(options.log),
       http_(http, clock, quotas_, rejections_),
-      session_(network, clock, options.session),
+      session_(network, clock, query_options(options)),
       append_queue_(network, clock, append_options(options)),
       poller_(session_, clock, options.session.endpoints, options.spec, options.monitor, options.has_background_polls),
       fanout_(session_, MemoryBudget(settings_).broadcast_bytes),
@@ -165,6 +171,10 @@ HandlerPtr Gateway::make_handler(io::HttpId id, const ParsedRequest& parsed, con
         case Operation::append: return make_append_handler(context_, id, parsed, request, caller);
         case Operation::read_records:
         case Operation::get_record: return make_read_handler(context_, id, parsed, request, caller);
+        case Operation::list_topics:
+        case Operation::get_topic:
+        case Operation::create_topic:
+        case Operation::delete_topic:
         case Operation::open_producer:
         case Operation::get_producer:
         case Operation::close_producer:
@@ -199,15 +209,23 @@ void Gateway::dispatch_http_events() {
 /// Runs the handlers that are not parked. Returns true if a handler finished, which may have released
 /// resources that another handler is waiting for.
 bool Gateway::run_handlers(Instant now) {
-    const bool is_delivering = fanout_.run(now);
-    if (is_delivering || now >= woken_at_ + kParkTimeMax) {
+    const std::vector<TopicId> woken = fanout_.run(now);
+    const bool is_delivering = !woken.empty();
+    for (const TopicId topic : woken)
+        if (const auto waiting = parked_by_topic_.extract(topic))
+            for (const io::HttpId id : waiting.mapped()) handlers_.insert(parked_.extract(id));
+    if (now >= woken_at_ + kParkTimeMax) {
         handlers_.merge(parked_);
+        parked_by_topic_.clear();
         woken_at_ = now;
     }
     const size_t finished = std::erase_if(handlers_, [&](const auto& entry) { return entry.second->run(now); });
     for (auto entry = handlers_.begin(); entry != handlers_.end();) {
         const auto next = std::next(entry);
-        if (entry->second->is_waiting_for_records()) parked_.insert(handlers_.extract(entry));
+        if (const auto topic = entry->second->awaited_topic()) {
+            parked_by_topic_[*topic].push_back(entry->first);
+            parked_.insert(handlers_.extract(entry));
+        }
         entry = next;
     }
     if (is_delivering) fanout_.end_delivery(clock_.now());

@@ -98,7 +98,9 @@ private:
     Context context_;
     std::map<io::HttpId, HandlerPtr> handlers_;
     std::map<io::HttpId, HandlerPtr> parked_;  // idle streams, possibly thousands; skipped in most turns
-    Instant woken_at_{};
+    /// The keys of parked_ by the topic that they wait for. May also list requests that are no longer parked.
+    std::map<TopicId, std::vector<io::HttpId>> parked_by_topic_;
+    Instant woken_at_{};  // when all parked handlers last ran
     uint32_t stop_requests_ = 0;
     Instant stop_deadline_{};
 };

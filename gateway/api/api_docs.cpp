@@ -52,7 +52,42 @@ $ curl --cacert clients-ca.pem --cert client.pem --key client.key https://log.ex
 
 )";
 
-constexpr std::string_view kUsageSections = R"(## Binary records
+constexpr std::string_view kUsageSections = R"(## Topics
+
+A topic is a named part of the log. Besides its LSN, each record in a topic has a position: 1, 2, 3 and so on. Pass
+`topic` to append to a topic, read it or keep a cursor in it:
+
+```
+$ curl --data-binary 'paid' 'URL/v1/records?topic=orders&expect_position=1'
+{"schema":1,"first_lsn":7,"last_lsn":7,"count":1,"term":1,"timestamp_ms":1795168800000,"topic":"orders",
+ "topic_id":5120,"first_position":1,"last_position":1}
+$ curl 'URL/v1/records?topic=orders&from=1'
+{"schema":1,"lsn":7,"timestamp_ms":1795168800000,"topic":"orders","position":1,"data":"paid"}
+$ curl -X PUT 'URL/v1/cursors/billing?topic=orders&position=2'
+```
+
+- A name has 1 to 255 letters, digits or characters from `._-:/`. It must not start with `__` or have only dots.
+- With `topic`, the numbers in `from`, `to` and `/v1/records/LSN` are positions. A read without `topic` returns the
+  records of all topics, and `"topic":null` marks the records of a deleted topic.
+- `expect_position` is not affected by appends to other topics. The value 1 requires the topic to be empty or missing.
+- A gateway queries the leader for the ID of a topic that it has not used recently, even for a `local` read.
+- Deleting a topic requires `admin` in the gateway's own certificate too.
+
+**A name that is deleted and created again is a new topic**, with a new ID and positions that start at 1. To stay with
+one topic, pass its ID as `topic_id`. The ID is in the response to an append and in the `Raftd-Topic-Id` header of a
+read. Once that topic is deleted, an append fails with 404 `no_topic`, and any other request with 409 `no_topic`.
+
+- Event IDs contain the topic's ID, so a stream never resumes in a new topic.
+- All records of one request go to the same topic. If it is deleted during an upload, the status is 422.
+- An append with an `expect_position` above 1 fails with 404 if the gateway last knew the name as a topic that has since
+  been deleted. Check that the position refers to the new topic before you repeat the request.
+- Pass `topic_id` together with `sequence`. A retry then returns the original positions even if the topic was deleted,
+  whereas a retry by name would create a new topic and fail with `sequence_reused`. In such a request the ID alone
+  selects the topic.
+- If the outcome of a deletion without `topic_id` is unknown, the status is 424. Send the request in `resolve`, which
+  returns 204, or 409 if the topic is already deleted.
+
+## Binary records
 
 A record can contain any bytes, but a JSON string cannot. In the `jsonl` format and in event streams, each record
 therefore has exactly one of two fields: `data` if the record is valid UTF-8, and otherwise `data_base64`, which holds
@@ -99,8 +134,9 @@ with an old key fail with 409 `wrong_cluster`. In a cluster with TLS, keys and r
 invalidates them. Without TLS, callers are not authenticated and keys can be forged, so keys only guard against
 mistakes.
 
-Responses that contain records, cursors, checkpoints or the retention policy include a `Raftd-Cluster` header with the
-first eight digits of the cluster's ID. If that value changes, LSNs from earlier responses may refer to other records.
+Responses that contain records, topics, cursors, checkpoints or the retention policy include a `Raftd-Cluster` header
+with the first eight digits of the cluster's ID. If that value changes, LSNs and topic IDs from earlier responses may
+refer to other records and topics.
 
 ## Large bodies and partial results
 
@@ -156,8 +192,8 @@ resume at the same position through any gateway, send the last `id` unchanged as
 
 After every 15 seconds without a record, the gateway sends a heartbeat: a comment in an event stream, or a space before
 the next line for `follow` with `jsonl`. The other formats have no heartbeat. The gateway aborts a stream if it is
-shutting down, if it has been unable to reach the leader for 10 to 25 seconds, or if the client has accepted no data for
-a minute.
+shutting down, if it has been unable to reach the leader for 10 to 25 seconds, if its topic is deleted, or if the client
+has accepted no data for a minute.
 
 **Detecting truncation.** Once records have been sent, a response ends normally only if it is complete. Otherwise the
 last chunk is missing or, with HTTP/1.0, the connection is reset, so `curl` exits with an error. Because some proxies
@@ -178,17 +214,20 @@ for the same error (see `raftctl help exit-codes`). Some errors have additional 
 | 401 | `denied` | the request has no credentials, or the token is unknown or revoked (HTTPS only) |
 | 403 | `denied` | the permission named in the message is missing, or the cross-origin request is not allowed |
 | 404, 405 | `not_found`, `bad_input` | no such path, cursor, producer or checkpoint; the method is not allowed |
+| 404, 409 | `no_topic` | the topic does not exist; the topic of `topic_id` or `Last-Event-ID` was deleted |
 | 408, 431 | `bad_input` | the request was sent too slowly; the headers exceed 8 KiB or 128 lines |
 | 409 | `fenced`, `out_of_order`, `sequence_reused`, `expired` | stale producer state; see `epoch` or `last_sequence` |
 | 409 | `conflict` | another checkpoint for the same or a later LSN exists |
+| 409 | `topic_limit`, `feature_level` | the cluster cannot hold more topics; topics need `raftctl feature raise` |
 | 409 | `wrong_cluster` | `Last-Event-ID`, `key`, `receipt` or `precondition` was issued before a restore |
-| 410 | `trimmed` | the record was trimmed; `first_lsn` is the oldest available LSN |
+| 410 | `trimmed` | the record was trimmed; `first_lsn` or `first_position` is the oldest available one |
 | 411 | `bad_input` | the request needs a `Content-Length`; send 0 to append an empty record |
 | 412 | `condition_failed` | `expect_lsn` does not match the next LSN, which is given in `next_lsn` |
-| 412 | `condition_failed` | the cursor is not at `expect_lsn`; nothing changed |
+| 412 | `condition_failed` | `expect_position` does not match the next position, which is given in `next_position` |
+| 412 | `condition_failed` | the cursor is not at `expect_lsn` or `expect_position`; nothing changed |
 | 412 | `precondition_expired`, `superseded` | nothing changed; `precondition` holds a new value |
 | 413 | `too_large` | a record, batch or checkpoint exceeds the size limit; `record` identifies the record |
-| 416 | `beyond_end` | the record does not exist yet; `last_lsn` is the newest LSN |
+| 416 | `beyond_end` | the record does not exist yet; `last_lsn` or `last_position` is the newest one |
 | 421 | `denied` | the `Host` header is not a loopback name or an allowed host (plain HTTP only) |
 | 422 | `partially_committed` | only the first `committed` records of the body were appended |
 | 424 | `unknown_outcome` | the request may have taken effect, and repeating it is **not safe** |

@@ -23,12 +23,12 @@ const std::map<int, std::string_view> kErrorDescriptions{
     {404, "The requested object does not exist."},
     {408, "The request was sent too slowly."},
     {409, "The request conflicts with the state of the cluster; `code` gives the reason."},
-    {410, "The LSN was trimmed."},
+    {410, "The LSN or position was trimmed."},
     {411, "The request needs a Content-Length header."},
     {412, "A condition of the request does not hold, and nothing was changed."},
     {413, "The body or one of its records exceeds the size limit."},
     {415, "The body's encoding or type is not supported."},
-    {416, "The LSN is beyond the end of the log."},
+    {416, "The LSN or position is beyond the end of the log or topic."},
     {421, "The Host header is not allowed."},
     {422, "Only the first `committed` records of the body were appended."},
     {424, "The request may have taken effect, and repeating it is not safe."},
@@ -44,6 +44,8 @@ const std::map<std::string_view, std::string_view> kHeaderDescriptions{
     {"Raftd-Cluster", "The first eight digits of the ID of the cluster to which the LSNs belong."},
     {"Raftd-Count", "The number of records in the complete response. Absent when following the log."},
     {"Raftd-Lsn", "The record's LSN."},
+    {"Raftd-Topic-Id", "The ID of the topic to which the records belong. Absent without a topic."},
+    {"Raftd-Position", "The record's position in its topic. Absent without a topic."},
     {"Raftd-Term", "The Raft term in which the record was appended."},
     {"Raftd-Timestamp-Ms", "When the record was appended, in Unix milliseconds."},
     {"Raftd-Upto", "The last LSN that the checkpoint covers."},
@@ -65,7 +67,9 @@ Json parameter_schema(ParamType type) {
     if (const auto choices = choices_of(type); !choices.empty())
         return type_json("string").add("enum", Json::string_array(choices));
     if (type == ParamType::lsn || type == ParamType::number) return type_json("integer").add("minimum", 1);
-    if (type == ParamType::lsn_or_zero) return type_json("integer").add("minimum", 0);
+    if (type == ParamType::lsn_or_zero || type == ParamType::number_or_zero)
+        return type_json("integer").add("minimum", 0);
+    if (type == ParamType::topic_part) return type_json("string");
     if (type == ParamType::flag) return type_json("boolean");
     return type_json("string").add("minLength", 1);
 }
@@ -148,7 +152,7 @@ private:
     Json operation_json(const Route& route) {
         const OperationSchema& schema = operation_schema(route.operation);
         Json responses = Json::object();
-        for (const int status : {200, 204})
+        for (const int status : {200, 201, 204})
             if (std::ranges::count(schema.responses, status, &ResponseSchema::status) != 0)
                 responses.add(std::to_string(status), success_json(schema, status));
         for (const int status : error_statuses(route))
@@ -194,8 +198,11 @@ private:
         }
         if (alternatives.empty()) return json.add("schema", type_json("object"));
         Json examples = Json::object();
-        for (const ObjectSchema* object : response.objects)
-            examples.add(object->name, Json::object().add_serialized("value", render_example(*object)));
+        for (const ObjectSchema* object : response.objects) {
+            const std::string example =
+                response.example.empty() ? render_example(*object) : std::string(response.example);
+            examples.add(object->name, Json::object().add_serialized("value", example));
+        }
         return json.add("schema", any_of_json(alternatives)).add("examples", examples);
     }
 
@@ -212,7 +219,7 @@ private:
             }
             for (const FieldSchema& field : object.fields) {
                 properties.add(field.name, field_json(field).add("description", field.description));
-                if (field.presence != Presence::optional) required.add(field.name);
+                if (field.is_required()) required.add(field.name);
             }
             schemas_.emplace(name, type_json("object").add("required", required).add("properties", properties));
         }
@@ -220,7 +227,7 @@ private:
     }
 
     Json field_json(const FieldSchema& field) {
-        const bool is_nullable = field.presence == Presence::nullable;
+        const bool is_nullable = field.is_nullable();
         const auto typed = [&](std::string_view type) {
             return is_nullable ? Json::object().add("type", Json::array().add(type).add(std::string_view("null")))
                                : type_json(type);

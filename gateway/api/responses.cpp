@@ -11,7 +11,8 @@ namespace {
 constexpr FieldType kInteger = FieldType::integer, kNumber = FieldType::number, kBoolean = FieldType::boolean,
                     kString = FieldType::string, kStrings = FieldType::strings, kObject = FieldType::object,
                     kObjects = FieldType::objects;
-constexpr Presence kAlways = Presence::always, kNullable = Presence::nullable, kOptional = Presence::optional;
+constexpr Presence kAlways = Presence::always, kNullable = Presence::nullable, kOptional = Presence::optional,
+                   kOptionalNullable = Presence::optional_nullable;
 constexpr std::string_view kExampleTime = "1795168800000";
 
 // Records and producers
@@ -23,14 +24,30 @@ const ObjectSchema kAppendResultSchema{
      {"count", kInteger, "1", "The number of committed records."},
      {"term", kInteger, "1", "The Raft term of the last batch.", kNullable},
      {"timestamp_ms", kInteger, kExampleTime, "The time of the last batch, in Unix milliseconds.", kNullable},
+     {"topic", kString, "", "The topic's name. This and the next three fields require `topic`.", kOptional},
+     {"topic_id", kInteger, "", "The topic's ID; null if the body had no records.", kOptionalNullable},
+     {"first_position", kInteger, "", "The first record's position; null like `first_lsn`.", kOptionalNullable},
+     {"last_position", kInteger, "", "The last record's position.", kOptionalNullable},
      {"repeated", kBoolean, "", "True if an earlier request committed this sequence number.", kOptional},
      {"batches", kInteger, "", "The number of batches, if the body was split.", kOptional},
      {"interleaved", kBoolean, "", "True if other records were committed between the batches.", kOptional}}};
+
+const ObjectSchema kRecordHeaderSchema{
+    "RecordHeader",
+    {{"name", kString, "", "The header's name as text.", kOptional},
+     {"name_base64", kString, "", "The header's name in Base64, if it is not UTF-8.", kOptional},
+     {"value", kString, "", "The header's value as text; null if it has none.", kOptionalNullable},
+     {"value_base64", kString, "", "The header's value in Base64, like `data_base64`.", kOptional}}};
 
 const ObjectSchema kRecordSchema{
     "Record",
     {{"lsn", kInteger, "1", "The log sequence number."},
      {"timestamp_ms", kInteger, kExampleTime, "When the leader appended the record, in Unix milliseconds."},
+     {"topic", kString, "", "The record's topic, if it has one; null if the topic was deleted.", kOptionalNullable},
+     {"position", kInteger, "", "The record's position in its topic, if it has one.", kOptional},
+     {"key", kString, "", "The key in the record's metadata, if it has one, as text.", kOptional},
+     {"key_base64", kString, "", "The key in Base64, like `data_base64`.", kOptional},
+     {"headers", kObjects, "", "The headers in the record's metadata, if any.", kOptional, &kRecordHeaderSchema},
      {"size", kInteger, "", "The full length in bytes, if the parameter `bytes` truncated the data.", kOptional},
      {"data", kString, R"("hello")", "The data as text. A record has either `data` or `data_base64`.", kOptional},
      {"data_base64", kString, "", "The data in Base64, if it is not UTF-8 or with `data=base64`.", kOptional}}};
@@ -65,7 +82,8 @@ const ObjectSchema kBatchOutcomeSchema{
      {"sequence", kInteger, "1", "The batch's sequence number."},
      {"outcome", kString, R"("committed")", "`committed`, `never`, `open` or `forgotten`."},
      {"first_lsn", kInteger, "1", "The first record's LSN, if it is known.", kNullable},
-     {"count", kInteger, "1", "The number of records, if it is known.", kNullable}}};
+     {"count", kInteger, "1", "The number of records, if it is known.", kNullable},
+     {"first_position", kInteger, "", "The first record's position in its topic, if it is known.", kOptional}}};
 
 const ObjectSchema kReceiptOutcomeSchema{
     "ReceiptOutcome",
@@ -73,12 +91,33 @@ const ObjectSchema kReceiptOutcomeSchema{
      {"committed", kInteger, "500", "The number of records of the body that were committed."},
      {"last_lsn", kInteger, "512", "The LSN of the last resolved record, if it is known.", kNullable}}};
 
+// Topics
+
+const FieldSchema kTopicNameField{"name", kString, R"("orders")", "The topic's name."},
+    kTopicIdField{"id", kInteger, "5120", "The topic's ID, which is never reused."},
+    kNextPositionField{"next_position", kInteger, "1", "The position that the next record will be assigned."};
+
+const ObjectSchema kTopicSchema{"Topic", {kTopicNameField, kTopicIdField, kNextPositionField}};
+
+const ObjectSchema kCreatedTopicSchema{"CreatedTopic",
+                                       {kTopicNameField,
+                                        kTopicIdField,
+                                        kNextPositionField,
+                                        {"created", kBoolean, "true", "True if this request created the topic."}}};
+
+const ObjectSchema kTopicListSchema{"TopicList",
+                                    {{"topics", kObjects, "", "The topics, in order of name.", kAlways, &kTopicSchema},
+                                     {"more", kBoolean, "false", "True if more matching topics follow."},
+                                     {"total", kInteger, "1", "The number of topics, regardless of `prefix`."}}};
+
 // Cursors, checkpoints and retention
 
 const ObjectSchema kCursorSchema{
     "Cursor",
     {{"name", kString, R"("reader")", "The cursor's name."},
-     {"lsn", kInteger, "1", "The LSN of the next record to read."},
+     {"topic", kString, "", "The topic to which the cursor belongs, if any.", kOptional},
+     {"position", kInteger, "", "The position of the next record to read in `topic`.", kOptional},
+     {"lsn", kInteger, "1", "The LSN of the next record to read; null for the cursor of a topic.", kNullable},
      {"hold", kBoolean, "false", "True if the cursor prevents its unread records from being trimmed."},
      {"hold_max_bytes", kInteger, "null", "The size limit of the hold, if it has one.", kNullable},
      {"hold_over", kBoolean, "false", "True if the hold exceeds its limit and no longer applies."},
@@ -263,6 +302,9 @@ const ObjectSchema kErrorDetailsSchema{
      {"first_lsn", kInteger, "6000", "The oldest available LSN.", kOptional},
      {"last_lsn", kInteger, "", "The newest LSN, or the LSN of the body's last committed record.", kOptional},
      {"next_lsn", kInteger, "", "The LSN that the next record will be assigned.", kOptional},
+     {"first_position", kInteger, "", "The topic's oldest available position.", kOptional},
+     {"last_position", kInteger, "", "Like `last_lsn`, for a position in the topic.", kOptional},
+     {"next_position", kInteger, "", "The position that the topic's next record will be assigned.", kOptional},
      {"epoch", kInteger, "", "The producer's current epoch.", kOptional},
      {"last_sequence", kInteger, "", "The producer's last committed sequence number.", kOptional},
      {"producer", kInteger, "", "The producer of the batch whose outcome is unknown.", kOptional},
@@ -302,7 +344,7 @@ const std::vector<OperationSchema> kOperationSchemas{
        R"({"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
 {"schema":1,"lsn":2,"timestamp_ms":1795168800250,"data_base64":"/wD+"}
 )",
-       {kClusterHeader, "Raftd-Count"}},
+       {kClusterHeader, "Raftd-Count", "Raftd-Topic-Id"}},
       {200,
        kEventStreamType,
        "With `Accept: text/event-stream`, each event is one record.",
@@ -313,7 +355,7 @@ data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
 )"},
       {200, kBytesType, "With any other `format`, the body contains only the records' data.", {}, "hello\n"},
       {204, {}, "`Last-Event-ID` belongs to a stream that has already ended."}},
-     {409, 410, 416}},
+     {404, 409, 410, 416}},
     {Operation::get_record,
      "getRecord",
      {{200,
@@ -321,8 +363,27 @@ data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
        "The body is the record's data.",
        {},
        "hello",
-       {kClusterHeader, "Raftd-Lsn", "Raftd-Term", "Raftd-Timestamp-Ms"}}},
-     {404, 410, 416}},
+       {kClusterHeader, "Raftd-Lsn", "Raftd-Term", "Raftd-Timestamp-Ms", "Raftd-Topic-Id", "Raftd-Position"}}},
+     {404, 409, 410, 416}},
+    {Operation::list_topics,
+     "listTopics",
+     {json_response("The body lists the topics.", kTopicListSchema, {kClusterHeader})},
+     {409}},
+    {Operation::get_topic,
+     "getTopic",
+     {json_response("The body describes the topic.", kTopicSchema, {kClusterHeader})},
+     {404, 409}},
+    {Operation::create_topic,
+     "createTopic",
+     {{201, kJsonType, "The topic was created.", {&kCreatedTopicSchema}, {}, {kClusterHeader}},
+      {200,
+       kJsonType,
+       "The topic already exists.",
+       {&kCreatedTopicSchema},
+       R"({"schema":1,"name":"orders","id":5120,"next_position":8,"created":false})",
+       {kClusterHeader}}},
+     {409}},
+    {Operation::delete_topic, "deleteTopic", {kNoContentResponse}, {404, 409, 424}},
     {Operation::open_producer,
      "openProducer",
      {json_response("The producer is open.", kOpenedProducerSchema)},
@@ -338,12 +399,13 @@ data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
     {Operation::close_producer, "closeProducer", {kNoContentResponse}, {404, 409}},
     {Operation::list_cursors,
      "listCursors",
-     {json_response("The body lists the cursors.", kCursorListSchema, {kClusterHeader})}},
+     {json_response("The body lists the cursors.", kCursorListSchema, {kClusterHeader})},
+     {404, 409}},
     {Operation::get_cursor,
      "getCursor",
      {json_response("The body describes the cursor.", kCursorSchema, {kClusterHeader})},
-     {404}},
-    {Operation::set_cursor, "setCursor", {kNoContentResponse}, {409, 410, 412, 416, 424}},
+     {404, 409}},
+    {Operation::set_cursor, "setCursor", {kNoContentResponse}, {404, 409, 410, 412, 416, 424}},
     {Operation::delete_cursor, "deleteCursor", {kNoContentResponse}, {404, 409, 412, 424}},
     {Operation::list_checkpoints,
      "listCheckpoints",
@@ -398,7 +460,7 @@ view::Json example_json(const ObjectSchema& object) {
     for (const FieldSchema& field : object.fields) {
         if (!field.example.empty()) {
             json.add_serialized(field.name, field.example);
-        } else if (field.presence != kOptional) {
+        } else if (field.is_required()) {
             const view::Json nested = example_json(*field.object);
             json.add(field.name, field.type == kObject ? nested : view::Json::array().add(nested));
         }

@@ -7,7 +7,7 @@
 namespace raftd::gateway {
 
 enum class FieldType : uint8_t { integer, number, boolean, string, strings, string_map, object, objects };
-enum class Presence : uint8_t { always, nullable, optional };
+enum class Presence : uint8_t { always, nullable, optional, optional_nullable };
 
 struct ObjectSchema;
 
@@ -20,6 +20,9 @@ struct FieldSchema {
     std::string_view description;
     Presence presence = Presence::always;
     const ObjectSchema* object = nullptr;  // for FieldType::object and FieldType::objects
+
+    bool is_required() const { return presence == Presence::always || presence == Presence::nullable; }
+    bool is_nullable() const { return presence == Presence::nullable || presence == Presence::optional_nullable; }
 };
 
 /// Describes a JSON object. At the top level of a response, the object also has the field `schema`.

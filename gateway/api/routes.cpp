@@ -5,6 +5,7 @@
 #include <charconv>
 
 #include "base/format.h"
+#include "base/topic.h"
 #include "conf/units.h"
 #include "view/position.h"
 
@@ -23,6 +24,12 @@ const Parameter kPrecondition{"precondition", ParamType::opaque,
                               "keeps a delayed request from overwriting a newer one; see "
                               "[Retrying changes](#retrying-changes)"};
 
+const Parameter kTopicId{"topic_id", ParamType::number,
+                         "fail unless the topic still has this ID, which changes if it is deleted and created again"};
+const Parameter kReadTopic{"topic", ParamType::topic,
+                           "read only this [topic](#topics), and use its positions in place of LSNs"};
+const Parameter kCursorTopic{"topic", ParamType::topic, "the topic to which the cursor belongs"};
+
 const std::optional<Permission> kPublic;
 
 const std::vector<Route> kRoutes{
@@ -36,6 +43,11 @@ const std::vector<Route> kRoutes{
        "split the body into records: `lines`, `nul` or `length` (a big-endian u32 length before each "
        "record)"},
       {"expect_lsn", ParamType::lsn, "append only if the first record would be assigned this LSN"},
+      {"topic", ParamType::topic,
+       "append to this [topic](#topics); creates it unless `topic_id` is given or `expect_position` is above 1"},
+      kTopicId,
+      {"expect_position", ParamType::number,
+       "append only if the first record would be assigned this position in the topic"},
       {"atomic", ParamType::flag, "commit all records or none; respond with 413 if they do not fit in one batch"},
       kProducer,
       kKey,
@@ -59,16 +71,50 @@ const std::vector<Route> kRoutes{
       {"bytes", ParamType::number,
        "truncate each record to this many bytes (`jsonl` only); `size` gives the full length"},
       {"local", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
-      {"max_lag", ParamType::duration, "with `local`: fail if the member may be lagging by more than this duration"}},
+      {"max_lag", ParamType::duration, "with `local`: fail if the member may be lagging by more than this duration"},
+      kReadTopic,
+      kTopicId},
      "'URL/v1/records?from=first&count=3'"},
     {"GET",
      "/v1/records/LSN",
      Operation::get_record,
      Permission::read,
      "Returns the raw bytes of one record. The response has the headers `Raftd-Lsn`, `Raftd-Term` and "
-     "`Raftd-Timestamp-Ms`.",
-     {{"local", ParamType::flag, "read from any member without contacting the leader; the result may be stale"}},
+     "`Raftd-Timestamp-Ms`, as well as `Raftd-Topic-Id` and `Raftd-Position` if the record belongs to a topic.",
+     {{"local", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
+      kReadTopic,
+      kTopicId},
      "URL/v1/records/1"},
+    {"GET",
+     "/v1/topics",
+     Operation::list_topics,
+     Permission::read,
+     "Lists one page of topics in order of name.",
+     {{"prefix", ParamType::topic_part, "list only the names that start with this text"},
+      {"after", ParamType::topic_part, "start after this name; pass the last name of the previous page"},
+      {"limit", ParamType::number, "list at most this many topics; the default and the maximum is 1,000"}},
+     "'URL/v1/topics?prefix=ord'"},
+    {"GET",
+     "/v1/topics/NAME",
+     Operation::get_topic,
+     Permission::read,
+     "Returns one topic. NAME may contain `/`, with or without percent-encoding.",
+     {},
+     "URL/v1/topics/orders"},
+    {"PUT",
+     "/v1/topics/NAME",
+     Operation::create_topic,
+     Permission::append,
+     "Creates a topic. A topic that already exists is left unchanged.",
+     {},
+     "-X PUT URL/v1/topics/orders"},
+    {"DELETE",
+     "/v1/topics/NAME",
+     Operation::delete_topic,
+     Permission::admin,
+     "Deletes a topic and its cursors, and aborts its readers. Its records remain in the log until they are trimmed.",
+     {kTopicId},
+     "-X DELETE URL/v1/topics/orders"},
     {"POST",
      "/v1/producers",
      Operation::open_producer,
@@ -106,22 +152,22 @@ const std::vector<Route> kRoutes{
      "/v1/cursors",
      Operation::list_cursors,
      Permission::read,
-     "Lists all cursors. A cursor is a consumer's position in the log, stored in the cluster.",
-     {},
+     "Lists all cursors. A cursor is a consumer's position in the log or in a topic, stored in the cluster.",
+     {{"topic", ParamType::topic, "list only the cursors of this topic"}, kTopicId},
      "URL/v1/cursors"},
     {"GET",
      "/v1/cursors/NAME",
      Operation::get_cursor,
      Permission::read,
      "Returns one cursor.",
-     {},
+     {kCursorTopic, kTopicId},
      "URL/v1/cursors/reader"},
     {"PUT",
      "/v1/cursors/NAME",
      Operation::set_cursor,
      Permission::read,
      "Creates or moves a cursor.",
-     {{"lsn", ParamType::lsn, "the LSN of the next record to read", true},
+     {{"lsn", ParamType::lsn, "the LSN of the next record to read; required unless `topic` is given"},
       {"expect_lsn", ParamType::lsn_or_zero,
        "change the cursor only if it is at this LSN; 0 means that the cursor must not exist"},
       {"advance", ParamType::flag,
@@ -129,6 +175,10 @@ const std::vector<Route> kRoutes{
       {"hold", ParamType::flag, "prevent the records at and after the cursor from being trimmed"},
       {"hold_max", ParamType::size,
        "set a hold that stops applying once it retains more than this much data, such as `10GiB`"},
+      {kCursorTopic.name, kCursorTopic.type, "the topic to which the cursor belongs; such a cursor cannot have a hold"},
+      kTopicId,
+      {"position", ParamType::number, "with `topic`, the position of the next record to read; replaces `lsn`"},
+      {"expect_position", ParamType::number_or_zero, "with `topic`, replaces `expect_lsn`"},
       kPrecondition},
      "-X PUT 'URL/v1/cursors/reader?lsn=1'"},
     {"DELETE",
@@ -136,7 +186,7 @@ const std::vector<Route> kRoutes{
      Operation::delete_cursor,
      Permission::read,
      "Deletes a cursor.",
-     {kPrecondition},
+     {kCursorTopic, kTopicId, kPrecondition},
      "-X DELETE URL/v1/cursors/reader"},
     {"GET",
      "/v1/checkpoints",
@@ -277,6 +327,9 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
         case ParamType::number:
             if (is_positive_number(value)) return std::nullopt;
             return invalid("expected a positive integer");
+        case ParamType::number_or_zero:
+            if (value == "0" || is_positive_number(value)) return std::nullopt;
+            return invalid("expected a positive integer or 0");
         case ParamType::position: {
             const auto position = view::parse_position(value, 0);
             if (position) return std::nullopt;
@@ -301,6 +354,12 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
         case ParamType::name:
             if (!value.empty() && value.size() <= kNameBytesMax) return std::nullopt;
             return invalid("expected 1 to 128 bytes");
+        case ParamType::topic:
+            if (const Result<void> valid = check_topic_name(value); !valid) return valid.error();
+            return std::nullopt;
+        case ParamType::topic_part:
+            if (value.size() <= kTopicNameBytesMax) return std::nullopt;
+            return invalid("expected at most 255 bytes");
         case ParamType::opaque:
             if (!value.empty()) return std::nullopt;
             return invalid("expected a non-empty value");
@@ -320,13 +379,15 @@ std::vector<std::string_view> split(std::string_view text, char separator) {
 
 bool is_placeholder(std::string_view part) { return !part.empty() && part.front() >= 'A' && part.front() <= 'Z'; }
 
+bool has_topic_in_path(const Route& route) { return route.path == "/v1/topics/NAME"; }
+
 /// Returns true if `path` matches the route. Stores the decoded value of a placeholder in `path_param`.
 bool match_path(const Route& route, std::string_view path, std::string& path_param) {
     const size_t slash = route.path.rfind('/') + 1;
     if (!is_placeholder(route.path.substr(slash))) return path == route.path;
     if (!path.starts_with(route.path.substr(0, slash)) || path.size() == slash) return false;
     const std::string_view rest = path.substr(slash);
-    if (rest.find('/') != std::string_view::npos) return false;
+    if (rest.find('/') != std::string_view::npos && !has_topic_in_path(route)) return false;
     const auto text = percent_decode(rest);
     if (text) path_param = *text;
     return text.has_value();
@@ -369,6 +430,26 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
     if (!into.params.emplace(*name, std::move(*value)).second)
         return bad_request(fmt::format("duplicate parameter `{}`", *name), "pass each parameter only once");
     return std::nullopt;
+}
+
+/// Checks the topic in the path, and the parameters that depend on whether the request has a topic.
+std::optional<HttpError> check_topic_parameters(const ParsedRequest& parsed) {
+    if (has_topic_in_path(*parsed.route)) {
+        const Result<void> valid = check_topic_name(parsed.path_param);
+        return valid ? std::nullopt : std::optional(HttpError{400, valid.error()});
+    }
+    const bool has_topic = parsed.has("topic");
+    for (const char* name : {"topic_id", "position", "expect_position"})
+        if (parsed.has(name) && !has_topic) return bad_request(fmt::format("`{}` requires `topic`", name));
+    if (parsed.has("expect_position") && parsed.has("expect_lsn"))
+        return bad_request("cannot combine `expect_position` and `expect_lsn`", "remove one of them");
+    if (parsed.route->operation != Operation::set_cursor) return std::nullopt;
+    if (has_topic && (parsed.has("lsn") || parsed.has("expect_lsn")))
+        return bad_request("the cursor of a topic stores a position, not an LSN",
+                           "use `position` and `expect_position`");
+    if (parsed.has("lsn") || parsed.has("position")) return std::nullopt;
+    return bad_request(has_topic ? "missing parameter `position`: the position of the next record to read"
+                                 : "missing parameter `lsn`: the LSN of the next record to read");
 }
 
 }  // namespace
@@ -435,7 +516,7 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
     for (const Parameter& parameter : into.route->parameters)
         if (parameter.is_required && !into.has(parameter.name))
             return bad_request(fmt::format("missing parameter `{}`: {}", parameter.name, parameter.description));
-    return std::nullopt;
+    return check_topic_parameters(into);
 }
 
 }  // namespace raftd::gateway

@@ -23,6 +23,10 @@ enum class Operation : uint8_t {
     append,
     read_records,
     get_record,
+    list_topics,
+    get_topic,
+    create_topic,
+    delete_topic,
     open_producer,
     get_producer,
     close_producer,
@@ -51,6 +55,7 @@ enum class ParamType : uint8_t {
     lsn,
     lsn_or_zero,
     number,
+    number_or_zero,
     position,
     duration,
     size,
@@ -59,6 +64,8 @@ enum class ParamType : uint8_t {
     format,
     encoding,
     name,
+    topic,
+    topic_part,  // may be empty
     opaque
 };
 

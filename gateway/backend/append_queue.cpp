@@ -9,6 +9,11 @@ namespace {
 
 /// A request that consists of one batch up to this size does not wait for queued uploads.
 constexpr uint64_t kSmallBatchBytes = 64u << 10;
+/// The conditional batches in flight may exceed this total size only if there is just one (see quotas.cpp).
+constexpr uint64_t kConditionalBytesMax = 1u << 20;
+
+/// Returns the topic whose next position decides the batch's condition, or 0 if the next LSN decides it.
+TopicId condition_subject(const client::Batch& batch) { return batch.expected_position != 0 ? batch.topic_id : 0; }
 
 }  // namespace
 
@@ -32,7 +37,7 @@ void AppendQueue::open_session(Lane& lane) {
 
 uint64_t AppendQueue::submit(client::Batch batch, const std::optional<client::SequencedAppender::BatchId>& batch_id,
                              const std::string& caller) {
-    Queue& queue = batch_id ? sequenced_queue_ : batch.expected_lsn != Lsn{} ? conditional_.queue : plain_.queue;
+    Queue& queue = batch_id ? sequenced_queue_ : batch.is_conditional() ? conditional_.queue : plain_.queue;
     if (!batch_id) queued_bytes_ += batch.frame.size();
     queue.push_back({++last_ticket_, std::move(batch), batch_id.value_or(client::SequencedAppender::BatchId{}),
                      clock_.now() + options_.timeout, caller});
@@ -93,11 +98,20 @@ void AppendQueue::send_plain() {
     }
 }
 
-/// Sends one conditional batch at a time. Its outcome reveals the next LSN, which decides most of the others.
+/// Sends one conditional batch at a time for each topic, and one with an expected LSN. The outcome of such a batch
+/// reveals the next position or LSN, which decides most of the batches that wait for it.
 void AppendQueue::send_conditional() {
-    if (conditional_.queue.empty() || conditional_.is_sending()) return;
-    ticket_at_condition_ = last_ticket_;
-    send(conditional_, conditional_.queue.begin());
+    if (conditional_.sessions.size() > 1) return;
+    const client::Appender& window = conditional_.sessions.back().session->appender();
+    for (auto next = conditional_.queue.begin(); next != conditional_.queue.end();) {
+        const auto queued = next++;
+        const TopicId subject = condition_subject(queued->batch);
+        const uint64_t ticket = queued->ticket;
+        if (conditions_.contains(subject)) continue;
+        if (window.bytes() != 0 && window.bytes() + queued->batch.frame.size() > kConditionalBytesMax) return;
+        if (!send(conditional_, queued)) return;
+        conditions_.emplace(subject, ConditionInFlight{ticket, last_ticket_});
+    }
 }
 
 /// Moves a sequenced batch into the window, or returns false if the batch has to wait. A quarter of the
@@ -138,11 +152,11 @@ void AppendQueue::release_sequenced(uint64_t ticket) {
     if (--batch.share->second.batches == 0) shares_.erase(batch.share);
 }
 
-void AppendQueue::refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause, Lsn next_lsn) {
+void AppendQueue::refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause, Lsn observed) {
     client::AppendResult result;
     result.count = queued->batch.count;
     result.refusal = refusal;
-    result.observed = next_lsn;
+    result.observed = observed;
     result.error = std::make_shared<const Error>(std::move(cause));
     if (queued->batch.series) queued->batch.series->has_failed = true;
     store_result(queued->ticket, std::move(result));
@@ -163,21 +177,27 @@ void AppendQueue::expire(Queue& queue, Instant now) {
     }
 }
 
-/// Refuses the queued batches whose conditions were false at the moment when the leader decided `result`.
-/// This is linearizable for batches that were already queued when the decided batch was sent.
-void AppendQueue::refuse_failed_conditions(const client::AppendResult& result) {
-    const bool is_committed = result.outcome == client::Outcome::committed && result.first_lsn != Lsn{};
+/// Refuses the queued batches whose conditions were false at the moment when the leader decided the conditional batch
+/// with `ticket`. This is linearizable for batches that were already queued when the decided batch was sent.
+void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::AppendResult& result) {
+    const auto by_position = conditions_.find(result.topic);
+    const TopicId subject = by_position != conditions_.end() && by_position->second.ticket == ticket ? result.topic : 0;
+    const uint64_t last_ticket = conditions_.extract(subject).mapped().last_ticket;
+    const uint64_t first = subject != 0 ? result.first_position : raw(result.first_lsn);
+    const bool is_committed = result.outcome == client::Outcome::committed && first != 0;
     const bool has_failed = result.outcome == client::Outcome::refused && result.refusal == client::Refusal::condition;
     if (!is_committed && !has_failed) return;
-    const Lsn next_lsn = is_committed ? result.last_lsn() + 1 : result.observed;
+    const uint64_t actual = is_committed ? first + result.count : raw(result.observed);
     Queue& queue = conditional_.queue;
-    for (auto next = queue.begin(); next != queue.end() && next->ticket <= ticket_at_condition_;) {
+    for (auto next = queue.begin(); next != queue.end() && next->ticket <= last_ticket;) {
         const auto queued = next++;
-        const Lsn expected = queued->batch.expected_lsn;
-        // After a commit, later LSNs are left to the leader, because a caller may have pipelined its appends.
-        if (expected == next_lsn || (is_committed && expected > next_lsn)) continue;
-        refuse(queue, queued, client::Refusal::condition,
-               error(Errc::conflict, fmt::format("the next LSN is {}, not {}", next_lsn, expected)), next_lsn);
+        if (condition_subject(queued->batch) != subject) continue;
+        const uint64_t expected = subject != 0 ? queued->batch.expected_position : raw(queued->batch.expected_lsn);
+        // After a commit, later numbers are left to the leader, because a caller may have pipelined its appends.
+        if (expected == actual || (is_committed && expected > actual)) continue;
+        const std::string message =
+            fmt::format("the next {} is {}, not {}", subject != 0 ? "position" : "LSN", actual, expected);
+        refuse(queue, queued, client::Refusal::condition, error(Errc::conflict, message), Lsn{actual});
     }
 }
 
@@ -198,7 +218,7 @@ void AppendQueue::collect_results(Lane& lane) {
     for (LaneSession& entry : lane.sessions)
         while (entry.session->take_result(result)) {
             entry.is_retired |= result.outcome == client::Outcome::unknown;
-            if (&lane == &conditional_) refuse_failed_conditions(result);
+            if (&lane == &conditional_) refuse_failed_conditions(entry.tickets.at(result.ticket), result);
             store_result(entry.tickets, std::move(result));
         }
     if (lane.sessions.back().is_retired) open_session(lane);

@@ -3,7 +3,8 @@
 // A sequenced batch has a producer and a sequence number from the HTTP caller. Any other batch goes through a
 // client session, which assigns the sequence number and combines small batches. A session that reports an unknown
 // outcome is retired, so the sequence number in the caller's receipt never refers to another batch. A failed condition
-// stalls a session for a round trip, so conditional batches have their own session.
+// stalls a session for a round trip, so conditional batches have their own session. Batches address topics by
+// ID, so no session waits for a lookup.
 #pragma once
 
 #include <list>
@@ -80,6 +81,10 @@ private:
         uint64_t appender_ticket, bytes;
         Shares::iterator share;
     };
+    struct ConditionInFlight {
+        uint64_t ticket;
+        uint64_t last_ticket;  // the last ticket that was issued before the batch was sent
+    };
     using Queue = std::list<QueuedBatch>;
     using TicketMap = std::map<uint64_t, uint64_t>;  // maps a sender's ticket to the ticket from submit()
     struct LaneSession {
@@ -102,9 +107,9 @@ private:
     void send_sequenced();
     void release_sequenced(uint64_t ticket);
     void dequeue(Queue& queue, Queue::iterator queued);
-    void refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause, Lsn next_lsn = {});
+    void refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause, Lsn observed = {});
     void expire(Queue& queue, Instant now);
-    void refuse_failed_conditions(const client::AppendResult& result);
+    void refuse_failed_conditions(uint64_t ticket, const client::AppendResult& result);
     void store_result(uint64_t ticket, client::AppendResult result);
     void store_result(TicketMap& tickets, client::AppendResult result);
     void collect_results(Lane& lane);
@@ -114,8 +119,8 @@ private:
     io::Clock& clock_;
     client::ClientOptions options_;
     Lane plain_, conditional_;
-    /// The last ticket that was issued before the conditional batch in flight was sent.
-    uint64_t ticket_at_condition_ = 0;
+    /// The conditional batches in flight, by the topic whose position they expect. The key for an expected LSN is 0.
+    std::map<TopicId, ConditionInFlight> conditions_;
     Queue sequenced_queue_;
     client::SequencedAppender appender_;
     TicketMap appender_tickets_;

@@ -7,7 +7,7 @@ namespace raftd::gateway {
 namespace {
 
 /// Queries share a connection with all readers, and a member stops reading a connection at 64 open requests.
-constexpr uint64_t kQueriesMax = 32, kCallerQueriesMax = 8, kCursorListsMax = 2;
+constexpr uint64_t kQueriesMax = 32, kCallerQueriesMax = 8, kListsMax = 1;
 /// An overdraft holds at most a partial record, the previous record, and a batch of empty records with their offsets.
 constexpr uint64_t kOverdraftMib = 4;
 
@@ -23,21 +23,24 @@ struct BudgetRow {
 constexpr BudgetRow kBudgetRows[] = {
     // The code, the connections to the members, the cluster's status and events, and the dashboard's history.
     {&MemoryBudget::fixed_bytes, 16, 16},
-    // The one response that is being encoded, and its copy. The largest is a list of 10,000 cursors with escaped names.
+    // The one response that is being encoded, and its copy.
     {&MemoryBudget::fixed_bytes, 20, 20},
-    // The frame and the parsed form of each list of cursors that the leader has sent.
-    {&MemoryBudget::fixed_bytes, 4 * kCursorListsMax, 4 * kCursorListsMax},
-    // The step that takes an upload over the limit, a conditional batch, and an entry beyond the broadcast's window.
+    // The list that the leader has sent. The largest has 10,000 cursors with escaped names and the longest topic names.
+    // It is freed before its 12 MiB of JSON are copied, so the copy may use this memory too.
+    {&MemoryBudget::fixed_bytes, 6 * kListsMax, 6 * kListsMax},
+    // The step that takes an upload over the limit, the conditional batches, and an entry beyond the broadcast's
+    // window.
     {&MemoryBudget::fixed_bytes, 4, 4},
     // Sequenced batches count as uploads, but remain in the socket's send queue if their callers disconnect.
     {&MemoryBudget::fixed_bytes, 5, 5},
     {&MemoryBudget::upload_bytes, 4, 24},
     {&MemoryBudget::overdraft_bytes, 2 * kOverdraftMib, 4 * kOverdraftMib},
     // A single reader and a single response are never refused, so the next two minimums cover the largest of each.
-    {&MemoryBudget::download_bytes, 11, 19},
-    {&MemoryBudget::unread_response_bytes, 10, 11},
+    {&MemoryBudget::download_bytes, 11, 18},
+    {&MemoryBudget::unread_response_bytes, 12, 12},
     {&MemoryBudget::append_bytes, 3, 15},
     {&MemoryBudget::broadcast_bytes, 2, 6},
+    {&MemoryBudget::topic_cache_bytes, 0, 2},
 };
 
 }  // namespace
@@ -64,7 +67,7 @@ Quotas::Quotas(const conf::GatewaySettings& settings) {
                {budget.upload_bytes, settings.caller_buffer_bytes_max, 3},
                {budget.download_bytes, settings.caller_buffer_bytes_max, 3},
                {kQueriesMax, kCallerQueriesMax, 3},
-               {kCursorListsMax, 1, 1}}};
+               {kListsMax, 1, 1}}};
 }
 
 bool Quotas::consume_progress() { return std::exchange(has_progress_, false); }

@@ -19,8 +19,8 @@ enum class Resource : uint8_t {
     streams,
     upload_bytes,
     download_bytes,
-    queries,       // requests about cursors, producers and retention that are in flight to the leader
-    cursor_lists,  // those queries whose response lists all cursors, which can take megabytes
+    queries,  // requests about cursors, topics, producers and retention that are in flight to the leader
+    lists,    // those queries whose response lists cursors or topics, which can take megabytes
 };
 
 /// Divides memory_bytes_max among everything in the gateway that needs memory, according to the table in quotas.cpp.
@@ -38,6 +38,7 @@ struct MemoryBudget {
     uint64_t unread_response_bytes = 0;  // for responses that clients have not read yet
     uint64_t append_bytes = 0;           // for unsequenced batches, which can outlive their requests
     uint64_t broadcast_bytes = 0;        // for TailFanout
+    uint64_t topic_cache_bytes = 0;      // for the IDs of topic names
 };
 
 /// Tracks the use of each Resource per caller and in total. Requests acquire resources through Quotas::Usage.

@@ -11,6 +11,8 @@ constexpr size_t kFanoutReadRecords = 256;
 constexpr uint64_t kChannelBytes = 1u << 20;  // per channel
 /// The `bytes` parameter allows any number of formats, and each format costs CPU time for every record.
 constexpr size_t kTruncatingChannelsMax = 4;
+/// A reader of a topic can subscribe only if its own tail has caught up within this many runs of records.
+constexpr size_t kHistoryRunsMax = 8192;
 constexpr uint64_t kFanoutReadBytes = 256u << 10;  // per call to run()
 /// A delivery costs one system call per reader, regardless of the number of records. Under heavy load, deliveries
 /// are therefore paced to leave CPU time for appends: 1,000 readers get one delivery per 100 ms.
@@ -32,57 +34,95 @@ void RecordFormat::encode(std::string& text, const client::Record& record, std::
     if (kind == Kind::event_stream)
         text.append("id: ")
             .append(id_prefix)
-            .append(std::to_string(raw(record.lsn)))
+            .append(std::to_string(raw(number_of(record))))
             .append(id_suffix)
             .append("\ndata: ");
-    text += view::format_record_json(raw(record.lsn), record.timestamp_ms, record.data, encoding, bytes_max);
+    text += view::format_record_json(raw(record.lsn), record.timestamp_ms, record.data, encoding, bytes_max,
+                                     {record.topic, record.position, record.topic_name, record.metadata});
     text += kind == Kind::event_stream ? "\n\n" : "\n";
 }
 
-std::string_view TailFanout::Channel::read(Lsn& next, size_t bytes_max) {
-    const uint64_t skipped = raw(next) - first_lsn_;
-    const uint64_t begin = skipped == 0 ? dropped_bytes_ : end_offsets_[skipped - 1];
-    const auto from = end_offsets_.begin() + static_cast<ptrdiff_t>(skipped);
+void EncodedRecords::append(const RecordFormat& format, const client::Record& record, std::string_view id_suffix) {
+    format.encode(buffer_, record, id_suffix);
+    end_offsets_.push_back(dropped_bytes_ + buffer_.size());
+}
+
+std::string_view EncodedRecords::read(uint64_t& next, size_t bytes_max) const {
+    const uint64_t begin = next == 0 ? dropped_bytes_ : end_offsets_[next - 1];
+    const auto from = end_offsets_.begin() + static_cast<ptrdiff_t>(next);
     const auto end = std::max(from + 1, std::upper_bound(from, end_offsets_.end(), begin + bytes_max));
-    next = next + static_cast<uint64_t>(end - from);
+    next += static_cast<uint64_t>(end - from);
     return std::string_view(buffer_).substr(begin - dropped_bytes_, *(end - 1) - begin);
 }
 
-/// Keeps between one and two times `kept_bytes`. Readers fetch a larger record through their own tails.
-void TailFanout::Channel::append(const client::Record& record, uint64_t kept_bytes) {
-    if (format_.kind == RecordFormat::Kind::none) {
-        ++first_lsn_;
-        return;
-    }
-    format_.encode(buffer_, record);
-    end_offsets_.push_back(dropped_bytes_ + buffer_.size());
-    uint64_t begin = dropped_bytes_;
-    const auto held_bytes = [&] {
-        return dropped_bytes_ + buffer_.size() - begin + end_offsets_.size() * sizeof(uint64_t);
-    };
-    if (held_bytes() <= 2 * kept_bytes) return;
-    for (; held_bytes() > (end_offsets_.size() > 1 ? kept_bytes : 2 * kept_bytes); ++first_lsn_) {
+uint64_t EncodedRecords::shrink(uint64_t kept_bytes) {
+    uint64_t begin = dropped_bytes_, dropped = 0;
+    const auto held_bytes = [&] { return dropped_bytes_ + buffer_.size() - begin + size() * sizeof(uint64_t); };
+    if (held_bytes() <= 2 * kept_bytes) return 0;
+    for (; held_bytes() > (size() > 1 ? kept_bytes : 2 * kept_bytes); ++dropped) {
         begin = end_offsets_.front();
         end_offsets_.pop_front();
     }
     buffer_.erase(0, begin - dropped_bytes_);
     dropped_bytes_ = begin;
     if (buffer_.capacity() > 4 * kept_bytes) buffer_.shrink_to_fit();
+    return dropped;
 }
 
-std::shared_ptr<TailFanout::Channel> TailFanout::subscribe(const RecordFormat& format, Lsn next, Lsn end) {
+void EncodedRecords::clear(size_t kept_bytes) {
+    end_offsets_.clear();
+    buffer_.clear();
+    if (buffer_.capacity() > kept_bytes) buffer_.shrink_to_fit();
+}
+
+std::string_view TailFanout::Channel::read(Lsn& next, size_t bytes_max) const {
+    uint64_t index = raw(next) - first_;
+    const std::string_view text = records_.read(index, bytes_max);
+    next = Lsn{first_ + index};
+    return text;
+}
+
+/// Keeps between one and two times `kept_bytes`. Readers fetch a larger record through their own tails.
+void TailFanout::Channel::append(const client::Record& record, uint64_t kept_bytes) {
+    if (format_.kind == RecordFormat::Kind::none) {
+        ++first_;
+        return;
+    }
+    records_.append(format_, record);
+    first_ += records_.shrink(kept_bytes);
+}
+
+void TailFanout::Channel::close() {
+    fanout_.release_memory(*this);
+    if (entry_) fanout_.channels_.erase(*std::exchange(entry_, std::nullopt));
+}
+
+std::shared_ptr<TailFanout::Channel> TailFanout::subscribe(const RecordFormat& format, Lsn next,
+                                                           const client::TailStream& tail) {
     size_t truncating = 0;
-    for (const auto& entry : channels_) {
-        const auto channel = entry.lock();
-        if (channel && channel->format_ == format) return channel->can_serve(next) ? channel : nullptr;
-        truncating += channel && channel->format_.bytes_max != UINT64_MAX;
+    for (auto [entry, last] = channels_.equal_range(format.topic); entry != last; ++entry) {
+        Channel& channel = *entry->second;
+        if (channel.format_ == format) return channel.can_serve(next) ? channel.shared_from_this() : nullptr;
+        truncating += channel.format_.bytes_max != UINT64_MAX;
     }
     if (format.bytes_max != UINT64_MAX && truncating >= kTruncatingChannelsMax) return nullptr;
     // The first reader may wait for a future record, while later readers need the records before that one.
-    if (!tail_) open_tail(std::min(next, end), 0);
-    auto channel = std::make_shared<Channel>(format, session_.tail(*tail_).next_lsn());
-    channels_.push_back(channel);
-    return channel->can_serve(next) ? channel : nullptr;
+    const Lsn first = std::min(next, Lsn{tail.commit_lsn()} + 1);
+    if (!tail_) start(format.topic != 0 ? tail.caught_up_lsn() + 1 : first);
+    if (format.topic == 0) return next >= next_lsn_ ? std::make_shared<Channel>(*this, format, next_lsn_) : nullptr;
+    if (may_have_passed(format.topic, tail.caught_up_lsn())) return nullptr;
+    auto channel = std::make_shared<Channel>(*this, format, first);
+    unverified_.push_back(channel);
+    verify_topic(*channel);
+    return channel;
+}
+
+void TailFanout::start(Lsn from) {
+    next_lsn_ = from;
+    has_position_ = false;
+    history_.clear();
+    history_after_ = from - 1;
+    open_tail(from, 0);
 }
 
 void TailFanout::open_tail(Lsn from, uint32_t batch_delay_ms) {
@@ -91,59 +131,142 @@ void TailFanout::open_tail(Lsn from, uint32_t batch_delay_ms) {
                                 .value = raw(from),
                                 .follow = true,
                                 .max_lag_ms = batch_delay_ms,
-                                .window_bytes = bytes_max_ / 4});
+                                .window_bytes = bytes_max_ / 4,
+                                .with_topic_names = true,
+                                .with_deletions = true});
 }
 
-void TailFanout::close_channels() {
-    for (const auto& entry : channels_)
-        if (const auto channel = entry.lock()) channel->is_closed_ = true;
-    channels_.clear();
-    session_.close_tail(*tail_);
-    tail_.reset();
+/// Returns true unless it is certain that the shared tail has passed no record of `topic` after the LSN `after`.
+bool TailFanout::may_have_passed(TopicId topic, Lsn after) const {
+    if (after < history_after_) return true;
+    const auto newer = std::ranges::upper_bound(history_, after, {}, &TopicRun::last);
+    return std::ranges::find(newer, history_.end(), topic, &TopicRun::topic) != history_.end();
 }
 
-bool TailFanout::run(Instant now) {
-    if (!tail_) return false;
-    std::erase_if(channels_, [](const auto& entry) { return entry.expired(); });
-    client::TailStream& tail = session_.tail(*tail_);
-    if (channels_.empty() || tail.has_ended()) {
-        close_channels();
-        return true;
+std::vector<TopicId> TailFanout::run(Instant now) {
+    if (!tail_) return {};
+    ++run_count_;
+    woken_readers_ = 0;
+    if (channels_.empty() || session_.tail(*tail_).has_ended()) {
+        while (!channels_.empty()) close_topic(channels_.begin()->first);
+        session_.close_tail(*std::exchange(tail_, std::nullopt));
+    } else if (now >= next_read_at_) {
+        read_records(now);
     }
-    if (now < next_read_at_) return false;
+    std::erase_if(unverified_, [this](const std::weak_ptr<Channel>& entry) {
+        const auto channel = entry.lock();
+        if (channel && channel->entry_) verify_topic(*channel);
+        return !channel || !channel->entry_ || channel->is_verified_;
+    });
+    return std::exchange(woken_, {});
+}
+
+void TailFanout::read_records(Instant now) {
+    client::TailStream& tail = session_.tail(*tail_);
     client::Record records[kFanoutReadRecords];
     uint64_t bytes_read = 0, appends = 0, timestamp_ms = UINT64_MAX;
-    const uint64_t kept_bytes = std::min(kChannelBytes, bytes_max_ / 6 / channels_.size());
+    // A buffer can take four times the kept bytes. The channels get two thirds of the memory, and channels of topics
+    // get half of that if there are any.
+    const size_t log_channels = channels_.count(0);
+    const uint64_t log_bytes = bytes_max_ / (log_channels == channels_.size() ? 6 : 12);
+    const uint64_t kept_bytes = std::min(kChannelBytes, log_bytes / std::max<size_t>(log_channels, 1));
     while (bytes_read < kFanoutReadBytes) {
         const size_t count = tail.next(records);
         if (count == 0) break;
         for (const client::Record& record : std::span(records, count)) {
+            if (record.lsn < next_lsn_) continue;
             bytes_read += std::max<uint64_t>(record.data.size(), 1);
             // The records of one append have the same timestamp.
             appends += std::exchange(timestamp_ms, record.timestamp_ms) != record.timestamp_ms;
-            for (const auto& entry : channels_) entry.lock()->append(record, kept_bytes);
+            distribute(record, kept_bytes);
         }
     }
-    if (bytes_read == 0) return false;
+    for (TopicId topic : tail.take_deleted_topics()) close_topic(topic);
+    // A member that lags behind the requested LSN also reports that the tail has caught up, but has not started it.
+    has_position_ |= bytes_read != 0 || (tail.is_caught_up() && Lsn{tail.commit_lsn()} + 1 >= next_lsn_);
+    if (bytes_read == 0) return;
     const Duration delay = update_pacing(now, static_cast<int64_t>(appends + bytes_read / kBytesPerAppend));
     next_read_at_ = now + delay;
     // Have the member batch records for the same delay. That requires reopening the tail, so do it only when
     // the delay has doubled or halved.
     const auto batch_delay_ms = static_cast<uint32_t>(delay.ns / milliseconds(1).ns);
-    if (batch_delay_ms / 2 > batch_delay_ms_ || batch_delay_ms < batch_delay_ms_ / 2) {
-        const Lsn next = tail.next_lsn();
-        if (tail.queued_bytes() > 0) return true;
-        session_.close_tail(*tail_);
-        open_tail(next, batch_delay_ms);
+    const bool has_changed = batch_delay_ms / 2 > batch_delay_ms_ || batch_delay_ms < batch_delay_ms_ / 2;
+    if (!has_changed || tail.queued_bytes() > 0) return;
+    session_.close_tail(*tail_);
+    open_tail(next_lsn_ - 1, batch_delay_ms);  // starting at the next record would skip the deletions before it
+}
+
+void TailFanout::distribute(const client::Record& record, uint64_t log_kept_bytes) {
+    next_lsn_ = record.lsn + 1;
+    for (auto entry = channels_.begin(); entry != channels_.end() && entry->first == 0; ++entry) {
+        entry->second->append(record, log_kept_bytes);
+        wake(*entry->second);
     }
-    return true;
+    if (record.topic == 0) return;
+    if (history_.empty() || history_.back().topic != record.topic) history_.push_back({record.topic, {}});
+    history_.back().last = record.lsn;
+    if (history_.size() > kHistoryRunsMax) {
+        history_after_ = history_.front().last;
+        history_.pop_front();
+    }
+    if (record.topic_name.empty()) return close_topic(record.topic);  // the member has applied the deletion
+    for (auto [entry, last] = channels_.equal_range(record.topic); entry != last; ++entry)
+        append_to_topic(*entry->second, record);
+}
+
+/// All channels of topics share their memory, so that a busy topic gets a useful buffer among thousands of idle ones.
+void TailFanout::append_to_topic(Channel& channel, const client::Record& record) {
+    if (channel.has_record(Lsn{record.position})) return;  // the first reader's own tail was ahead of the shared tail
+    if (channel.buffering_) {
+        topic_bytes_ -= channel.records_.memory_bytes();
+        buffering_.splice(buffering_.end(), buffering_, *channel.buffering_);
+    } else {
+        channel.buffering_ = buffering_.insert(buffering_.end(), &channel);
+    }
+    channel.append(record, std::min(kChannelBytes, bytes_max_ / 16));
+    topic_bytes_ += channel.records_.memory_bytes();
+    wake(channel);
+    while (topic_bytes_ > bytes_max_ / 3) release_memory(*buffering_.front());
+}
+
+/// Drops the records of a topic's channel. Readers that still need them fetch them through their own tails.
+void TailFanout::release_memory(Channel& channel) {
+    if (!channel.buffering_) return;
+    buffering_.erase(*std::exchange(channel.buffering_, std::nullopt));
+    topic_bytes_ -= channel.records_.memory_bytes();
+    channel.first_ += channel.records_.size();
+    channel.records_.clear();
+}
+
+/// Looks up the channel's topic once the shared tail has a position. If the topic still exists then, its deletion
+/// comes later in the log than anything that the shared tail has passed or skipped.
+void TailFanout::verify_topic(Channel& channel) {
+    if (!has_position_) return;
+    if (!channel.lookup_) channel.lookup_ = session_.topics().look_up(channel.format_.topic_name, false);
+    if (!channel.lookup_->is_done()) return;
+    channel.is_verified_ = std::exchange(channel.lookup_, nullptr)->id == channel.format_.topic;
+    if (!channel.is_verified_) close_topic(channel.format_.topic);
+}
+
+/// Closes all channels of `topic`. Their readers open their own tails, which report a deletion.
+void TailFanout::close_topic(TopicId topic) {
+    for (auto [entry, last] = channels_.equal_range(topic); entry != last;) {
+        Channel& channel = *entry++->second;
+        wake(channel);
+        channel.close();
+    }
+}
+
+void TailFanout::wake(Channel& channel) {
+    if (std::exchange(channel.woken_in_run_, run_count_) == run_count_) return;
+    woken_.push_back(channel.format_.topic);
+    woken_readers_ += channel.weak_from_this().use_count();
 }
 
 /// Adds `appends` to the load and returns the minimum time until the next delivery. Pacing starts when the bucket
 /// is full and stops only when the bucket is empty, because each change reopens the tail.
 Duration TailFanout::update_pacing(Instant now, int64_t appends) {
-    int64_t readers = 0;
-    for (const auto& entry : channels_) readers += entry.use_count();
+    const int64_t readers = woken_readers_;
     const Duration cost = std::max(kAppendCostPerReader * readers, kAppendCostMin), capacity = cost * kBurstAppends;
     if (now > delivered_at_) load_ = load_ - std::min(load_, now - delivered_at_);
     if (load_ == Duration{}) is_paced_ = false;

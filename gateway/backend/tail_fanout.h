@@ -2,9 +2,15 @@
 // cluster once and encoded once per output format. A reader catches up through its own tail before it
 // subscribes, and opens its own tail again if it falls behind. Records are delivered immediately under light load,
 // and in paced batches under heavy load. Single-threaded.
+//
+// Readers of a topic share the same tail of the entire log, and a record visits only the channels of its topic. When
+// such a channel is created, the shared tail may already have passed newer records of the topic, or its deletion. A
+// history of the latest batches rules out the records, and a linearizable lookup of the name detects the deletion.
 #pragma once
 
 #include <deque>
+#include <list>
+#include <map>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -23,10 +29,34 @@ struct RecordFormat {
     view::DataEncoding encoding = view::DataEncoding::automatic;  // of the record data in JSON
     uint64_t bytes_max = UINT64_MAX;                              // JSON truncates records to this size
     std::string id_prefix = {};                                   // starts each ID in an event stream
+    TopicId topic = 0;                                            // if not 0, the response contains only this topic
+    std::string topic_name = {};
 
-    /// Appends the encoded record to `text`. `id_suffix` follows the LSN in the ID of an event.
+    /// Returns the number by which the response counts `record`: its position in `topic`, or otherwise its LSN.
+    Lsn number_of(const client::Record& record) const { return topic != 0 ? Lsn{record.position} : record.lsn; }
+    /// Appends the encoded record to `text`. `id_suffix` follows the record's number in the ID of an event.
     void encode(std::string& text, const client::Record& record, std::string_view id_suffix = {}) const;
     bool operator==(const RecordFormat&) const = default;
+};
+
+/// A queue of consecutive encoded records.
+class EncodedRecords {
+public:
+    void append(const RecordFormat& format, const client::Record& record, std::string_view id_suffix = {});
+    /// Returns as many complete records starting at index `next` as fit in `bytes_max`, but at least one, and
+    /// advances `next` past them. The view is valid until the queue changes. Requires that `next` is below size().
+    std::string_view read(uint64_t& next, size_t bytes_max) const;
+    /// Removes the oldest records once more than twice `kept_bytes` are held, and returns their number.
+    uint64_t shrink(uint64_t kept_bytes);
+    /// Removes all records, and frees the buffer if it is larger than `kept_bytes`.
+    void clear(size_t kept_bytes = 0);
+    uint64_t size() const { return end_offsets_.size(); }
+    uint64_t memory_bytes() const { return buffer_.capacity() + size() * sizeof(uint64_t); }
+
+private:
+    std::string buffer_;
+    std::deque<uint64_t> end_offsets_;  // where each record ends, counting dropped_bytes_
+    uint64_t dropped_bytes_ = 0;        // bytes removed from the front of buffer_ so far
 };
 
 /// Shares one tail of the log among all readers that have caught up, with one Channel per RecordFormat.
@@ -34,18 +64,17 @@ class TailFanout {
 public:
     class Channel;
 
-    /// All channels together use at most about `bytes_max` of memory.
+    /// All channels together use at most about `bytes_max` of memory. The TailFanout must outlive its channels.
     TailFanout(client::Session& session, uint64_t bytes_max) : session_(session), bytes_max_(bytes_max) {}
 
-    /// Returns the channel for a reader that needs the records starting at `next`. `end` is the log sequence
-    /// number (LSN) after the last record that the reader knows to exist. Returns null if the reader must
-    /// catch up first or if there are too many channels. A channel of Kind::none keeps no records: it stops
-    /// serving `next` when that record arrives, which wakes the reader.
-    std::shared_ptr<Channel> subscribe(const RecordFormat& format, Lsn next, Lsn end);
-    /// Reads new records into the channels. Call this in each turn. Returns true if the subscribers need to
-    /// run, because records arrived or the channels were closed.
-    bool run(Instant now);
-    /// Records the time at which the subscribers finished running. Call this after each run() that returned true.
+    /// Returns the channel for a reader that needs the records starting at the number `next`, and whose own `tail`
+    /// has caught up. Returns null if the reader must catch up again or if there are too many channels. A channel
+    /// of Kind::none keeps no records: it stops serving `next` when that record arrives, which wakes the reader.
+    std::shared_ptr<Channel> subscribe(const RecordFormat& format, Lsn next, const client::TailStream& tail);
+    /// Reads new records into the channels. Call this in each turn. Returns the topics whose subscribers need to
+    /// run, because records arrived or their channels were closed. Topic 0 stands for the entire log.
+    std::vector<TopicId> run(Instant now);
+    /// Records the time at which the subscribers finished running. Call this after each run() that returned a topic.
     /// Time spent on a delivery does not count as idle time. Otherwise, slow deliveries could hold an appender
     /// below the rate at which pacing starts.
     void end_delivery(Instant now) { delivered_at_ = now; }
@@ -53,46 +82,80 @@ public:
     Instant deadline() const;
 
 private:
-    void close_channels();
+    using Channels = std::multimap<TopicId, Channel*>;
+    /// Adjacent records of one topic.
+    struct TopicRun {
+        TopicId topic;
+        Lsn last;
+    };
+
+    void start(Lsn from);
     void open_tail(Lsn from, uint32_t batch_delay_ms);
+    bool may_have_passed(TopicId topic, Lsn after) const;
+    void read_records(Instant now);
+    void distribute(const client::Record& record, uint64_t log_kept_bytes);
+    void append_to_topic(Channel& channel, const client::Record& record);
+    void release_memory(Channel& channel);
+    void verify_topic(Channel& channel);
+    void close_topic(TopicId topic);
+    void wake(Channel& channel);
     Duration update_pacing(Instant now, int64_t appends);
 
     client::Session& session_;
     const uint64_t bytes_max_;
-    std::vector<std::weak_ptr<Channel>> channels_;  // one per format in use
-    std::optional<client::TailId> tail_;            // open while there are channels
-    uint32_t batch_delay_ms_ = 0;                   // how long the member batches records for tail_
+    Channels channels_;                   // the open channels: one per format in use
+    std::optional<client::TailId> tail_;  // open while there are channels
+    Lsn next_lsn_{};                      // of the next record to distribute
+    bool has_position_ = false;           // a member has chosen where tail_ starts, so tail_ sees all later deletions
+    std::deque<TopicRun> history_;        // all distributed records of topics after history_after_
+    Lsn history_after_{};
+    std::vector<std::weak_ptr<Channel>> unverified_;  // channels whose topic may have been deleted earlier
+    std::list<Channel*> buffering_;                   // topic channels with records, least recently used first
+    uint64_t topic_bytes_ = 0;                        // the memory of the records in buffering_
+    std::vector<TopicId> woken_;                      // the result of the current run()
+    int64_t woken_readers_ = 0;
+    uint64_t run_count_ = 0;
+    uint32_t batch_delay_ms_ = 0;  // how long the member batches records for tail_
     Instant next_read_at_ = kDistantPast;
     Instant delivered_at_{};
     Duration load_{};  // the level of the leaky bucket at delivered_at_
     bool is_paced_ = false;
 };
 
-/// A bounded buffer of the newest records, encoded in one format.
-class TailFanout::Channel {
+/// A bounded buffer of the newest records of the log or of one topic, encoded in one format. Records are identified
+/// by RecordFormat::number_of().
+class TailFanout::Channel : public std::enable_shared_from_this<Channel> {
 public:
-    Channel(RecordFormat format, Lsn first) : format_(std::move(format)), first_lsn_(raw(first)) {}
+    Channel(TailFanout& fanout, const RecordFormat& format, Lsn first)
+        : fanout_(fanout), format_(format), first_(raw(first)), entry_(fanout.channels_.emplace(format.topic, this)) {}
+    ~Channel() { close(); }
+    Channel(const Channel&) = delete;
+    Channel& operator=(const Channel&) = delete;
 
     /// Returns true if the record at `next` is buffered or will be. Returns false if the record is older than
     /// the buffer or the channel is closed.
-    bool can_serve(Lsn next) const { return !is_closed_ && raw(next) >= first_lsn_; }
+    bool can_serve(Lsn next) const { return entry_ && raw(next) >= first_; }
     /// Returns true if the record at `next` has arrived. Requires can_serve(next).
-    bool has_record(Lsn next) const { return raw(next) < first_lsn_ + end_offsets_.size(); }
+    bool has_record(Lsn next) const { return raw(next) < first_ + records_.size(); }
     /// Returns as many complete encoded records starting at `next` as fit in `bytes_max`, but at least one,
     /// and advances `next` past them. The view is valid until the next call to TailFanout::run(). Requires
     /// has_record(next).
-    std::string_view read(Lsn& next, size_t bytes_max);
+    std::string_view read(Lsn& next, size_t bytes_max) const;
 
 private:
     friend class TailFanout;
     void append(const client::Record& record, uint64_t kept_bytes);
+    void close();
 
+    TailFanout& fanout_;
     const RecordFormat format_;
-    uint64_t first_lsn_;                // LSN of the first record that is kept
-    std::string buffer_;                // the encoded records
-    std::deque<uint64_t> end_offsets_;  // where each record ends, counting dropped_bytes_
-    uint64_t dropped_bytes_ = 0;        // bytes removed from the front of buffer_ so far
-    bool is_closed_ = false;
+    uint64_t first_;  // the number of the first record that is kept
+    EncodedRecords records_;
+    std::optional<Channels::iterator> entry_;                 // empty once the channel is closed
+    std::optional<std::list<Channel*>::iterator> buffering_;  // set while records_ counts toward topic_bytes_
+    std::shared_ptr<const client::TopicLookup> lookup_;       // verifies that the topic still exists
+    bool is_verified_ = false;
+    uint64_t woken_in_run_ = 0;
 };
 
 }  // namespace raftd::gateway

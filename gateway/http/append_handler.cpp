@@ -1,12 +1,13 @@
 // POST /v1/records. A body becomes one batch or a series of batches. A batch is sent before the body has
 // ended only if the batch is full or the body has no declared length. The committed records are always a
 // prefix of the body. Once any record may be committed, an error has a status that clients and proxies do not
-// retry.
+// retry. All batches of a request go to the same topic ID, which is looked up before they are queued.
 #include <deque>
 
 #include "base/format.h"
 #include "gateway/backend/append_queue.h"
 #include "gateway/http/request_handler.h"
+#include "gateway/http/topic_selector.h"
 #include "view/errors.h"
 #include "view/records.h"
 
@@ -57,8 +58,8 @@ Framing parse_framing(const ParsedRequest& parsed) {
                                 : Framing::raw;
 }
 
-/// Returns the response for a refused batch.
-HttpError to_append_error(const AppendResult& result) {
+/// Returns the response for a refused batch. `next_field` names the number that a failed condition reports.
+HttpError to_append_error(const AppendResult& result, const char* next_field) {
     HttpError http_error = to_http_error(*result.error);
     const auto add_observed = [&](Reason reason, const char* name) {
         http_error.error.reason = reason;
@@ -79,13 +80,13 @@ HttpError to_append_error(const AppendResult& result) {
             break;
         case Refusal::condition:
             http_error.status = 412;
-            add_observed(Reason::condition_failed, "next_lsn");
+            add_observed(Reason::condition_failed, next_field);
             break;
         case Refusal::fenced: add_observed(Reason::fenced, "epoch"); break;
         case Refusal::out_of_order: add_observed(Reason::out_of_order, "last_sequence"); break;
         case Refusal::expired: http_error.error.reason = Reason::producer_expired; break;
         case Refusal::sequence_reused: http_error.error.reason = Reason::sequence_reused; break;
-        case Refusal::no_topic: http_error.error.reason = Reason::no_topic; break;
+        case Refusal::no_topic:
         case Refusal::other: break;
     }
     return http_error;
@@ -100,7 +101,9 @@ public:
           framing_(parse_framing(parsed)),
           is_single_record_(!parsed.has("format")),
           body_bytes_(request.body_bytes),
+          topic_(context.session.topics(), parsed, context.timeout),
           expected_lsn_(parsed.number("expect_lsn")),
+          expected_position_(parsed.number("expect_position")),
           key_(parsed.text("key")),
           is_atomic_(parsed.flag("atomic") || parsed.has("producer")),
           start_deadline_(context.clock.now() + context.timeout),
@@ -116,6 +119,8 @@ public:
         if (producer_params != 0)
             batch_id_ = {parsed.number("producer"), static_cast<uint32_t>(parsed.number("epoch")),
                          parsed.number("sequence")};
+        // A retry of a committed batch must succeed even if its topic has been deleted since.
+        if (batch_id_) topic_.trust_required_id();
         // A request without a body would append an empty record, which is rarely intended.
         if (body_bytes_ && request.header("content-length").empty())
             error_ = HttpError{411, error(Errc::bad_input, "the request has no body",
@@ -141,8 +146,8 @@ public:
         if (is_body_complete_ && batch_id_ && builder_.end_offsets.empty() && !error_)
             error_ = bad_request("an append with `sequence` needs at least one record",
                                  "skip empty batches, and use the sequence number for the next batch");
-        if (is_body_complete_ && expected_lsn_ != 0 && builder_.end_offsets.empty() && !error_)
-            error_ = bad_request("an append with `expect_lsn` needs at least one record");
+        if (is_body_complete_ && is_conditional_ && !has_sealed_ && builder_.end_offsets.empty() && !error_)
+            error_ = bad_request("an append with `expect_lsn` or `expect_position` needs at least one record");
         if (is_body_complete_ || (!body_bytes_ && !is_atomic_)) seal_batch();
         if (is_body_complete_) splitter_.emplace(framing_, record_bytes_max_);  // frees the copy of the last record
         if (!is_body_complete_ && !error_) needs_read_ = true;
@@ -154,9 +159,11 @@ public:
             error_ = to_http_error(error(Errc::unavailable, "the gateway is shutting down"));
         collect_outcomes(now);
         if (failure_ && in_flight_.empty()) retry_or_fail(now);
+        // The lookup waits for the first batch, so that an invalid or empty request creates no topic.
+        if (!error_ && !unsubmitted_.empty()) error_ = topic_.resolve(now, expected_position_ <= 1);
         if (error_) unsubmitted_.clear();
         if (!error_ && !failure_) {
-            submit_batches();
+            if (topic_.is_resolved()) submit_batches();
             read_more();
         }
         if (!in_flight_.empty()) return false;
@@ -165,8 +172,9 @@ public:
     }
 
     Instant deadline() const override {
-        if (error_ || is_body_complete_) return kNever;
-        return splitter_ ? context_.append_queue.read_deadline() : start_deadline_;
+        if (error_) return kNever;
+        if (is_body_complete_) return topic_.deadline();
+        return splitter_ ? std::min(context_.append_queue.read_deadline(), topic_.deadline()) : start_deadline_;
     }
     uint64_t buffered_bytes() const override {
         uint64_t bytes = builder_.bytes.capacity() + builder_.end_offsets.capacity() * sizeof(size_t);
@@ -179,7 +187,7 @@ private:
     struct Submitted {
         uint64_t ticket;
         size_t bytes;
-        client::Batch batch;  // kept only for a series, which may have to be submitted again
+        client::Batch batch;  // kept only for a series or a topic, which may have to be submitted again
     };
     /// Collects the outcomes from the first batch that was not committed up to the last one submitted.
     struct Failure {
@@ -208,14 +216,21 @@ private:
         }
     }
 
-    /// Queues a series again if it was refused only because of load. Otherwise fails the request.
+    /// Queues the batches again if a series was refused only because of load, or if the request may use a new topic
+    /// in place of a deleted one. Otherwise fails the request.
     void retry_or_fail(Instant now) {
         const Failure failure = *std::exchange(failure_, std::nullopt);
-        if (series_ && !error_ && failure.is_busy && failure.is_temporary && now < progress_at_ + kBusyTimeout) {
+        const bool is_deleted = failure.first.refusal == Refusal::no_topic;
+        const bool can_retry = is_deleted ? topic_.invalidate() && record_count_ == 0 && receipt_.unknown.empty() &&
+                                                expected_position_ <= 1
+                                          : series_ && failure.is_busy && failure.is_temporary;
+        if (can_retry && !error_ && now < progress_at_ + kBusyTimeout) {
             unsubmitted_.insert(unsubmitted_.begin(), failure.batches.begin(), failure.batches.end());
-            series_ = std::make_shared<client::BatchSeries>();
+            if (series_) series_ = std::make_shared<client::BatchSeries>();
+        } else if (is_deleted) {
+            error_ = topic_.deleted_error();
         } else {
-            error_ = to_append_error(failure.first);
+            error_ = to_append_error(failure.first, expected_position_ != 0 ? "next_position" : "next_lsn");
         }
     }
 
@@ -228,7 +243,8 @@ private:
             client::Batch batch = std::move(unsubmitted_.front());
             unsubmitted_.pop_front();
             batch.series = series_;
-            in_flight_.push_back({0, batch.frame.size(), series_ ? batch : client::Batch()});
+            batch.topic_id = topic_.id();
+            in_flight_.push_back({0, batch.frame.size(), series_ || batch.topic_id != 0 ? batch : client::Batch()});
             in_flight_.back().ticket = context_.append_queue.submit(std::move(batch), batch_id_, caller_);
         }
     }
@@ -302,13 +318,18 @@ private:
     void seal_batch() {
         if (builder_.end_offsets.empty() || error_) return;
         unsubmitted_.push_back(builder_.build());
-        unsubmitted_.back().expected_lsn = Lsn{std::exchange(expected_lsn_, 0)};
+        if (!std::exchange(has_sealed_, true)) {
+            unsubmitted_.back().expected_lsn = Lsn{expected_lsn_};
+            unsubmitted_.back().expected_position = expected_position_;
+        }
         builder_ = {};
         if (!body_bytes_ || is_body_complete_) builder_.bytes.shrink_to_fit();  // no more data may arrive for long
     }
 
     void record_commit(const AppendResult& result) {
         if (record_count_ == 0) first_lsn_ = result.first_lsn;
+        if (record_count_ == 0) first_position_ = result.first_position;
+        last_position_ = result.first_position == 0 ? 0 : result.first_position + result.count - 1;
         lsn_ranges_ += record_count_ == 0 || result.first_lsn != last_lsn_ + 1;
         last_lsn_ = result.first_lsn == Lsn{} ? Lsn{} : result.last_lsn();
         record_count_ += result.count;
@@ -326,6 +347,11 @@ private:
             .add("count", record_count_)
             .add("term", view::null_if_empty(raw(term_)))
             .add("timestamp_ms", view::null_if_empty(timestamp_ms_));
+        if (!topic_.name().empty())
+            json.add("topic", topic_.name())
+                .add("topic_id", view::null_if_empty(topic_.id()))
+                .add("first_position", view::null_if_empty(first_position_))
+                .add("last_position", view::null_if_empty(last_position_));
         if (is_duplicate_) json.add("repeated", true);
         if (batch_count_ > 1) json.add("batches", batch_count_);
         if (lsn_ranges_ > 1) json.add("interleaved", true);
@@ -361,6 +387,7 @@ private:
         if (record_count_ > 0) {
             http_error.error.message += fmt::format("; the first {} records were committed", record_count_);
             if (last_lsn_ != Lsn{}) http_error.number_fields.emplace_back("last_lsn", raw(last_lsn_));
+            if (last_position_ != 0) http_error.number_fields.emplace_back("last_position", last_position_);
         }
         if (record_count_ > 0 && receipt_.unknown.empty()) {
             http_error.string_fields.emplace_back("cause", view::http_error_code(http_error.error));
@@ -377,8 +404,9 @@ private:
     const Framing framing_;
     const bool is_single_record_;               // the body is one record
     const std::optional<uint64_t> body_bytes_;  // std::nullopt for a chunked body
-    uint64_t expected_lsn_;                     // of the first record; 0 means no condition
-    const bool is_conditional_ = expected_lsn_ != 0;
+    TopicSelector topic_;
+    const uint64_t expected_lsn_, expected_position_;  // of the first record; 0 means no condition
+    const bool is_conditional_ = expected_lsn_ != 0 || expected_position_ != 0;
     const std::string key_;
     const bool is_atomic_;          // the body must not be split into several batches
     const Instant start_deadline_;  // for learning the cluster's limits
@@ -394,8 +422,10 @@ private:
     Signer::Receipt receipt_;
     std::optional<HttpError> error_;
     bool is_body_complete_ = false, needs_read_ = false;
+    bool has_sealed_ = false;  // the first batch has been built
     // Committed so far:
     Lsn first_lsn_{}, last_lsn_{};
+    uint64_t first_position_ = 0, last_position_ = 0;
     uint64_t record_count_ = 0, batch_count_ = 0, timestamp_ms_ = 0;
     uint32_t lsn_ranges_ = 0;  // the number of contiguous LSN ranges
     Term term_{};

@@ -1,12 +1,14 @@
-// Serves the cursor, producer and retention routes by forwarding each request to the leader and converting
+// Serves the cursor, topic, producer and retention routes by forwarding each request to the leader and converting
 // the response to JSON.
 #include "base/format.h"
 #include "conf/units.h"
 #include "gateway/backend/append_queue.h"
 #include "gateway/backend/quotas.h"
 #include "gateway/http/request_handler.h"
+#include "gateway/http/topic_selector.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
+#include "view/records.h"
 
 namespace raftd::gateway {
 namespace {
@@ -15,10 +17,12 @@ using client::LeaderResponse;
 using client::Resolution;
 
 view::Json to_json(const pb::CursorInfo& cursor) {
-    return view::Json::object()
-        .add("name", cursor.name())
-        .add("lsn", cursor.lsn())
-        .add("hold", cursor.hold())
+    view::Json json = view::Json::object().add("name", cursor.name());
+    if (cursor.topic() != 0)
+        json.add("topic", cursor.topic_name()).add("position", cursor.lsn()).add_null("lsn");
+    else
+        json.add("lsn", cursor.lsn());
+    return json.add("hold", cursor.hold())
         .add("hold_max_bytes", view::null_if_empty(cursor.hold_bytes_max()))
         .add("hold_over", cursor.hold_over())
         .add("set_ms", cursor.set_ms())
@@ -26,6 +30,10 @@ view::Json to_json(const pb::CursorInfo& cursor) {
         .add("lag_seconds",
              cursor.has_lag_ms() ? std::optional(static_cast<double>(cursor.lag_ms()) / 1000) : std::nullopt)
         .add("trimmed", cursor.is_trimmed());
+}
+
+view::Json to_json(const pb::TopicInfo& topic) {
+    return view::topic_to_json(topic.name(), topic.id(), topic.next_position());
 }
 
 view::Json to_json(const client::ProducerInfo& info) {
@@ -44,18 +52,20 @@ uint64_t parse_id(const std::string& text) {
     return is_numeric ? std::stoull(text) : 0;
 }
 
-pb::Request cursor_change_request(const ParsedRequest& parsed) {
+pb::Request cursor_change_request(const ParsedRequest& parsed, TopicId topic) {
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
     change.set_name(parsed.path_param);
     change.set_op(parsed.route->operation == Operation::delete_cursor ? pb::CursorChange::REMOVE
                   : parsed.flag("advance")                            ? pb::CursorChange::ADVANCE
                                                                       : pb::CursorChange::SET);
-    change.set_lsn(parsed.number("lsn"));
+    change.set_topic(topic);
+    change.set_lsn(parsed.number(topic != 0 ? "position" : "lsn"));
     change.set_hold(parsed.flag("hold") || parsed.has("hold_max"));
     change.set_hold_bytes_max(conf::parse_bytes(parsed.text("hold_max")).value_or(0));
     request.set_caller(parsed.caller);
-    if (parsed.has("expect_lsn")) client::set_expected_lsn(request, Lsn{parsed.number("expect_lsn")});
+    const char* expected = topic != 0 ? "expect_position" : "expect_lsn";
+    if (parsed.has(expected)) client::set_expected_lsn(request, Lsn{parsed.number(expected)});
     return request;
 }
 
@@ -73,9 +83,26 @@ uint32_t parse_epoch(const ParsedRequest& parsed) {
     return static_cast<uint32_t>(std::min<uint64_t>(parsed.number("epoch"), UINT32_MAX));
 }
 
-std::string cursors_request(const std::string& name) {
+std::string cursors_request(const std::string& name, TopicId topic) {
     pb::Request request;
     request.mutable_cursors()->set_name(name);
+    request.mutable_cursors()->set_topic(topic);
+    return request.SerializeAsString();
+}
+
+/// `topic` is the ID of the topic to delete.
+std::string topics_request(const ParsedRequest& parsed, TopicId topic) {
+    pb::Request request;
+    switch (parsed.route->operation) {
+        case Operation::create_topic: request.mutable_create_topics()->add_names(parsed.path_param); break;
+        case Operation::delete_topic: request.mutable_delete_topics()->add_topics()->set_id(topic); break;
+        case Operation::get_topic: request.mutable_get_topics()->add_names(parsed.path_param); break;
+        default:
+            pb::GetTopics& query = *request.mutable_get_topics();
+            query.set_prefix(parsed.text("prefix"));
+            query.set_after(parsed.text("after"));
+            query.set_limit(static_cast<uint32_t>(std::min<uint64_t>(parsed.number("limit"), UINT32_MAX)));
+    }
     return request.SerializeAsString();
 }
 
@@ -90,6 +117,7 @@ public:
     ControlHandler(Context& context, io::HttpId id, const ParsedRequest& parsed, const std::string& caller)
         : RequestHandler(context, id),
           request_(parsed),
+          topic_(context.session.topics(), parsed, context.timeout),
           usage_(context.quotas, caller),
           leader_call_(context.session.open_leader_call()),
           deadline_(context.clock.now() + context.timeout) {}
@@ -101,13 +129,15 @@ public:
             if (context_.append_queue.signer() == nullptr)
                 return now >= deadline_ &&
                        respond_error(error(Errc::unreachable, context_.append_queue.connection_summary()));
+            if (const auto http_error = topic_.resolve(now)) return respond_error(*http_error);
+            if (!topic_.is_resolved()) return false;
             if (now >= deadline_)
                 return respond_error(error(Errc::unavailable, "the request timed out in the gateway's queue"));
             if (!acquire_quota()) return false;
             signer_ = context_.append_queue.signer();
             if (const auto http_error = start()) return respond_error(*http_error);
         }
-        const auto response = leader_call_.take_response();
+        auto response = leader_call_.take_response();
         if (out_of_range_ && (response || now >= deadline_)) {
             std::optional<uint64_t> first_lsn;
             if (response && response->retention) first_lsn = response->retention->first_lsn();
@@ -122,19 +152,24 @@ public:
             return respond_error(wrap_error(cause, Errc::unavailable, cause.message, cause.hint));
         }
         if (receipt_) return resolve_receipt(*response);
+        if (response->error && response->error->reason == Reason::no_topic) return handle_deleted_topic(now);
         if (response->error) return handle_error(*response);
         if (response->fenced) return respond_fenced(response->producer);
         switch (request_.route->operation) {
             case Operation::open_producer:
                 return respond_json(to_json(response->producer).add("key", signer_->make_key(response->producer.id)));
             case Operation::get_producer: return respond_producer(*response);
-            case Operation::list_cursors: return respond_cursors(*response);
+            case Operation::list_topics: return respond_topics(response->message->topics());
+            case Operation::get_topic:
+            case Operation::create_topic: return respond_topic(response->message->topics());
+            case Operation::delete_topic: return respond_deletion(response->message->topics(), now);
+            case Operation::list_cursors: return respond_cursors(std::move(*response));
             case Operation::get_cursor: return respond_cursor(*response);
             case Operation::get_retention: return respond_retention(*response);
             default: return respond_no_content();
         }
     }
-    Instant deadline() const override { return deadline_; }
+    Instant deadline() const override { return topic_.deadline() != kNever ? topic_.deadline() : deadline_; }
     /// Keeps only a query running. A change is dropped, because retrying it could overwrite the client's next
     /// change.
     bool detach() override {
@@ -145,10 +180,10 @@ public:
 private:
     /// Returns false if the request has to wait for earlier queries.
     bool acquire_quota() {
-        if (request_.route->operation == Operation::list_cursors && usage_.held(Resource::cursor_lists) == 0 &&
-            !usage_.acquire(Resource::cursor_lists, 1))
-            return false;
-        return usage_.acquire(Resource::queries, 1);
+        const Operation operation = request_.route->operation;
+        const bool is_list = operation == Operation::list_cursors || operation == Operation::list_topics;
+        if (is_list && usage_.held(Resource::lists) == 0 && !usage_.acquire(Resource::lists, 1)) return false;
+        return usage_.held(Resource::queries) != 0 || usage_.acquire(Resource::queries, 1);
     }
 
     /// Sends the first request to the leader, or returns the reason for not sending it.
@@ -162,13 +197,17 @@ private:
                 leader_call_.start(
                     client::close_producer_request(parse_id(request_.path_param), parse_epoch(request_)));
                 break;
-            case Operation::list_cursors: leader_call_.start(cursors_request({})); break;
-            case Operation::get_cursor: leader_call_.start(cursors_request(request_.path_param)); break;
+            case Operation::list_topics:
+            case Operation::get_topic:
+            case Operation::create_topic:
+            case Operation::delete_topic: leader_call_.start(topics_request(request_, topic_.id())); break;
+            case Operation::list_cursors: leader_call_.start(cursors_request({}, topic_.id())); break;
+            case Operation::get_cursor: leader_call_.start(cursors_request(request_.path_param, topic_.id())); break;
             case Operation::get_retention: leader_call_.start(retention_request()); break;
             default:
                 if (request_.flag("advance") && (request_.flag("hold") || request_.has("hold_max")))
                     return bad_request("`advance` leaves the hold unchanged, so it cannot be combined with a hold");
-                return start_change(cursor_change_request(request_));
+                return start_change(cursor_change_request(request_, topic_.id()));
         }
         return std::nullopt;
     }
@@ -256,7 +295,21 @@ private:
     bool is_in_doubt() { return request_.route->method != "GET" && leader_call_.take_lost_attempts() != 0; }
 
     bool respond_unknown(const Error& cause) {
-        return respond_error(error(Errc::unknown, "the change may have taken effect: " + cause.message));
+        HttpError http_error =
+            to_http_error(error(Errc::unknown, "the change may have taken effect: " + cause.message));
+        if (request_.route->operation == Operation::delete_topic && topic_.required_id() == 0) {
+            http_error.status = 424;  // A retry by name could delete a newer topic.
+            http_error.resolve_request = fmt::format("DELETE /v1/topics/{}?topic_id={}", topic_.name(), topic_.id());
+        }
+        return respond_error(http_error);
+    }
+
+    /// Starts the request again with a new lookup, unless it requires the deleted topic.
+    bool handle_deleted_topic(Instant now) {
+        if (!topic_.invalidate()) return respond_error(topic_.deleted_error());
+        signer_ = nullptr;
+        context_.clock.wake_at(now);
+        return false;
     }
 
     bool handle_error(const LeaderResponse& response) {
@@ -314,14 +367,38 @@ private:
         return respond_error(http_error);
     }
 
-    /// Builds the body in one string, because the list can take 9 MiB and nesting view::Json values copies them.
-    bool respond_cursors(const LeaderResponse& response) {
+    bool respond_topics(const pb::Topics& page) {
+        view::Json list = view::Json::array();
+        for (const pb::TopicInfo& topic : page.topics()) list.add(to_json(topic));
+        return respond_with_cluster(
+            view::Json::object().add("topics", list).add("more", page.more()).add("total", page.total()));
+    }
+
+    /// Also updates the cache, so that the caller's next request by name uses the ID in this response.
+    bool respond_topic(const pb::Topics& found) {
+        if (found.topics().empty()) return respond_error(no_topic_error(request_.path_param, found.closest()));
+        const pb::TopicInfo& topic = found.topics(0);
+        context_.session.topics().remember(topic.name(), topic.id());
+        if (request_.route->operation == Operation::get_topic) return respond_with_cluster(to_json(topic));
+        return respond_with_cluster(to_json(topic).add("created", topic.is_new()), topic.is_new() ? 201 : 200);
+    }
+
+    /// The leader ignores an unknown ID. That ID was stale, unless a lost attempt of this request deleted the topic.
+    bool respond_deletion(const pb::Topics& deleted, Instant now) {
+        if (deleted.topics().empty() && !is_in_doubt()) return handle_deleted_topic(now);
+        topic_.invalidate();
+        return respond_no_content();
+    }
+
+    /// Builds the body in one string, because the list can take 12 MiB and nesting view::Json values copies them.
+    bool respond_cursors(LeaderResponse response) {
         constexpr std::string_view kEnd = "]}\n";
         std::string body = view::Json::object().add("cursors", view::Json::array()).to_line();
         body.resize(body.size() - kEnd.size());
         if (response.retention)
             for (const pb::CursorInfo& cursor : response.retention->cursors())
                 body.append(body.back() == '[' ? "" : ",").append(to_json(cursor).text());
+        response = {};  // frees the list before the server copies the body (see quotas.cpp)
         body += kEnd;
         context_.http.respond(id_, with_cluster_header({200, {{"Content-Type", "application/json"}}}), std::move(body));
         return true;
@@ -387,15 +464,18 @@ private:
             return respond_error(error(Errc::not_found, fmt::format("producer {} does not exist", request_.path_param),
                                        "POST /v1/producers?name=NAME opens a producer"));
         const Resolution resolution = client::resolve_sequence(response, sequence);
-        return respond_json(view::Json::object()
-                                .add("producer", info.id == 0 ? parse_id(request_.path_param) : info.id)
-                                .add("sequence", sequence)
-                                .add("outcome", client::status_name(resolution.status))
-                                .add("first_lsn", view::null_if_empty(raw(resolution.first_lsn)))
-                                .add("count", view::null_if_empty(resolution.count)));
+        view::Json json = view::Json::object()
+                              .add("producer", info.id == 0 ? parse_id(request_.path_param) : info.id)
+                              .add("sequence", sequence)
+                              .add("outcome", client::status_name(resolution.status))
+                              .add("first_lsn", view::null_if_empty(raw(resolution.first_lsn)))
+                              .add("count", view::null_if_empty(resolution.count));
+        if (resolution.first_position != 0) json.add("first_position", resolution.first_position);
+        return respond_json(json);
     }
 
     const ParsedRequest request_;
+    TopicSelector topic_;  // of a cursor, or the topic to delete
     Quotas::Usage usage_;
     client::LeaderCall& leader_call_;
     const Instant deadline_;

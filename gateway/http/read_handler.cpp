@@ -1,11 +1,11 @@
-// Serves one record, a range of records, or the log as it grows.
+// Serves one record, a range of records, or the log or a topic as it grows.
 //
 // The response headers wait for the first record or for confirmation that there is none, so that an early
 // failure still gets a status. After that, a response ends normally only if it is complete.
 //
-// A reader's position is an LSN and a byte offset into the encoded records from that LSN on. A reader can
-// therefore release all of its buffers at any time and fetch the records again later. That keeps memory
-// bounded without ever aborting a slow client.
+// A reader's position is a record number and how many bytes of that record's encoding remain to be sent. A reader can
+// therefore release all of its buffers at any time and fetch the records again later. That keeps memory bounded
+// without ever aborting a slow client. In a read of one topic, the numbers of type Lsn are positions.
 #include <algorithm>
 
 #include "gateway/backend/leader_probe.h"
@@ -13,6 +13,7 @@
 #include "gateway/backend/signer.h"
 #include "gateway/http/read_query.h"
 #include "gateway/http/request_handler.h"
+#include "gateway/http/topic_selector.h"
 
 namespace raftd::gateway {
 namespace {
@@ -27,6 +28,9 @@ constexpr Duration kHeartbeatInterval = seconds(15);
 /// A reader keeps its buffers for kTimeSlice while other readers wait, and for kStallTimeout while its client
 /// does not read.
 constexpr Duration kTimeSlice = milliseconds(100), kStallTimeout = seconds(1);
+/// An idle tail of a topic does not report the log's progress. If TailFanout rejects such a tail, the reader opens a
+/// new one after this time.
+constexpr Duration kResubscribeDelay = milliseconds(250);
 
 class ReadHandler final : public RequestHandler {
 public:
@@ -35,22 +39,30 @@ public:
         : RequestHandler(context, id),
           query_(parsed, request, context.clock.wall_ms()),
           last_event_id_(request.header("last-event-id")),
+          topic_(context.session.topics(), parsed, context.timeout),
           usage_(context.quotas, caller),
           headers_deadline_(context.clock.now() + context.timeout) {}
     ~ReadHandler() override { close_tail(); }
 
     bool run(Instant now) override {
         if (query_.parse_error) return respond_error(*query_.parse_error);
-        if (is_event_stream() && query_.record_format.id_prefix.empty()) {
+        if (is_event_stream() && cluster_.empty()) {
             const client::ConnectionPool& links = context_.session.pool();
             if (!links.has_connected() || !links.cluster())
                 return now >= headers_deadline_ && respond_error(error(Errc::unreachable, links.summary()));
-            query_.record_format.id_prefix = short_cluster_id(*links.cluster()) + "-";
-            if (!last_event_id_.empty() && !query_.resume(last_event_id_)) return respond_error(*query_.parse_error);
+            cluster_ = short_cluster_id(*links.cluster());
+            if (!last_event_id_.empty() && !query_.resume(last_event_id_, cluster_))
+                return respond_error(*query_.parse_error);
             if (query_.count == 0) {
                 context_.http.respond(id_, {204}, {});  // stops an EventSource from reconnecting
                 return true;
             }
+            topic_.require_id(query_.tail.topic_id);
+        }
+        if (!has_begun_ && !tail_) {
+            if (const auto http_error = topic_.resolve(now)) return respond_error(*http_error);
+            if (!topic_.is_resolved()) return false;
+            query_.set_source(cluster_, topic_.id());
         }
         if (channel_) read_channel(now);
         if (!channel_ && read_tail(now)) return true;
@@ -74,11 +86,12 @@ public:
     }
 
     bool is_unbounded_stream() const override { return query_.tail.follow; }
-    bool is_waiting_for_records() const override {
-        return channel_ && channel_->can_serve(awaited_lsn()) && !channel_->has_record(awaited_lsn());
+    std::optional<TopicId> awaited_topic() const override {
+        const bool is_waiting = channel_ && channel_->can_serve(awaited_lsn()) && !channel_->has_record(awaited_lsn());
+        return is_waiting ? std::optional(topic_.id()) : std::nullopt;
     }
     Instant deadline() const override {
-        if (!has_begun_) return headers_deadline_;
+        if (!has_begun_) return topic_.deadline() != kNever ? topic_.deadline() : headers_deadline_;
         return std::min(ran_at_ + LeaderProbe::kInterval / 2, tail_ ? release_at() : kNever);
     }
 
@@ -87,6 +100,7 @@ private:
     bool is_bounded() const { return query_.count != kUnbounded || query_.tail.to || query_.to_ms != kUnbounded; }
     bool is_blocked() const { return context_.http.queued_bytes(id_) > 0; }
     Lsn awaited_lsn() const { return next_lsn_ != Lsn{} ? next_lsn_ : log_end_; }
+    Lsn number_of(const client::Record& record) const { return query_.record_format.number_of(record); }
 
     /// Reads through the reader's own tail. Returns true if the response has ended.
     bool read_tail(Instant now) {
@@ -97,7 +111,7 @@ private:
             client::Record records[kRecordsPerRead];
             const size_t count = tail.next({records, std::min<uint64_t>(kRecordsPerRead, query_.count)});
             if (is_finding_end() && (count > 0 || (tail.has_ended() && !tail.failure()))) {
-                last_lsn_ = count > 0 ? raw(records[0].lsn) - 1 : tail.commit_lsn();
+                last_lsn_ = count > 0 ? raw(number_of(records[0])) - 1 : tail.commit_lsn();
                 close_tail();
             } else if (count > 0) {
                 if (next_lsn_ == Lsn{} && set_start(records[0], tail, now)) return true;
@@ -105,6 +119,7 @@ private:
                 tail.next({});  // releases the frames of the encoded records
             } else if (tail.has_ended()) {
                 if (handle_tail_end(tail, now)) return true;
+                if (!topic_.is_resolved()) return false;
             } else if (tail.is_caught_up() && (query_.tail.follow || has_begun_)) {
                 if (next_lsn_ == Lsn{}) set_start_without_records(tail, now);
                 if (query_.count != 0) {
@@ -131,7 +146,10 @@ private:
             // Following makes a member that lags behind the previous member wait instead of ending early.
             options = {.from = StartPosition::lsn, .value = raw(next_lsn_), .follow = true};
             if (query_.count != kUnbounded) options.to = next_lsn_ + (query_.count - 1);
+            options.topic = topic_.name();
+            options.topic_id = topic_.id();
         }
+        options.with_topic_names = !query_.is_single && query_.record_format.kind != FormatKind::framed;
         const bool is_short = query_.count == 1 || is_finding_end();
         options.window_bytes = is_short || !usage_.has_headroom(kDownload) ? kSmallTailWindowBytes : kTailWindowBytes;
         // A member may exceed the window by one entry.
@@ -141,7 +159,7 @@ private:
         tail_bytes_ = bytes;
         tail_ = context_.session.open_tail(options);
         opened_at_ = now;
-        has_used_slice_ = false;
+        has_used_slice_ = needs_channel_ = false;
         return true;
     }
 
@@ -153,8 +171,8 @@ private:
     }
 
     void release_buffers() {
-        std::string().swap(pending_);
-        pending_records_ = 0;
+        pending_.clear();
+        pending_sent_ = 0;
         is_last_chunk_ = false;
         close_tail();
     }
@@ -162,13 +180,14 @@ private:
     /// Returns the time at which a reader with a tail has to release its buffers.
     Instant release_at() const {
         if (has_used_slice_ && context_.quotas.is_contended(kDownload)) return opened_at_ + kTimeSlice;
+        if (needs_channel_) return std::max(opened_at_, sent_at_) + kResubscribeDelay;
         return is_blocked() ? sent_at_ + kStallTimeout : kNever;
     }
 
     void update_usage() {
         const uint64_t queued = has_begun_ ? context_.http.queued_bytes(id_) : 0;
-        usage_.set(kDownload,
-                   tail_bytes_ + (tail_ ? pending_.capacity() : 0) + (queued > 2 * io::kSmallWriteBytes ? queued : 0));
+        usage_.set(kDownload, tail_bytes_ + (tail_ ? pending_.memory_bytes() : 0) +
+                                  (queued > 2 * io::kSmallWriteBytes ? queued : 0));
     }
 
     /// Fixes the first LSN and expresses all bounds except a time as a number of records.
@@ -181,8 +200,8 @@ private:
 
     /// Sends the headers when the first record has arrived. Returns true if that completes the response.
     bool set_start(const client::Record& first, const client::TailStream& tail, Instant now) {
-        if (!query_.tail.follow) last_lsn_ = std::min(last_lsn_, std::max(tail.commit_lsn(), raw(first.lsn)));
-        set_position(first.lsn);
+        if (!query_.tail.follow) last_lsn_ = std::min(last_lsn_, std::max(tail.commit_lsn(), raw(number_of(first))));
+        set_position(number_of(first));
         if (query_.is_single) return begin_single(first, now);
         if (has_begun_) return false;
         begin_response(now);
@@ -204,10 +223,12 @@ private:
     void wait_at_end(const client::TailStream& tail) {
         has_used_slice_ = true;
         log_end_ = Lsn{tail.commit_lsn()} + 1;
-        if (!is_bounded() && next_lsn_ != Lsn{})
-            channel_ = context_.fanout.subscribe(query_.record_format, next_lsn_, log_end_);
+        const bool can_share = !is_bounded() && next_lsn_ != Lsn{};
+        if (can_share) channel_ = context_.fanout.subscribe(query_.record_format, next_lsn_, tail);
         if (!channel_ && context_.quotas.is_contended(kDownload))
-            channel_ = context_.fanout.subscribe({.kind = FormatKind::none}, awaited_lsn(), log_end_);
+            channel_ = context_.fanout.subscribe(
+                {.kind = FormatKind::none, .topic = topic_.id(), .topic_name = topic_.name()}, awaited_lsn(), tail);
+        needs_channel_ = can_share && topic_.id() != 0;
         if (channel_) release_buffers();
     }
 
@@ -215,7 +236,7 @@ private:
         while (channel_->can_serve(awaited_lsn())) {
             if (!channel_->has_record(awaited_lsn())) return;
             Lsn after = next_lsn_;
-            if (!send_text(channel_->read(after, kSendChunkBytes), now)) return;
+            if (!send_text(channel_->read(after, text_bytes_max()), now)) return;
             next_lsn_ = after;
         }
         channel_.reset();
@@ -223,44 +244,54 @@ private:
 
     void encode(std::span<const client::Record> records) {
         const bool has_suffix = is_event_stream() && is_bounded();
+        needs_channel_ = false;
         for (const client::Record& record : records) {
             is_last_chunk_ = record.timestamp_ms > query_.to_ms;
             if (is_last_chunk_) return;
-            ++pending_records_;
-            query_.record_format.encode(pending_, record, has_suffix ? query_.id_suffix(count_after_pending()) : "");
+            pending_.append(query_.record_format, record,
+                            has_suffix ? query_.id_suffix(count_after(pending_.size() + 1)) : "");
         }
     }
 
-    uint64_t count_after_pending() const {
-        return query_.count == kUnbounded ? kUnbounded : query_.count - pending_records_;
+    uint64_t count_after(uint64_t records) const {
+        return query_.count == kUnbounded ? kUnbounded : query_.count - records;
     }
 
     /// Sends the encoded records and advances the position. Returns false if the client has to read first.
     bool send_pending(Instant now) {
-        if (!send_text(pending_, now)) return false;
-        next_lsn_ = next_lsn_ + pending_records_;
-        query_.count = is_last_chunk_ ? 0 : count_after_pending();
-        pending_records_ = 0;
-        pending_.clear();
-        if (pending_.capacity() > 2 * kSendChunkBytes) pending_.shrink_to_fit();
+        for (uint64_t after = pending_sent_; after < pending_.size(); pending_sent_ = after) {
+            if (!send_text(pending_.read(after, text_bytes_max()), now)) return false;
+            next_lsn_ = next_lsn_ + (after - pending_sent_);
+            query_.count = count_after(after - pending_sent_);
+        }
+        if (is_last_chunk_) query_.count = 0;
+        pending_.clear(2 * kSendChunkBytes);
+        pending_sent_ = 0;
         return !is_blocked();
     }
 
-    /// Sends `text`, which encodes the records starting at next_lsn_, except for the offset_ bytes that were
-    /// sent before. Returns true once all of the text has been sent.
+    /// The server keeps what the socket does not accept, and cannot release that memory.
+    size_t chunk_bytes_max() const { return usage_.has_headroom(kDownload) ? kSendChunkBytes : io::kSmallWriteBytes; }
+    /// Returns the limit for a text with several records. A partly sent record must be passed to send_text() alone.
+    size_t text_bytes_max() const { return unsent_bytes_ != 0 ? 0 : chunk_bytes_max(); }
+
+    /// Sends `text`, which encodes either the record at next_lsn_ or the records from there on that fit in
+    /// text_bytes_max(). Returns true once all of the text has been sent.
+    ///
+    /// A record that is fetched again may be encoded differently, because its topic may have been deleted. The topic's
+    /// name is always within the record's first chunk, so the rest of the record is counted from its end.
     bool send_text(std::string_view text, Instant now) {
-        while (offset_ < text.size()) {
+        if (unsent_bytes_ != 0) text.remove_prefix(text.size() - unsent_bytes_);
+        while (!text.empty()) {
             if (is_blocked()) return false;
-            // The server keeps what the socket does not accept, and cannot release that memory.
-            const std::string_view chunk =
-                text.substr(offset_, usage_.has_headroom(kDownload) ? kSendChunkBytes : io::kSmallWriteBytes);
+            const std::string_view chunk = text.substr(0, chunk_bytes_max());
             context_.http.send_body(id_, chunk);
-            offset_ += chunk.size();
+            text.remove_prefix(chunk.size());
+            unsent_bytes_ = text.size();
             sent_at_ = progress_at_ = now;
             heartbeat_at_ = now + kHeartbeatInterval;
             has_used_slice_ = true;
         }
-        offset_ -= text.size();
         return true;
     }
 
@@ -273,7 +304,7 @@ private:
     /// cannot carry a heartbeat.
     void send_heartbeat(Instant now) {
         heartbeat_at_ = now + kHeartbeatInterval;
-        if (!query_.tail.follow || query_.record_format.kind == FormatKind::framed || offset_ > 0 || is_blocked())
+        if (!query_.tail.follow || query_.record_format.kind == FormatKind::framed || unsent_bytes_ > 0 || is_blocked())
             return;
         context_.http.send_body(id_, is_event_stream() ? ":\n\n" : " ");
     }
@@ -285,12 +316,17 @@ private:
                                         {"Raftd-Lsn", std::to_string(raw(record.lsn))},
                                         {"Raftd-Term", std::to_string(raw(record.term))},
                                         {"Raftd-Timestamp-Ms", std::to_string(record.timestamp_ms)}}};
+        if (record.topic != 0) {
+            response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(record.topic));
+            response_head.headers.emplace_back("Raftd-Position", std::to_string(record.position));
+        }
         if (record.data.size() <= io::kSmallWriteBytes) {
             context_.http.respond(id_, with_cluster_header(response_head), std::string(as_text(record.data)));
             return true;
         }
         response_head.headers.emplace_back("Content-Length", std::to_string(record.data.size()));
-        query_.record_format = {.kind = FormatKind::framed, .framing = view::Framing::raw};
+        query_.record_format.kind = FormatKind::framed;
+        query_.record_format.framing = view::Framing::raw;
         send_headers(response_head, now);
         return false;
     }
@@ -301,6 +337,7 @@ private:
                                                                                  : "application/octet-stream";
         io::HttpResponse response_head{
             200, {{"Content-Type", type}, {"Cache-Control", "no-store"}, {"X-Content-Type-Options", "nosniff"}}};
+        if (topic_.id() != 0) response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(topic_.id()));
         // Some proxies turn an aborted response into a normal end. The count reveals that truncation, too.
         if (query_.tail.follow)
             response_head.headers.emplace_back("X-Accel-Buffering", "no");
@@ -331,10 +368,19 @@ private:
     /// Returns true if the response has ended, and false if the reader continues with a new tail.
     bool handle_tail_end(const client::TailStream& tail, Instant now) {
         const auto& failure = tail.failure();
+        const bool is_deleted = failure && failure->reason == Reason::no_topic;
+        const bool can_look_up = is_deleted && topic_.invalidate();
         if (has_begun_ && failure) {
             context_.http.abort_response(id_);
             return true;
         }
+        if (can_look_up) {  // The cached ID was stale, and the name may belong to a newer topic.
+            close_tail();
+            last_lsn_ = kUnbounded;
+            context_.clock.wake_at(now);
+            return false;
+        }
+        if (is_deleted) return respond_error(topic_.deleted_error());
         if (has_begun_ && next_lsn_ == Lsn{}) return finish(now);  // `to` was reached before the start time
         if (has_begun_) {  // The member lacks records that the response still needs.
             close_tail();
@@ -362,25 +408,29 @@ private:
         const bool trimmed = raw(tail.nearest_lsn()) > query_.tail.value;
         http_error.status = trimmed ? 410 : 416;
         http_error.error.reason = trimmed ? Reason::trimmed : Reason::beyond_end;
-        http_error.number_fields.emplace_back(trimmed ? "first_lsn" : "last_lsn", raw(tail.nearest_lsn()));
+        const std::string unit = topic_.id() != 0 ? "position" : "lsn";
+        http_error.number_fields.emplace_back((trimmed ? "first_" : "last_") + unit, raw(tail.nearest_lsn()));
         return http_error;
     }
 
     ReadQuery query_;  // query_.count is the number of records that remain from next_lsn_ on
     const std::string last_event_id_;
+    std::string cluster_;  // starts the IDs of an event stream; empty until known
+    TopicSelector topic_;
     Quotas::Usage usage_;
     const Instant headers_deadline_;  // for the response headers
 
     Lsn next_lsn_{};                  // the first record that has not been sent completely; 0 until known
-    uint64_t offset_ = 0;             // encoded bytes from next_lsn_ on that have been sent
+    uint64_t unsent_bytes_ = 0;       // of the record at next_lsn_, if it has been sent in part; otherwise 0
     uint64_t last_lsn_ = kUnbounded;  // the last LSN of the range
     Lsn log_end_{};                   // the LSN after the log's last record, when the reader last caught up
     bool has_begun_ = false;
 
     std::optional<client::TailId> tail_;
     uint64_t tail_bytes_ = 0;  // reserved for tail_
-    std::string pending_;      // encoded records from next_lsn_ on
-    uint64_t pending_records_ = 0;
+    EncodedRecords pending_;
+    uint64_t pending_sent_ = 0;    // the index in pending_ of the record at next_lsn_
+    bool needs_channel_ = false;   // tail_ reads a topic and has caught up, but TailFanout has rejected it
     bool is_last_chunk_ = false;   // the record after pending_ is beyond query_.to_ms
     bool has_used_slice_ = false;  // the reader has sent data or caught up since it opened tail_
     std::shared_ptr<TailFanout::Channel> channel_;

@@ -51,6 +51,8 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     record_format.encoding = parsed.text("data") == "text"     ? DataEncoding::text
                              : parsed.text("data") == "base64" ? DataEncoding::encode_base64
                                                                : DataEncoding::automatic;
+    record_format.topic_name = tail.topic = parsed.text("topic");
+    tail.topic_id = parsed.number("topic_id");
     tail.follow = is_event_stream || parsed.flag("follow");
     tail.linearizable = !parsed.flag("local") && !tail.follow;
     if (parsed.has("max_lag")) {
@@ -68,7 +70,9 @@ void ReadQuery::set_single(const std::string& text) {
     uint64_t lsn = 0;
     const auto [end, parse_status] = std::from_chars(text.data(), text.data() + text.size(), lsn);
     if (parse_status != std::errc() || end != text.data() + text.size() || lsn == 0) {
-        parse_error = bad_request(fmt::format("invalid LSN `{}`", text.substr(0, 200)), "an LSN is a positive integer");
+        parse_error =
+            bad_request(fmt::format("invalid {} `{}`", tail.has_topic() ? "position" : "LSN", text.substr(0, 200)),
+                        tail.has_topic() ? "a position is a positive integer" : "an LSN is a positive integer");
         return;
     }
     tail.from = StartPosition::lsn;
@@ -118,8 +122,14 @@ std::string ReadQuery::retry_id(int64_t now_ms) const {
     return std::string(kAnyClusterPrefix) + std::to_string(start_ms) + id_suffix(count);
 }
 
-bool ReadQuery::resume(const std::string& id) {
-    const size_t prefix_bytes = id.find('-') + 1;
+void ReadQuery::set_source(const std::string& cluster, TopicId topic) {
+    record_format.topic = tail.topic_id = topic;
+    if (record_format.kind == FormatKind::event_stream)
+        record_format.id_prefix = topic == 0 ? cluster + "-" : fmt::format("{}.{}-", cluster, topic);
+}
+
+bool ReadQuery::resume(const std::string& id, const std::string& cluster) {
+    const size_t prefix_bytes = id.find('-') + 1, cluster_bytes = id.find_first_of(".-");
     std::string_view rest = std::string_view(id).substr(prefix_bytes);
     const bool is_time = rest.starts_with('@');
     rest.remove_prefix(is_time);
@@ -130,16 +140,31 @@ bool ReadQuery::resume(const std::string& id) {
                                   "send the last event's ID exactly as it was received");
         return false;
     }
-    if (id.substr(0, prefix_bytes) != record_format.id_prefix && !id.starts_with(kAnyClusterPrefix)) {
+    if (id.substr(0, cluster_bytes) != cluster && !id.starts_with(kAnyClusterPrefix)) {
         parse_error = HttpError{
             409, error(Errc::conflict, "Last-Event-ID belongs to a different cluster, whose records may differ",
                        "GET /v1/records?from=first returns this cluster's records")};
         parse_error->error.reason = Reason::wrong_cluster;
         return false;
     }
+    if (!id.starts_with(kAnyClusterPrefix) && !resume_topic(id.substr(cluster_bytes, prefix_bytes - cluster_bytes)))
+        return false;
     tail.from = is_time ? StartPosition::time_ms : StartPosition::lsn;
     tail.value = is_time ? position : position + 1;
     if (!is_time && tail.to && position >= raw(*tail.to)) count = 0;
+    return true;
+}
+
+/// `text` is the part of an event ID between the cluster and the position: ".TOPIC-" or "-".
+bool ReadQuery::resume_topic(std::string_view text) {
+    TopicId topic = 0;
+    if (text.starts_with('.') && !consume_number(text = text.substr(1), topic)) text = {};
+    if (text != "-" || (topic != 0) != tail.has_topic() || (tail.topic_id != 0 && tail.topic_id != topic)) {
+        parse_error = bad_request("Last-Event-ID belongs to a stream with a different `topic` or `topic_id`",
+                                  "resume a stream with its original URL");
+        return false;
+    }
+    tail.topic_id = topic;
     return true;
 }
 

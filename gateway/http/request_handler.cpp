@@ -82,8 +82,9 @@ io::HttpResponse RequestHandler::with_cluster_header(io::HttpResponse response_h
     return response_head;
 }
 
-bool RequestHandler::respond_with_cluster(const view::Json& document) {
-    context_.http.respond(id_, with_cluster_header({200, {{"Content-Type", "application/json"}}}), document.to_line());
+bool RequestHandler::respond_with_cluster(const view::Json& document, int status) {
+    context_.http.respond(id_, with_cluster_header({status, {{"Content-Type", "application/json"}}}),
+                          document.to_line());
     return true;
 }
 

@@ -42,8 +42,8 @@ public:
     RequestHandler(const RequestHandler&) = delete;
     RequestHandler& operator=(const RequestHandler&) = delete;
 
-    /// Advances the request without blocking. Called at least once per turn, unless is_waiting_for_records()
-    /// is true. Returns true if the request is finished and the handler can be destroyed.
+    /// Advances the request without blocking. Called at least once per turn, unless awaited_topic() has
+    /// a value. Returns true if the request is finished and the handler can be destroyed.
     virtual bool run(Instant now) = 0;
     /// Processes a chunk of the request body that the handler requested with io::Http::read_body().
     virtual void on_body(io::HttpBodyChunk& /*chunk*/) {}
@@ -56,9 +56,9 @@ public:
     /// Returns true if the response is a stream that follows new data, such as a read with `follow`. Shutdown
     /// aborts such streams instead of waiting for them.
     virtual bool is_unbounded_stream() const { return false; }
-    /// Returns true if the handler is idle, apart from heartbeats, until TailFanout has new records. The
-    /// gateway then skips the handler in most turns.
-    virtual bool is_waiting_for_records() const { return false; }
+    /// Returns a topic, or 0 for the entire log, if the handler is idle, apart from heartbeats, until TailFanout has
+    /// new records of that topic. The gateway then skips the handler in most turns.
+    virtual std::optional<TopicId> awaited_topic() const { return std::nullopt; }
     /// Returns the time at which run() must be called even if no event arrives, or kNever.
     virtual Instant deadline() const { return kNever; }
 
@@ -71,8 +71,8 @@ protected:
     bool respond_error(const Error& cause);
     /// Sends `document` with status 200. Always returns true, so that run() can return the result.
     bool respond_json(const view::Json& document);
-    /// Sends `document`, which contains LSNs, with status 200 and the Raftd-Cluster header. Always returns true.
-    bool respond_with_cluster(const view::Json& document);
+    /// Sends `document`, which contains LSNs, with the Raftd-Cluster header. Always returns true.
+    bool respond_with_cluster(const view::Json& document, int status = 200);
     /// Adds the Raftd-Cluster header, which tells the client to which cluster the LSNs in a response belong.
     io::HttpResponse with_cluster_header(io::HttpResponse response_head) const;
 
@@ -106,7 +106,7 @@ HandlerPtr make_append_handler(Context& context, io::HttpId id, const ParsedRequ
 /// Creates the handler for GET /v1/records and GET /v1/records/LSN.
 HandlerPtr make_read_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
                              const io::HttpRequest& request, const std::string& caller);
-/// Creates the handler for a cursor, producer or retention request, which is forwarded to the leader.
+/// Creates the handler for a cursor, topic, producer or retention request, which is forwarded to the leader.
 HandlerPtr make_control_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
                                 const std::string& caller);
 /// Creates the handler for a checkpoint request.

@@ -12,6 +12,7 @@ raftd_add_unit_tests(cluster LONG START_EARLY BUSY
         disk_usage_test.cpp
         durable_end_test.cpp
         gateway_test.cpp
+        gateway_topics_test.cpp
         log_repair_test.cpp
         many_archives_test.cpp
         membership_change_test.cpp

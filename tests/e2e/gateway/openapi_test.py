@@ -101,6 +101,7 @@ class OpenApi(unittest.TestCase):
             self.call_producer_routes(client)
             self.call_cursor_routes(client)
             self.call_checkpoint_routes(client, cluster)
+            self.call_topic_routes(client)
             self.call_status_routes(client)
             cluster.kill("n2", "n3")
             until(lambda: client.call("GET", "/v1/status")[1]["state"] == "unavailable", "the loss of the quorum")
@@ -183,6 +184,32 @@ class OpenApi(unittest.TestCase):
         client.call("PUT", "/v1/checkpoints/2", b"other", status=409)
         client.call("PUT", "/v1/checkpoints/99", b"early", status=416)
         client.call("PUT", "/v1/checkpoints/3", headers={"Content-Length": str((16 << 20) + 1)}, status=413)
+
+    def call_topic_routes(self, client):
+        topic = client.call("PUT", "/v1/topics/shop%2Forders", status=201)[1]
+        self.assertEqual(client.call("PUT", "/v1/topics/shop%2Forders")[1], {**topic, "created": False})
+        records, cursor = "/v1/records?topic=shop/orders", "/v1/cursors/reader?topic=shop/orders"
+        self.assertEqual(client.call("POST", records + "&format=lines", b"a\nb\n")[1]["last_position"], 2)
+        client.call("POST", records + "&format=lines", b"")
+        client.call("POST", records + "&expect_position=1", b"late", status=412)
+        producer = client.call("POST", "/v1/producers")[1]
+        client.call("POST", f"{records}&producer={producer['id']}&key={producer['key']}&epoch=1&sequence=1", b"c")
+        self.assertEqual(client.call("GET", f"/v1/producers/{producer['id']}?sequence=1")[1]["first_position"], 3)
+        client.call("GET", records)
+        client.call("GET", "/v1/records/1?topic=shop/orders")
+        client.call("GET", records + "&from=9", status=416)
+        client.call("GET", "/v1/topics/shop%2Forders")
+        self.assertEqual(client.call("GET", "/v1/topics?prefix=shop&after=&limit=5")[1]["total"], 1)
+        client.call("PUT", cursor + "&position=2&expect_position=0", status=204)
+        self.assertEqual(client.call("GET", cursor)[1]["position"], 2)
+        client.call("DELETE", "/v1/topics/shop%2Forders", status=204)
+        self.assertIsNone(client.call("GET", "/v1/records?last=1")[1][0]["topic"])
+        for method, target in (("GET", records), ("GET", "/v1/records/1?topic=shop/orders"), ("GET", cursor),
+                               ("GET", "/v1/cursors?topic=shop/orders"), ("PUT", cursor + "&position=1"),
+                               ("DELETE", cursor), ("DELETE", "/v1/topics/shop%2Forders?")):
+            client.call(method, target, status=404)
+            client.call(method, f"{target}&topic_id={topic['id']}", status=409)
+        client.call("GET", "/v1/topics/shop%2Forders", status=404)
 
     def call_status_routes(self, client):
         for path in ("/v1/retention", "/v1/status", "/v1/why", "/", "/openapi.json", "/metrics", "/healthz", "/readyz"):

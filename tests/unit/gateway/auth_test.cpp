@@ -34,6 +34,11 @@ const struct {
     {"POST", "/v1/records", "a+*"},
     {"GET", "/v1/records", "r+*"},
     {"GET", "/v1/records/1", "r+*"},
+    {"POST", "/v1/records?topic=t", "a+*"},
+    {"GET", "/v1/topics", "r+*"},
+    {"GET", "/v1/topics/t", "r+*"},
+    {"PUT", "/v1/topics/t", "a+*"},
+    {"DELETE", "/v1/topics/t", ""},  // the gateway itself lacks the admin permission
     {"POST", "/v1/producers?name=job", "a+*"},
     {"GET", "/v1/producers/job", "a+*"},
     {"DELETE", "/v1/producers/7?epoch=1&key=k", "a+*"},
@@ -101,6 +106,8 @@ TEST(Authorization, CallersDoNotInheritGatewayCursorPrivileges) {
     EXPECT_EQ(status("admin", "DELETE", "/v1/cursors/backup", "backup"), 403);
     EXPECT_EQ(status("admin", "DELETE", "/v1/cursors/backup", "boss", "admin"), 200);
     EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1&hold", "boss", "admin"), 200);
+    EXPECT_EQ(status("admin", "DELETE", "/v1/topics/t", "bob", "append+read"), 403);
+    EXPECT_EQ(status("admin", "DELETE", "/v1/topics/t", "boss", "admin"), 200);
     EXPECT_EQ(status("read", "PUT", "/v1/cursors/n1?lsn=1&advance", "bob"), 403);  // the gateway is named n1
     EXPECT_EQ(status("read", "PUT", "/v1/cursors/n1?lsn=1&advance", "n1"), 200);
     EXPECT_EQ(status("read", "PUT", "/v1/cursors/n2?lsn=1&advance", "bob"), 200);  // the members decide

@@ -36,7 +36,8 @@ TEST(GatewayMemory, TheBudgetFitsEveryPermittedLimit) {
             const MemoryBudget budget(settings);
             const uint64_t sum = settings.connections_max * conf::kGatewayConnectionBytes + budget.fixed_bytes +
                                  budget.upload_bytes + budget.overdraft_bytes + budget.download_bytes +
-                                 budget.unread_response_bytes + budget.append_bytes + budget.broadcast_bytes;
+                                 budget.unread_response_bytes + budget.append_bytes + budget.broadcast_bytes +
+                                 budget.topic_cache_bytes;
             EXPECT_LE(sum, (mib << 20) / 16 * 15) << text;
         }
     }
@@ -264,7 +265,7 @@ TEST_F(GatewayLimits, QueriesWaitForTheirCallersEarlierQueries) {
     EXPECT_EQ(wait_for_response(get_as("greedy", "/v1/producers/job")).status, 200);
 }
 
-TEST_F(GatewayLimits, ACallerListsCursorsOneRequestAtATime) {
+TEST_F(GatewayLimits, OnlyOneListIsRequestedAtATime) {
     open_producer();
     int responses = 0;
     cluster.edit_frame = [&](uint16_t& type, uint32_t& stream, std::vector<std::byte>&) {
@@ -274,7 +275,7 @@ TEST_F(GatewayLimits, ACallerListsCursorsOneRequestAtATime) {
     };
     for (const char* caller : {"a", "a", "a", "b", "b"}) get_as(caller, "/v1/cursors");
     run_until([] { return false; }, milliseconds(10));
-    EXPECT_EQ(responses, 2);
+    EXPECT_EQ(responses, 1);
 }
 
 TEST_F(GatewayLimits, RejectionsAreCountedAndLoggedWithARateLimit) {

@@ -1,0 +1,57 @@
+#include "gateway/http/topic_selector.h"
+
+#include "base/format.h"
+#include "gateway/http/request_handler.h"
+
+namespace raftd::gateway {
+
+TopicSelector::TopicSelector(client::TopicResolver& resolver, const ParsedRequest& parsed, Duration timeout)
+    : resolver_(resolver),
+      name_(parsed.route->operation == Operation::delete_topic ? parsed.path_param : parsed.text("topic")),
+      timeout_(timeout),
+      is_append_(parsed.route->operation == Operation::append),
+      can_read_(has_permission(parsed.permissions, Permission::read)),
+      required_id_(parsed.number("topic_id")) {
+    // After a lost attempt, a deletion could not tell a stale ID from its own success.
+    if (parsed.route->operation == Operation::delete_topic) resolver_.forget(name_, resolver_.find_cached(name_));
+}
+
+std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
+    if (is_resolved()) return std::nullopt;
+    if (!lookup_) {
+        const TopicId cached = resolver_.find_cached(name_);
+        if (required_id_ == 0 || required_id_ == cached) id_ = cached;
+        if (id_ != 0) return std::nullopt;
+        lookup_ = resolver_.look_up(name_, may_create && required_id_ == 0);
+        timeout_at_ = now + timeout_;
+    }
+    if (!lookup_->is_done() && now < timeout_at_) return std::nullopt;
+    const auto lookup = std::exchange(lookup_, nullptr);
+    if (!lookup->is_done()) {
+        const auto cause = resolver_.last_error();
+        return to_http_error(error(Errc::unavailable, fmt::format("cannot look up topic {}: {}", name_,
+                                                                  cause ? cause->message : "no leader responded")));
+    }
+    const bool is_missing = lookup->error && lookup->error->reason == Reason::no_topic;
+    if (lookup->error && !is_missing) return to_http_error(*lookup->error);
+    if (required_id_ != 0 && lookup->id != required_id_) return deleted_error();
+    // The hint may name another topic, which only a caller with the read permission may learn.
+    if (is_missing) return to_http_error(can_read_ ? *lookup->error : no_topic_error(name_));
+    id_ = lookup->id;
+    return std::nullopt;
+}
+
+bool TopicSelector::invalidate() {
+    resolver_.forget(name_, std::exchange(id_, 0));
+    return required_id_ == 0;
+}
+
+HttpError TopicSelector::deleted_error() const {
+    if (required_id_ == 0) return to_http_error(deleted_topic_error(name_));
+    return {is_append_ ? 404 : 409,
+            error(Errc::not_found, Reason::no_topic,
+                  fmt::format("topic {} with ID {} was deleted or never existed", name_, required_id_),
+                  fmt::format("GET /v1/topics/{} returns the ID of the current topic, if there is one", name_))};
+}
+
+}  // namespace raftd::gateway

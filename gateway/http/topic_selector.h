@@ -1,0 +1,48 @@
+// Converts the topic that a request names to the ID with which the cluster is addressed.
+//
+// IDs come from the session's cache, so a request may start with the ID of a deleted topic. The cluster then refuses
+// the request with `no_topic`, and the handler calls invalidate() to look the name up again. Single-threaded.
+#pragma once
+
+#include "client/topic_resolver.h"
+#include "gateway/api/routes.h"
+
+namespace raftd::gateway {
+
+/// The topic of one request. A request without a topic has an empty name and the ID 0, and is always resolved.
+class TopicSelector {
+public:
+    /// A lookup that takes longer than `timeout` fails.
+    TopicSelector(client::TopicResolver& resolver, const ParsedRequest& parsed, Duration timeout);
+
+    const std::string& name() const { return name_; }
+    /// Returns the topic's ID, or 0 until resolve() has succeeded.
+    TopicId id() const { return id_; }
+    bool is_resolved() const { return name_.empty() || id_ != 0; }
+    /// Returns the ID that the request requires the topic to have, or 0 if any topic with the name is acceptable.
+    TopicId required_id() const { return required_id_; }
+    void require_id(TopicId topic) { required_id_ = topic; }
+    /// Uses required_id(), if there is one, without checking that it belongs to the name.
+    void trust_required_id() { id_ = required_id_; }
+
+    /// Starts or continues the lookup; call this until is_resolved() is true or an error is returned. Creates a
+    /// missing topic if `may_create` is true and no ID is required.
+    std::optional<HttpError> resolve(Instant now, bool may_create = false);
+    /// Handles the cluster's report that id() was deleted. Returns true if the request may call resolve() again.
+    bool invalidate();
+    /// Returns the error for a request whose topic was deleted.
+    HttpError deleted_error() const;
+    /// Returns the time at which resolve() must be called even if no event arrives, or kNever.
+    Instant deadline() const { return lookup_ ? timeout_at_ : kNever; }
+
+private:
+    client::TopicResolver& resolver_;
+    const std::string name_;
+    const Duration timeout_;
+    const bool is_append_, can_read_;
+    TopicId required_id_, id_ = 0;
+    std::shared_ptr<const client::TopicLookup> lookup_;
+    Instant timeout_at_{};
+};
+
+}  // namespace raftd::gateway

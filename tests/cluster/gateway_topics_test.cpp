@@ -1,0 +1,302 @@
+// Tests topics over HTTP against simulated members: stale topic IDs, concurrent conditions, the hand-over of readers
+// to the shared tail, and deletions at awkward moments.
+#include <sstream>
+
+#include "gateway/gateway.h"
+#include "tests/support/fake_http.h"
+#include "tests/support/sim_fixture.h"
+
+namespace raftd::sim {
+namespace {
+
+using fakes::FakeResponse;
+
+/// A gateway process and the HTTP client that uses it.
+class TopicGateway final : public io::Handler {
+public:
+    TopicGateway(SimFixture& world, uint32_t host)
+        : world_(world), machine_(world.kernel, storage_, disk_, clock_, world.network, host, host) {
+        gateway::GatewayOptions options;
+        for (const std::string& name : world.cluster.names()) options.session.endpoints.push_back(name + ":7002");
+        options.session.seed = host;
+        options.settings.memory_bytes_max = 512u << 20;
+        options.settings.connections_max = 4096;
+        options.settings.caller_connections_max = options.settings.caller_streams_max = 4096;
+        gateway_ = std::make_unique<gateway::Gateway>(machine_.io().network, machine_.io().clock, http_, options);
+        machine_.set_handler(this);
+        wake();
+    }
+    void handle(io::Event& event) override { gateway_->handle(event); }
+    void end_turn(Instant now) override {
+        gateway_->end_turn(now);
+        if (http_.has_events()) machine_.io().clock.wake_at(now + microseconds(200));  // paces request bodies
+    }
+    void wake() { machine_.io().clock.wake_at(machine_.io().clock.now()); }
+
+    /// Starts a request. The result fills in as the simulation runs.
+    FakeResponse& send(const std::string& method, const std::string& target, const std::string& body = {},
+                       io::HttpHeaders headers = {}, size_t chunk_bytes = SIZE_MAX) {
+        wake();
+        return http_.responses.at(http_.send_request(method, target, body, std::move(headers), chunk_bytes));
+    }
+    const FakeResponse& wait(const FakeResponse& response) {
+        world_.run_until([&] { return response.is_finished(); }, seconds(20));
+        return response;
+    }
+    const FakeResponse& call(const std::string& method, const std::string& target, const std::string& body = {}) {
+        return wait(send(method, target, body));
+    }
+    const FakeResponse& get(const std::string& target) { return call("GET", target); }
+    const FakeResponse& append(const std::string& query, const std::string& body) {
+        return call("POST", "/v1/records?" + query, body);
+    }
+    /// Deletes the topic, and creates it again by appending `record`.
+    void recreate(const std::string& name, const std::string& record) {
+        EXPECT_EQ(call("DELETE", "/v1/topics/" + name).status, 204);
+        EXPECT_EQ(append("topic=" + name, record).value("first_position"), "1");
+    }
+    /// Returns the number of tails that all members serve together.
+    int count_tails() {
+        std::istringstream lines(get("/metrics").body);
+        int tails = 0;
+        for (std::string line; std::getline(lines, line);)
+            if (line.starts_with("raftd_tails{")) tails += std::stoi(line.substr(line.rfind(' ')));
+        return tails;
+    }
+
+private:
+    SimFixture& world_;
+    SimStorage storage_;
+    DiskModel disk_;
+    ClockModel clock_;
+    Machine machine_;
+    fakes::FakeHttp http_;
+    std::unique_ptr<gateway::Gateway> gateway_;
+};
+
+/// `other` changes topics without the knowledge of `gate`.
+struct SimGatewayTopics : ::testing::Test, SimFixture {
+    SimGatewayTopics() : SimFixture(1) { start_all(); }
+    static std::string outcome(const FakeResponse& response) {
+        return std::to_string(response.status) + " " + response.value("code");
+    }
+    TopicGateway gate{*this, 180}, other{*this, 181};
+    Random chance{7};
+};
+
+TEST_F(SimGatewayTopics, ReadsCountInPositions) {
+    gate.append("", "plain");
+    const FakeResponse& first = gate.append("topic=orders&format=lines", "a\nb\n");
+    gate.append("topic=mail", "x");
+    EXPECT_EQ(gate.append("topic=orders&expect_position=3", "c").value("first_lsn"), "5");
+    for (const auto& [query, expected] : {std::pair{"from=first", "a\nb\nc\n"},
+                                          {"from=2&to=2", "b\n"},
+                                          {"last=2", "b\nc\n"},
+                                          {"from=4", ""},
+                                          {"from=@0&to=@4000000000", "a\nb\nc\n"}}) {
+        const FakeResponse& range = other.get(std::string("/v1/records?topic=orders&format=lines&") + query);
+        EXPECT_EQ(range.body, expected) << query;
+        EXPECT_EQ(range.header("Raftd-Count"), std::to_string(range.body.size() / 2)) << query;
+        EXPECT_EQ(range.header("Raftd-Topic-Id"), first.value("topic_id")) << query;
+    }
+    const FakeResponse& single = other.get("/v1/records/3?topic=orders");
+    EXPECT_EQ(single.body + single.header("Raftd-Position") + single.header("Raftd-Lsn"), "c35");
+    EXPECT_EQ(other.get("/v1/records?from=4&count=1").value("topic"), "mail");
+    EXPECT_EQ(other.get("/v1/records/4?topic=orders").value("last_position"), "3");
+    EXPECT_EQ(other.get("/v1/records?topic=order").value("hint"), "did you mean orders?");
+    EXPECT_EQ(outcome(other.get("/v1/records?topic=mail&topic_id=" + first.value("topic_id"))), "409 no_topic");
+    EXPECT_EQ(outcome(other.append("topic=mail&topic_id=" + first.value("topic_id"), "y")), "404 no_topic");
+    EXPECT_EQ(outcome(gate.append("topic=new&expect_position=2", "y")), "404 no_topic");
+    EXPECT_EQ(gate.append("topic=new&format=lines", "").value("count"), "0");
+    const FakeResponse& page = gate.get("/v1/topics?limit=1");
+    EXPECT_EQ(page.value("name") + " " + page.value("more") + " " + page.value("total"), "mail true 2");
+    EXPECT_EQ(gate.get("/v1/topics?after=mail").value("next_position"), "4");
+}
+
+// Each step finds the ID of a deleted topic in the gateway's cache.
+TEST_F(SimGatewayTopics, AStaleIdIsReplacedOnlyIfTheRequestAllowsIt) {
+    gate.append("topic=t", "old");
+    other.recreate("t", "a");
+    const FakeResponse& upload = gate.wait(
+        gate.send("POST", "/v1/records?topic=t&format=lines", "b\nc\nd\n", {{"transfer-encoding", "chunked"}}, 2));
+    EXPECT_EQ(upload.value("first_position") + upload.value("last_position"), "24") << upload.body;
+    other.recreate("t", "e");
+    EXPECT_EQ(outcome(gate.append("topic=t&topic_id=" + upload.value("topic_id"), "x")), "404 no_topic");
+    gate.get("/v1/topics/t");
+    other.recreate("t", "f");
+    EXPECT_EQ(outcome(gate.append("topic=t&expect_position=2", "x")), "404 no_topic");
+    gate.get("/v1/topics/t");
+    other.recreate("t", "g");
+    EXPECT_EQ(gate.get("/v1/records?topic=t&format=lines").body, "g\n");
+    other.recreate("t", "h");
+    EXPECT_EQ(gate.call("PUT", "/v1/cursors/c?topic=t&position=2").status, 204);
+    EXPECT_EQ(other.get("/v1/cursors?topic=t").value("position"), "2");
+    other.recreate("t", "i");
+    EXPECT_EQ(gate.call("DELETE", "/v1/topics/t").status, 204);
+    EXPECT_EQ(other.append("topic=t&expect_position=1", "j").status, 200);
+}
+
+TEST_F(SimGatewayTopics, AnUploadNeverContinuesInANewTopic) {
+    const FakeResponse& upload = gate.send("POST", "/v1/records?topic=t&format=lines", std::string(2000, '\n'),
+                                           {{"transfer-encoding", "chunked"}}, 1);
+    run_until([&] { return raw(cluster.checker().committed_lsn_end()) > 5; });
+    other.recreate("t", "new");
+    EXPECT_EQ(outcome(gate.wait(upload)) + " " + upload.value("cause"), "422 partially_committed no_topic");
+    EXPECT_EQ(upload.value("last_position"), upload.value("committed"));
+    EXPECT_EQ(other.get("/v1/records?topic=t&format=lines").body, "new\n");
+}
+
+TEST_F(SimGatewayTopics, ANumberedRetrySucceedsAfterTheDeletion) {
+    const std::string id = gate.append("topic=t", "a").value("topic_id");
+    const FakeResponse& producer = gate.call("POST", "/v1/producers");
+    const std::string query = "topic=t&topic_id=" + id + "&producer=" + producer.value("id") +
+                              "&key=" + producer.value("key") + "&epoch=1&sequence=";
+    EXPECT_EQ(gate.append(query + "1", "b").value("first_position"), "2");
+    other.recreate("t", "c");
+    const FakeResponse& retry = other.append(query + "1", "b");
+    EXPECT_EQ(retry.value("first_position") + " " + retry.value("repeated"), "2 true");
+    EXPECT_EQ(outcome(other.append(query + "2", "d")), "404 no_topic");
+}
+
+TEST_F(SimGatewayTopics, ConditionsOfDifferentTopicsAreConcurrentAndIndependent) {
+    constexpr int kTopics = 40;
+    const auto target = [](int topic) {
+        return "/v1/records?topic=t" + std::to_string(topic) + "&expect_position=" + std::to_string(topic + 2);
+    };
+    for (int i = 0; i < kTopics; ++i)
+        gate.append("format=lines&topic=t" + std::to_string(i), std::string(static_cast<size_t>(i) + 1, '\n'));
+    gate.append("topic=warm&expect_position=1", "opens the producer");
+    std::vector<const FakeResponse*> winners, losers;
+    for (int i = 0; i < kTopics; ++i) {
+        winners.push_back(&gate.send("POST", target(i), "winner"));
+        losers.push_back(&gate.send("POST", target(i), "loser"));
+    }
+    const FakeResponse& by_lsn = gate.send("POST", "/v1/records?topic=t0&expect_lsn=2", "x");
+    std::set<std::string> times;
+    for (size_t i = 0; i < kTopics; ++i) {
+        EXPECT_EQ(gate.wait(*winners[i]).status, 200) << winners[i]->body;
+        EXPECT_EQ(gate.wait(*losers[i]).value("next_position"), std::to_string(i + 3)) << losers[i]->body;
+        times.insert(winners[i]->value("timestamp_ms"));
+    }
+    EXPECT_LE(times.size(), 3u) << "the leader received the batches one by one";
+    EXPECT_EQ(gate.wait(by_lsn).value("next_lsn"), std::to_string(raw(cluster.checker().committed_lsn_end())));
+}
+
+// A member serves only 1,024 tails. Each reader joins while its topic receives its last record, so that a record that
+// is missed during the hand-over is not uncovered by a later one.
+TEST_F(SimGatewayTopics, FollowersShareOneTailAndMissNothing) {
+    constexpr size_t kTopics = 1100;
+    std::vector<const FakeResponse*> appends, readers;
+    for (size_t i = 0; i < kTopics; ++i)
+        appends.push_back(&gate.send("POST", "/v1/records?topic=t" + std::to_string(i), "a"));
+    for (const FakeResponse* append : appends) ASSERT_EQ(gate.wait(*append).status, 200);
+    for (size_t i = 0; i < kTopics; ++i) {
+        const std::string target = "/v1/records?format=lines&topic=t" + std::to_string(i);
+        other.send("POST", target, "b");
+        run_for(microseconds(static_cast<int64_t>(chance.below(12'000))));
+        readers.push_back(&gate.send("GET", target + "&from=1&follow"));
+    }
+    const auto all_have = [&](const std::string& body) {
+        return std::ranges::all_of(readers, [&](const FakeResponse* reader) { return reader->body == body; });
+    };
+    run_until([&] { return all_have("a\nb\n"); }, seconds(5));
+    run_for(seconds(2));
+    EXPECT_LE(other.count_tails(), 2);  // the shared tail, and possibly the probe of the leader
+    for (size_t i = 0; i < kTopics; ++i) other.send("POST", "/v1/records?topic=t" + std::to_string(i), "c");
+    run_until([&] { return all_have("a\nb\nc\n"); }, seconds(5));
+}
+
+// The records exceed the memory of the channels, so readers have to return to their own tails.
+TEST_F(SimGatewayTopics, FollowersOfBusyTopicsMissNothing) {
+    std::vector<FakeResponse*> readers;
+    std::string expected;
+    for (int i = 0; i < 16; ++i) {
+        gate.call("PUT", "/v1/topics/t" + std::to_string(i));
+        readers.push_back(&gate.send("GET", "/v1/records?format=raw&from=1&follow&topic=t" + std::to_string(i)));
+        if (i % 2 == 0) readers.back()->window = 1000;
+    }
+    const FakeResponse& poll = gate.send("GET", "/v1/records?format=raw&from=3&count=1&follow&topic=t1");
+    for (const char letter : {'a', 'b', 'c', 'd'}) {
+        expected += std::string(150'000, letter);
+        for (int i = 0; i < 16; ++i) other.append("topic=t" + std::to_string(i), std::string(150'000, letter));
+    }
+    for (FakeResponse* reader : readers) reader->window = UINT64_MAX;
+    gate.wake();
+    for (const FakeResponse* reader : readers) run_until([&] { return reader->body == expected; }, seconds(5));
+    EXPECT_TRUE(gate.wait(poll).body == std::string(150'000, 'c'));
+}
+
+TEST_F(SimGatewayTopics, DeletionEndsReadersAtAnyMoment) {
+    for (int round = 0; round < 200; ++round) {
+        // In the first half, each reader opens the shared tail. In the second half, the shared tail is already open.
+        if (round == 100) gate.send("GET", "/v1/records?from=end&follow");
+        const std::string name = "t" + std::to_string(round), target = "/v1/records?from=1&follow&topic=" + name;
+        gate.append("topic=" + name, "a");
+        const FakeResponse* reader = round % 10 == 0 ? &gate.send("GET", target) : nullptr;
+        if (reader != nullptr) run_for(milliseconds(100));
+        other.send("DELETE", "/v1/topics/" + name);
+        run_for(microseconds(static_cast<int64_t>(chance.below(12'000))));
+        if (reader == nullptr) reader = &gate.send("GET", target);
+        ASSERT_TRUE(gate.wait(*reader).aborted || reader->status == 404) << "round " << round;
+    }
+}
+
+TEST_F(SimGatewayTopics, AStreamNeverResumesInANewTopic) {
+    const auto stream = [&](const std::string& query, const std::string& id) -> const FakeResponse& {
+        io::HttpHeaders headers{{"accept", "text/event-stream"}};
+        if (!id.empty()) headers.emplace_back("last-event-id", id);
+        return gate.send("GET", "/v1/records?from=first" + query, {}, std::move(headers));
+    };
+    gate.append("", "plain");
+    const std::string topic_id = gate.append("topic=t&format=lines", "a\nb\n").value("topic_id");
+    const FakeResponse& first = stream("&topic=t", "");
+    run_until([&] { return !first.body.empty(); });
+    const std::string cluster_id = first.header("Raftd-Cluster"), prefix = cluster_id + "." + topic_id + "-";
+    EXPECT_TRUE(first.body.starts_with("id: " + prefix + "1\n")) << first.body;
+    const FakeResponse& resumed = stream("&topic=t", prefix + "1");
+    run_for(seconds(1));
+    gate.append("topic=t", "c");
+    run_until([&] { return resumed.body.find("id: " + prefix + "3\n") != std::string::npos; });
+    EXPECT_EQ(resumed.value("data"), "b");
+    EXPECT_EQ(gate.wait(stream("", prefix + "1")).status, 400);
+    EXPECT_EQ(gate.wait(stream("&topic=t", cluster_id + "-1")).status, 400);
+    other.recreate("t", "new");
+    EXPECT_TRUE(gate.wait(resumed).aborted);
+    for (TopicGateway* informed : {&other, &gate}) {
+        informed->get("/v1/topics/t");
+        EXPECT_EQ(outcome(gate.wait(stream("&topic=t", prefix + "0"))), "409 no_topic");
+    }
+}
+
+// A stalled reader releases its buffers, and fetches the records again after their topic has become null.
+TEST_F(SimGatewayTopics, ADeletionDoesNotSpliceAStalledRead) {
+    gate.append("topic=a-long-name&format=lines", std::string(3000, '\n'));
+    gate.append("topic=a-long-name", std::string(300'000, 'x'));
+    gate.append("topic=a-long-name", "last");
+    const std::string before = gate.get("/v1/records?from=1").body;
+    std::vector<FakeResponse*> readers;
+    for (const uint64_t window : {uint64_t{1}, uint64_t{100'000}, before.size() - 250'000}) {
+        readers.push_back(&gate.send("GET", "/v1/records?from=1"));
+        readers.back()->window = window;
+    }
+    run_for(seconds(3));
+    other.call("DELETE", "/v1/topics/a-long-name");
+    run_for(seconds(1));
+    const std::string after = gate.get("/v1/records?from=1").body;
+    for (FakeResponse* reader : readers) {
+        const size_t sent = reader->body.size();
+        reader->window = UINT64_MAX;
+        gate.wake();
+        ASSERT_TRUE(gate.wait(*reader).ended);
+        // The record that was in progress keeps its name, and all later records have none.
+        const size_t end = before.find('\n', sent - 1) + 1;
+        size_t rest = 0;
+        for (const char c : std::string_view(before).substr(0, end))
+            if (c == '\n') rest = after.find('\n', rest) + 1;
+        EXPECT_LT(rest, after.size());
+        EXPECT_TRUE(reader->body == before.substr(0, end) + after.substr(rest)) << sent;
+    }
+}
+
+}  // namespace
+}  // namespace raftd::sim
