@@ -138,6 +138,46 @@ class Dashboard(unittest.TestCase):
         self.assertEqual((slow[:3], done), (["slow", "2", "2"], ["done", "4", "0", "caught up"]))
         self.assertRegex(slow[3], r"^[\d.]+ s$")
 
+    def test_lists_searches_and_reads_topics(self):
+        def send(method, target, body=None):
+            urllib.request.urlopen(urllib.request.Request(self.url + target, body, method=method)).close()
+
+        def wait_for_rows(section, columns, expected):
+            cells = f"[...document.querySelectorAll('#{section} tbody tr')].slice(0, 3).map((row) => " \
+                    f"{json.dumps(columns)}.map((i) => row.cells[i].textContent))"
+            browser.wait(f"JSON.stringify({cells}) === JSON.stringify({json.dumps(expected)})", f"the rows {expected}")
+
+        browser = self.browser
+        self.assertTrue(browser.run("document.getElementById('topics').hidden"))
+        send("POST", "/v1/records?topic=mail", b"hi")
+        send("POST", "/v1/records?topic=shop/orders&format=lines", "".join(f"Job {i}\n" for i in range(1, 61)).encode())
+        send("POST", "/v1/records", b"plain")
+        send("PUT", "/v1/cursors/billing?topic=shop/orders&position=59")
+        send("PUT", "/v1/cursors/billing?lsn=63")
+        wait_for_rows("records", [0, 1], [["62", ""], ["61", "shop/orders60"], ["60", "shop/orders59"]])
+        wait_for_rows("cursors", [0, 1, 2], [["billing in shop/orders", "59", "2"], ["billing", "63", "0"]])
+        wait_for_rows("topics", [0, 1], [["mail", "1"], ["shop/orders", "60"]])
+        browser.run("document.getElementById('prefix').focus()")
+        browser.call("Input.insertText", text="sh")
+        wait_for_rows("topics", [0], [["shop/orders"]])
+
+        browser.run("document.querySelector('#topics a').click()")
+        wait_for_rows("records", [0, 1], [["60", "61"], ["59", "60"], ["58", "59"]])
+        wait_for_rows("cursors", [1], [["59"]])
+        self.click("older")
+        wait_for_rows("records", [0, 4], [["10", "Job 10"], ["9", "Job 9"], ["8", "Job 8"]])
+        self.search("job 6")
+        wait_for_rows("records", [0], [["60"], ["6"]])
+        browser.set_viewport(320, 640, "light")
+        self.assertLessEqual(browser.run("document.documentElement.scrollWidth"), 320)
+
+        browser.run("location.hash = '#topic=mail&record=1'")
+        browser.wait(f"document.getElementById('record').open && {RECORD_TEXT} === 'hi'", "the record dialog")
+        self.click("close")
+        send("DELETE", "/v1/topics/mail")
+        browser.wait("document.getElementById('trouble').textContent === 'Topic mail was deleted.'", "a notice")
+        browser.wait(f"{RECORDS}[0] === 'plain'", "the entire log")
+
     def test_escapes_records_and_makes_no_third_party_requests(self):
         browser = self.browser
         self.cluster.run("append", MARKUP, "a\u202eb\x1b[31m")
