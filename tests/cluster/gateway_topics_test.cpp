@@ -141,7 +141,8 @@ TEST_F(SimGatewayTopics, AnUploadNeverContinuesInANewTopic) {
                                            {{"transfer-encoding", "chunked"}}, 1);
     run_until([&] { return raw(cluster.checker().committed_lsn_end()) > 5; });
     other.recreate("t", "new");
-    EXPECT_EQ(outcome(gate.wait(upload)) + " " + upload.value("cause"), "422 partially_committed no_topic");
+    EXPECT_EQ(outcome(gate.wait(upload)), "422 partially_committed");
+    EXPECT_EQ(upload.value("cause"), "no_topic");
     EXPECT_EQ(upload.value("last_position"), upload.value("committed"));
     EXPECT_EQ(other.get("/v1/records?topic=t&format=lines").body, "new\n");
 }
@@ -161,10 +162,11 @@ TEST_F(SimGatewayTopics, ANumberedRetrySucceedsAfterTheDeletion) {
 TEST_F(SimGatewayTopics, ConditionsOfDifferentTopicsAreConcurrentAndIndependent) {
     constexpr int kTopics = 40;
     const auto target = [](int topic) {
-        return "/v1/records?topic=t" + std::to_string(topic) + "&expect_position=" + std::to_string(topic + 2);
+        return "/v1/records?topic=t" + std::to_string(topic) +
+               "&expect_position=" + std::to_string(kTopics - topic + 1);
     };
     for (int i = 0; i < kTopics; ++i)
-        gate.append("format=lines&topic=t" + std::to_string(i), std::string(static_cast<size_t>(i) + 1, '\n'));
+        gate.append("format=lines&topic=t" + std::to_string(i), std::string(static_cast<size_t>(kTopics - i), '\n'));
     gate.append("topic=warm&expect_position=1", "opens the producer");
     std::vector<const FakeResponse*> winners, losers;
     for (int i = 0; i < kTopics; ++i) {
@@ -175,7 +177,7 @@ TEST_F(SimGatewayTopics, ConditionsOfDifferentTopicsAreConcurrentAndIndependent)
     std::set<std::string> times;
     for (size_t i = 0; i < kTopics; ++i) {
         EXPECT_EQ(gate.wait(*winners[i]).status, 200) << winners[i]->body;
-        EXPECT_EQ(gate.wait(*losers[i]).value("next_position"), std::to_string(i + 3)) << losers[i]->body;
+        EXPECT_EQ(gate.wait(*losers[i]).value("next_position"), std::to_string(kTopics - i + 2)) << losers[i]->body;
         times.insert(winners[i]->value("timestamp_ms"));
     }
     EXPECT_LE(times.size(), 3u) << "the leader received the batches one by one";
@@ -250,9 +252,9 @@ TEST_F(SimGatewayTopics, AStreamNeverResumesInANewTopic) {
     gate.append("", "plain");
     const std::string topic_id = gate.append("topic=t&format=lines", "a\nb\n").value("topic_id");
     const FakeResponse& first = stream("&topic=t", "");
-    run_until([&] { return !first.body.empty(); });
+    run_until([&] { return first.value("data") == "a"; });
     const std::string cluster_id = first.header("Raftd-Cluster"), prefix = cluster_id + "." + topic_id + "-";
-    EXPECT_TRUE(first.body.starts_with("id: " + prefix + "1\n")) << first.body;
+    EXPECT_NE(first.body.find("id: " + prefix + "1\ndata: "), std::string::npos) << first.body;
     const FakeResponse& resumed = stream("&topic=t", prefix + "1");
     run_for(seconds(1));
     gate.append("topic=t", "c");
