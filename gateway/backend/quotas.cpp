@@ -33,10 +33,10 @@ constexpr BudgetRow kBudgetRows[] = {
     {&MemoryBudget::fixed_bytes, 4, 4},
     // Sequenced batches count as uploads, but remain in the socket's send queue if their callers disconnect.
     {&MemoryBudget::fixed_bytes, 5, 5},
-    {&MemoryBudget::upload_bytes, 4, 24},
+    {&MemoryBudget::upload_bytes, 4, 23},
     {&MemoryBudget::overdraft_bytes, 2 * kOverdraftMib, 4 * kOverdraftMib},
     // A single reader and a single response are never refused, so the next two minimums cover the largest of each.
-    {&MemoryBudget::download_bytes, 11, 18},
+    {&MemoryBudget::download_bytes, 11, 19},
     {&MemoryBudget::unread_response_bytes, 12, 12},
     {&MemoryBudget::append_bytes, 3, 15},
     {&MemoryBudget::broadcast_bytes, 2, 6},
