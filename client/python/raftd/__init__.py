@@ -12,7 +12,7 @@ Log is the blocking client, and AsyncLog is its counterpart for asyncio. docs/py
 
 from ._async_log import AsyncLog
 from ._log import Log
-from ._types import Checkpoint, CheckpointData, Committed, Cursor, Error, Record, Refused, Unknown
+from ._types import Checkpoint, CheckpointData, Committed, Cursor, Error, Record, Refused, Topic, Unknown
 
 __all__ = ["AsyncLog", "Checkpoint", "CheckpointData", "Committed", "Cursor", "Error", "Log", "Record", "Refused",
-           "Unknown"]
+           "Topic", "Unknown"]

@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from ._log import Log
-from ._types import Record
+from ._types import Record, Topic
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -45,6 +45,10 @@ class AsyncLog:
     take_over = _in_thread(Log.take_over, is_ordered=True)
     get = _in_thread(Log.get)
     status = _in_thread(Log.status)
+    topics = _in_thread(Log.topics)
+    topic = _in_thread(Log.topic)
+    create_topic = _in_thread(Log.create_topic, is_ordered=True)
+    delete_topic = _in_thread(Log.delete_topic, is_ordered=True)
     cursors = _in_thread(Log.cursors)
     cursor = _in_thread(Log.cursor)
     cursor_info = _in_thread(Log.cursor_info)
@@ -55,10 +59,11 @@ class AsyncLog:
     get_checkpoint = _in_thread(Log.get_checkpoint)
 
     async def tail(self, start: int | str = "first", follow: bool = False, *, last: int | None = None,
-                   to: int | None = None, timeout: float | None = None) -> AsyncGenerator[Record, None]:
+                   to: int | None = None, timeout: float | None = None,
+                   topic: str | Topic | None = None) -> AsyncGenerator[Record, None]:
         """Yields the records in order, for use with `async for`. Log.tail() describes the arguments and errors."""
         with self._open_reader() as (reader, thread):
-            records = reader.tail(start, follow, last=last, to=to, timeout=timeout)
+            records = reader.tail(start, follow, last=last, to=to, timeout=timeout, topic=topic)
             try:
                 while record := await asyncio.wrap_future(thread.submit(next, records, None)):
                     yield record
@@ -67,7 +72,7 @@ class AsyncLog:
                     thread.submit(records.close)
 
     async def consume(self, cursor: str, handler: Callable[[Record], object], *, follow: bool = True,
-                      skip_trimmed: bool = False) -> None:
+                      skip_trimmed: bool = False, topic: str | Topic | None = None) -> None:
         """Calls `handler` for each record at least once. Log.consume() describes the arguments and errors.
 
         The handler runs in the calling task, and its result is awaited if it is awaitable. If the task is canceled,
@@ -75,7 +80,7 @@ class AsyncLog:
         takes up to the Log's timeout.
         """
         with self._open_reader() as (reader, thread):
-            consumer = reader._create_consumer(cursor, handler, follow, skip_trimmed)
+            consumer = reader._create_consumer(cursor, handler, follow, skip_trimmed, topic)
             try:
                 while record := await asyncio.wrap_future(thread.submit(next, consumer.records, None)):
                     result = handler(record)

@@ -5,6 +5,7 @@ import inspect
 import time
 
 from ._http import PAUSE_MAX_S
+from ._topics import topic_query
 from ._types import Error, Refused
 
 _COMMIT_RECORDS, _COMMIT_S = 100, 1.0
@@ -12,11 +13,15 @@ _TEMPORARY_CODES = ("unavailable", "busy", "disk_full", "unknown_outcome")
 
 
 class Consumer:
-    """The caller iterates over `records`, calls mark_processed() after each record, and finally calls finish()."""
+    """The caller iterates over `records`, calls mark_processed() after each record, and finally calls finish().
 
-    def __init__(self, log, name, follow, skip_trimmed):
+    A consumer of a topic counts in positions, and any other consumer in LSNs."""
+
+    def __init__(self, log, name, follow, skip_trimmed, topic):
         self._log, self._name, self._follow, self._skip_trimmed = log, name, follow, skip_trimmed
-        self._next = 0  # the LSN of the first unprocessed record
+        self._topic = topic  # A name is replaced with a Topic before the first read.
+        self._unit = "LSN" if topic is None else "position"
+        self._next = 0  # the first unprocessed record
         self._stored = 0  # the last position that was read or written; 0 if the cursor does not exist
         self._unconfirmed = set()  # positions that may have been written since then
         self.records = log._until_closed(self._read(), follow)
@@ -25,7 +30,7 @@ class Consumer:
         """Advances past `record`, for which the handler returned `result`."""
         if inspect.isgenerator(result) or inspect.isasyncgen(result):
             raise TypeError("the handler returned a generator, whose body has not run")
-        self._next = record.lsn + 1
+        self._next = (record.lsn if self._topic is None else record.position) + 1
 
     def finish(self, error):
         """Stores the final position. If the loop ended with `error`, a failure is only added to it as a note."""
@@ -36,12 +41,12 @@ class Consumer:
             if error is None:
                 raise
             if str(failure) != str(error):
-                error.add_note(f"cursor {self._name} was not advanced to LSN {self._next}: {failure}")
+                error.add_note(f"cursor {self._name} was not advanced to {self._unit} {self._next}: {failure}")
 
     def _read(self):
-        self._stored = self._next = self._retry(lambda: self._log.cursor(self._name)) or 0
-        retention = self._retry(lambda: self._log._get("/v1/retention"))
-        self._next, last = self._next or retention["first_lsn"], retention["last_lsn"]
+        last = self._find_last()
+        self._stored = self._next = self._retry(lambda: self._log.cursor(self._name, topic=self._topic)) or 0
+        self._next = self._next or self._find_first()
         while True:
             try:
                 # Creation is not retried, because waiting does not help if all cursor slots are in use.
@@ -52,11 +57,18 @@ class Consumer:
             except Refused as refusal:
                 if refusal.code != "trimmed" or (self._stored and not self._skip_trimmed):
                     raise
-                self._next = self._retry(lambda: self._log._get("/v1/retention"))["first_lsn"]
+                self._next = self._find_first()
+
+    def _find_first(self):
+        return self._retry(lambda: self._log._find_first(self._topic))
+
+    def _find_last(self):
+        self._topic, last = self._retry(lambda: self._log._find_last(self._topic))
+        return last
 
     def _read_from_next(self, last):
         attempted, due = self._next, time.monotonic() + _COMMIT_S
-        with contextlib.closing(self._log.tail(self._next, self._follow)) as records:
+        with contextlib.closing(self._log.tail(self._next, self._follow, topic=self._topic)) as records:
             for record in records:
                 yield record
                 if self._next > last or self._next - attempted >= _COMMIT_RECORDS or time.monotonic() >= due:
@@ -68,7 +80,7 @@ class Consumer:
                             raise
                     attempted, due = self._next, time.monotonic() + _COMMIT_S
                 if self._next > last:
-                    last = self._retry(self._log._find_last_lsn)
+                    last = self._find_last()
 
     def _retry(self, action):
         """Returns action(). A consumer that follows the log repeats the action until an outage is over."""
@@ -83,12 +95,13 @@ class Consumer:
     def _commit(self):
         """Advances the cursor to `_next` with compare-and-set. Also works after the Log was closed."""
         gateways = self._log._get_producer(allow_closed=True).gateways
+        key = self._unit.lower()
         while self._next > self._stored:
             target, earlier = self._next, set(self._unconfirmed)
             self._unconfirmed.add(target)
             try:
-                self._log._change_cursor(gateways, "PUT", self._name,
-                                         {"lsn": target, "advance": "true", "expect_lsn": self._stored})
+                self._log._change_cursor(gateways, "PUT", self._name, {
+                    key: target, "advance": "true", f"expect_{key}": self._stored, **topic_query(self._topic)})
             except Error as error:
                 if isinstance(error, Refused):
                     self._unconfirmed = earlier
@@ -99,7 +112,8 @@ class Consumer:
                 if target not in self._unconfirmed:
                     if error.code == "unknown_outcome":
                         raise
-                    raise Refused(error.code, f"another process moved cursor {self._name} from LSN {self._stored}",
+                    raise Refused(error.code,
+                                  f"another process moved cursor {self._name} from {self._unit} {self._stored}",
                                   "run only one consumer per cursor", error.details) from None
             self._stored = target
             self._unconfirmed.clear()
@@ -107,4 +121,4 @@ class Consumer:
     def _read_cursor(self):
         with self._log._create_reader() as reader:
             reader._state.clear()  # The final commit may follow close().
-            return reader.cursor(self._name)
+            return reader.cursor(self._name, topic=self._topic)

@@ -268,14 +268,14 @@ class Gateways:
             self.check_cluster(precondition)
 
 
-def stream(gateways, start, last_event_id, get_wait=lambda: math.inf):
+def stream(gateways, start, last_event_id, get_wait=lambda: math.inf, query=None):
     """Yields pairs of event ID and record from one connection. The record is None for an event that only has an ID.
     Returns when the caller should reconnect, or when no record has arrived within get_wait() seconds."""
     def get_timeout():
         return max(min(get_wait(), _STREAM_IDLE_S), 0.001)
 
     headers = {"Accept": "text/event-stream", **({"Last-Event-ID": last_event_id} if last_event_id else {})}
-    path = "/v1/records?from=" + urllib.parse.quote(str(start))
+    path = "/v1/records?" + urllib.parse.urlencode({"from": start, **(query or {})}, quote_via=urllib.parse.quote)
     try:
         with gateways.request("GET", path, None, get_timeout(), headers) as response:
             if response.status != 200:
@@ -305,4 +305,4 @@ def stream(gateways, start, last_event_id, get_wait=lambda: math.inf):
 def _record(document) -> Record:
     text = document.get("data")
     data = base64.b64decode(document["data_base64"]) if text is None else text.encode()
-    return Record(document["lsn"], document["timestamp_ms"], data)
+    return Record(document["lsn"], document["timestamp_ms"], data, document.get("topic"), document.get("position"))

@@ -16,7 +16,8 @@ from typing import Any, Self, TypeVar
 from ._consumer import Consumer
 from ._http import PAUSE_MAX_S, PAUSE_MIN_S, Gateways, parse_url, read_bytes, refusal_from, stream
 from ._producer import Producer, encode_records, to_bytes
-from ._types import Checkpoint, CheckpointData, Committed, Cursor, Data, Error, Record, Refused, Unknown
+from ._topics import TopicIds, topic_path, topic_query
+from ._types import Checkpoint, CheckpointData, Committed, Cursor, Data, Error, Record, Refused, Topic, Unknown
 
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
 
@@ -43,6 +44,20 @@ def _check_text(name, value):
         raise TypeError(f"{name} must be a string, got {type(value).__name__}")
     if not value:
         raise ValueError(f"{name} must not be empty")
+
+
+def _condition_query(topic, expect_lsn, expect_position):
+    """Returns the query parameters for a topic and for the kind of condition that is given."""
+    query = topic_query(topic)
+    if expect_position is not None and topic is None:
+        raise ValueError("expect_position requires a topic")
+    if expect_position is not None and expect_lsn is not None:
+        raise ValueError("expect_lsn and expect_position cannot be combined; pass only one of them")
+    for name, value in (("expect_lsn", expect_lsn), ("expect_position", expect_position)):
+        if value is not None:
+            _check_lsn(name, value, minimum=0)
+            query[name] = value
+    return query
 
 
 def _checkpoint(document):
@@ -76,6 +91,10 @@ class Log:
 
     Every method raises TypeError or ValueError for an invalid argument before it sends a request, and Refused with the
     code `unavailable` if the cluster does not respond within `timeout`.
+
+    A `topic` argument is a name or a Topic. With a topic, records are addressed by their positions in the topic instead
+    of by LSN. If the topic does not exist or was deleted, a method raises Refused with the code `no_topic` unless it is
+    documented to create the topic.
     """
 
     def __init__(self, *urls: str, producer: str | None = None, timeout: float = 10,
@@ -103,6 +122,7 @@ class Log:
         self._shared = {"cluster": cluster[:8]} if cluster else {}
         self._state = set()  # contains "closed" after close()
         self._producers = {}  # by process ID
+        self._topic_ids = TopicIds()
 
     def close(self) -> None:
         """Ends all tails and consumers and closes the connections.
@@ -136,7 +156,7 @@ class Log:
             raise ValueError("the Log is closed")
         pid = os.getpid()
         return self._producers.get(pid) or self._producers.setdefault(
-            pid, Producer(Gateways(self._targets, self._tls, self._shared, self._state), self._name))
+            pid, Producer(Gateways(self._targets, self._tls, self._shared, self._state), self._name, self._topic_ids))
 
     def _with_producer(self, action):
         """Returns action(producer, deadline), which runs under the producer's lock."""
@@ -155,28 +175,46 @@ class Log:
 
     # Appending
 
-    def append(self, *records: Data | Record | Sequence[Data | Record], expect_lsn: int | None = None) -> Committed:
+    def append(self, *records: Data | Record | Sequence[Data | Record], expect_lsn: int | None = None,
+               topic: str | Topic | None = None, expect_position: int | None = None) -> Committed:
         """Appends records atomically and exactly once, and returns their position in the log.
 
         Args:
             *records: The records, or a single list or tuple of records. Text is encoded as UTF-8.
             expect_lsn: If set, the append succeeds only if the first record gets this LSN.
+            topic: The topic of the records. A name that does not exist is created, unless `expect_position` is above 1.
+            expect_position: If set, the append succeeds only if the first record gets this position in the topic. Above
+                1, the append also fails if the topic was deleted since this Log last saw it, even if a new topic has
+                the name. A Log sees a topic when it appends to it, starts reading it or returns its Topic.
 
         Raises:
-            Refused: Nothing was appended. The code is `condition_failed` if `expect_lsn` did not match.
+            Refused: Nothing was appended. The code is `condition_failed` if `expect_lsn` or `expect_position` did not
+                match.
             Unknown: The records may have been committed. Call resolve() to find out.
         """
         if len(records) == 1 and isinstance(records[0], list | tuple):
             records = records[0]
         if not records:
             raise ValueError("cannot append an empty batch: pass at least one record")
-        if expect_lsn is not None:
-            _check_lsn("expect_lsn", expect_lsn, minimum=0)
-            if expect_lsn == 0:
-                raise ValueError("expect_lsn is 0, but LSNs start at 1: pass 1 to append only to an empty log, "
-                                 "or None to append without a condition")
-        body = encode_records(records)
-        return self._with_producer(lambda producer, end: producer.append(body, expect_lsn, end))
+        options = _condition_query(topic, expect_lsn, expect_position)
+        if expect_lsn == 0:
+            raise ValueError("expect_lsn is 0, but LSNs start at 1: pass 1 to append only to an empty log, "
+                             "or None to append without a condition")
+        if expect_position == 0:
+            raise ValueError("expect_position is 0, but positions start at 1: pass 1 to append only to an empty topic, "
+                             "or None to append without a condition")
+        # Sending the ID also keeps the retry of a committed batch from recreating a topic that was deleted meanwhile.
+        body, pinned = encode_records(records), self._topic_ids.pin(options)
+
+        def send(producer, end):
+            try:
+                return producer.append(body, pinned, end)
+            except Refused as refusal:
+                if refusal.code != "no_topic" or pinned == options or (expect_position or 1) > 1:
+                    raise
+            return producer.append(body, options, end)
+
+        return self._with_producer(send)
 
     def resolve(self, unknown: Unknown) -> Committed:
         """Returns Committed if the append that raised `unknown` was committed.
@@ -208,10 +246,11 @@ class Log:
         if not self._name:
             raise ValueError("this method requires a named producer; create the Log with producer=NAME")
 
-    def resume(self, records: Iterable[_DataT]) -> Iterator[_DataT]:
+    def resume(self, records: Iterable[_DataT], *, topic: str | Topic | None = None) -> Iterator[_DataT]:
         """Skips the records that were committed under the producer's name, and returns an iterator over the rest.
 
-        Like take_over(), this method fences all other writers that use the name.
+        Like take_over(), this method fences all other writers that use the name. If the records were appended to a
+        topic, pass that topic.
 
         Raises:
             Refused: With the code `different_input` if `records` is too short or differs from the latest committed
@@ -223,6 +262,8 @@ class Log:
             return producer, state, [batch for batch in found["batches"] if batch["sequence"] <= state["last_sequence"]]
 
         self._check_named()
+        # A repeated batch ignores its condition, which only keeps the gateway from recreating a deleted topic.
+        options = _condition_query(topic, None, None if topic is None else 2)
         rest = iter(records)
         producer, state, batches = self._with_producer(take_over)
         count = sum(1 for _ in itertools.islice(rest, state["records"] - sum(batch["count"] for batch in batches)))
@@ -232,7 +273,7 @@ class Log:
             if len(part) < batch["count"]:
                 break
             # Sending a committed sequence number again only compares the bytes.
-            status, document, _ = producer.send(state, batch["sequence"], encode_records(part),
+            status, document, _ = producer.send(state, batch["sequence"], encode_records(part), options,
                                                 time.monotonic() + self._timeout)
             if status == 200:
                 continue
@@ -246,15 +287,22 @@ class Log:
 
     # Reading
 
-    def get(self, lsn: int) -> Record:
-        """Returns the record with the given LSN.
+    def get(self, lsn: int, *, topic: str | Topic | None = None) -> Record:
+        """Returns the record with the given LSN or, if `topic` is set, with the given position in that topic.
 
         Raises:
             Refused: With the code `trimmed` if the record was trimmed, or `beyond_end` if it does not exist yet.
         """
         _check_lsn("lsn", lsn)
-        found = self._get(f"/v1/records/{lsn}", read=read_bytes)
-        return Record(lsn, int(found["headers"]["Raftd-Timestamp-Ms"]), found["data"])
+        query = topic_query(topic)
+        found = self._get(f"/v1/records/{lsn}", query, read=read_bytes)
+        headers, name = found["headers"], query.get("topic")
+        position = int(headers["Raftd-Position"]) if "Raftd-Position" in headers else None
+        if name:
+            self._topic_ids.remember(name, int(headers["Raftd-Topic-Id"]))
+        elif position:  # The headers do not include the topic's name.
+            name = self._get("/v1/records", {"from": lsn, "count": 1, "bytes": 1})["topic"]
+        return Record(int(headers["Raftd-Lsn"]), int(headers["Raftd-Timestamp-Ms"]), found["data"], name, position)
 
     def status(self) -> dict[str, Any]:
         """Returns the status of the cluster and its members, with the same keys as `raftctl status -o json`.
@@ -264,7 +312,8 @@ class Log:
         return self._get("/v1/status")
 
     def tail(self, start: int | str = "first", follow: bool = False, *, last: int | None = None,
-             to: int | None = None, timeout: float | None = None) -> Generator[Record, None, None]:
+             to: int | None = None, timeout: float | None = None,
+             topic: str | Topic | None = None) -> Generator[Record, None, None]:
         """Returns an iterator over the records in order, without gaps or duplicates.
 
         The start is determined when the first record is requested. The iterator reconnects after a failure.
@@ -278,10 +327,12 @@ class Log:
             to: If set, the tail ends after the record with this LSN at the latest.
             timeout: The longest wait for each record in seconds. The default is the Log's timeout, or no limit if
                 `follow` is True.
+            topic: If set, the tail returns only this topic's records, and `start` and `to` are positions. The tail
+                never continues in a newer topic with the same name.
 
         Raises:
-            Refused: The next record was trimmed, `start` is after the log's next LSN and `follow` is False, or the
-                cluster was restored from a backup.
+            Refused: The next record was trimmed, `start` is after the log's next LSN and `follow` is False, the topic
+                was deleted, or the cluster was restored from a backup.
             TimeoutError: No record arrived within `timeout`.
             ValueError: close() interrupted a tail with `follow=False`.
         """
@@ -295,7 +346,8 @@ class Log:
         if timeout is None:
             timeout = math.inf if follow else self._timeout
         _check_seconds("timeout", timeout)
-        return self._until_closed(self._tail(start, follow, to or math.inf, timeout, last), follow)
+        topic_query(topic)  # checks the argument before the first record is requested
+        return self._until_closed(self._tail(start, follow, to or math.inf, timeout, last, topic), follow)
 
     def _until_closed(self, records, follow):
         """Yields from `records`. With `follow`, an error that close() caused ends the iteration normally."""
@@ -305,21 +357,23 @@ class Log:
             if not follow or "closed" not in self._state:
                 raise
 
-    def _tail(self, start, follow, to, timeout, last=None):
-        if last is not None:
-            retention = self._get("/v1/retention")
-            start = max(retention["first_lsn"], retention["last_lsn"] + 1 - last)
-            to = to if follow else min(to, retention["last_lsn"])
-        elif not follow:
-            log_last = self._find_last_lsn()
-            if isinstance(start, int) and start > log_last + 1:
-                raise Refused("beyond_end", f"LSN {start} is beyond the end of the log; the last LSN is {log_last}",
-                              details={"last_lsn": log_last})
-            to = min(to, log_last)
-        lsn = self._find_lsn(start)
-        if lsn is None and not follow:
+    def _tail(self, start, follow, to, timeout, last, topic):
+        number = start  # the LSN or position of the next record; None while the tail waits for an absolute time
+        if not follow or isinstance(start, str) or isinstance(topic, str):
+            topic, newest = self._find_last(topic)
+            if last is not None:
+                number = max(self._find_first(topic), newest + 1 - last)
+            elif isinstance(start, str):
+                number = self._find_start(start, topic, newest)
+            elif start > newest + 1 and not follow:
+                unit, whole = ("LSN", "the log") if topic is None else ("position", f"topic {topic.name}")
+                raise Refused("beyond_end", f"{unit} {start} is beyond the end of {whole}; the last {unit} is {newest}",
+                              details={f"last_{unit.lower()}": newest})
+            to = to if follow else min(to, newest)
+        if number is None and not follow:
             return
         event_id, pause, end = None, PAUSE_MIN_S, time.monotonic() + timeout
+        query = topic_query(topic)
 
         # A gateway that hangs must leave time to try the others.
         attempt_s = timeout / min(len(self._targets), 3)
@@ -327,46 +381,113 @@ class Log:
         def get_wait():
             return min(end - time.monotonic(), attempt_s)
 
-        while lsn is None or lsn <= to:
+        while number is None or number <= to:
             gateways, pid = self._get_producer().gateways, os.getpid()
             if get_wait() <= 0:
                 raise TimeoutError(f"no record arrived within {timeout} s")
-            with contextlib.closing(stream(gateways, start if lsn is None else lsn, event_id, get_wait)) as events:
+            with contextlib.closing(stream(gateways, number or start, event_id, get_wait, query)) as events:
                 for event_id, record in events:
                     if record is None:
                         continue
-                    lsn, pause = record.lsn + 1, PAUSE_MIN_S
-                    if record.lsn <= to:
+                    number, pause = (record.lsn if topic is None else record.position) + 1, PAUSE_MIN_S
+                    if number - 1 <= to:
                         yield record
                     end = time.monotonic() + timeout
                     # A forked child must not read from its parent's connection.
-                    if gateways.is_closed or pid != os.getpid() or lsn > to:
+                    if gateways.is_closed or pid != os.getpid() or number > to:
                         break
                 else:
                     gateways.sleep(min(pause, get_wait()))
                     pause = min(pause * 2, PAUSE_MAX_S)
 
-    def _find_last_lsn(self):
-        return self._get("/v1/retention")["last_lsn"]
+    def _find_last(self, topic):
+        """Returns the current Topic and its last position, or None and the last LSN if `topic` is None."""
+        if topic is None:
+            return None, self._get("/v1/retention")["last_lsn"]
+        query = topic_query(topic)
+        found = self._get(topic_path(query["topic"]))
+        if query.get("topic_id", found["id"]) != found["id"]:
+            raise Refused("no_topic", f"topic {topic.name} was deleted, and its name now belongs to a new topic")
+        return self._topic_ids.parse(found), found["next_position"] - 1
 
-    def _find_lsn(self, start):
-        """Converts `start` to an LSN, so that reconnecting before the first record does not move the position.
-        Returns None for an absolute time that no record has reached yet."""
-        if isinstance(start, int):
-            return start
-        end = self._find_last_lsn() + 1
+    def _find_first(self, topic):
+        """Returns the first LSN, or the first position of `topic`, that has not been trimmed."""
+        if topic is None:
+            return self._get("/v1/retention")["first_lsn"]
+        return self._find_start("first", *self._find_last(topic))
+
+    def _find_start(self, start, topic, newest):
+        """Converts `start` to an LSN or position, so that reconnecting before the first record does not move the start.
+        `newest` is from an earlier _find_last(). Returns None for an absolute time that no record has reached yet."""
         if start == "end":
-            return end
-        found = self._get("/v1/records", {"from": start, "count": 1, "bytes": 1})
-        return found.get("lsn", None if start.startswith("@") else end)
+            return newest + 1
+        found = self._get("/v1/records", {"from": start, "count": 1, "bytes": 1, **topic_query(topic)})
+        return found.get("lsn" if topic is None else "position", None if start.startswith("@") else newest + 1)
 
     def _get(self, path, query=None, **options):
         return self._get_producer().gateways.get(path, query, time.monotonic() + self._timeout, **options)
 
+    # Topics
+
+    def topics(self, prefix: str = "") -> list[Topic]:
+        """Returns the topics whose names start with `prefix`, sorted by name.
+
+        A long list takes several requests, and may then omit topics that were created during the call.
+        """
+        if prefix != "":
+            _check_text("prefix", prefix)
+        found: list[Topic] = []
+        query = {"prefix": prefix} if prefix else {}
+        while True:
+            page = self._get("/v1/topics", query)
+            found += map(self._topic_ids.parse, page["topics"])
+            if not page["more"]:
+                return found
+            query["after"] = found[-1].name
+
+    def topic(self, name: str) -> Topic | None:
+        """Returns the topic `name`, or None if there is no such topic."""
+        _check_text("the topic name", name)
+        try:
+            return self._find_last(name)[0]
+        except Refused as refusal:
+            if refusal.code == "no_topic":
+                return None
+            raise
+
+    def create_topic(self, name: str) -> Topic:
+        """Creates the topic `name` unless it exists, and returns the topic.
+
+        Raises:
+            Refused: With the code `bad_input` if the name is invalid, or `topic_limit` if there are too many topics.
+            Error: With the code `unknown_outcome` if the topic may have been created.
+        """
+        _check_text("the topic name", name)
+        status, document, lost = self._get_producer().gateways.call(
+            "PUT", topic_path(name), None, time.monotonic() + self._timeout)
+        if status >= 300:
+            raise _change_error(document, lost)
+        return self._topic_ids.parse(document)
+
+    def delete_topic(self, topic: str | Topic) -> None:
+        """Deletes a topic and its cursors, and ends its readers. The records stay in the log until they are trimmed.
+
+        Raises:
+            Refused: The topic was not deleted. The code is `no_topic` if the topic does not exist.
+            Error: With the code `unknown_outcome` if the deletion may have taken effect.
+        """
+        if not isinstance(topic, Topic):  # With the ID, a retry cannot delete a newer topic of the same name.
+            _check_text("the topic name", topic)
+            topic = self._find_last(topic)[0]
+        status, document, lost = self._get_producer().gateways.call(
+            "DELETE", topic_path(topic.name), {"topic_id": topic.id}, time.monotonic() + self._timeout)
+        if status >= 300 and not (lost and document["error"]["code"] == "no_topic"):
+            raise _change_error(document, lost)
+
     # Consumers and their cursors
 
     def consume(self, cursor: str, handler: Callable[[Record], object], *, follow: bool = True,
-                skip_trimmed: bool = False) -> None:
+                skip_trimmed: bool = False, topic: str | Topic | None = None) -> None:
         """Calls `handler` for each record in order, at least once, and stores the progress in a cursor.
 
         The cursor moves only past records for which `handler` has returned. It is updated after 100 records or one
@@ -379,14 +500,16 @@ class Log:
             follow: Whether to wait for new records, and through outages, until close() is called. If False, the
                 consumer returns after the record that was last when it started.
             skip_trimmed: Whether to continue at the oldest available record if the next record was trimmed.
+            topic: If set, the consumer processes only this topic's records, and the cursor belongs to the topic.
 
         Raises:
             Refused: With the code `condition_failed` if another process moved the cursor, or `trimmed` if the next
-                record was trimmed. In the latter case, `details["first_lsn"]` is the oldest available LSN.
+                record was trimmed. In the latter case, `details["first_lsn"]` is the oldest available LSN, or
+                `details["first_position"]` is the topic's oldest available position.
             Error: With the code `unknown_outcome` if the final update of the cursor got no response.
             TimeoutError: `follow` is False, and the next record did not arrive within the Log's timeout.
         """
-        consumer = self._create_consumer(cursor, handler, follow, skip_trimmed)
+        consumer = self._create_consumer(cursor, handler, follow, skip_trimmed, topic)
         try:
             for record in consumer.records:
                 if inspect.isawaitable(result := handler(record)):
@@ -399,34 +522,39 @@ class Log:
             raise
         consumer.finish(None)
 
-    def _create_consumer(self, cursor, handler, follow, skip_trimmed):
+    def _create_consumer(self, cursor, handler, follow, skip_trimmed, topic):
         _check_text("the cursor name", cursor)
+        topic_query(topic)  # checks the argument
         if not callable(handler):
             raise TypeError(f"handler must be callable, got {type(handler).__name__}")
-        return Consumer(self, cursor, follow, skip_trimmed)
+        return Consumer(self, cursor, follow, skip_trimmed, topic)
 
-    def cursors(self) -> dict[str, int]:
-        """Returns the LSN of each cursor, by name."""
-        return {cursor["name"]: cursor["lsn"] for cursor in self._get("/v1/cursors")["cursors"]}
+    def cursors(self, *, topic: str | Topic | None = None) -> dict[str, int]:
+        """Returns the LSN of each cursor that has no topic, or the position of each cursor of `topic`, by name."""
+        key = "lsn" if topic is None else "position"
+        found = self._get("/v1/cursors", topic_query(topic))["cursors"]
+        return {cursor["name"]: cursor[key] for cursor in found if cursor.get(key) is not None}
 
-    def cursor(self, name: str) -> int | None:
-        """Returns the LSN of the next record for the cursor's consumer, or None if there is no such cursor."""
-        info = self.cursor_info(name)
-        return info.lsn if info else None
+    def cursor(self, name: str, *, topic: str | Topic | None = None) -> int | None:
+        """Returns the LSN or position of the consumer's next record, or None if there is no such cursor."""
+        info = self.cursor_info(name, topic=topic)
+        return (info.lsn if topic is None else info.position) if info else None
 
-    def cursor_info(self, name: str) -> Cursor | None:
+    def cursor_info(self, name: str, *, topic: str | Topic | None = None) -> Cursor | None:
         """Returns the position and lag of a cursor, or None if there is no such cursor."""
         _check_text("the cursor name", name)
         try:
-            found = self._get("/v1/cursors/" + urllib.parse.quote(name, safe=""))
+            found = self._get("/v1/cursors/" + urllib.parse.quote(name, safe=""), topic_query(topic))
         except Refused as refusal:
             if refusal.code == "not_found":
                 return None
             raise
-        return Cursor(name, *map(found.get, ("lsn", "hold", "lag_records", "lag_seconds", "trimmed")))
+        return Cursor(name, *map(found.get, ("lsn", "hold", "lag_records", "lag_seconds", "trimmed", "topic",
+                                             "position")))
 
     def set_cursor(self, name: str, lsn: int, advance: bool = False, hold: bool = False, *,
-                   expect_lsn: int | None = None) -> None:
+                   expect_lsn: int | None = None, topic: str | Topic | None = None,
+                   expect_position: int | None = None) -> None:
         """Creates the cursor `name` or moves it to `lsn`, the next record to read.
 
         Args:
@@ -434,28 +562,32 @@ class Log:
             hold: If True, the cluster keeps all records from `lsn` on. Otherwise an existing hold is removed.
             expect_lsn: If set, the change succeeds only if the cursor is at this LSN (compare-and-set). With 0, the
                 change succeeds only if the cursor does not exist.
+            topic: If set, the cursor belongs to this topic and `lsn` is a position. Such a cursor cannot have a hold.
+            expect_position: Replaces `expect_lsn` for the cursor of a topic.
 
         Raises:
-            Refused: The cursor was not changed. The code is `condition_failed` if `expect_lsn` did not match.
+            Refused: The cursor was not changed. The code is `condition_failed` if the cursor was not where expected.
             Error: With the code `unknown_outcome` if the change may have taken effect.
         """
         _check_lsn("lsn", lsn)
         if advance and hold:
             raise ValueError("advance=True leaves the hold unchanged, so it cannot be combined with hold=True")
-        query = {"lsn": lsn, **{flag: "true" for flag, is_set in (("advance", advance), ("hold", hold)) if is_set}}
-        if expect_lsn is not None:
-            _check_lsn("expect_lsn", expect_lsn, minimum=0)
-            query["expect_lsn"] = expect_lsn
+        if topic is not None and hold:
+            raise ValueError("the cursor of a topic cannot have a hold, because retention applies to the entire log")
+        if topic is not None and expect_lsn is not None:
+            raise ValueError("the cursor of a topic stores a position; pass expect_position instead of expect_lsn")
+        query = {"lsn" if topic is None else "position": lsn, **_condition_query(topic, expect_lsn, expect_position),
+                 **{flag: "true" for flag, is_set in (("advance", advance), ("hold", hold)) if is_set}}
         self._change_cursor(self._get_producer().gateways, "PUT", name, query)
 
-    def delete_cursor(self, name: str) -> None:
+    def delete_cursor(self, name: str, *, topic: str | Topic | None = None) -> None:
         """Deletes a cursor.
 
         Raises:
             Refused: The cursor was not deleted. The code is `not_found` if the cursor does not exist.
             Error: With the code `unknown_outcome` if the deletion may have taken effect.
         """
-        self._change_cursor(self._get_producer().gateways, "DELETE", name, {})
+        self._change_cursor(self._get_producer().gateways, "DELETE", name, topic_query(topic))
 
     def _change_cursor(self, gateways, method, name, query):
         _check_text("the cursor name", name)

@@ -26,46 +26,58 @@ def encode_records(records):
     return b"".join(len(record).to_bytes(4, "big") + record for record in map(to_bytes, records))
 
 
+def _committed(document):
+    """Converts the response to an append, or to a query for the outcome of a batch."""
+    lsn, position, count = document.get("first_lsn"), document.get("first_position"), document.get("count") or 0
+    return Committed(lsn, lsn + count - 1 if lsn else None, count, position, position + count - 1 if position else None)
+
+
 class Producer:
     """Numbers the batches of one process. Callers hold `lock`, except for send().
 
     An exception such as KeyboardInterrupt can arrive between any two statements. Therefore `_is_open` is cleared before
     a batch is sent and is set last, and an interrupted call makes the next one reopen the producer."""
 
-    def __init__(self, gateways, name):
+    def __init__(self, gateways, name, topic_ids):
         self.lock = threading.RLock()
         self.gateways = gateways
         self._name = name
+        self._topic_ids = topic_ids
         self._state = None  # the response to the last opening, with `last_sequence` kept current
         self._is_open = False  # The next sequence number is known.
         self._fenced = None  # the refusal, once another Log has taken the name
         self._lost_openings = 0  # Each of them may have raised the epoch.
         self._unresolved = None  # the Unknown for the last batch
-        self._body = b""  # the last batch
+        self._body, self._options = b"", {}  # the last batch
 
-    def send(self, state, sequence, body, end, expect_lsn=None):
+    def send(self, state, sequence, body, options, end):
+        """Sends one batch. `options` are the query parameters for the batch's topic and condition."""
         query = {"format": "length", "producer": state["id"], "key": state["key"], "epoch": state["epoch"],
-                 "sequence": sequence, **({} if expect_lsn is None else {"expect_lsn": expect_lsn})}
+                 "sequence": sequence, **options}
         return self.gateways.call("POST", "/v1/records", query, end, body)
 
-    def append(self, body, expect_lsn, end):
+    def append(self, body, options, end):
         while True:
             if not self._is_open:
                 self._open(end)
             state = self._state
             sequence = state["last_sequence"] + 1
-            self._is_open, self._body = False, body
+            self._is_open, self._body, self._options = False, body, options
             self._unresolved = Unknown("the call was interrupted", state["id"], sequence)
-            status, document, lost = self.send(state, sequence, body, end, expect_lsn)
+            status, document, lost = self.send(state, sequence, body, options, end)
             if status == 200 and document.get("repeated") and not lost:
                 self._unresolved = None
                 raise Unknown("a proxy repeated the request, or another process uses this producer", state["id"],
                               sequence, "read the log to find out")
             if status == 200:
                 self._state, self._unresolved, self._is_open = {**state, "last_sequence": sequence}, None, True
-                return Committed(document["first_lsn"], document["last_lsn"], document["count"])
+                if "topic" in options:
+                    self._topic_ids.remember(options["topic"], document["topic_id"])
+                return _committed(document)
             refusal = refusal_from(document)
-            if lost and refusal.code != "sequence_reused":
+            # If the topic was recreated after a lost attempt, a retry by name counts as a different batch.
+            is_by_name = "topic" in options and "topic_id" not in options
+            if lost and (refusal.code != "sequence_reused" or is_by_name):
                 unknown = self._unresolved = Unknown(str(refusal), state["id"], sequence)
                 if is_temporary(status):
                     raise unknown
@@ -94,8 +106,7 @@ class Producer:
             raise Refused("never", "the append was not committed and never will be")
         if unknown.is_committed is None or reason:
             raise unknown from reason
-        first, count = found.get("first_lsn"), found.get("count") or 0
-        return Committed(first, first + count - 1 if first else None, count)
+        return _committed(found)
 
     def take_over(self, end):
         """Opens the producer, even if another Log has its name, and returns its state."""
@@ -168,7 +179,7 @@ class Producer:
             return False
         if new_batches:  # Sending a committed sequence number again only compares the bytes.
             state = {**self._state, "epoch": current["epoch"]}
-            status, document, _ = self.send(state, current["last_sequence"], self._body, end)
+            status, document, _ = self.send(state, current["last_sequence"], self._body, self._options, end)
             if is_temporary(status):
                 raise refusal_from(document)
             if status != 200:

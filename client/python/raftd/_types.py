@@ -9,20 +9,45 @@ Data = bytes | bytearray | memoryview | str
 
 @dataclasses.dataclass(frozen=True)
 class Record:
-    """A record read from the log: its log sequence number (LSN), append time and payload."""
+    """A record read from the log: its log sequence number (LSN), append time and payload.
+
+    A record of a topic also has the topic's name and a position in the topic. A deleted topic's name is None.
+    """
 
     lsn: int
     timestamp_ms: int  # since the Unix epoch, by the cluster's clock
     data: bytes
+    topic: str | None = None
+    position: int | None = None
 
 
 @dataclasses.dataclass(frozen=True)
 class Committed:
-    """The records are on the disks of a majority. The LSNs are None if the cluster no longer remembers them."""
+    """The records are on the disks of a majority.
+
+    The LSNs and positions are None if the cluster no longer remembers them. Only an append to a topic has positions.
+    """
 
     first_lsn: int | None
     last_lsn: int | None
     count: int
+    first_position: int | None = None
+    last_position: int | None = None
+
+
+@dataclasses.dataclass(frozen=True)
+class Topic:
+    """Describes a topic. As the `topic` argument of a method, a Topic never selects a newer topic with the same name.
+
+    Attributes:
+        name: The topic's name.
+        id: A number that is never reused, even if the topic is deleted and its name is reused.
+        next_position: The position that the topic's next record would have received when this object was created.
+    """
+
+    name: str
+    id: int
+    next_position: int
 
 
 @dataclasses.dataclass(frozen=True)
@@ -31,19 +56,23 @@ class Cursor:
 
     Attributes:
         name: The cursor's name.
-        lsn: The LSN of the next record to process.
+        lsn: The LSN of the next record to process, or None if the cursor belongs to a topic.
         has_hold: Whether the cursor keeps its unprocessed records from being trimmed.
         lag_records: The number of records at or after the cursor, or None if the gateway is too old to report it.
         lag_seconds: The age of the oldest unprocessed record, 0 if there is none, or None if the age is unknown.
-        is_trimmed: Whether the record at `lsn` was trimmed, or None if the gateway is too old to report it.
+        is_trimmed: Whether the next record was trimmed, or None if the gateway is too old to report it.
+        topic: The name of the cursor's topic, or None if the cursor belongs to the entire log.
+        position: The position of the next record to process, or None if the cursor belongs to the entire log.
     """
 
     name: str
-    lsn: int
+    lsn: int | None
     has_hold: bool
     lag_records: int | None
     lag_seconds: float | None
     is_trimmed: bool | None
+    topic: str | None = None
+    position: int | None = None
 
 
 @dataclasses.dataclass(frozen=True)

@@ -1,0 +1,49 @@
+"""Topic arguments, and the topic IDs that a Log has seen."""
+
+import collections
+import urllib.parse
+
+from ._types import Topic
+
+_REMEMBERED_MAX = 100_000  # A cluster has at most this many topics at a time.
+
+
+def topic_query(topic):
+    """Returns the query parameters that select `topic`, which is a name, a Topic or None."""
+    if topic is None:
+        return {}
+    if isinstance(topic, Topic):
+        return {"topic": topic.name, "topic_id": topic.id}
+    if not isinstance(topic, str):
+        raise TypeError(f"topic must be a string or a Topic, got {type(topic).__name__}")
+    if not topic:
+        raise ValueError("topic must not be empty")
+    return {"topic": topic}
+
+
+def topic_path(name):
+    return "/v1/topics/" + urllib.parse.quote(name, safe="")
+
+
+class TopicIds:
+    """The ID that was last seen for each name. Thread-safe without a lock, because each dictionary operation is atomic.
+
+    The ID of a deleted topic is kept, so that a conditional append cannot reach a new topic with the same name."""
+
+    def __init__(self):
+        self._ids = collections.OrderedDict()
+
+    def remember(self, name, topic_id):
+        self._ids[name] = topic_id
+        if len(self._ids) > _REMEMBERED_MAX:
+            self._ids.popitem(last=False)
+
+    def parse(self, document):
+        """Returns the Topic that a response describes, and remembers its ID."""
+        self.remember(document["name"], document["id"])
+        return Topic(document["name"], document["id"], document["next_position"])
+
+    def pin(self, query):
+        """Returns `query` with the remembered ID of its topic, unless the query has an ID or none is known."""
+        topic_id = self._ids.get(query.get("topic"))
+        return {"topic_id": topic_id, **query} if topic_id else query

@@ -1,0 +1,234 @@
+#!/usr/bin/env python3
+"""Tests topics in the Python client. Most cases check that a deleted topic is never confused with a newer topic of the
+same name."""
+
+import asyncio
+import concurrent.futures
+import pathlib
+import sys
+import unittest.mock
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import main, until
+from lossy_proxy import LossyProxy
+from python_test import OneMember, raftd
+
+
+def positions(records):
+    return [record.position for record in records]
+
+
+class Topics(OneMember):
+    def assert_refused(self, code, call, *arguments, **options):
+        with self.assertRaises(raftd.Refused) as caught:
+            call(*arguments, **options)
+        self.assertEqual(caught.exception.code, code)
+        return caught.exception
+
+    def recreate(self, name, count):
+        """Replaces a topic with a new one that has `count` records."""
+        other = self.log()
+        other.delete_topic(name)
+        other.append(["new"] * count, topic=name)
+
+    def test_reads_use_positions(self):
+        log = self.log()
+        lsn = log.append("plain").last_lsn
+        self.assertEqual(log.append("a", "b", topic="read/1"), raftd.Committed(lsn + 1, lsn + 2, 2, 1, 2))
+        log.append("other", topic="read/2")
+        self.assertEqual(log.append(b"\xff", topic="read/1"), raftd.Committed(lsn + 4, lsn + 4, 1, 3, 3))
+        everything, own = list(log.tail(lsn)), list(log.tail(topic="read/1"))
+        self.assertEqual([(record.topic, record.position) for record in everything],
+                         [(None, None), ("read/1", 1), ("read/1", 2), ("read/2", 1), ("read/1", 3)])
+        self.assertEqual(own, [record for record in everything if record.topic == "read/1"])
+        self.assertEqual([log.get(position, topic="read/1") for position in (1, 2, 3)], own)
+        self.assertEqual([log.get(record.lsn) for record in everything], everything)
+        for options, expected in (({"start": 2, "to": 2}, [2]), ({"last": 2}, [2, 3]), ({"last": 9}, [1, 2, 3]),
+                                  ({"start": "end"}, []), ({"start": 4}, []), ({"start": "-1h"}, [1, 2, 3]),
+                                  ({"start": 2, "follow": True, "to": 3}, [2, 3])):
+            self.assertEqual(positions(log.tail(topic="read/1", **options)), expected, options)
+        for call in (lambda: list(log.tail(5, topic="read/1")), lambda: log.get(4, topic="read/1")):
+            self.assertEqual(self.assert_refused("beyond_end", call).details["last_position"], 3)
+
+    def test_create_list_and_delete(self):
+        log = self.log()
+        names = [f"list/{number}" for number in range(5)]
+        created = [log.create_topic(name) for name in names]
+        self.assertEqual([log.create_topic("list/0"), log.topic("list/0")], [created[0]] * 2)
+        self.assertEqual(list(log.tail(topic="list/0")), [])
+        get = log._get
+        with unittest.mock.patch.object(log, "_get", lambda path, query: get(path, {**query, "limit": 2})):
+            self.assertEqual(log.topics("list/"), created)
+        lsn = log.append("kept", topic="list/0").first_lsn
+        log.delete_topic("list/0")
+        self.assertEqual([(record.topic, record.position) for record in log.tail(lsn)], [(None, 1)])
+        for call in (lambda: log.delete_topic("list/0"), lambda: log.get(1, topic="list/0"),
+                     lambda: next(log.tail(topic="list/0")), lambda: log.consume("c", print, topic="list/0"),
+                     lambda: self.log().append("x", topic="list/0", expect_position=2)):
+            self.assert_refused("no_topic", call)
+        self.assertIsNone(log.topic("list/0"))
+        self.assert_refused("bad_input", log.append, "x", topic="no spaces")
+
+    def test_invalid_arguments_send_no_request(self):
+        log = self.log("http://127.0.0.1:1", timeout=0.1)
+        for kind, calls in (
+                (TypeError, (lambda: log.append("a", topic=1), lambda: log.tail(topic=b"t"), lambda: log.topic(None),
+                             lambda: log.append("a", topic="t", expect_position="1"), lambda: log.topics(None),
+                             lambda: log.consume("c", print, topic=1), lambda: log.delete_topic(None))),
+                (ValueError, (lambda: log.append("a", topic=""), lambda: log.append("a", expect_position=1),
+                              lambda: log.append("a", topic="t", expect_position=0), lambda: log.create_topic(""),
+                              lambda: log.append("a", topic="t", expect_position=1, expect_lsn=1),
+                              lambda: log.set_cursor("c", 1, topic="t", hold=True),
+                              lambda: log.set_cursor("c", 1, topic="t", expect_lsn=1)))):
+            for call in calls:
+                self.assertRaises(kind, call)
+
+    def test_conditional_append_ignores_other_topics(self):
+        log = self.log()
+        log.append("a", topic="condition", expect_position=1)
+        log.append("b", topic="unrelated")
+        for wrong in (1, 3):
+            refusal = self.assert_refused("condition_failed", log.append, "x", topic="condition", expect_position=wrong)
+            self.assertEqual(refusal.details["next_position"], 2)
+        self.assertEqual(log.append("c", topic="condition", expect_position=2).first_position, 2)
+
+    def test_conditional_append_does_not_reach_a_recreated_topic(self):
+        self.log().append("old", topic="pinned")
+        for see in (lambda log: list(log.tail(topic="pinned")), lambda log: log.get(1, topic="pinned"),
+                    lambda log: log.topic("pinned"), lambda log: log.append("x", topic="pinned")):
+            log = self.log()
+            see(log)
+            self.recreate("pinned", 1)
+            for _ in range(2):
+                self.assert_refused("no_topic", log.append, "stale", topic="pinned", expect_position=2)
+            log.topic("pinned")
+            log.append("current", topic="pinned", expect_position=2)
+
+    def test_a_name_selects_the_newest_topic_but_an_object_does_not(self):
+        log = self.log()
+        for options in ({}, {"expect_position": 1}):
+            old = log.create_topic("reused")
+            log.delete_topic(old)
+            self.assertEqual(log.append("x", topic="reused", **options).first_position, 1)
+        for call in (lambda: log.append("x", topic=old), lambda: log.get(1, topic=old), lambda: log.delete_topic(old),
+                     lambda: next(log.tail(topic=old)), lambda: next(log.tail(1, follow=True, topic=old)),
+                     lambda: log.set_cursor("c", 1, topic=old), lambda: log.cursors(topic=old)):
+            self.assert_refused("no_topic", call)
+        self.assertEqual(log.topic("reused").next_position, 2)
+
+    def test_a_reconnecting_tail_stays_with_its_topic(self):
+        """The first connection fails before it delivers an event ID, so only `topic_id` identifies the topic."""
+        log, real, attempts = self.log(), raftd._http.stream, []
+        log.append("old", topic="reconnect")
+
+        def stream_after_one_failure(*arguments):
+            attempts.append(arguments)
+            if len(attempts) == 1:
+                self.recreate("reconnect", 3)
+            else:
+                yield from real(*arguments)
+
+        with unittest.mock.patch.object(raftd._log, "stream", stream_after_one_failure):
+            self.assert_refused("no_topic", next, log.tail(2, follow=True, topic="reconnect"))
+        records = log.tail(3, follow=True, topic="reconnect")
+        self.assertEqual(next(records).position, 3)
+        self.recreate("reconnect", 5)
+        self.assert_refused("no_topic", next, records)
+
+    def test_a_retry_returns_the_original_positions(self):
+        with LossyProxy(self.url) as lossy:
+            log = self.log(lossy.url, timeout=2)
+            log.append("first", topic="retried")
+            lossy.loses = "one answer"
+            committed = log.append("a", "b", topic="retried", expect_position=2)
+            self.assertEqual((committed.first_position, committed.last_position), (2, 3))
+            lossy.loses = "answer"
+            with self.assertRaises(raftd.Unknown) as caught:
+                log.append("c", "d", topic="retried")
+            lossy.loses = ""
+            committed = log.resolve(caught.exception)
+            self.assertEqual((committed.first_position, committed.last_position), (4, 5))
+            self.assertEqual(log.topic("retried").next_position, 6)
+
+    def test_a_retry_succeeds_after_its_topic_was_recreated(self):
+        direct = self.log()
+        for name, has_seen_topic in (("seen", True), ("unseen", False)):
+            direct.append("first", topic=name)
+            with LossyProxy(self.url) as lossy, concurrent.futures.ThreadPoolExecutor(1) as threads:
+                log = self.log(lossy.url)
+                log.append("opens the producer")
+                if has_seen_topic:
+                    log.topic(name)
+                lossy.loses = "delay"
+                append = threads.submit(log.append, "once", topic=name)
+                until(lambda: direct.topic(name).next_position == 3, "the first attempt")
+                self.recreate(name, 3)
+                lossy.resume.set()
+                self.assertEqual(append.result().first_position, 2)
+            self.assertEqual(direct.topic(name).next_position, 4)
+
+    def test_resume_compares_the_topic(self):
+        log = self.log(producer="import")
+        log.append("a", "b", topic="imported")
+        log.create_topic("different")
+        self.assertEqual(list(log.resume("abc", topic="imported")), ["c"])
+        for topic in (None, "different"):
+            self.assert_refused("different_input", log.resume, "abc", topic=topic)
+        self.assert_refused("no_topic", log.resume, "abc", topic="misspelled")
+        self.assertIsNone(log.topic("misspelled"))
+
+    def test_cursors_belong_to_their_topic(self):
+        log, seen = self.log(), []
+        lsn = log.append("plain").last_lsn
+        log.append("a", "b", "c", topic="jobs")
+        log.set_cursor("worker", lsn)
+        log.set_cursor("worker", 2, topic="jobs", expect_position=0)
+        self.assert_refused("condition_failed", log.set_cursor, "worker", 3, topic="jobs", expect_position=1)
+        self.assertEqual(log.cursor_info("worker", topic="jobs").lag_records, 2)
+        log.append("other", topic="other-jobs")
+        log.consume("worker", seen.append, follow=False, topic="jobs")
+        self.assertEqual(positions(seen), [2, 3])
+        self.assertEqual(log.cursor_info("worker", topic="jobs"),
+                         raftd.Cursor("worker", None, False, 0, 0, False, "jobs", 4))
+        self.assertEqual((log.cursors(), log.cursors(topic="jobs")), ({"worker": lsn}, {"worker": 4}))
+        log.delete_cursor("worker", topic="jobs")
+        self.assertEqual((log.cursor("worker"), log.cursor("worker", topic="jobs")), (lsn, None))
+
+    def test_a_consumer_stops_if_its_topic_is_recreated(self):
+        log = self.log()
+        log.append("old", topic="consumed")
+        self.assert_refused("no_topic", log.consume, "c", lambda _: self.recreate("consumed", 3), topic="consumed")
+        self.assertEqual(log.cursors(topic="consumed"), {})
+
+    def test_trimmed_positions(self):
+        log, seen = self.log(), []
+        log.append("gone", topic="emptied")
+        lsn = log.append("a", "b", "c", topic="trimmed").last_lsn
+        log.set_cursor("late", 1, topic="trimmed")
+        self.cluster.run("trim", "--before", lsn, "--yes")
+        for call in (lambda: list(log.tail(1, topic="trimmed")), lambda: log.consume("late", print, topic="trimmed")):
+            self.assertEqual(self.assert_refused("trimmed", call).details["first_position"], 3)
+        self.assertEqual([positions(log.tail(topic=name, last=9)) for name in ("trimmed", "emptied")], [[3], []])
+        log.consume("late", seen.append, follow=False, skip_trimmed=True, topic="trimmed")
+        for name in ("trimmed", "emptied"):
+            log.consume("new", seen.append, follow=False, topic=name)
+        self.assertEqual((positions(seen), log.cursor("new", topic="emptied")), ([3, 3], 2))
+
+    def test_async_log(self):
+        async def run():
+            async with raftd.AsyncLog(self.url) as log:
+                topic, seen = await log.create_topic("async"), []
+                await log.append("a", "b", topic="async", expect_position=1)
+                await log.consume("c", seen.append, follow=False, topic=topic)
+                self.assertEqual((positions(seen), await log.cursor("c", topic="async")), ([1, 2], 3))
+                self.assertEqual(await log.topics("async"), [await log.topic("async")])
+                self.recreate("async", 2)
+                self.assertEqual([record.data async for record in log.tail(topic="async")], [b"new"] * 2)
+                await log.append("c", topic="async", expect_position=3)  # The tail has seen the new topic.
+                await log.delete_topic("async")
+
+        asyncio.run(run())
+
+
+if __name__ == "__main__":
+    main()
