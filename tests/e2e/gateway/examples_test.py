@@ -46,6 +46,19 @@ class Examples(unittest.TestCase):
         self.assertEqual(json.loads(self.python("state_machine.py", self.url, "bob", 2)), {"ann": 0, "bob": 2})
 
     @long_tier
+    def test_event_sourcing(self):
+        def change(order, event, code=0):
+            return self.python("event_sourcing.py", self.url, order, event, code=code)
+
+        change(17, "paid", code=1)
+        self.assertEqual([change(17, "placed"), change(18, "placed"), change(17, "paid")],
+                         ["placed\n", "placed\n", "placed -> paid\n"])
+        with concurrent.futures.ThreadPoolExecutor(6) as threads:
+            outputs = list(threads.map(lambda event: change(17, event, code=None), ["shipped", "canceled"] * 3))
+        events = [record.data.decode() for record in self.log.tail(topic="order/17")]
+        self.assertEqual((len(events), "".join(outputs)), (3, " -> ".join(events) + "\n"))
+
+    @long_tier
     def test_change_feed(self):
         if not shutil.which("node"):
             print("NOT TESTED: examples/change_feed.mjs (requires nodejs)")
@@ -67,7 +80,8 @@ class Examples(unittest.TestCase):
     def test_documented_programs(self):
         blocks = re.findall(r"^```python\n(import .*?)^```", (ROOT / "docs/python.md").read_text(), re.M | re.S)
         outputs = [self.python("-c", block.replace("http://127.0.0.1:7301", self.url)) for block in blocks]
-        self.assertEqual(outputs, ["1\n1 hello\n", "processing 1 hello\n", "1 hello\n2 from asyncio\n"])
+        self.assertEqual(outputs, ["1\n1 hello\n", "processing 1 hello\n", "1 hello\n2 from asyncio\n",
+                                   "1 placed\n2 paid\n3 shipped\n"])
 
 
 if __name__ == "__main__":

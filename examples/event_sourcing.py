@@ -1,0 +1,50 @@
+"""Event sourcing with one topic per order. The state of an order is computed from its events.
+
+Any number of processes can run concurrently. An order is never both shipped and canceled, and changes to different
+orders never conflict.
+
+usage: python3 event_sourcing.py URL ORDER EVENT     EVENT is placed, paid, shipped or canceled
+"""
+
+import sys
+
+import raftd
+
+ALLOWED_EVENTS = {"new": {"placed"}, "placed": {"paid", "canceled"}, "paid": {"shipped", "canceled"}}
+
+
+def read_events(log, topic):
+    if log.topic(topic) is None:
+        return []
+    # Starting at position 1 raises an error if events were trimmed, instead of returning an incomplete history.
+    return [record.data.decode() for record in log.tail(1, topic=topic)]
+
+
+def append_event(log, topic, event, position):
+    try:
+        log.append(event, topic=topic, expect_position=position)
+    except raftd.Unknown as unknown:  # The response was lost. resolve() raises Refused if the append failed.
+        log.resolve(unknown)
+
+
+def change_order(log, order, event):
+    """Appends `event` if the order's state allows it, and returns the order's events."""
+    topic = f"order/{order}"
+    while True:
+        events = read_events(log, topic)
+        state = events[-1] if events else "new"
+        if event not in ALLOWED_EVENTS.get(state, ()):
+            sys.exit(f"order {order} is {state}, so it cannot be {event}")
+        try:
+            # The append fails if another process has changed this order since the read. Then decide again.
+            append_event(log, topic, event, len(events) + 1)
+            return [*events, event]
+        except raftd.Refused as refusal:
+            if refusal.code not in ("condition_failed", "never"):
+                raise
+
+
+if len(sys.argv) != 4:
+    sys.exit(__doc__)
+with raftd.Log(sys.argv[1]) as log:
+    print(" -> ".join(change_order(log, sys.argv[2], sys.argv[3])))
