@@ -131,8 +131,10 @@ class Examples(unittest.TestCase):
         [script] = code_blocks("docs/concepts.md", "sh")
         code, lines = self.shell("set -e\n" + script)
         self.assertEqual(code, 0)
-        # Each LSN and each record appears once, although the script appends twice and reads twice.
-        self.assertEqual([line for line in lines if " " not in line], ["1", "2", "3", "created", "paid", "shipped"])
+        # Each LSN and each record appears once, although the script appends twice and reads twice. The last line is a
+        # position in a topic.
+        self.assertEqual([line for line in lines if " " not in line],
+                         ["1", "2", "3", "created", "paid", "shipped", "1"])
 
 
 if __name__ == "__main__":
