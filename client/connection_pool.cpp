@@ -155,6 +155,7 @@ void ConnectionPool::send_ping(Link& link) {
         proto::make_message_frame(proto::FrameType::request, kPingStream, as_bytes(request.SerializeAsString()));
     network_.send(link.conn, {&frame, 1});
     link.pinged = true;
+    link.bytes_until_ping = network_.unacknowledged_bytes(link.conn);
 }
 
 void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) {
@@ -296,14 +297,23 @@ Duration ConnectionPool::silence_timeout() const {
                                      : std::min(upper_bound, std::max(election_timeout_ * 2, kSilenceTimeoutMin));
 }
 
+/// Counts acknowledged bytes as activity until the ping has reached the member. Later bytes prove nothing, because the
+/// kernel also acknowledges data for a process that is frozen.
+void ConnectionPool::record_transfer_progress(Link& link, Instant now) {
+    // Nothing was sent since the last turn, so a lower count means that the member acknowledged data.
+    const uint64_t acked = link.unacked_bytes - std::min(link.unacked_bytes, network_.unacknowledged_bytes(link.conn));
+    if (acked != 0 && (!link.pinged || link.bytes_until_ping != 0)) link.last_active_at = now;
+    link.bytes_until_ping -= std::min(link.bytes_until_ping, acked);
+}
+
 void ConnectionPool::expire(Instant now) {
     for (Link& link : links_) {
         bool is_connecting = link.state == State::dialing || link.state == State::handshaking;
         if (is_connecting && now >= link.deadline) fail(link, now, Errc::unreachable, "timed out");
         if (link.state != State::ready || !link.watched) continue;
-        if (!is_silent(link, now)) continue;
-        // Nothing was sent since the last turn, so a lower count means that the member acknowledged data.
-        if (network_.unacknowledged_bytes(link.conn) < link.unacked_bytes) link.last_active_at = now;
+        const bool was_silent = is_silent(link, now);
+        if (link.unacked_bytes != 0) record_transfer_progress(link, now);
+        if (!was_silent) continue;
         if (now >= link.last_active_at + link.silence_timeout)
             fail(link, now, Errc::unreachable, "stopped responding");
         else if (!link.pinged)

@@ -48,10 +48,11 @@ public:
         State state = State::idle;
         io::ConnId conn = io::kNoConn;
         Instant deadline = kDistantPast;
-        Instant last_active_at{};      // when a frame last arrived or the member acknowledged bytes
-        uint64_t unacked_bytes = 0;    // while silent, the unacknowledged bytes after the last turn
-        bool watch_requested = false;  // watch() was called in this turn
-        bool watched = false;          // watch() was called in the previous turn
+        Instant last_active_at{};       // when a frame last arrived or the member acknowledged bytes
+        uint64_t unacked_bytes = 0;     // while silent, the unacknowledged bytes after the last turn
+        uint64_t bytes_until_ping = 0;  // while `pinged`, the unacknowledged bytes up to the end of the ping
+        bool watch_requested = false;   // watch() was called in this turn
+        bool watched = false;           // watch() was called in the previous turn
         bool pinged = false;
         bool supports_topics = false;             // according to the protocol version in the handshake
         Duration requested_timeout = kNoTimeout;  // shortest timeout passed to watch() in this turn
@@ -146,6 +147,7 @@ private:
     void on_hello_reject(Link& link, Instant now, ByteView payload);
     void mark_rejected(Link& link, Errc code, std::string description);
     void send_ping(Link& link);
+    void record_transfer_progress(Link& link, Instant now);
     void on_frame(Link& link, io::Frame& frame, Instant now, bool& should_forward);
     void update_members(NodeId self, const pb::HelloAccept& accept);
     void drop_removed(const pb::HelloAccept& accept);

@@ -54,6 +54,20 @@ TEST_F(SequencedAppend, CommitsInOrderExactlyOnce) {
     EXPECT_EQ(cluster.log().records().size(), 20u);
 }
 
+// The kernel of a frozen leader keeps acknowledging small appends, which must not count as a sign of life.
+TEST_F(SequencedAppend, LeavesAFrozenLeaderWhileAppendsKeepArriving) {
+    submit(1, "1");
+    wait_for_result(1);
+    cluster.bytes_per_second = 100'000;
+    cluster.member(1).mute = true;
+    cluster.set_leader(2);
+    for (uint64_t i = 2; i <= 60; ++i) {
+        submit(i, std::to_string(i));
+        cluster.run_for(milliseconds(100));
+    }
+    EXPECT_EQ(wait_for_result(2).outcome, Outcome::committed);
+}
+
 // Neither a deferred batch nor the batches after it may be refused as out of order.
 TEST_F(SequencedAppend, DeferredBatchHoldsBackLaterBatches) {
     cluster.member(1).scripted_codes = {AppendCode::busy};
