@@ -109,11 +109,12 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
     Index depends_on{};
     for (const pb::TopicInfo& requested : request.delete_topics().topics()) {
         const std::optional<TopicEnd> end = find_end(requested.id());
-        if (!end) return refuse(from, error(Errc::unavailable, "the leader has not applied earlier requests yet"));
         const std::string_view name = state_.topics().name_of(requested.id());
+        if (!end || (end->next_position != 0 && name.empty()))
+            return refuse(from, error(Errc::unavailable, "the leader has not applied earlier requests yet"));
         if (end->next_position == 0)
             depends_on = std::max(depends_on, end->depends_on);
-        else if (!name.empty())
+        else
             add_topic_info(response, {requested.id(), end->next_position}, name);
     }
     // Another request's deletion must be committed before this request reports that the topic is gone.
