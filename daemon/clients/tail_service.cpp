@@ -72,14 +72,14 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
         proto::TopicTailOpen with_topic;
         if (!proto::read_fixed(frame.bytes.view(), with_topic)) return false;
         tail.topic = TopicTail{.id = with_topic.topic, .to = std::exchange(tail.to_lsn, 0)};
-        tail.read_started.at = context_.now;  // starts the timeout for applying the topic's creation
     }
     ++conn.tails;
     ++conn.usage->tails;
     Tail& added = tails_.emplace(key, tail).first->second;
     if (!is_well_formed(open)) {
         end(added, TailCode::bad_request, 0);
-    } else if (linearizable) {
+    } else if (linearizable || (tail.topic && creation_index(tail.topic->id) > state_.applied())) {
+        // A client learns only committed topic IDs, so the read index tells a new topic from an invalid ID.
         start_read_index(added);
     } else if (tail.max_lag > Duration{} && last_confirmed_) {
         added.read_started = last_confirmed_->read_started;  // serve_one() checks the age

@@ -8,11 +8,11 @@
 
 namespace raftd::daemon {
 
-/// Converts the requested start to a position. Does nothing until the read index and the topic's creation are applied.
+/// Converts the requested start to a position. Does nothing until the read index is applied.
 void TailService::seek_topic(Tail& tail) {
     using proto::TailFrom;
     TopicTail& read = *tail.topic;
-    if (std::max(tail.read_index, creation_index(read.id)) > state_.applied()) return;
+    if (tail.read_index > state_.applied()) return;
     const snapshot::TopicRecord* topic = state_.topics().find(read.id);
     if (topic == nullptr) return end(tail, proto::TailCode::no_topic, 0);
     const uint64_t next = tail.initial_lsn_end = topic->next_position;
