@@ -62,6 +62,10 @@ std::vector<pb::Command> sample_commands() {
     part.set_upto(1042), part.set_size(5), part.set_sha256("digest"), part.set_offset(2), part.set_data("abc");
     add().mutable_take_snapshot()->set_covers(99);
     add().mutable_raise_feature()->set_to(2);
+    add().mutable_create_topics()->add_names("orders");
+    pb::TopicInfo& deleted = *add().mutable_delete_topics()->add_topics();
+    deleted.set_id(2048), deleted.set_name("orders"), deleted.set_next_position(8);
+    add().mutable_change_cursor()->set_topic(2048);
     return commands;
 }
 

@@ -152,13 +152,17 @@ TEST_F(PermissionsTest, DenialNamesClientAndPermission) {
 // A crafted request can take a second to parse, during which a leader sends no heartbeats.
 TEST_F(PermissionsTest, LargeRequestsAreParsedForAdminsOnly) {
     start();
-    pb::Request large;
-    large.mutable_list_members();
-    large.GetReflection()->MutableUnknownFields(&large)->AddLengthDelimited(999, std::string(10'000, 'x'));
-    harness.reconnect_client(make_principal({.read = true, .append = true}));
-    EXPECT_EQ(static_cast<Errc>(immediate_error(large).code()), Errc::denied);
-    harness.reconnect_client(make_principal(Permissions::all()));
-    EXPECT_EQ(immediate_error(large).code(), 0u);
+    const auto is_parsed = [&](const Permissions& permissions, size_t bytes) {
+        pb::Request large;
+        large.mutable_list_members();
+        large.GetReflection()->MutableUnknownFields(&large)->AddLengthDelimited(999, std::string(bytes, 'x'));
+        harness.reconnect_client(make_principal(permissions));
+        return static_cast<Errc>(immediate_error(large).code()) != Errc::denied;
+    };
+    EXPECT_FALSE(is_parsed(kReadOnly, 10'000));
+    EXPECT_TRUE(is_parsed(kReadAppend, 10'000)) << "a list of topics to create can be this large";
+    EXPECT_FALSE(is_parsed(kReadAppend, 300'000));
+    EXPECT_TRUE(is_parsed(Permissions::all(), 300'000));
 }
 
 // Otherwise a reader could release records that another consumer has not read yet.

@@ -70,7 +70,7 @@ struct ForgedArchive {
 TEST(ForgedArchives, OpenRejectsInconsistentIndex) {
     EXPECT_EQ(ForgedArchive().read_error(), "");
     void (*const changes[])(ForgedArchive&) = {
-        [](ForgedArchive& forged) { forged.header.reserved = 1; },
+        [](ForgedArchive& forged) { forged.header.topic_row_count = 1; },
         [](ForgedArchive& forged) { forged.header.end.term = Term{2}; },
         [](ForgedArchive& forged) { forged.header.end.lsn_next = Lsn{8}; },
         [](ForgedArchive& forged) { forged.header.end.timestamp_ms = 999; },
