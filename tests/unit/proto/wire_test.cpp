@@ -109,7 +109,7 @@ Slice hello_frame() {
     pb::Hello hello;
     hello.set_magic(0x52414654);
     hello.set_version_min(1);
-    hello.set_version_max(1);
+    hello.set_version_max(kClientProtocolVersion);
     return make_message_frame(FrameType::hello, 0, as_bytes(hello.SerializeAsString()));
 }
 
@@ -127,6 +127,11 @@ std::map<std::string, Slice> example_frames() {
         fixed_frame(FrameType::tail_open, kStream, TailOpen{0, kTailFollow, TailFrom::lsn, 0, 7, 0, 8u << 20});
     frames["tail_data"] =
         fixed_frame(FrameType::tail_data, kStream, TailData{0, kTailCaughtUp, 9, 3, 0x1122334455667788, 7, 6, 9, 1});
+    frames["topic_tail_open"] = make_frame(
+        FrameType::tail_open, kStream,
+        fixed_bytes(TopicTailOpen{
+            {{sizeof(TopicTailOpen), kTailFollow | kTailTopic, TailFrom::lsn, 0, 3, 0, 8u << 20}, 0}, 2048}));
+    frames["topic_data"] = fixed_frame(FrameType::tail_data, kStream, TopicData{0, kTailCaughtUp, 3, 2, 6});
     frames["tail_credit"] = fixed_frame(FrameType::tail_credit, kStream, TailCredit{0, 0, 256u << 10});
     frames["tail_end"] = fixed_frame(FrameType::tail_end, kStream, TailEnd{0, TailCode::beyond_end, 6});
     frames["tail_close"] = fixed_frame(FrameType::tail_close, kStream, TailClose{0, 0});
