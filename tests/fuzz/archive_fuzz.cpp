@@ -26,7 +26,10 @@ void fix_archive_checksums(std::string& file) {
     const auto index_bytes = load_value<ArchiveFooter>(file, file.size() - sizeof(ArchiveFooter)).index_bytes;
     if (index_bytes < sizeof(ArchiveHeader) + sizeof(ArchiveFooter) || index_bytes > file.size()) return;
     const size_t header_at = file.size() - index_bytes;
-    const size_t records_end = file.size() - sizeof(ArchiveFooter);
+    const auto header = load_value<ArchiveHeader>(file, header_at);
+    const size_t footer_at = file.size() - sizeof(ArchiveFooter);
+    const size_t records_end =
+        std::min(footer_at, header_at + sizeof header + size_t{header.frame_count} * sizeof(FrameRecord));
     for (size_t offset = header_at + sizeof(ArchiveHeader); offset + sizeof(FrameRecord) <= records_end;
          offset += sizeof(FrameRecord)) {
         const auto record = load_value<FrameRecord>(file, offset);
@@ -34,6 +37,11 @@ void fix_archive_checksums(std::string& file) {
         const ByteView compressed = as_bytes(file).subspan(record.offset, record.compressed_bytes);
         store_value(file, offset + offsetof(FrameRecord, checksum), checksum(compressed));
     }
+    // Only an archive with a single block of topic rows is fixed.
+    const size_t rows_bytes = header.topic_row_count * sizeof(TopicRow);
+    if (records_end + sizeof(TopicBlockRecord) == footer_at && kSkippableHeaderBytes + rows_bytes <= header_at)
+        store_value(file, records_end + offsetof(TopicBlockRecord, checksum),
+                    checksum(as_bytes(file).first(header_at - kSkippableHeaderBytes).last(rows_bytes)));
     store_value(file, file.size() - 8, checksum(as_bytes(file).subspan(header_at, index_bytes - 8)));
 }
 
@@ -61,6 +69,9 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     std::vector<std::byte> buffer(1024);
     for (auto by : {ArchiveReadRequest::By::index, ArchiveReadRequest::By::lsn, ArchiveReadRequest::By::time_ms})
         if (auto run = reader->read({by, 1, Index{UINT64_MAX}, 512}, buffer)) check_archive_run(*run, buffer);
+    if (const auto rows = reader->find_topic_rows({2048, 1, Index{}}))
+        for (const TopicRow& row : *rows)
+            if (row.first < reader->info().first() || row.last() > reader->info().last()) __builtin_trap();
     (void)reader->verify();
     return 0;
 }

@@ -12,7 +12,13 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
             RecordReader records(*header, cursor.body());
             uint64_t bytes = 0;
             while (auto record = records.next()) bytes += record->size();
-            if (body_bytes_for(header->record_count, bytes) != header->body_bytes) __builtin_trap();
+            const uint64_t records_end = body_bytes_for(header->record_count, bytes);
+            if (records_end > header->body_bytes || (records_end < header->body_bytes) != (header->flags != 0))
+                __builtin_trap();
+            if (auto metadata = read_metadata(*header, cursor.body())) {
+                for (bytes = 0; auto item = metadata->next();) bytes += item->size();
+                if (records_end + body_bytes_for(header->record_count, bytes) != header->body_bytes) __builtin_trap();
+            }
         }
         if (check_continuity(at, *header) != EntryError::none) return 0;
         at = point_after(*header);

@@ -25,6 +25,21 @@ def numbered(entry_bytes, producer, epoch, sequence):
     return bytes(head)
 
 
+def with_topic(entry_bytes, topic, position):
+    """Returns a copy of an entry with the topic fields set."""
+    head = bytearray(entry_bytes)
+    struct.pack_into("<QQ", head, 72, topic, position)
+    return bytes(head)
+
+
+def with_metadata():
+    """Returns a batch of one record with a metadata block. The body checksum is valid, so that the block is read."""
+    head = bytearray(entry(1, batch(b"hi")[0] + batch(message(f1=b"key"))[0], 1, 1))
+    struct.pack_into("<H", head, 6, 1)
+    struct.pack_into("<Q", head, 64, 0xb8348b797599c36)
+    return with_topic(head, 1024, 1)
+
+
 def varint(number):
     low = bytes([number & 0x7f | (0x80 if number > 0x7f else 0)])
     return low + (varint(number >> 7) if number > 0x7f else b"")
@@ -71,6 +86,9 @@ def state_store():
         (state_key(b"p", 2), struct.pack("<QQQQII", 3, 3, 2, 1000, 1, 0) + b"jobs"),
         (state_key(b"g", 2), struct.pack("<QQQ", 99, 4, 7) + bytes(48)),
         (state_key(b"a", 2) + bytes(8), responses),
+        (state_key(b"b", 2) + bytes(8), struct.pack("<QQQ", 1, 0, 2)),
+        (state_key(b"o", 1024), struct.pack("<QQQIcQQQIc", 1024, 3, 5, 1, b"a", 1025, 1, 0, 1, b"b")),
+        (state_key(b"q", 1024) + b"audit", struct.pack("<QQQII", 2, 0, 1000, 0, 0)),
         (state_key(b"u", 1), b""),
         (state_key(b"c", 1), configuration()),
     ])
@@ -182,6 +200,8 @@ def main():
     files = {
         "entries/one_batch": entry(1, body, count, 1),
         "entries/noop_and_batch": entry(2, b"", 0, 1) + entry(1, body, count, 2),
+        "entries/metadata": with_metadata(),
+        "archive/topics": b"\x01" + golden("archive_topics.hex"),
         "archive/as_it_is": b"\x00" + golden("archive.hex"),
         "archive/checksums_put_right": b"\x01" + golden("archive.hex"),
         "snapshot/manifest": b"\x00" + snapshot_manifest(),
@@ -222,6 +242,10 @@ def main():
                           + command(86, message(f1=2, f2=8, f3=bytes(32), f4=4, f5=b"more"), 5)
                           + command(80, message(f1=3), 6) + command(70, b"", 7)
                           + command(84, message(f1=2, f2=b"audit"), 8),
+        "state/topics": b"\x01" + command(90, message(f1=b"b") + message(f1=b"a"), 1)
+                        + with_topic(entry(1, body, count, 2), 1024, 1)
+                        + command(84, message(f2=b"audit", f3=2, f7=1024), 3)
+                        + command(91, message(f1=message(f1=1025)), 4),
         "settings/node": b'cluster = "../cluster.toml"\nname = "n1"\ndata_dir = "data"\n'
                          b'[raft]\nelection_timeout = "1s"\n[log]\nsegment_bytes = "64MiB"\n',
         "settings/cluster": b'format = 1\n[cluster]\nname = "demo"\nid = "6f1c00000000000000000000000000aa"\n'

@@ -16,7 +16,8 @@ constexpr daemon::StateLimits kLimits{
     .producer_idle_ms = 10,
     .archive = {.bytes = 1000, .entries = 5, .marks_max = 4},
     .retention = {.cursors_max = 2, .checkpoints_max = 2, .uploads_max = 2, .upload_idle_bytes_max = 500},
-    .evicted_max = 3};
+    .evicted_max = 3,
+    .topics = {.topics_max = 2, .name_bytes_max = 10}};
 
 /// Checks that encoding and reloading `state` preserves its digest.
 void check_round_trip(const daemon::State& state) {
