@@ -57,6 +57,10 @@ struct AppendDraft {
         expect_lsn = lsn;
         return *this;
     }
+    AppendDraft& with_topic(uint64_t topic, uint64_t expected_position = 0) {
+        header.topic = topic, header.position = expected_position;
+        return *this;
+    }
     Slice frame(uint32_t stream) const {
         proto::AppendRequest fixed{sizeof fixed, flags, expect_lsn, header};
         return proto::make_frame(proto::FrameType::append, stream, proto::fixed_bytes(fixed), body);
@@ -68,6 +72,7 @@ struct Responses {
     std::map<uint32_t, pb::Response> control;
     std::map<uint32_t, proto::AppendResponseItem> appends;
     std::map<uint32_t, uint64_t> leader_hints;  // the leader hint of each append response
+    std::map<uint32_t, uint64_t> positions;     // the topic position of each append response, or 0
     std::vector<uint32_t> append_order;         // the streams of `appends`, in arrival order
     Duration held{};                            // commit latency in the latest append response
 
@@ -85,6 +90,9 @@ struct Responses {
             proto::AppendResponseItem item;
             std::memcpy(&item, payload.data() + sizeof fixed + i * sizeof item, sizeof item);
             appends[item.stream] = item;
+            const size_t position_at = sizeof fixed + fixed.count * sizeof item + i * sizeof(uint64_t);
+            uint64_t& position = positions[item.stream] = 0;
+            if (position_at < fixed.size) std::memcpy(&position, payload.data() + position_at, sizeof position);
             leader_hints[item.stream] = fixed.leader;
             append_order.push_back(item.stream);
         }

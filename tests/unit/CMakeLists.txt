@@ -12,3 +12,5 @@ add_subdirectory(daemon)
 add_subdirectory(gateway)
 add_subdirectory(sim)
 add_subdirectory(cli)
+# Topics span several source directories. Their tests are one program, so that the fast tier does not compile them.
+add_subdirectory(topics)

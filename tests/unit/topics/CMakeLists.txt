@@ -1,0 +1,10 @@
+raftd_add_unit_tests(topics LONG
+    SOURCES
+        ../daemon/node_harness.cpp
+        topic_archive_test.cpp
+        topic_client_test.cpp
+        topic_requests_test.cpp
+        topic_state_test.cpp
+        topic_table_test.cpp
+        topic_tail_test.cpp
+    LINK raftd_daemon raftd_sim raftd_client raftd_fake_cluster PkgConfig::ZSTD)

@@ -1,0 +1,149 @@
+// Tests archives of format 2. A search that misses a row would hide records from a topic's readers, so the search must
+// agree with a filter, and verification must detect every wrong row.
+#include <zstd.h>
+
+#include "snapshot/chunk_verifier.h"
+#include "tests/support/hex.h"
+#include "tests/unit/snapshot/archive_fixture.h"
+#include "tests/unit/topics/forged_rows.h"
+
+namespace raftd::snapshot {
+namespace {
+
+struct TopicArchive : Archive {
+    /// Returns the entries of archive_topics.hex.
+    static ArchiveLog golden_log() {
+        ArchiveLog log({Index{16}, Term{3}, 0x1122334455667788, Lsn{9}, 1'700'000'000'000});
+        log.topic = 2049, log.add_batch({"hello"});
+        log.topic = 2048, log.add_batch({"a", "b"});
+        log.topic = 2049, log.add_batch({"again"});
+        return log;
+    }
+    /// Returns a log of several frames in which the topics 1 to `topics` alternate with batches without a topic.
+    static ArchiveLog mixed_log(uint64_t topics) {
+        ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
+        Random random(5);
+        for (int i = 0; i < 1500; ++i) {
+            log.topic = random.below(topics + 1);
+            log.add_random(random, 1 + random.below(2), 500);
+        }
+        return log;
+    }
+    /// Returns true if a ChunkVerifier accepts every chunk of the archive `name`.
+    bool accepts_chunks(const std::string& name, ChunkVerifier::Depth depth, uint64_t chunk_bytes) {
+        ChunkVerifier verifier("/s/" + name, name, std::nullopt, depth);
+        const std::string file = files.content("/s/" + name);
+        for (uint64_t at = 0; at < file.size(); at += chunk_bytes) {
+            const ByteView chunk = as_bytes(file).subspan(at, std::min(chunk_bytes, file.size() - at));
+            if (!verifier.verify(files, {1, file.size(), at, at + chunk.size(), chunk})) return false;
+        }
+        return true;
+    }
+};
+
+TEST_F(TopicArchive, SearchFindsTheSameBatchAsAFilter) {
+    const ArchiveLog log = mixed_log(200);
+    const ArchiveInfo info = write(log);
+    ASSERT_GT(archive_header_of(files.content(path(info))).topic_row_count, 2 * kTopicRowsPerBlock);
+    ArchiveReader reader = ArchiveReader::open(files, path(info)).value();
+    EXPECT_TRUE(reader.verify());
+    std::map<TopicId, std::vector<TopicRow>> batches;
+    for (EntryCursor cursor(log.view()); const EntryHeader* header = cursor.next();)
+        if (header->topic != 0) batches[header->topic].push_back(TopicRow::of(*header));
+    const auto expect_found = [&](const TopicQuery& query, const TopicRow& batch) {
+        const TopicRow row = reader.find_topic_rows(query).value().at(0);
+        EXPECT_TRUE(row.topic == batch.topic && row.first <= batch.first && batch.first <= row.last()) << query.topic;
+    };
+    for (const auto& [topic, expected] : batches) {
+        Index after{};
+        for (const TopicRow& batch : expected) {
+            expect_found({topic, batch.position, {}}, batch);
+            expect_found({topic, batch.position + batch.record_count - 1, {}}, batch);
+            expect_found({topic, 1, std::exchange(after, batch.first + 1)}, batch);
+            expect_found({topic, 1, batch.first}, batch);
+        }
+        EXPECT_TRUE(reader.find_topic_rows({topic, log.record_counts.at(topic) + 1, {}}).value().empty());
+        EXPECT_TRUE(reader.find_topic_rows({topic, 1, after}).value().empty());
+    }
+    EXPECT_TRUE(reader.find_topic_rows({201, 1, {}}).value().empty());
+}
+
+TEST_F(TopicArchive, ZstdSkipsRowsAndIndex) {
+    const ArchiveLog log = mixed_log(200);
+    const std::string file = files.content(path(write(log)));
+    std::string content(log.bytes.size() + 1, '\0');
+    ASSERT_EQ(ZSTD_decompress(content.data(), content.size(), file.data(), file.size()), log.bytes.size());
+    EXPECT_TRUE(content.starts_with(as_text(log.view())));
+}
+
+// The golden file has an uncompressed frame, so only its rows can be compared with those of the writer.
+TEST_F(TopicArchive, MatchesGoldenFile) {
+    const ArchiveInfo written = write(golden_log());
+    const auto rows_of = [](const std::string& file) {
+        return file.substr(archive_header_of(file).frames_bytes, kSkippableHeaderBytes + 2 * sizeof(TopicRow));
+    };
+    const std::string golden(as_text(read_hex("archive_topics.hex")));
+    EXPECT_EQ(rows_of(files.content(path(written))), rows_of(golden));
+    const auto info = verify(golden, written.name());
+    EXPECT_TRUE(info) << info.error().message;
+}
+
+// Version 0.1.0 must be able to read the archives of a cluster that uses no topics.
+TEST_F(TopicArchive, HasFormatOneWithoutTopics) {
+    const std::string golden(as_text(read_hex("archive.hex")));
+    const ArchiveHeader header = archive_header_of(golden);
+    files.put("/s/golden", golden);
+    ArchiveReader reader = ArchiveReader::open(files, "/s/golden").value();
+    EXPECT_TRUE(reader.find_topic_rows({2048, 1, {}}).value().empty());
+    ArchiveWriter writer("/s", header.before, 1);
+    ASSERT_TRUE(writer.add(files, reader.read_frame(0).value()));
+    const std::string file = files.content(path(writer.finish(files).value()));
+    const ArchiveHeader written = archive_header_of(file);
+    EXPECT_EQ(written.magic_version, kArchiveMagic);
+    EXPECT_EQ(written.topic_row_count, 0u);
+    EXPECT_EQ(file.size() - written.frames_bytes, golden.size() - header.frames_bytes);
+    // Another version of zstd may compress the frame differently.
+    EXPECT_TRUE(!file.starts_with(golden.substr(0, header.frames_bytes)) || file == golden);
+}
+
+TEST_F(TopicArchive, DetectsEveryBitFlipInRowsAndIndex) {
+    const std::string name = write(golden_log()).name(), original = files.content("/s/" + name);
+    for (size_t bit = archive_header_of(original).frames_bytes * 8; bit < original.size() * 8; ++bit) {
+        std::string file = original;
+        file[bit / 8] = static_cast<char>(file[bit / 8] ^ 1 << bit % 8);
+        const auto info = verify(file, name);
+        ASSERT_TRUE(!info && info.error().code == Errc::damaged) << "bit " << bit;
+        EXPECT_FALSE(accepts_chunks(name, ChunkVerifier::Depth::frames, 100)) << "bit " << bit;
+    }
+}
+
+TEST_F(TopicArchive, VerificationRecomputesRows) {
+    const std::string name = write(mixed_log(3)).name(), original = files.content("/s/" + name);
+    using Rows = std::span<TopicRow>;
+    ASSERT_EQ(forge_topic_rows(original, [](Rows) {}), original);
+    for (const uint64_t chunk_bytes : {uint64_t{100'000}, archive_header_of(original).frames_bytes})
+        for (const auto depth : {ChunkVerifier::Depth::frames, ChunkVerifier::Depth::content})
+            EXPECT_TRUE(accepts_chunks(name, depth, chunk_bytes));
+    void (*const changes[])(Rows) = {
+        [](Rows rows) { ++rows.back().topic; },   [](Rows rows) { ++rows[1].position; },
+        [](Rows rows) { ++rows[1].first; },       [](Rows rows) { --rows[1].record_count; },
+        [](Rows rows) { --rows[1].entry_count; }, [](Rows rows) { rows[1].entry_count = 0; },
+        [](Rows rows) { rows[1] = rows[0]; },     [](Rows rows) { std::swap(rows[0], rows[1]); },
+    };
+    for (const auto& change : changes) {
+        const auto info = verify(forge_topic_rows(original, change), name);
+        EXPECT_TRUE(!info && info.error().code == Errc::damaged) << &change - changes;
+        EXPECT_FALSE(accepts_chunks(name, ChunkVerifier::Depth::content, 100'000)) << &change - changes;
+    }
+}
+
+// A reader would otherwise request entries that the archive does not have.
+TEST_F(TopicArchive, SearchRejectsRowOutsideArchive) {
+    const std::string file = files.content(path(write(golden_log())));
+    files.put("/s/forged", forge_topic_rows(file, [](std::span<TopicRow> rows) { rows[0].entry_count = 3; }));
+    const auto rows = ArchiveReader::open(files, "/s/forged").value().find_topic_rows({2048, 1, {}});
+    EXPECT_TRUE(!rows && rows.error().code == Errc::damaged);
+}
+
+}  // namespace
+}  // namespace raftd::snapshot

@@ -1,0 +1,143 @@
+// Tests the client's validation of frames with topics. A faulty member must not be able to make a reader skip a record,
+// repeat one or receive a record of another topic.
+#include <gtest/gtest.h>
+
+#include "base/codec.h"
+#include "client/session.h"
+#include "tests/support/archive_log.h"
+#include "tests/support/fake_cluster.h"
+
+namespace raftd::client {
+namespace {
+
+struct TopicClient : testing::Test {
+    static constexpr TopicId kTopic = 2048;
+    using Payload = std::vector<std::byte>;
+    ArchiveLog log;
+
+    /// Entries 0, 2 and 3 have the positions 1 to 2, 3 to 4 and 5 of kTopic. Entry 1 belongs to another topic.
+    TopicClient() {
+        log.topic = kTopic, log.add_batch({"a", "b"});
+        log.topic = kTopic + 1, log.add_batch({"x", "y"});
+        log.topic = kTopic, log.add_batch({"c", "d"}), log.add_batch({"e"});
+    }
+    Payload topic_frame(uint64_t position, const std::vector<size_t>& entries, uint32_t extra_chains = 0) const {
+        ByteWriter frame;
+        const auto size = static_cast<uint32_t>(sizeof(proto::TopicData) + 8 * (entries.size() + extra_chains));
+        frame.put(proto::TopicData{size, proto::kTailCaughtUp, position, 5, 7});
+        for (size_t entry : entries) frame.put(entry == 0 ? log.before.chain : log.points[entry - 1].chain);
+        for (uint32_t i = 0; i < extra_chains; ++i) frame.put(uint64_t{0});
+        for (size_t entry : entries)
+            frame.put_bytes(
+                log.view().first(log.end_offsets[entry]).subspan(entry == 0 ? 0 : log.end_offsets[entry - 1]));
+        return {frame.view().begin(), frame.view().end()};
+    }
+    /// Returns a frame of a tail of the entire log with `names` and `entries`.
+    static Payload log_frame(ByteView names, ByteView entries) {
+        ByteWriter frame;
+        frame.put(
+            proto::TailData{static_cast<uint32_t>(sizeof(proto::TailData) + names.size()), 0, 0, 0, 0, 1, 7, 4, 1});
+        frame.put_bytes(names), frame.put_bytes(entries);
+        return {frame.view().begin(), frame.view().end()};
+    }
+    /// Runs a tail against a member that responds to the nth request with `frames[n]`, or with the last frame, and that
+    /// disconnects between the frames. Returns a description of each record, followed by "damaged" if the tail fails.
+    static std::string read(const TailOptions& tail_options, const std::vector<Payload>& frames) {
+        fakes::FakeCluster cluster(1);
+        cluster.member(1).tail_code = proto::TailCode::busy;
+        size_t sent = 0;
+        cluster.edit_frame = [&](uint16_t& type, uint32_t&, Payload& payload) {
+            if (type != static_cast<uint16_t>(proto::FrameType::tail_end)) return;
+            type = static_cast<uint16_t>(proto::FrameType::tail_data);
+            payload = frames[std::min(sent++, frames.size() - 1)];
+        };
+        ClientOptions options;
+        options.endpoints = cluster.addresses();
+        Session session(cluster, cluster, options);
+        cluster.attach(session);
+        TailStream& tail = session.tail(session.open_tail(tail_options));
+        session.end_turn(cluster.now());
+        std::string seen;
+        for (size_t round = 0; round < frames.size(); ++round) {
+            if (round != 0) cluster.disconnect(1, fakes::FakeMember::Reachability::up);
+            cluster.run_for(seconds(3));
+            for (Record record; tail.next({&record, 1}) != 0;)
+                seen += std::string(record.topic_name) + std::to_string(record.position) +
+                        std::string(as_text(record.data)) + std::string(as_text(record.metadata)) + " ";
+        }
+        return seen + (!tail.failure()                         ? ""
+                       : tail.failure()->code == Errc::damaged ? "damaged"
+                                                               : tail.failure()->message);
+    }
+    static TailOptions from(uint64_t position) {
+        return {
+            .from = position == 0 ? StartPosition::first : StartPosition::lsn, .value = position, .topic_id = kTopic};
+    }
+};
+
+TEST_F(TopicClient, DeliversFromRequestedPositionAndResumes) {
+    EXPECT_EQ(read(from(2), {topic_frame(2, {0, 2, 3})}), "2b 3c 4d 5e ");
+    EXPECT_EQ(read(from(0), {topic_frame(4, {2, 3})}), "4d 5e ") << "position 3 was trimmed";
+    EXPECT_EQ(read(from(0), {topic_frame(1, {0}), topic_frame(3, {2})}), "1a 2b 3c 4d ");
+    EXPECT_EQ(read(from(0), {topic_frame(1, {0}), topic_frame(5, {3})}), "1a 2b damaged");
+    EXPECT_EQ(read(from(0), {topic_frame(1, {0}), topic_frame(1, {0})}), "1a 2b damaged");
+}
+
+TEST_F(TopicClient, RejectsMalformedTopicData) {
+    const Payload valid = topic_frame(1, {0, 2});
+    const auto flipped = [&](size_t at) {
+        Payload payload = valid;
+        payload[at] ^= std::byte{1};
+        return payload;
+    };
+    const size_t entry_at = sizeof(proto::TopicData) + 16;
+    const Payload invalid[] = {topic_frame(3, {2}),
+                               topic_frame(1, {2}),
+                               topic_frame(1, {0, 3}),
+                               topic_frame(1, {0, 0}),
+                               topic_frame(1, {1}),
+                               topic_frame(1, {0}, 1),
+                               flipped(0),
+                               flipped(3),
+                               flipped(entry_at - 1),
+                               flipped(entry_at + offsetof(EntryHeader, lsn_first)),
+                               flipped(valid.size() - 1),
+                               {valid.begin(), valid.end() - 1},
+                               {valid.begin(), valid.begin() + 16}};
+    for (const Payload& frame : invalid) EXPECT_EQ(read(from(1), {frame}), "damaged") << &frame - invalid;
+    EXPECT_EQ(read(from(3), {topic_frame(3, {0})}), "damaged");
+    EXPECT_EQ(read(from(0), {topic_frame(0, {})}), "damaged");
+}
+
+// Names reach terminals and HTTP headers, so they are validated.
+TEST_F(TopicClient, ChecksNamesInTailOfEntireLog) {
+    const auto read_with = [&](std::string_view name, size_t missing_bytes = 0) {
+        ByteWriter names;
+        names.put(kTopic), names.put_text(name);
+        return read({.with_topic_names = true},
+                    {log_frame(names.view().first(names.view().size() - missing_bytes), log.view())});
+    };
+    EXPECT_EQ(read_with("t"), "t1a t2b 1x 2y t3c t4d t5e ");
+    EXPECT_EQ(read_with("a\nb"), "damaged");
+    EXPECT_EQ(read_with(""), "damaged");
+    EXPECT_EQ(read_with("name", 1), "damaged");
+    EXPECT_EQ(read_with("name", 10), "damaged");
+}
+
+TEST_F(TopicClient, MetadataStaysWithItsRecord) {
+    const ByteView records[] = {as_bytes("a"), as_bytes("b"), as_bytes("c")};
+    const ByteView metadata[] = {as_bytes("=first"), {}, as_bytes("=third")};
+    const Batch batch = Batch::encode(records, metadata);
+    std::vector<Slice> parts;
+    batch.append_frame(parts, {});
+    ByteWriter sent, entry;
+    for (const Slice& part : parts) sent.put_bytes(part.view());
+    ByteReader request(sent.view().subspan(proto::kFrameHeaderBytes));
+    EntryHeader header = request.get<proto::AppendRequest>().draft;
+    finalize_header(header, LogPoint{}, Term{1}, 1000);
+    entry.put(header), entry.put_bytes(request.remaining());
+    EXPECT_EQ(read({.from = StartPosition::lsn, .value = 2}, {log_frame({}, entry.view())}), "0b 0c=third ");
+}
+
+}  // namespace
+}  // namespace raftd::client

@@ -1,0 +1,178 @@
+// Tests topics in the replicated state and in a point-in-time restore. A position that is lost when the state is saved
+// or restored would be assigned a second time.
+#include "snapshot/backup/restore.h"
+#include "tests/support/backup_source.h"
+#include "tests/support/memory_files.h"
+
+namespace raftd::snapshot {
+namespace {
+
+struct TopicState : testing::Test {
+    using Positions = std::map<std::string, uint64_t>;
+    BackupSource cluster{1};
+    daemon::State& state = cluster.state;
+    daemon::StateLog& log = cluster.log;
+
+    TopicState() { cluster.apply_entry(log.raise_feature(kTopicsFeatureLevel)); }
+    TopicId create(const std::string& name) {
+        pb::Request request;
+        request.mutable_create_topics()->add_names(name);
+        cluster.apply_entry(log.add_request(request));
+        return state.topics().find(name)->id;
+    }
+    void remove(TopicId id) {
+        pb::Request request;
+        pb::TopicInfo& topic = *request.mutable_delete_topics()->add_topics();
+        topic.set_id(id), topic.set_name(std::string(state.topics().name_of(id)));
+        topic.set_next_position(state.topics().find(id)->next_position);
+        cluster.apply_entry(log.add_request(request));
+    }
+    /// Appends two empty records.
+    void append(TopicId topic, uint64_t producer = 0, uint64_t sequence = 0) {
+        const std::vector<std::byte> body(8);
+        EntryHeader draft = make_batch_header(2, body);
+        draft.topic = topic, draft.position = topic != 0 ? state.topics().find(topic)->next_position : 0;
+        draft.producer = producer, draft.producer_epoch = producer != 0, draft.sequence = sequence;
+        cluster.apply_entry(log.add(EntryKind::batch, body, draft));
+    }
+    uint64_t open_producer() {
+        cluster.apply_entry(log.open_producer("writer"));
+        return raw(log.end.index);
+    }
+    void set_cursor(TopicId topic, uint64_t position) {
+        pb::Request request;
+        pb::CursorChange& change = *request.mutable_change_cursor();
+        change.set_name("audit"), change.set_topic(topic), change.set_lsn(position);
+        cluster.apply_entry(log.add_request(request));
+    }
+    MemoryStore save() const {
+        MemoryStore store;
+        EXPECT_TRUE(store.write(state.encode()));
+        return store;
+    }
+    static std::set<char> kinds_of_keys(const MemoryStore& store) {
+        std::set<char> kinds;
+        for (const auto& [key, value] : store.keys) kinds.insert(key[0]);
+        return kinds;
+    }
+    static Positions next_positions(const daemon::State& of) {
+        Positions positions;
+        for (size_t rank = 0; rank < of.topics().size(); ++rank)
+            positions.emplace(of.topics().at_rank(rank).name, of.topics().at_rank(rank).record.next_position);
+        return positions;
+    }
+};
+
+// Members of version 0.1.0 reject unknown keys and results of another size.
+TEST_F(TopicState, UsesNoNewKeysWithoutTopics) {
+    const uint64_t producer = open_producer();
+    append(0, producer, 1);
+    const MemoryStore store = save();
+    EXPECT_EQ(kinds_of_keys(store), (std::set{'a', 'c', 'f', 'k', 'm', 'n', 'p', 't', 'u'}));
+    EXPECT_EQ(store.keys.at(results_key(producer, 0)).size(), 48u);
+    EXPECT_EQ(state.find(producer)->result_of(1)->body_checksum, checksum(std::vector<std::byte>(8)));
+    EXPECT_TRUE(store.keys.contains("n/reader1"));
+}
+
+TEST_F(TopicState, SurvivesSavingAndLoading) {
+    const TopicId orders = create("orders"), users = create("users");
+    const uint64_t producer = open_producer();
+    // The first block of results has no positions, and the other two blocks have some.
+    for (uint64_t sequence = 1; sequence <= 140; ++sequence)
+        append(sequence > 100 && sequence % 2 == 0 ? orders : 0, producer, sequence);
+    set_cursor(0, 3), set_cursor(orders, 41), set_cursor(users, 1);
+    const MemoryStore store = save();
+    EXPECT_FALSE(store.keys.contains(results_key(producer, 0, kPositionKeys)));
+    const daemon::State loaded = daemon::State::load(cluster.limits, store).value();
+    EXPECT_EQ(loaded.digest(), state.digest());
+    EXPECT_EQ(next_positions(loaded), (Positions{{"orders", 41}, {"users", 1}}));
+    for (uint64_t sequence = 1; sequence <= 140; ++sequence)
+        EXPECT_EQ(loaded.find(producer)->result_of(sequence)->position,
+                  sequence > 100 && sequence % 2 == 0 ? sequence - 101 : 0);
+    EXPECT_EQ(loaded.retention().cursors().at("audit").lsn, Lsn{3});
+    EXPECT_EQ(loaded.retention().cursors(orders).at("audit").lsn, Lsn{41});
+    EXPECT_EQ(loaded.retention().cursor_count(), state.retention().cursor_count());
+
+    remove(orders);
+    EXPECT_NE(state.digest(), loaded.digest());
+    EXPECT_EQ(state.retention().cursor_count(), loaded.retention().cursor_count() - 1);
+    EXPECT_TRUE(daemon::State::load(cluster.limits, save()));
+}
+
+TEST_F(TopicState, LoadRejectsInconsistentKeys) {
+    const TopicId topic = create("orders");
+    const uint64_t producer = open_producer();
+    append(topic, producer, 1);
+    set_cursor(topic, 3);
+    const std::string positions = results_key(producer, 0, kPositionKeys), cursor = cursor_key("audit", topic);
+    const MemoryStore intact = save();
+    const std::pair<std::string, std::string> changes[] = {
+        {positions, ""},
+        {positions, std::string(16, '\1')},
+        {results_key(producer, 1, kPositionKeys), intact.keys.at(positions)},
+        {cursor, encode_cursor_record({4, 0, 1000, 0, 0})},
+        {cursor, encode_cursor_record({3, 0, 1000, 1, 0})},
+        {cursor_key("audit", topic + 1), intact.keys.at(cursor)},
+        {state_key(kTopicKeys, topic + 1), intact.keys.at(state_key(kTopicKeys, topic))},
+    };
+    for (const auto& change : changes) {
+        MemoryStore store = intact;
+        store.keys[change.first] = change.second;
+        const auto loaded = daemon::State::load(cluster.limits, store);
+        EXPECT_TRUE(!loaded && loaded.error().code == Errc::damaged) << &change - changes;
+    }
+}
+
+TEST_F(TopicState, BatchWithWrongPositionChangesNothing) {
+    EntryHeader draft{};
+    draft.record_count = 1, draft.topic = create("orders"), draft.position = 2;
+    EXPECT_TRUE(daemon::apply(state, log.add(EntryKind::batch, {}, draft)).has_invalid_position);
+    EXPECT_EQ(next_positions(state), (Positions{{"orders", 1}}));
+}
+
+// The oracle is the topic table that the original cluster had after each batch.
+TEST_F(TopicState, RestoreKeepsTopicsAsOfEachBatch) {
+    std::map<uint64_t, daemon::State> expected;  // by last LSN
+    const uint64_t producer = open_producer();
+    uint64_t sequence = 0;
+    Random random(11);
+    for (int step = 0; step < 120; ++step) {
+        const std::string name(1, static_cast<char>('a' + random.below(5)));
+        const TopicRecord* topic = state.topics().find(name);
+        if (topic == nullptr) {
+            set_cursor(create(name), 1);
+        } else if (random.chance(0.25)) {
+            remove(topic->id);
+        } else {
+            append(random.chance(0.8) ? topic->id : 0, producer, ++sequence);
+            expected.emplace(raw(log.end.lsn_next) - 1, daemon::State::load(cluster.limits, save()).value());
+        }
+    }
+    cluster.add_archives(1);
+    fakes::MemoryFiles files;
+    files.create_dir("/member");
+    cluster.write_snapshot(files, "/member");
+    const BackupReader backup = BackupReader::open_directory(files, "/member").value();
+    for (const auto& [lsn, then] : expected) {
+        SCOPED_TRACE(lsn);
+        const RestorePlan plan{.cluster_id = {7, 8},
+                               .cluster_name = "other",
+                               .members = {{NodeId{7}, "m1", "h:1", "h:2", {5, 6}, false, 0}},
+                               .restore_point = find_restore_point(backup, {RestoreTarget::By::lsn, lsn}).value()};
+        const std::string dir = "/restored" + std::to_string(lsn);
+        const RestoreResult result = restore_data_dir(files, dir, backup, plan, NodeId{7}).value();
+        const auto restored = daemon::State::load(
+            cluster.limits, StateFile::open(files, dir + "/snapshot", result.snapshot.state).value());
+        ASSERT_TRUE(restored) << restored.error().message;
+        ASSERT_EQ(next_positions(*restored), next_positions(then));
+        for (const auto& [name, position] : next_positions(then)) {
+            EXPECT_EQ(restored->topics().find(name)->id, then.topics().find(name)->id);
+            EXPECT_GE(restored->topics().find(name)->last_index, then.topics().find(name)->last_index);
+        }
+        EXPECT_EQ(restored->retention().cursor_count(), 0u);
+        EXPECT_TRUE(verify_archive(files, dir + "/snapshot", result.snapshot.archives.back().name()));
+    }
+}
+
+}  // namespace
+}  // namespace raftd::snapshot
