@@ -226,11 +226,12 @@ class Bench(contextlib.ExitStack):
     def wait_for_idle(self):
         self.noisy_runs += not wait_for_idle(self.work)
 
-    def load(self, in_flight, connections, rate=0.0, record_bytes=SMALL):
+    def load(self, in_flight, connections, rate=0.0, record_bytes=SMALL, *flags):
         self.seed += 1
         seconds = self.options.seconds / (2 if self.is_quick and in_flight == 1 else 1)
         return ["--in-flight", in_flight, "--connections", connections, "--rate", rate, "--bytes", record_bytes,
-                "--seconds", seconds, "--warm-up", seconds / 4 if self.is_quick else 1, "--seed", self.seed]
+                "--seconds", seconds, "--warm-up", seconds / 4 if self.is_quick else 1, "--seed", self.seed,
+                *flags]
 
     def run_baseline(self, *load, keep=0):
         self.activate(None)
@@ -431,6 +432,12 @@ def report_snapshots(found):
     print("\n" + found["text"])
 
 
+def check_previous(directory):
+    for name in ("raftd", "raftctl", "bench_load") if directory else ():
+        if not (directory / name).exists():
+            fail(f"cannot find {name} in {directory}; build it in a checkout of the older commit")
+
+
 def measure(options, programs, work):
     is_publishable = options.what in ("peers", "scaling")
     if options.publish and not is_publishable:
@@ -441,9 +448,7 @@ def measure(options, programs, work):
         options.rounds = 3 if options.what == "scaling" else 5
     if options.seconds <= 0 or options.rounds <= 0:
         fail("--seconds and --rounds must be positive")
-    for name in ("raftd", "raftctl", "bench_load") if options.previous else ():
-        if not (options.previous / name).exists():
-            fail(f"cannot find {name} in {options.previous}; build it in a checkout of the older commit")
+    check_previous(options.previous)
     if not is_publishable:
         return (measure_snapshots if options.what == "snapshots" else measure_appends)(options, programs, work)
     suite = importlib.import_module(options.what)  # These modules import this one.

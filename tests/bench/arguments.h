@@ -35,6 +35,10 @@ public:
         options.seconds = number("--seconds", 5);
         options.warm_up = number("--warm-up", 1);
         options.seed = static_cast<uint64_t>(number("--seed", 1));
+        options.count = static_cast<uint64_t>(number("--count", 0));
+        options.topics = static_cast<uint32_t>(number("--topics", 0));
+        options.topic_prefix = text("--topic-prefix", options.topic_prefix);
+        options.is_conditional = number("--conditional", 0) != 0;
         return options;
     }
 

@@ -17,6 +17,7 @@
 #include <cstdio>
 #include <cstring>
 #include <memory>
+#include <numeric>
 #include <optional>
 
 #include "base/checksum.h"
@@ -132,6 +133,20 @@ struct Connection {
     std::unique_ptr<PeerProtocol> peer;  // null for raftd and the baseline
 };
 
+/// Returns the topic names of `options` in a random order, in groups that fit in one request.
+std::vector<std::vector<std::string>> make_topic_names(const LoadOptions& options) {
+    std::vector<uint32_t> numbers(options.topics);
+    std::iota(numbers.begin(), numbers.end(), 0);
+    Random random(options.seed);
+    std::vector<std::vector<std::string>> groups;
+    for (size_t i = 0; i < numbers.size(); ++i) {
+        std::swap(numbers[i], numbers[i + random.below(numbers.size() - i)]);
+        if (i % kTopicsPerCommandMax == 0) groups.emplace_back();
+        groups.back().push_back(options.topic_prefix + std::to_string(numbers[i]));
+    }
+    return groups;
+}
+
 class LoadGenerator {
 public:
     explicit LoadGenerator(const LoadOptions& options) : options_(options), random_(options.seed) {
@@ -164,6 +179,7 @@ private:
     struct Pending {
         int64_t scheduled_ns = 0;
         uint64_t checksum = 0;
+        uint64_t position = 0;  // 0 without a topic
     };
 
     bool open_client() {
@@ -175,7 +191,19 @@ private:
         if (opened) client_.emplace(std::move(*opened));
         if (!client_ || !client_->open_producer(seconds(10))) result_.error = "cannot connect to " + options_.address;
         outcomes_.resize(options_.in_flight);
-        return result_.error.empty();
+        return result_.error.empty() && create_topics();
+    }
+
+    bool create_topics() {
+        for (const std::vector<std::string>& names : make_topic_names(options_)) {
+            const auto created = client_->create_topics(names);
+            if (!created) {
+                result_.error = created.error().message;
+                return false;
+            }
+            topics_.insert(topics_.end(), created->begin(), created->end());
+        }
+        return true;
     }
 
     bool open_connections() {
@@ -217,10 +245,13 @@ private:
         const size_t count = client_->poll(outcomes_, Duration{wait_ns});
         const int64_t now = now_ns();
         for (size_t i = 0; i < count; ++i) {
-            if (outcomes_[i].outcome == Outcome::committed)
-                on_acknowledged(sent_ - in_flight_, now);  // outcomes arrive in order
-            else
+            const uint64_t number = sent_ - in_flight_;  // outcomes arrive in order
+            if (outcomes_[i].outcome != Outcome::committed)
                 on_refused(outcomes_[i].error->message);
+            else if (outcomes_[i].first_position != pending_[number & (pending_.size() - 1)].position)
+                on_refused("an append was committed at an unexpected position");
+            else
+                on_acknowledged(number, now);
         }
     }
 
@@ -247,6 +278,7 @@ private:
         while (in_flight_ < options_.in_flight) {
             int64_t scheduled = options_.rate > 0 ? scheduled_time(sent_) : now;
             if (scheduled > now || scheduled >= stop_ || !send_one(scheduled)) return;
+            if (sent_ == options_.count) stop_ = scheduled;
         }
     }
 
@@ -256,7 +288,15 @@ private:
         std::memcpy(record_.data(), random_bytes_.data() + random_.next() % kRandomBytes, record_.size());
         std::memcpy(record_.data(), &stamp, std::min(sizeof stamp, record_.size()));
         const ByteView record(record_);
-        if (client_) {
+        uint64_t position = 0;
+        if (!topics_.empty()) {
+            TopicInfo& topic = topics_[sent_ % topics_.size()];
+            client::Batch batch = client::Batch::encode(record);
+            batch.topic = topic.name;
+            if (options_.is_conditional) batch.expected_position = topic.next_position;
+            if (client_->submit_batch(std::move(batch)) == 0) return false;
+            position = topic.next_position++;
+        } else if (client_) {
             if (client_->submit(as_text(record)) == 0) return false;
         } else if (Connection& connection = *connections_[sent_ % connections_.size()]; connection.peer) {
             if (!connection.peer->can_send(record.size())) return false;
@@ -264,7 +304,7 @@ private:
         } else {
             encode_append(connection, record);
         }
-        pending_[sent_++ & (pending_.size() - 1)] = {scheduled, checksum(record)};
+        pending_[sent_++ & (pending_.size() - 1)] = {scheduled, checksum(record), position};
         ++in_flight_;
         return true;
     }
@@ -355,6 +395,7 @@ private:
     std::vector<pollfd> poll_fds_;
     std::optional<client::Client> client_;  // if set, there are no connections_
     std::vector<client::AppendResult> outcomes_;
+    std::vector<TopicInfo> topics_;
     std::vector<Pending> pending_;
     std::vector<std::byte> body_, record_;
     std::vector<std::byte> random_bytes_;  // records are random slices, so they are incompressible
@@ -378,6 +419,48 @@ bool sum_entries(ByteView entries, TailResult& result) {
         }
     }
     return true;
+}
+
+Result<void> read_records(const std::string& address, const std::string& topic, bool is_scan, TailResult& result) {
+    TRY(client, client::Client::open({.endpoints = {address}}));
+    TRY_VOID(client.connect(seconds(10)));
+    std::vector<client::Record> records(1024);
+    const int64_t start = now_ns();
+    TopicId wanted = 0;
+    if (is_scan) {
+        TRY(found, client.topic(topic));
+        wanted = found.id;
+    }
+    client::Tail tail = client.tail({.topic = is_scan ? "" : topic});
+    while (!tail.has_ended())
+        for (const client::Record& record : std::span(records).first(tail.next(records, seconds(1)))) {
+            if (is_scan && record.topic != wanted) continue;
+            if ((topic.empty() ? raw(record.lsn) : record.position) != ++result.records)
+                return error(Errc::failed, "a record is missing");
+            result.last_lsn = raw(record.lsn);
+            result.bytes += record.data.size();
+            result.content += checksum(record.data);
+        }
+    if (auto failure = tail.failure()) return *failure;
+    result.seconds = static_cast<double>(now_ns() - start) * 1e-9;
+    result.megabytes_per_second = static_cast<double>(result.bytes) / 1e6 / result.seconds;
+    return {};
+}
+
+Result<void> cycle_topics(const LoadOptions& options) {
+    TRY(client, client::Client::open({.endpoints = {options.address}}));
+    const auto groups = make_topic_names(options);
+    for (const std::vector<std::string>& names : groups) TRY_VOID(client.create_topics(names));
+    uint64_t listed = 0;
+    for (std::string after;;) {
+        TRY(page, client.topics({}, after));
+        listed += page.topics.size();
+        if (!page.has_more) break;
+        after = page.topics.back().name;
+    }
+    if (listed != options.topics) return error(Errc::failed, "the list has " + std::to_string(listed) + " topics");
+    for (const std::vector<std::string>& names : groups) TRY_VOID(client.delete_topics(names));
+    return {};
 }
 
 }  // namespace
@@ -424,6 +507,17 @@ TailResult run_tail(const std::string& address) {
     return result;
 }
 
+TailResult run_read(const std::string& address, const std::string& topic, bool is_scan) {
+    TailResult result;
+    if (auto read = read_records(address, topic, is_scan, result); !read) result.error = read.error().message;
+    return result;
+}
+
+std::string run_topic_cycle(const LoadOptions& options) {
+    const auto done = cycle_topics(options);
+    return done ? "" : done.error().message;
+}
+
 std::string to_json(const LoadOptions& options, const LoadResult& result) {
     std::array<char, 1024> text;
     std::snprintf(text.data(), text.size(),
@@ -442,7 +536,7 @@ std::string to_json(const LoadOptions& options, const LoadResult& result) {
 std::string to_json(const TailResult& result) {
     std::array<char, 512> text;
     std::snprintf(text.data(), text.size(),
-                  "{\"records\":%lu,\"bytes\":%lu,\"content\":\"%016lx\",\"last_lsn\":%lu,\"seconds\":%.3f,"
+                  "{\"records\":%lu,\"bytes\":%lu,\"content\":\"%016lx\",\"last_lsn\":%lu,\"seconds\":%.6f,"
                   "\"megabytes_per_second\":%.1f,\"error\":\"%s\"}",
                   result.records, result.bytes, result.content, result.last_lsn, result.seconds,
                   result.megabytes_per_second, result.error.c_str());

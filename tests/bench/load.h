@@ -22,7 +22,13 @@ struct LoadOptions {
     double seconds = 5;
     double warm_up = 1;  // seconds before the measurement starts
     uint64_t seed = 1;
-    int kill = 0;  // if not 0, the process to kill after connecting; the run ends at the first acknowledgment
+    int kill = 0;        // if not 0, the process to kill after connecting; the run ends at the first acknowledgment
+    uint64_t count = 0;  // if not 0, the run ends after this many appends at the latest
+    // With the C++ client, the appends rotate through this many topics in a random order. The name of a topic is
+    // `topic_prefix` followed by a number from 0 on. Missing topics are created before the run.
+    uint32_t topics = 0;
+    std::string topic_prefix = "bench/orders/";
+    bool is_conditional = false;  // each append to a topic has an expected position
 };
 
 struct LoadResult {
@@ -50,6 +56,13 @@ struct TailResult {
 };
 /// Reads the entire log of one member, checks that no LSN is missing, and sums the record checksums.
 TailResult run_tail(const std::string& address);
+/// Reads `topic` through the C++ client, or the entire log if `topic` is empty, and checks that no position is missing.
+/// If `is_scan` is true, finds the topic's records by filtering the entire log.
+TailResult run_read(const std::string& address, const std::string& topic, bool is_scan);
+
+/// Creates, lists and deletes the topics of `options`, which must be the cluster's only topics. Returns an error
+/// message, or an empty string on success.
+std::string run_topic_cycle(const LoadOptions& options);
 
 std::string to_json(const LoadOptions& options, const LoadResult& result);
 std::string to_json(const TailResult& result);
