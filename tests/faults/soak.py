@@ -1,4 +1,4 @@
-"""Long runs of real clusters: implements `scripts/soak chaos` and `scripts/soak cluster`."""
+"""Long runs of real clusters: implements the subcommands of `scripts/soak`."""
 
 import argparse
 import collections
@@ -143,15 +143,31 @@ def soak_cluster(options):
     {"bounded": soak_bounded, "kv": soak_kv}[options.workload](options)
 
 
+def soak_upgrade(options):
+    """Upgrades three members and their gateways from version 0.1.0 under load, and prints a transcript.
+
+    The test also rolls members back, raises the feature level, and restores a backup that version 0.1.0 took. Exits
+    with code 1 if an append fails, the members' states differ, topics work too early or not at all, or a client of
+    version 0.1.0 is not told to upgrade.
+    """
+    import upgrade
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    try:
+        upgrade.run(options.old.resolve() if options.old else upgrade.build_old(ROOT / "build-0.1.0"))
+    except AssertionError as error:
+        sys.exit(f"upgrade: {error}")
+
+
 def main():
     parser = argparse.ArgumentParser(prog="scripts/soak")
     subcommands = parser.add_subparsers(required=True)
 
-    def add_subcommand(name, run, default_minutes):
+    def add_subcommand(name, run, default_minutes=None):
         command = subcommands.add_parser(name, description=inspect.getdoc(run),
                                          formatter_class=argparse.RawDescriptionHelpFormatter)
         command.set_defaults(run=run)
-        command.add_argument("--minutes", type=float, help=f"time limit (default: {default_minutes})")
+        if default_minutes:
+            command.add_argument("--minutes", type=float, help=f"time limit (default: {default_minutes})")
         command.add_argument("--build", type=Path, default=ROOT / "build-dev",
                              help="an existing build directory with raftd, raftctl and examples/ (default: build-dev)")
         return command.add_argument
@@ -166,6 +182,9 @@ def main():
     add("--retention", type=parse_bytes, default="1GiB", help="bounded: bytes to retain (default: %(default)s)")
     add("--write", type=parse_bytes, default="50GiB", help="bounded: bytes to write (default: %(default)s)")
     add("--record", type=parse_bytes, default="16KiB", help="bounded: record size (default: %(default)s)")
+    add = add_subcommand("upgrade", soak_upgrade)
+    add("--old", type=Path, metavar="DIR",
+        help="a directory with raftd, raftctl and raftgate of version 0.1.0 (default: build them in build-0.1.0)")
     options = parser.parse_args()
     os.environ["RAFTD_BUILD"] = str(options.build.resolve())  # The test libraries read this variable on import.
     sys.path.insert(0, str(ROOT / "tests" / "e2e" / "lib"))
