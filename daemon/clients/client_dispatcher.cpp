@@ -28,10 +28,11 @@ void ClientDispatcher::on_hello(ClientConn& conn, const io::Frame& frame) {
     if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::hello) remote = decode_hello(frame.bytes.view());
     if (!remote || remote->id != NodeId{}) return clients_.close(conn.id);
     std::optional<HandshakeError> refusal = validate_hello(context_, *remote, conn.principal);
+    // The message contains the advice, because a client of version 0.1.0 does not print the hint.
     if (!refusal && remote->version_max < version_min())
         refusal = {HandshakeError::Code::version,
-                   fmt::format("requires protocol version {}, because the cluster is at feature level {}",
-                               version_min(), state_.feature_level()),
+                   fmt::format("upgrade the client, because feature level {} requires protocol version {}",
+                               state_.feature_level(), version_min()),
                    "upgrade the client"};
     if (refusal) {
         clients_.send(conn.id, encode_hello_reject(context_, *refusal));
