@@ -148,6 +148,12 @@ bool Node::is_stopped() const { return impl_->stopped; }
 const raft::Core& Node::core() const { return impl_->replica.core(); }
 LogPoint Node::log_end() const { return impl_->replica.buffer().end(); }
 std::optional<LogPoint> Node::log_at(Index index) const { return impl_->replica.point_at(index); }
+Slice Node::log_entry(Index index) const {
+    std::vector<Slice> entry;
+    impl_->replica.buffer().slices(index, index, entry);
+    return entry.front();
+}
+const TopicSearchCounts& Node::topic_search_counts() const { return impl_->topic_index.counts; }
 Node::MemoryUsage Node::memory_usage() const {
     const LogBuffer& buffer = impl_->replica.buffer();
     raft::Status view = core().status();

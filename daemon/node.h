@@ -35,11 +35,13 @@ struct NodeOptions {
     snapshot::StoreFactory* store_factory = nullptr;  // if null, the state is kept only in memory
     StateLimits state_limits{};                       // must be identical on all members
     bool prefer_archives = false;                     // simulator only: read archives even if segments exist
-    uint32_t transfer_chunk_bytes = 1u << 20;         // bytes per request when fetching snapshot files
+    bool rebuild_topic_rows = true;            // simulator only: if false, readers scan as they do during a rebuild
+    uint32_t transfer_chunk_bytes = 1u << 20;  // bytes per request when fetching snapshot files
     bool black_box = true;  // record the core's recent events; simulations can replay from a seed instead
 };
 
 class ConfigHistory;
+struct TopicSearchCounts;
 
 /// One cluster member. Owns all of the member's components and receives every I/O event through handle().
 class Node : public io::Handler {
@@ -87,6 +89,8 @@ public:
     LogPoint log_end() const;
     /// Returns the log point after entry `index`, or std::nullopt if that point is not in memory.
     std::optional<LogPoint> log_at(Index index) const;
+    /// Returns the encoded entry `index`, which must be in memory.
+    Slice log_entry(Index index) const;
     /// Returns the replicated state as of the last applied entry.
     const State& state() const;
     const ConfigHistory& config_history() const;
@@ -101,6 +105,7 @@ public:
         uint64_t holes = 0, files = 0;
     };
     RepairCounts repair_counts() const;
+    const TopicSearchCounts& topic_search_counts() const;
     /// Returns the text that `raftctl debug dump` prints.
     std::string dump() const;
     /// Returns the recording of the Raft core's recent events, or an empty vector if recording is disabled.

@@ -15,6 +15,8 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         actors/progress_checker.cpp
         actors/schedule.cpp
         actors/source_cluster.cpp
+        actors/topic_operator.cpp
+        actors/topic_reader.cpp
         checks/client_oracle.cpp
         checks/config_checker.cpp
         checks/coverage.cpp
@@ -22,6 +24,7 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         checks/invariant_checker.cpp
         checks/log_time_checker.cpp
         checks/read_index_checker.cpp
+        checks/topic_checker.cpp
         commands.cpp
         history/explain.cpp
         history/history.cpp

@@ -24,9 +24,10 @@ constexpr const char* kHelpFooter = R"(A scenario file consists of these lines:
   clients N         the maximum number of clients, 1 to 4
   timing N          the seed for delays and timeouts
   without WHAT...   disable network (delayed and lost frames), drift (clock drift), strikes (crashes
-                    during membership changes) or restore (starting from a backup)
+                    during membership changes), restore (starting from a backup) or topics
   at SECONDS GROUP SEED
-                    an event from topology, process, disk, clock, client, damage, change or retention
+                    an event from topology, process, disk, clock, client, damage, change,
+                    retention or topic
   end SECONDS       stop injecting faults at this time and let the cluster recover
 
 A batch of 200 or more seeds without --nodes, --time or --scenario must also reach every coverage

@@ -74,6 +74,7 @@ private:
     std::unique_ptr<FaultInjector> faults_;
     std::unique_ptr<MembershipChurn> churn_;
     std::unique_ptr<LogOperator> log_operator_;
+    std::optional<TopicOperator> topic_operator_;
     std::unique_ptr<ProgressChecker> progress_;
 };
 
@@ -91,6 +92,8 @@ void Simulation::set_up() {
     if (!cluster_) cluster_ = std::make_unique<Cluster>(context_, knobs_.cluster);
     context_.network.model = knobs_.net;
     oracle_ = std::make_unique<ClientOracle>(cluster_->checker(), coverage_);
+    if (knobs_.load.topics != 0) topic_operator_.emplace(context_, *cluster_, 196, knobs_.load.topics);
+    if (source_ && topic_operator_) source_->replay(*cluster_->checker().topics);
     if (source_) oracle_->add_restored_records(source_->records());
     for (uint32_t i = 1; i <= knobs_.clients; ++i) {
         ClientLoad load = knobs_.load;
@@ -132,10 +135,13 @@ void Simulation::set_retention() {
 /// Restores the cluster from the backup of a source cluster. The source's clients keep running and are not
 /// told about the restore.
 void Simulation::restore_from_source() {
-    source_ = std::make_unique<SourceCluster>(context_, knobs_.cluster, knobs_.source_members, knobs_.cluster.members);
+    source_ = std::make_unique<SourceCluster>(context_, knobs_.cluster, knobs_.source_members, knobs_.cluster.members,
+                                              knobs_.load.topics);
     if (!source_->run_until_backup(knobs_.one_uses_other_backup))
         fail_liveness("the source cluster did not take a snapshot");
     source_->shut_down();
+    if (knobs_.has_restore_point) knobs_.cluster.restore_lsn = source_->choose_restore_point();
+    coverage_.hit(CoveragePoint::restored_to_point, knobs_.has_restore_point);
     cluster_ = std::make_unique<Cluster>(context_, knobs_.cluster, source_->backup(), source_->members(),
                                          source_->later_backup());
     coverage_.hit(CoveragePoint::restored);
@@ -151,6 +157,9 @@ void Simulation::run_fault_phase() {
         switch (event.group) {
             case Schedule::Group::change: churn_->start_change(event); break;
             case Schedule::Group::retention: log_operator_->start_operation(event); break;
+            case Schedule::Group::topic:
+                if (topic_operator_) topic_operator_->start_operation(event);
+                break;
             default: faults_->inject(event);
         }
     }
@@ -349,6 +358,7 @@ void Simulation::run() {
     run_fault_phase();
     churn_->stop();
     log_operator_->stop();
+    topic_operator_.reset();
     for (auto& client : clients_) client->set_appending(false);
     cluster_->auto_restart = false;
     std::set<uint32_t> healed = faults_->heal_majority();
@@ -373,6 +383,7 @@ void Simulation::run() {
     check_full_reads(all);
     oracle_->check_complete(cluster_->checker().committed_lsn_end());
     check_stable_leader();
+    for (const auto& client : clients_) client->check_caught_up();
     if (source_ && !source_->has_no_new_acks())
         fail_run("the restored cluster acknowledged an append that was sent to the source cluster");
     for (uint32_t i : all) {

@@ -169,6 +169,7 @@ bool TailService::skip_topic_gap(Tail& tail, uint64_t available) {
     if (is_untrimmed && std::exchange(read.uses_index, false)) {
         // The index lacks a row. Filter the log instead; the scrubber finds and repairs the archive.
         context_.log(LogLevel::error, "topic_index_wrong")("topic", read.id)("position", read.position);
+        ++topic_index_.counts.misses;
         read.found = {};
         tail.next = read.index_min;
     } else if (is_untrimmed) {

@@ -101,7 +101,8 @@ void TopicIndex::end_turn() {
     if (recent_.pages.size() + (rebuilt_ ? rebuilt_->pages.size() : 0) > kPagesMax) rebuilt_.reset();
     while (!recent_.pages.empty() && (recent_.pages.size() > kPagesMax || recent_.pages[0].last <= archived_upto()))
         recent_.drop_first_page();
-    if (std::exchange(needs_rebuild_, false) && state_.topics().size() != 0) rebuilt_.emplace(archived_upto());
+    if (std::exchange(needs_rebuild_, false) && state_.topics().size() != 0 && context_.options.rebuild_topic_rows)
+        rebuilt_.emplace(archived_upto());
     if (rebuilt_ && !is_reading_) rebuild();
 }
 
@@ -139,10 +140,16 @@ TopicQuery TopicIndex::make_query(TopicId topic, uint64_t position, uint64_t tim
 
 void TopicIndex::find(const TopicQuery& query, std::function<void(TopicRanges)> callback) {
     reset_if_state_replaced();
-    if (query.from > recent_.after) return callback(find_in_memory(query));
-    if (snapshot::find_archive(reader_.archives(), query.from) != nullptr)
-        return find_in_archives(query, std::move(callback));
-    callback({{{query.from, recent_.after}}, recent_.after});
+    if (query.from > recent_.after) {
+        ++counts.in_memory;
+        callback(find_in_memory(query));
+    } else if (snapshot::find_archive(reader_.archives(), query.from) != nullptr) {
+        ++counts.in_archives;
+        find_in_archives(query, std::move(callback));
+    } else {
+        ++counts.scans;
+        callback({{{query.from, recent_.after}}, recent_.after});
+    }
 }
 
 TopicRanges TopicIndex::find_in_memory(const TopicQuery& query) const {

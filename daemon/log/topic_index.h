@@ -26,6 +26,12 @@ struct TopicRanges {
     Index upto{};
 };
 
+/// The number of searches since startup, by source. The simulator uses these counts.
+struct TopicSearchCounts {
+    uint64_t in_memory = 0, in_archives = 0, scans = 0;
+    uint64_t misses = 0;  // a reader found that the index lacks a row
+};
+
 /// The index of all topics over this member's applied log.
 class TopicIndex final : public Component, public LogListener {
 public:
@@ -43,6 +49,8 @@ public:
     void on_applied(const EntryHeader& header, const ApplyResult&) override;
     /// Drops the rows of archived entries and continues the rebuild.
     void end_turn() override;
+
+    TopicSearchCounts counts;
 
 private:
     /// The rows for the entries after `after` up to `upto`, in pages.

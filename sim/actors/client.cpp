@@ -36,6 +36,7 @@ void SimClient::start() {
     options.exactly_once = random_.chance(load_.producer_chance) || is_named_;
     options.automatic_batching = options.seed % 2 == 0;
     session_ = std::make_unique<client::Session>(machine_->io().network, machine_->io().clock, options);
+    if (load_.topics != 0) topic_reader_.emplace(*session_, oracle_, coverage_, load_.expects_corruption);
     machine_->set_handler(this);
     restart_pending_ = had_producer_ = false;
     producer_id_ = producer_epoch_ = 0;
@@ -50,6 +51,7 @@ void SimClient::kill() {
     tail_.reset();
     read_.reset();
     full_read_.reset();
+    topic_reader_.reset();
     session_.reset();
     machine_.reset();
     for (const PendingAppend& append : window_) {
@@ -100,6 +102,10 @@ void SimClient::end_turn(Instant now) {
     size_t tails = tail_.has_value() + read_.has_value() + full_read_.has_value();
     run_tail(now);
     run_read(now);
+    if (topic_reader_) {
+        has_new_work |= topic_reader_->poll();
+        has_new_work |= full_read_member_.empty() ? open_topic_read(now) : open_full_topic_read(now);
+    }
     run_full_read();
     has_new_work |= tails != size_t{tail_.has_value()} + read_.has_value() + full_read_.has_value();
     if (has_new_work) session_->end_turn(now);
@@ -120,13 +126,33 @@ bool SimClient::submit(bool is_probe) {
         ClientOracle::encode({number_, first.seq + i}, record, load_.is_incompressible);
         views[i] = record;
     }
-    if (session_->submit(client::Batch::encode({views.data(), count})) == 0) return false;
+    const std::span<const ByteView> records(views.data(), count);
+    client::Batch batch = load_.topics != 0 && !is_probe ? make_topic_batch(records) : client::Batch::encode(records);
+    if (load_.topics != 0) oracle_.on_submitted(first, batch);
+    if (batch.topic_id != 0) batch.topic.clear();
+    if (session_->submit(std::move(batch)) == 0) return false;
     seq_ += count;
     if (is_named_) named_sent_ += count;
     if (window_.empty()) last_outcome_at_ = kernel_.now();
     window_.push_back({first, count, oracle_.acked_end(), is_probe});
     if (history_ != nullptr) history_->on_append_submitted(kernel_.now(), number_, count);
     return true;
+}
+
+/// Consecutive batches usually have the same topic, or none, so that they can be combined. A condition expects the
+/// topic's committed end, and therefore races with every append in flight.
+client::Batch SimClient::make_topic_batch(std::span<const ByteView> records) {
+    std::vector<ByteView> metadata;
+    if (random_.chance(0.1))
+        for (ByteView record : records) metadata.push_back(record.first(ClientOracle::kRecordBytesMin));
+    client::Batch batch = client::Batch::encode(records, metadata);
+    if (random_.chance(0.3)) topic_ = random_.chance(0.2) ? "" : random_topic_name(random_, load_.topics);
+    batch.topic = topic_;
+    const TopicId id = oracle_.topics().find(topic_);
+    if (!topic_.empty() && random_.chance(0.1))
+        batch.expected_position = id == 0 ? random_.between(1, 2) : oracle_.topics().at(id).next_position();
+    if (random_.chance(0.05)) batch.topic_id = id;
+    return batch;
 }
 
 void SimClient::record_outcome(History::Outcome outcome, Lsn first) {
@@ -141,6 +167,7 @@ void SimClient::collect_outcomes() {
         window_.pop_front();
         last_outcome_at_ = kernel_.now();
         CHECK_EQ(result.count, append.count);
+        if (load_.topics != 0) oracle_.check_topic_result(append.first, result);
         switch (result.outcome) {
             case client::Outcome::committed:
                 record_outcome(History::Outcome::committed, result.first_lsn);
@@ -241,7 +268,7 @@ void SimClient::run_tail(Instant now) {
         coverage_.hit(CoveragePoint::tail_moved);
     }
     if (!tail_) {
-        client::TailOptions options;
+        client::TailOptions options{.with_topic_names = load_.topics != 0};
         options.from = client::StartPosition::lsn;
         if (random_.chance(0.2) && raw(tail_next_) > 1)
             tail_next_ = Lsn{raw(tail_next_) - random_.below(std::min<uint64_t>(raw(tail_next_), 50))};
@@ -261,7 +288,7 @@ void SimClient::run_tail(Instant now) {
             if (records[i].lsn != tail_next_)
                 fail_run("a tail returned LSN {}, expected LSN {}", records[i].lsn, tail_next_);
             ++tail_next_;
-            oracle_.on_delivered(records[i].lsn, records[i].data);
+            oracle_.on_delivered(records[i]);
         }
     }
     if (tail.has_ended() && tail.failure() && tail.failure()->code == Errc::damaged && !load_.expects_corruption)
@@ -279,7 +306,7 @@ void SimClient::run_read(Instant now) {
         }
         read_lsn_ = oracle_.acked_end() - 1;
         read_seen_ = false;
-        client::TailOptions options;
+        client::TailOptions options{.with_topic_names = load_.topics != 0};
         options.from = client::StartPosition::lsn;
         options.value = raw(read_lsn_);
         options.to = read_lsn_;
@@ -291,7 +318,7 @@ void SimClient::run_read(Instant now) {
     std::array<client::Record, 8> records;
     while (size_t count = read.next(records))
         for (size_t i = 0; i < count; ++i) {
-            oracle_.on_delivered(records[i].lsn, records[i].data);
+            oracle_.on_delivered(records[i]);
             read_seen_ |= records[i].lsn == read_lsn_;
         }
     if (!read.has_ended()) return;
@@ -306,6 +333,30 @@ void SimClient::run_read(Instant now) {
     next_read_ = now + random_interval(load_.reads_per_second);
 }
 
+/// Replaces the tail of a topic from time to time. Returns true if a tail was opened.
+bool SimClient::open_topic_read(Instant now) {
+    if (!appending_ || !load_.follow) return false;
+    const bool is_due = now >= next_topic_read_;
+    if (is_due) {
+        client::TailOptions options = topic_reader_->random_options(random_, random_topic_name(random_, load_.topics));
+        if (random_.chance(0.6)) options.member = random_member_name();
+        topic_reader_->open(options);
+        next_topic_read_ = now + (options.follow ? random_below(random_, seconds(4)) : seconds(3));
+    } else if (!topic_reader_->is_open()) {
+        next_topic_read_ = std::min(next_topic_read_, now + milliseconds(300));
+    }
+    machine_->io().clock.wake_at(next_topic_read_);
+    return is_due;
+}
+
+/// Opens a tail of an entire topic for read_all(), unless one is open or has completed. Returns true if it did.
+bool SimClient::open_full_topic_read(Instant now) {
+    if (topic_reader_->is_open() || topic_reader_->is_complete()) return false;
+    topic_reader_->open({.member = full_read_member_, .topic = random_topic_name(random_, load_.topics)});
+    machine_->io().clock.wake_at(now + milliseconds(200));  // the tail may fail without any event
+    return true;
+}
+
 void SimClient::read_all(const std::string& name) {
     full_read_member_ = name;
     full_read_end_ = -1;
@@ -315,9 +366,9 @@ void SimClient::read_all(const std::string& name) {
 }
 
 void SimClient::run_full_read() {
-    if (full_read_member_.empty() || full_read_end_ >= 0) return;
+    if (full_read_member_.empty() || full_read_end_ >= 0 || (topic_reader_ && !topic_reader_->is_complete())) return;
     if (!full_read_) {
-        client::TailOptions options;
+        client::TailOptions options{.with_topic_names = load_.topics != 0};
         options.member = full_read_member_;
         full_read_lsn_ = 0;
         full_read_ = session_->open_tail(options);
@@ -331,7 +382,7 @@ void SimClient::run_full_read() {
                 full_read_lsn_ = static_cast<int64_t>(raw(records[i].lsn)) - 1;
             if (raw(records[i].lsn) != static_cast<uint64_t>(++full_read_lsn_))
                 fail_run("a tail of {} has a gap at LSN {}", full_read_member_, full_read_lsn_);
-            oracle_.on_delivered(records[i].lsn, records[i].data);
+            oracle_.on_delivered(records[i]);
         }
     if (!tail.has_ended()) return;
     if (!tail.failure())

@@ -7,6 +7,7 @@
 
 #include "client/session.h"
 #include "sim/actors/context.h"
+#include "sim/actors/topic_reader.h"
 #include "sim/checks/client_oracle.h"
 #include "sim/world/machine.h"
 
@@ -30,6 +31,7 @@ struct ClientLoad {
     bool restarts_often = false;
     bool expects_corruption = false;  // if true, a tail may fail with Errc::damaged
     bool is_incompressible = false;
+    uint32_t topics = 0;  // the number of topic names to use; requires InvariantChecker::topics unless 0
 };
 
 /// A client process that appends records, tails the log and makes linearizable reads. It reports every result
@@ -52,7 +54,7 @@ public:
     bool is_running() const { return session_ != nullptr; }
     /// Performs a scheduled restart, for example after the client's producer was fenced or evicted.
     void fire(uint32_t kind, uint64_t data) override;
-    /// Enables or disables new appends. Pending appends still complete.
+    /// Enables or disables new appends and new tails of topics. Pending appends still complete.
     void set_appending(bool on) { appending_ = on; }
     /// Returns the number of appends that have no outcome yet.
     size_t outstanding() const { return window_.size(); }
@@ -63,12 +65,17 @@ public:
     /// Throws Violation if pending appends have had no outcome for more than twice the client's timeout. Does
     /// nothing while the client is paused.
     void check_deadline(Instant now) const;
+    /// Throws Violation if a tail of a topic has stalled. Requires that the cluster has been idle for a while.
+    void check_caught_up() const {
+        if (topic_reader_) topic_reader_->check_caught_up();
+    }
     uint32_t number() const { return number_; }
 
     /// Submits a one-record append to test liveness, unless an earlier probe is still pending.
     void probe();
     uint64_t probes_acked() const { return probes_acked_; }
-    /// Starts reading the whole log from the member `name`, and retries until the read succeeds.
+    /// Starts reading the whole log from the member `name`, and retries until the read succeeds. If the load has
+    /// topics, first reads one entire topic from that member.
     void read_all(const std::string& name);
     /// Returns the last LSN that read_all() read, or -1 if the read has not completed.
     int64_t full_read_end() const { return full_read_end_; }
@@ -84,6 +91,7 @@ private:
         bool is_probe;
     };
     bool submit(bool is_probe);
+    client::Batch make_topic_batch(std::span<const ByteView> records);
     void collect_outcomes();
     /// Records the outcome of the oldest pending append in the run's history.
     void record_outcome(History::Outcome outcome, Lsn first = {});
@@ -92,6 +100,8 @@ private:
     void check_record_count(const client::ProducerInfo& info);
     void run_tail(Instant now);
     void run_read(Instant now);
+    bool open_topic_read(Instant now);
+    bool open_full_topic_read(Instant now);
     void run_full_read();
     Duration random_interval(double per_second);
     const std::string& random_member_name();
@@ -106,6 +116,8 @@ private:
     ClockModel clock_;
     std::unique_ptr<Machine> machine_;
     std::unique_ptr<client::Session> session_;
+    std::optional<TopicReader> topic_reader_;  // uses session_
+    std::string topic_;                        // of the most recent append
     std::deque<PendingAppend> window_;
     std::vector<std::byte> scratch_;
     uint64_t seq_ = 0, acked_ = 0, probes_acked_ = 0;
@@ -118,7 +130,7 @@ private:
     uint64_t named_acked_ = 0, named_sent_ = 0, named_id_ = 0;
     bool had_producer_ = false;  // if true, a new producer ID means that the old one was evicted
     Lsn last_committed_{};       // the last LSN that this session committed
-    Instant next_append_{}, next_read_{}, tail_until_{};
+    Instant next_append_{}, next_read_{}, tail_until_{}, next_topic_read_{};
     Instant last_outcome_at_{};  // when the current wait for an outcome began
     std::optional<client::TailId> tail_, read_, full_read_;
     Lsn tail_next_{1}, read_lsn_{};

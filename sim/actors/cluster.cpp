@@ -38,11 +38,14 @@ snapshot::Genesis make_genesis(const ClusterOptions& options) {
     return genesis;
 }
 
-snapshot::RestorePlan make_restore_plan(const ClusterOptions& options, uint32_t source_members) {
+snapshot::RestorePlan make_restore_plan(const ClusterOptions& options, uint32_t source_members,
+                                        const snapshot::BackupReader& backup) {
     snapshot::RestorePlan plan;
     plan.cluster_id = {0x4e57, options.members};
     plan.cluster_name = "restored";
     plan.members = make_members(options, plan.cluster_id, source_members);
+    if (options.restore_lsn != Lsn{})
+        plan.restore_point = snapshot::find_restore_point(backup, {.value = raw(options.restore_lsn)}).value();
     return plan;
 }
 
@@ -52,8 +55,8 @@ snapshot::Genesis restored_genesis(const ClusterOptions& options, const std::str
     SimStorage storage;
     SimFiles files(storage);
     const snapshot::BackupReader reader = write_and_open_backup(files, "/save", backup);
-    auto restored = snapshot::restore_data_dir(files, "/data", reader, make_restore_plan(options, source_members),
-                                               NodeId{source_members + 1});
+    auto restored = snapshot::restore_data_dir(
+        files, "/data", reader, make_restore_plan(options, source_members, reader), NodeId{source_members + 1});
     CHECK(restored.has_value());
     return restored->genesis;
 }
@@ -251,6 +254,7 @@ void Cluster::start(uint32_t number) {
         kernel_.schedule_in(microseconds(1), actor_, clean_up, uint64_t{number} | members_[number]->start_count << 16);
     };
     member.repaired = {};
+    member.topic_searches = {};
     process.machine.run([&] { open_node(number, process); });
     if (process.start_error) on_process_exit(number);
 }
@@ -281,6 +285,7 @@ daemon::NodeOptions Cluster::node_options(uint32_t number) const {
     options.settings.log.disk_free_reserve = options_.segment_bytes * options_.disk_free_reserve;
     options.state_limits = options_.state;
     options.prefer_archives = options_.archives_first;
+    options.rebuild_topic_rows = options_.rebuild_topic_rows;
     options.transfer_chunk_bytes = options_.transfer_part_bytes;
     options.simulated = true;
     options.black_box = false;  // the seed already reproduces the run
@@ -338,6 +343,7 @@ void Cluster::start_node(uint32_t number, Process& process) {
         if (repaired.holes > member.repaired.holes) coverage_.hit(CoveragePoint::hole_repaired);
         if (repaired.files > member.repaired.files) coverage_.hit(CoveragePoint::file_repaired);
         member.repaired = repaired;
+        if (checker_.topics) check_topic_searches(number, process.node->topic_search_counts());
         if (kernel_.event_count() % 16 == 0) check_resource_use(number, *process.node);
         if (member.stopping && process.node->is_stopped())
             throw ProcessExit(ProcessExit::fatal, ExitCode::ok, "stopped");
@@ -548,8 +554,8 @@ snapshot::Genesis Cluster::restore_data_dir(uint32_t number, const std::string& 
     snapshot::Genesis genesis;
     {
         const snapshot::BackupReader reader = write_and_open_backup(files, "/save", backup);
-        auto restored = snapshot::restore_data_dir(files, kDataDir, reader,
-                                                   make_restore_plan(options_, source_members_), NodeId{number});
+        auto restored = snapshot::restore_data_dir(
+            files, kDataDir, reader, make_restore_plan(options_, source_members_, reader), NodeId{number});
         CHECK(restored.has_value());
         genesis = restored->genesis;
         wal::Options log = wal_options(number);
@@ -581,6 +587,15 @@ void Cluster::check_resource_use(uint32_t number, const daemon::Node& node) cons
         fail_run("n{} has only {} bytes free on a disk of the documented size", number, free);
     // A false alarm would stop compaction for an hour.
     if (node.has_divergent_member()) fail_run("n{} reports that the members have diverged: {}", number, node.dump());
+}
+
+/// A tail scans the log if the index lacks a row, so clients cannot detect that error.
+void Cluster::check_topic_searches(uint32_t number, const daemon::TopicSearchCounts& counts) {
+    if (counts.misses != 0) fail_run("the topic index of n{} lacks a row", number);
+    const daemon::TopicSearchCounts before = std::exchange(members_[number]->topic_searches, counts);
+    coverage_.hit(CoveragePoint::topic_rows_in_memory, counts.in_memory - before.in_memory);
+    coverage_.hit(CoveragePoint::topic_rows_in_archives, counts.in_archives - before.in_archives);
+    coverage_.hit(CoveragePoint::topic_log_scanned, counts.scans - before.scans);
 }
 
 void Cluster::maybe_check_recovery(uint32_t number, double chance) {

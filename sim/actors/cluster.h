@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "daemon/log/topic_index.h"
 #include "daemon/node.h"
 #include "sim/actors/context.h"
 #include "sim/checks/history_recorder.h"
@@ -30,12 +31,13 @@ struct ClusterOptions {
     uint64_t read_bytes_per_second = 0;                 // see DiskModel
     uint32_t disk_free_min = 2, disk_free_reserve = 1;  // in segments
     uint64_t scrub_rate = 0;
-    bool archives_first = false;
+    bool archives_first = false, rebuild_topic_rows = true;
     uint32_t transfer_part_bytes = 4096;
     uint64_t transfer_rate = 1u << 30;
     uint64_t batch_bytes_max = 64u << 10, in_flight_bytes_max = 256u << 10;
     uint64_t append_queue_bytes_max = 64u << 20;
     bool use_tls = false;  // members and clients present certificates, as with TLS
+    Lsn restore_lsn{};     // a restore keeps the records up to this LSN; 0 keeps the entire backup
     daemon::StateLimits state{.producers_max = 64,
                               .results_each_max = 128,
                               .results_total_max = 1024,
@@ -178,7 +180,8 @@ private:
         std::string last_exit_message{};
         Incarnation incarnation;
         uint64_t start_count = 0;
-        daemon::Node::RepairCounts repaired;  // by the current process
+        daemon::Node::RepairCounts repaired;       // by the current process
+        daemon::TopicSearchCounts topic_searches;  // by the current process
         bool retired = false, sync_failure_expected = false, corruption_expected = false, stopping = false;
         bool readdressed = false;       // set_peer_address() has overridden the address
         bool stale = false;             // runs on an old disk image or the wrong backup
@@ -205,6 +208,7 @@ private:
     void on_killed_inside_job(uint32_t number);
     void record_exit(uint32_t number, Member& member, ExitCode code);
     void check_resource_use(uint32_t number, const daemon::Node& node) const;
+    void check_topic_searches(uint32_t number, const daemon::TopicSearchCounts& counts);
     void trace(uint32_t number, std::string_view text);
 
     ClusterOptions options_;

@@ -166,6 +166,19 @@ void randomize_segment_growth(Knobs& knobs, uint64_t seed) {
     if (Random(seed ^ 0x5e9b0).chance(0.5)) knobs.cluster.first_segment_bytes = 32u << 10;
 }
 
+/// Half of the runs use topics. Only those runs restore to a point, so the others do not depend on this function.
+void randomize_topics(Knobs& knobs, Profile profile, uint64_t seed) {
+    Random random(seed ^ 0x70c0de ^ static_cast<uint64_t>(profile) << 32);
+    if (random.chance(0.5)) return;
+    knobs.load.topics = static_cast<uint32_t>(random.between(2, 6));
+    if (random.chance(0.3)) knobs.cluster.state.topics.topics_max = random.between(1, knobs.load.topics - 1);
+    knobs.topic_operator_every = random_time(random, milliseconds(300), seconds(4));
+    // Two backups that are restored to the same point do not differ.
+    knobs.has_restore_point = random.chance(0.7) && !knobs.one_uses_other_backup;
+    // A rebuild usually ends before the first reader arrives.
+    knobs.cluster.rebuild_topic_rows = random.chance(0.6);
+}
+
 /// In the profile `bounded`, the disks have the size that docs/reference.md requires for the retention
 /// policy, with one archive in place of 64 MiB. The records are either so small that padding dominates, or so
 /// large that a member that was down has to fetch all archives again.
@@ -204,6 +217,14 @@ void describe_network(const NetModel& net, const auto& number) {
     number("double", net.datagram_duplicate);
     number("reorder", net.datagram_reorder);
     number("stray_s", static_cast<double>(net.reorder_delay_max.ns) / 1e9);
+}
+
+void describe_topics(const Knobs& knobs, const auto& number) {
+    const uint64_t topics_max = knobs.cluster.state.topics.topics_max;
+    number("topics", knobs.load.topics);
+    if (topics_max < knobs.load.topics) number("topics_max", static_cast<double>(topics_max));
+    number("no_rebuild", !knobs.cluster.rebuild_topic_rows);
+    number("restore_point", knobs.source_members != 0 && knobs.has_restore_point);
 }
 
 }  // namespace
@@ -253,6 +274,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     randomize_tls(knobs, seed);
     randomize_segment_growth(knobs, seed);
     randomize_disks(knobs, profile, seed);
+    randomize_topics(knobs, profile, seed);
     return knobs;
 }
 
@@ -312,6 +334,7 @@ std::string Knobs::text() const {
     flag("[keeping]", log_operator);
     if (log_operator) number("every_s", static_cast<double>(log_operator_every.ns) / 1e9);
     if (slow_archives > Duration{}) number("slow_archives_s", static_cast<double>(slow_archives.ns) / 1e9);
+    describe_topics(*this, number);
     flag("[damage]", corruption);
     if (corruption) number("every_s", static_cast<double>(corruption_every.ns) / 1e9);
     return line;

@@ -24,9 +24,11 @@ struct Knobs {
     uint64_t retention_bytes = 0;  // retention policy set before the clients start; 0 for none
     /// A delay added to each archive job of n1 until its disk is healed, so that trims overtake archiving.
     Duration slow_archives{};
-    uint32_t source_members = 0;         // size of the cluster whose backup is restored; 0 for none
-    bool one_uses_other_backup = false;  // one member is restored from a different backup, same cluster ID
-    uint32_t operators = 1;              // the number of operators that change the membership
+    uint32_t source_members = 0;                 // size of the cluster whose backup is restored; 0 for none
+    bool one_uses_other_backup = false;          // one member is restored from a different backup, same cluster ID
+    bool has_restore_point = false;              // the restore drops the end of the backup
+    Duration topic_operator_every = seconds(2);  // applies if `load` has topics
+    uint32_t operators = 1;                      // the number of operators that change the membership
     /// Each operator starts a change at intervals of one to three times this duration.
     Duration change_every_min = milliseconds(1700);
     double change_crash_chance = 0.15;  // probability of a crash after each step of a change

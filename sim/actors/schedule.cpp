@@ -26,6 +26,8 @@ Schedule Schedule::generate(const Knobs& knobs, uint64_t seed) {
     for (uint32_t i = 0; i < knobs.operators; ++i)
         add(knobs.churn, Group::change, knobs.change_every_min, knobs.change_every_min * 3);
     add(knobs.log_operator, Group::retention, knobs.log_operator_every / 2, knobs.log_operator_every * 3 / 2);
+    // A quiet run is checked more strictly if it has no events.
+    add(knobs.load.topics != 0 && !schedule.events.empty(), Group::topic, {}, knobs.topic_operator_every * 2);
     std::ranges::stable_sort(schedule.events, {}, &Event::at);
     return schedule;
 }
@@ -41,6 +43,7 @@ void Schedule::apply_to(Knobs& knobs) const {
     if (disabled.contains("drift")) knobs.rate_spread = 0;
     if (disabled.contains("strikes")) knobs.change_crash_chance = 0;
     if (disabled.contains("restore")) knobs.source_members = 0;
+    if (disabled.contains("topics")) knobs.load.topics = 0;
 }
 
 }  // namespace raftd::sim

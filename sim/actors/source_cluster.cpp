@@ -14,29 +14,24 @@ ClusterOptions source_options(ClusterOptions options, uint32_t members) {
     return options;
 }
 
-std::vector<RecordId> records_of(const snapshot::BackupReader& backup) {
-    std::vector<RecordId> records;
+std::string entries_of(const snapshot::BackupReader& backup) {
+    std::string entries;
     for (size_t i = 0; i < backup.snapshot().archives.size(); ++i) {
         auto reader = backup.open_archive(i);
         CHECK(reader.has_value());
         for (size_t frame = 0; frame < reader->frames().size(); ++frame) {
             auto content = reader->read_frame(frame);
             CHECK(content.has_value());
-            EntryCursor cursor(*content);
-            while (const EntryHeader* header = cursor.next()) {
-                if (header->kind != EntryKind::batch) continue;
-                RecordReader in(*header, cursor.body());
-                while (auto record = in.next()) CHECK(ClientOracle::decode(*record, records.emplace_back()));
-            }
+            entries += as_text(*content);
         }
     }
-    return records;
+    return entries;
 }
 
 }  // namespace
 
 SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members,
-                             uint32_t restored_members)
+                             uint32_t restored_members, uint32_t topics)
     : kernel_(context.kernel),
       cluster_(std::make_unique<Cluster>(context, source_options(options, members))),
       oracle_(std::make_unique<ClientOracle>(cluster_->checker(), context.coverage)) {
@@ -45,10 +40,12 @@ SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options,
     for (uint32_t i = 0; i < 2; ++i) {
         ClientLoad load;
         load.appends_per_second = 20;
+        load.topics = topics;
         load.tail_lifetime = seconds(600);  // keep the same tail open
         load.producer_chance = 1;           // always resend unanswered appends
         clients_.push_back(std::make_unique<SimClient>(context, *oracle_, kFirstClient + i, names, load));
     }
+    if (topics != 0) topic_operator_.emplace(context, *cluster_, 195, topics);
     for (uint32_t i = 1; i <= members; ++i) cluster_->start(i);
     for (auto& client : clients_) client->start();
 }
@@ -57,6 +54,10 @@ bool SourceCluster::run_until_backup(bool take_second) {
     Index snapshot_index{};
     const Instant until = kernel_.now() + seconds(60);
     while (kernel_.now() < until) {
+        if (topic_operator_) {
+            Schedule::Event event{{}, Schedule::Group::topic, static_cast<uint32_t>(kernel_.random.next())};
+            topic_operator_->start_operation(event);
+        }
         kernel_.run_until(kernel_.now() + milliseconds(200));
         const daemon::Node* node = cluster_->node(1);
         if (node->snapshot() == nullptr || raw(node->snapshot()->at.lsn_next) <= kRecordsMin) continue;
@@ -72,13 +73,41 @@ bool SourceCluster::run_until_backup(bool take_second) {
         snapshot_index = cluster_->node(1)->snapshot()->at.index;
         SimStorage storage;
         SimFiles copies(storage);
-        records_ = records_of(write_and_open_backup(copies, "/save", backup_));
+        entries_ = entries_of(write_and_open_backup(copies, "/save", backup_));
         if (!take_second) return true;
     }
     return !backup_.empty();
 }
 
+Lsn SourceCluster::choose_restore_point() {
+    const uint64_t lsn_min = kernel_.random.between(1, records().size());
+    for (EntryCursor cursor(as_bytes(entries_));;) {
+        const Lsn last = point_after(*cursor.next()).lsn_next - 1;
+        if (raw(last) < lsn_min) continue;
+        entries_.resize(cursor.offset());
+        return last;
+    }
+}
+
+std::vector<RecordId> SourceCluster::records() const {
+    std::vector<RecordId> records;
+    for (EntryCursor cursor(as_bytes(entries_)); const EntryHeader* header = cursor.next();) {
+        if (header->kind != EntryKind::batch) continue;
+        RecordReader in(*header, cursor.body());
+        while (auto record = in.next()) CHECK(ClientOracle::decode(*record, records.emplace_back()));
+    }
+    return records;
+}
+
+void SourceCluster::replay(TopicChecker& checker) const {
+    for (EntryCursor cursor(as_bytes(entries_)); const EntryHeader* header = cursor.next();) {
+        checker.on_created(cursor.entry());
+        checker.on_committed(header->chain);
+    }
+}
+
 void SourceCluster::shut_down() {
+    topic_operator_.reset();
     for (uint32_t i = 1; i <= cluster_->count(); ++i) cluster_->kill(i);
     kernel_.run_until(kernel_.now() + milliseconds(100));
     for (const auto& client : clients_) acked_at_shutdown_ += client->acked();

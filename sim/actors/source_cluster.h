@@ -8,6 +8,7 @@
 
 #include "sim/actors/client.h"
 #include "sim/actors/cluster.h"
+#include "sim/actors/topic_operator.h"
 
 namespace raftd::sim {
 
@@ -17,8 +18,9 @@ namespace raftd::sim {
 class SourceCluster {
 public:
     /// Starts a cluster of `members` members and two clients. The clients also know the addresses of the next
-    /// `restored_members` hosts, which the restored cluster will use.
-    SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members, uint32_t restored_members);
+    /// `restored_members` hosts, which the restored cluster will use. `topics` is the number of topic names to use.
+    SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members, uint32_t restored_members,
+                  uint32_t topics = 0);
 
     /// Runs the simulation until the cluster has a snapshot that contains records, and saves it as backup().
     /// If `take_second` is true, also tries to save a later snapshot as later_backup(). Returns false if no
@@ -30,8 +32,13 @@ public:
     /// Returns the second backup from run_until_backup(), or an empty string if there is none.
     const std::string& later_backup() const { return later_backup_; }
     uint32_t members() const { return cluster_->count(); }
+    /// Returns the last LSN of a random batch in backup(), and removes everything after that batch from the results of
+    /// records() and replay().
+    Lsn choose_restore_point();
     /// Returns the records in backup(), in LSN order.
-    const std::vector<RecordId>& records() const { return records_; }
+    std::vector<RecordId> records() const;
+    /// Passes the entries in backup() to `checker` as committed.
+    void replay(TopicChecker& checker) const;
     /// Returns true if no append of this cluster's clients was acknowledged after shut_down(). Such an
     /// acknowledgment could only come from the restored cluster.
     bool has_no_new_acks() const;
@@ -45,7 +52,8 @@ private:
     std::unique_ptr<ClientOracle> oracle_;
     std::vector<std::unique_ptr<SimClient>> clients_;
     std::string backup_, later_backup_;
-    std::vector<RecordId> records_;
+    std::optional<TopicOperator> topic_operator_;
+    std::string entries_;  // the encoded entries of backup_
     uint64_t acked_at_shutdown_ = 0;
 };
 

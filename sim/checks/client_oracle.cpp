@@ -75,6 +75,47 @@ void ClientOracle::assign_lsn(RecordId id, uint64_t lsn, const char* verb) {
     state.lsn = lsn;
     if (raw(checker_.committed_lsn_end()) <= lsn)
         fail_run("{} was {} at LSN {} before it was committed", describe(id), verb, lsn);
+    if (checker_.topics && id.client < first_source_client_) check_location(id, state);
+}
+
+void ClientOracle::check_location(RecordId id, const RecordState& state) const {
+    const Submission& sent = submissions_[state.submission];
+    const auto [topic, position] = topics().locate(Lsn{state.lsn});
+    if (topic == 0 ? !sent.topic.empty() : topics().at(topic).name != sent.topic)
+        fail_run("{} was sent to topic `{}` but is in topic {}", describe(id), sent.topic, topic);
+    if (sent.expected_position != 0 && position != sent.expected_position + id.seq - sent.first_seq)
+        fail_run("{} is at position {}, but its batch expected {}", describe(id), position, sent.expected_position);
+}
+
+void ClientOracle::on_submitted(RecordId first, const client::Batch& batch) {
+    for (uint32_t i = 0; i < batch.count; ++i)
+        state_of({first.client, first.seq + i}).submission = static_cast<uint32_t>(submissions_.size());
+    submissions_.push_back({batch.topic, first.seq, batch.expected_position, batch.has_metadata, commit_mark()});
+}
+
+void ClientOracle::check_topic_result(RecordId first, const client::AppendResult& result) {
+    const Submission& sent = submissions_[state_of(first).submission];
+    if (result.outcome == client::Outcome::committed && result.first_lsn != Lsn{}) {
+        const auto [topic, position] = topics().locate(result.first_lsn);
+        const bool is_forgotten = result.is_duplicate && result.first_position == 0;
+        if (result.topic != topic || (result.first_position != position && !is_forgotten))
+            fail_run("{} was acknowledged at position {} of topic {} but is at position {} of topic {}",
+                     describe(first), result.first_position, result.topic, position, topic);
+        coverage_.hit(CoveragePoint::topic_append_repeated, result.is_duplicate && result.first_position != 0);
+    }
+    if (result.outcome != client::Outcome::refused) return;
+    coverage_.hit(CoveragePoint::topic_limit, result.error->reason == Reason::topic_limit);
+    if (result.error->reason == Reason::no_topic) {
+        topics().check_missing(sent.topic, result.topic, sent.sent_at);
+        coverage_.hit(CoveragePoint::topic_append_deleted, result.topic != 0);
+    } else if (result.refusal == client::Refusal::condition) {
+        const TopicChecker::Topic& topic = topics().at(result.topic);
+        const uint64_t observed = raw(result.observed);
+        if (observed == sent.expected_position || observed < topic.position_at(sent.sent_at.lsn_end) ||
+            observed > topic.next_position())
+            fail_run("{} was refused with the wrong next position {}", describe(first), observed);
+        coverage_.hit(CoveragePoint::topic_position_taken, observed > sent.expected_position);
+    }
 }
 
 void ClientOracle::on_acked(RecordId first, uint32_t count, Lsn lsn, Lsn lsn_min) {
@@ -117,9 +158,9 @@ void ClientOracle::on_unknown(RecordId first, uint32_t count) {
 
 void ClientOracle::add_restored_records(const std::vector<RecordId>& records) {
     for (const RecordId& id : records) {
+        first_source_client_ = std::min(first_source_client_, id.client);
         assign_lsn(id, raw(acked_end_), "restored");
         state_of(id).status = AppendStatus::acked;
-        first_source_client_ = std::min(first_source_client_, id.client);
         acked_end_ = acked_end_ + 1;
     }
 }
@@ -134,6 +175,22 @@ void ClientOracle::on_delivered(Lsn lsn, ByteView record) {
         fail_run("{} was refused but is in the log at LSN {}", describe(id), lsn);
     if (state.status == AppendStatus::unknown && state.lsn == 0) coverage_.hit(CoveragePoint::append_unknown_landed);
     assign_lsn(id, raw(lsn), "delivered");
+}
+
+void ClientOracle::on_delivered(const client::Record& record) {
+    on_delivered(record.lsn, record.data);
+    if (!checker_.topics) return;
+    if (topics().locate(record.lsn) != TopicChecker::Location{record.topic, record.position})
+        fail_run("LSN {} was delivered as position {} of topic {}", record.lsn, record.position, record.topic);
+    const TopicChecker::Topic* topic = record.topic != 0 ? &topics().at(record.topic) : nullptr;
+    const bool may_lack_name = topic == nullptr || topic->deleted_at != Index{};
+    if (record.topic_name.empty() ? !may_lack_name : topic == nullptr || record.topic_name != topic->name)
+        fail_run("LSN {} was delivered with the wrong topic name `{}`", record.lsn, record.topic_name);
+    const RecordId id = records_by_lsn_[raw(record.lsn)];
+    const bool has_metadata = id.client < first_source_client_ ? submissions_[state_of(id).submission].has_metadata
+                                                               : !record.metadata.empty();
+    if (as_text(record.metadata) != as_text(record.data.first(has_metadata ? kRecordBytesMin : 0)))
+        fail_run("{} was delivered with the wrong metadata", describe(id));
 }
 
 void ClientOracle::check_complete(Lsn end) const {

@@ -4,6 +4,8 @@
 // - LSNs have no gaps, and each LSN has exactly one record.
 // - An append that was acknowledged before another append was sent has the lower LSN.
 // - A linearizable read sees every append that was acknowledged before the read began (checked by SimClient).
+// - In a run with topics, each record has the topic, the expected position and the metadata that it was sent with.
+//   Positions are unique, so at most one of two appends that expect the same position is committed.
 //
 // Each record contains its client and sequence number, so a record that is read identifies its append.
 #pragma once
@@ -11,6 +13,8 @@
 #include <string>
 #include <vector>
 
+#include "client/batch.h"
+#include "client/types.h"
 #include "sim/checks/invariant_checker.h"
 
 namespace raftd::sim {
@@ -52,6 +56,16 @@ public:
     void on_unknown(RecordId first, uint32_t count);
     /// Records that a reader received `record` at `lsn`, and checks the record against earlier observations.
     void on_delivered(Lsn lsn, ByteView record);
+    /// Like on_delivered() for the record's LSN and data, but also checks its topic, position, topic name and metadata.
+    void on_delivered(const client::Record& record);
+    /// Records the topic, the condition and the metadata flag of a batch. A record's metadata must be its first
+    /// kRecordBytesMin bytes. Requires a run with topics.
+    void on_submitted(RecordId first, const client::Batch& batch);
+    /// Checks the position or the refusal in the result of an append that was passed to on_submitted().
+    void check_topic_result(RecordId first, const client::AppendResult& result);
+    const TopicChecker& topics() const { return *checker_.topics; }
+    CommitMark commit_mark() const { return checker_.commit_mark(); }
+    uint64_t committed_time_ms() const { return checker_.committed_time_ms(); }
     uint64_t records_acked() const { return acked_; }
     /// Returns the first LSN that every member must still be able to serve. Earlier records were trimmed.
     Lsn first_lsn() const { return checker_.first_lsn(); }
@@ -64,8 +78,16 @@ private:
     enum class AppendStatus : uint8_t { pending, acked, refused, unknown };
     struct RecordState {
         AppendStatus status = AppendStatus::pending;
+        uint32_t submission = 0;  // index into submissions_
         uint64_t lsn = 0;
     };
+    struct Submission {
+        std::string topic;
+        uint64_t first_seq = 0, expected_position = 0;
+        bool has_metadata = false;
+        CommitMark sent_at;
+    };
+    void check_location(RecordId id, const RecordState& state) const;
     RecordState& state_of(RecordId id);
     void assign_lsn(RecordId id, uint64_t lsn, const char* verb);
     static std::string describe(RecordId id);
@@ -75,6 +97,7 @@ private:
     std::vector<std::vector<RecordState>> records_by_client_;  // [client][seq]
     std::vector<RecordId> records_by_lsn_;                     // client 0 means not yet known
     uint32_t first_source_client_ = UINT32_MAX;                // clients from this number up used the source cluster
+    std::vector<Submission> submissions_{1};                   // the first one stands for all plain appends
     Lsn acked_end_{1};
     uint64_t acked_ = 0;
 };

@@ -119,6 +119,17 @@ constexpr PointInfo kPoints[] = {
     {"log_end_corrupted", profile_set({Profile::damage})},
     {"log_rolled_back", profile_set({Profile::damage})},
     {"majority_corrupt", kNoProfiles},
+    {"topic_position_taken", kFaultProfiles},
+    {"topic_append_deleted", kFaultProfiles},
+    {"topic_append_repeated", kSwarm},
+    {"topic_limit", kFaultProfiles},
+    {"topic_read_deleted", kFaultProfiles},
+    {"topic_read_trimmed", kSwarm},
+    {"topic_start_trimmed", kSwarm},
+    {"topic_rows_in_memory", kFaultProfiles},
+    {"topic_rows_in_archives", kFaultProfiles},
+    {"topic_log_scanned", kCrashProfiles},
+    {"restored_to_point", profile_set({Profile::restored})},
 };
 static_assert(std::size(kPoints) == kCoveragePointCount);
 

@@ -116,9 +116,20 @@ enum class CoveragePoint : uint8_t {
     restored_otherwise,  // one member was restored from a different backup
     killed_inside_job,   // the process was killed at a disk call, and the page cache survived
     lookup_failed,
-    log_end_corrupted,  // several blocks at the end of the log were corrupted
-    log_rolled_back,    // only wal/ was replaced by an older copy
-    majority_corrupt,   // membership changes left too few intact voters, so only safety was checked
+    log_end_corrupted,       // several blocks at the end of the log were corrupted
+    log_rolled_back,         // only wal/ was replaced by an older copy
+    majority_corrupt,        // membership changes left too few intact voters, so only safety was checked
+    topic_position_taken,    // a conditional append lost the race for its position
+    topic_append_deleted,    // an append was refused because its topic was deleted
+    topic_append_repeated,   // a retry received the position of the first attempt
+    topic_limit,             // an append was refused because there were too many topics
+    topic_read_deleted,      // a deletion ended a tail that had returned records
+    topic_read_trimmed,      // a tail of a topic requested a trimmed position
+    topic_start_trimmed,     // a tail from the first record started after position 1
+    topic_rows_in_memory,    // a member searched the index rows in memory
+    topic_rows_in_archives,  // a member searched the index rows of archives
+    topic_log_scanned,       // a restarted member scanned the log because it had no rows yet
+    restored_to_point,       // the restore dropped the end of the backup
     count_,
 };
 inline constexpr size_t kCoveragePointCount = static_cast<size_t>(CoveragePoint::count_);

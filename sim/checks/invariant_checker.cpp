@@ -166,6 +166,7 @@ void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
 
 void InvariantChecker::check_state(uint32_t number, const daemon::State& state) {
     if (state.applied() > Index{committed()}) fail(number, "applied an uncommitted entry");
+    if (topics && state.applied() == Index{committed()}) topics->check_table(state.topics());
     const uint64_t digest = state.digest();
     auto [at, is_new] = states_.try_emplace(state.applied(), StateDigest{digest, number});
     if (at->second.digest != digest)
@@ -217,6 +218,7 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
     for (uint64_t at = keep + 1; at <= last; ++at) {
         std::optional<LogPoint> point = at == last ? end : node.log_at(Index{at});
         if (!point) fail(number, "a new entry is not in memory");
+        if (topics && !find_version(at, point->chain)) topics->on_created(node.log_entry(Index{at}).view());
         record_entry(number, *point, member.chains.back());
         member.chains.push_back(point->chain);
     }
@@ -357,6 +359,7 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
             fail(number, "committed a log that conflicts with earlier committed entries");
         for (uint64_t at = known + 1; at <= to; ++at) {
             committed_.push_back(member.chains[at]);
+            if (topics) topics->on_committed(member.chains[at]);
             if (find_version(at, member.chains[at])->term != last) coverage_.hit(CoveragePoint::old_term_committed);
         }
         configs.commit_upto(number, to);

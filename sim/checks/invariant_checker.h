@@ -13,6 +13,7 @@
 // - State: members with the same applied index have the same replicated state.
 // - Configurations: see sim/checks/config_checker.h. Only a committed configuration can make a member
 //   consider itself removed.
+// - Topics: see sim/checks/topic_checker.h.
 //
 // The cost of a check is proportional to the changes in the turn.
 #pragma once
@@ -28,6 +29,7 @@
 #include "sim/checks/coverage.h"
 #include "sim/checks/log_time_checker.h"
 #include "sim/checks/read_index_checker.h"
+#include "sim/checks/topic_checker.h"
 #include "sim/world/network.h"
 
 namespace raftd::sim {
@@ -92,6 +94,7 @@ public:
 
     LogTimeChecker log_time;
     ConfigChecker configs;
+    std::optional<TopicChecker> topics;  // if needed, must be set before any member starts
 
     /// Returns the highest index that any member has committed.
     uint64_t committed() const { return committed_.size() - 1; }
@@ -99,6 +102,7 @@ public:
     Lsn committed_lsn_end() const { return lsn_end_; }
     /// Returns the first LSN that every member must still have. Earlier records were trimmed.
     Lsn first_lsn() const { return first_lsn_; }
+    CommitMark commit_mark() const { return {Index{committed()}, first_lsn_, lsn_end_}; }
     /// Returns the chain value of the committed entry at `index`.
     uint64_t commit_chain(uint64_t index) const { return committed_[index]; }
     /// Returns the running leader with the highest term, or 0 if there is no leader.

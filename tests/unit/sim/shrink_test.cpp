@@ -42,7 +42,7 @@ TEST(SimShrink, ProducesMinimalScheduleForSameFailure) {
     EXPECT_EQ(remaining.events.size(), 2u);
     EXPECT_EQ(remaining.clients, 1u);
     EXPECT_LE(remaining.end, seconds(4));
-    EXPECT_EQ(remaining.disabled, (std::set<std::string>{"drift", "restore", "strikes"}));
+    EXPECT_EQ(remaining.disabled, (std::set<std::string>{"drift", "restore", "strikes", "topics"}));
 }
 
 TEST(SimScenario, ReproducesRunExactly) {

@@ -1,0 +1,52 @@
+#include "sim/actors/topic_operator.h"
+
+#include <algorithm>
+
+namespace raftd::sim {
+
+TopicOperator::TopicOperator(SimContext& context, Cluster& cluster, uint32_t host, uint32_t name_count)
+    : cluster_(cluster), client_(context.kernel, context.network, host), name_count_(name_count) {
+    cluster.checker().topics.emplace(cluster.node_options(cluster.count()).state_limits.topics.topics_max);
+}
+
+void TopicOperator::start_operation(Schedule::Event& event) {
+    if (sent_at_ && !client_.is_pending())
+        if (const auto response = client_.take_response(); response && response->has_topics())
+            check_response(response->topics());
+    Random random(event.seed);
+    request_.Clear();
+    const bool is_deletion = random.chance(0.6), is_list = !is_deletion && random.chance(0.4);
+    event.description = is_deletion ? "delete" : is_list ? "list" : "create";
+    if (is_list) request_.mutable_get_topics();
+    for (uint64_t count = is_list ? 0 : random.between(1, 2); count > 0; --count) {
+        // The busiest topic is rarely deleted, so that its records span many archives.
+        const std::string name = fmt::format("t{}", random.between(random.chance(0.1) ? 1 : 2, name_count_));
+        event.description += " " + name;
+        if (is_deletion)
+            request_.mutable_delete_topics()->add_topics()->set_id(cluster_.checker().topics->find(name));
+        else
+            request_.mutable_create_topics()->add_names(name);
+    }
+    sent_at_ = cluster_.checker().commit_mark();
+    client_.restart(cluster_.committed_addresses());
+    client_.send(request_);
+}
+
+void TopicOperator::check_response(const pb::Topics& response) const {
+    const TopicChecker& topics = *cluster_.checker().topics;
+    for (const pb::TopicInfo& deleted : request_.delete_topics().topics())
+        if (deleted.id() != 0) topics.check_missing(topics.at(deleted.id()).name, deleted.id(), *sent_at_);
+    for (const pb::TopicInfo& info : response.topics()) {
+        const TopicChecker::Topic& topic = topics.at(info.id());
+        if (info.name() != topic.name || (topic.deleted_at != Index{} && topic.deleted_at <= sent_at_->index) ||
+            info.next_position() < topic.position_at(sent_at_->lsn_end) || info.next_position() > topic.next_position())
+            fail_run("a response has a wrong or stale state of topic {} ({})", topic.name, info.id());
+    }
+    for (uint32_t number = 1; request_.has_get_topics() && number <= name_count_; ++number) {
+        const std::string name = fmt::format("t{}", number);
+        if (std::ranges::count(response.topics(), name, &pb::TopicInfo::name) == 0)
+            topics.check_missing(name, 0, *sent_at_);
+    }
+}
+
+}  // namespace raftd::sim

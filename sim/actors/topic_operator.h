@@ -1,0 +1,31 @@
+// A simulated operator for topics.
+#pragma once
+
+#include "sim/actors/cluster.h"
+#include "sim/actors/control_client.h"
+#include "sim/actors/schedule.h"
+
+namespace raftd::sim {
+
+/// Creates, deletes and lists topics, one request at a time. Throws Violation if a response contradicts the committed
+/// log.
+class TopicOperator {
+public:
+    /// Enables the cluster's TopicChecker. The operator uses `name_count` topic names.
+    TopicOperator(SimContext& context, Cluster& cluster, uint32_t host, uint32_t name_count);
+
+    /// Checks the response to the previous request, or abandons that request. Then sends a request chosen by the
+    /// event's seed and describes it in `event.description`.
+    void start_operation(Schedule::Event& event);
+
+private:
+    void check_response(const pb::Topics& response) const;
+
+    Cluster& cluster_;
+    ControlClient client_;
+    uint32_t name_count_;
+    pb::Request request_;
+    std::optional<CommitMark> sent_at_;
+};
+
+}  // namespace raftd::sim

@@ -1,0 +1,132 @@
+#include "sim/actors/topic_reader.h"
+
+#include <algorithm>
+#include <array>
+
+namespace raftd::sim {
+
+using client::StartPosition;
+
+std::string random_topic_name(Random& random, uint32_t count) {
+    return fmt::format("t{}", 1 + random.below(1 + random.below(count)));
+}
+
+client::TailOptions TopicReader::random_options(Random& random, const std::string& name) const {
+    constexpr uint64_t kRecordsMax = 200;  // most reads are short, so that their cost does not grow with the log
+    const TopicId id = oracle_.topics().find(name);
+    const uint64_t end = id == 0 ? 1 : oracle_.topics().at(id).next_position();
+    const uint64_t position =
+        random.chance(0.5) ? random.between(1, end) : end + 3 - random.below(std::min(end, uint64_t{30}));
+    client::TailOptions options;
+    options.topic = name;
+    if (random.chance(0.2)) options.topic_id = id;
+    options.from = static_cast<StartPosition>(random.between(0, static_cast<uint64_t>(StartPosition::time_ms)));
+    if (options.from == StartPosition::lsn) options.value = position;
+    if (options.from == StartPosition::last_n) options.value = random.below(kRecordsMax);
+    if (options.from == StartPosition::time_ms) {
+        options.value = position < end ? oracle_.topics().at(id).times_ms[position - 1] + random.below(2)
+                                       : oracle_.committed_time_ms() + random.below(1000);
+    }
+    const uint64_t start = options.from == StartPosition::first ? 1 : position;
+    const bool is_long = options.from != StartPosition::end && start + kRecordsMax < end;
+    if (random.chance(is_long ? 0.9 : 0.3)) options.to = Lsn{start + random.below(kRecordsMax)};
+    options.follow = random.chance(0.4);
+    options.linearizable = !options.follow && random.chance(0.8);
+    if (options.follow && random.chance(0.3)) options.max_lag_ms = 50;
+    if (random.chance(0.3)) options.window_bytes = 2048;
+    return options;
+}
+
+void TopicReader::open(const client::TailOptions& options) {
+    if (tail_) session_.close_tail(*tail_);
+    tail_ = session_.open_tail(options);
+    options_ = options;
+    opened_at_ = oracle_.commit_mark();
+    visible_ = options.linearizable ? opened_at_ : CommitMark{};
+    id_ = options.topic_id != 0 ? options.topic_id : session_.topics().find_cached(options.topic);
+    next_ = 0;
+    is_complete_ = false;
+}
+
+void TopicReader::require(bool holds, std::string_view problem) const {
+    if (!holds)
+        fail_run("a tail of topic {} ({}) {}; its start is {}/{} and its next position is {}", options_.topic, id_,
+                 problem, static_cast<int>(options_.from), options_.value, next_);
+}
+
+/// Returns the position at which the tail starts if the member's log has the extent `mark`.
+uint64_t TopicReader::start_at(const CommitMark& mark) const {
+    const uint64_t first = topic().position_at(mark.first_lsn), end = topic().position_at(mark.lsn_end);
+    switch (options_.from) {
+        case StartPosition::lsn: return options_.value;
+        case StartPosition::end: return end;
+        case StartPosition::last_n: return std::max(first, end - std::min(end, options_.value));
+        case StartPosition::time_ms: return std::max(first, topic().position_at_time(options_.value));
+        default: return first;
+    }
+}
+
+bool TopicReader::poll() {
+    if (!tail_) return false;
+    const uint64_t next_before = next_;
+    client::TailStream& tail = session_.tail(*tail_);
+    if (tail.topic_id() != 0) id_ = tail.topic_id();
+    std::array<client::Record, 64> records;
+    while (const size_t count = tail.next(records))
+        for (size_t i = 0; i < count; ++i) check_record(records[i]);
+    if (!tail.has_ended()) return next_ != next_before;
+    check_end(tail);
+    session_.close_tail(*std::exchange(tail_, std::nullopt));
+    return false;
+}
+
+void TopicReader::check_record(const client::Record& record) {
+    require(record.topic == id_ && topic().name == options_.topic, "returned a record of another topic");
+    oracle_.on_delivered(record);
+    if (next_ == 0) {
+        require(topic().deleted_at == Index{} || topic().deleted_at > visible_.index, "ignored the topic's deletion");
+        require(record.position >= start_at(visible_), "started too early");
+        require(record.position <= start_at(oracle_.commit_mark()), "started too late");
+        coverage_.hit(CoveragePoint::topic_start_trimmed, options_.from == StartPosition::first && record.position > 1);
+        next_ = record.position;
+    }
+    require(record.position == next_, "has a gap");
+    require(!options_.to || record.position <= raw(*options_.to), "passed its end");
+    ++next_;
+}
+
+void TopicReader::check_end(const client::TailStream& tail) {
+    const std::optional<Error>& failure = tail.failure();
+    const CommitMark now = oracle_.commit_mark();
+    const uint64_t nearest = raw(tail.nearest_lsn());
+    is_complete_ = !failure || failure->reason == Reason::no_topic;
+    if (!failure) {
+        const uint64_t end = options_.follow ? UINT64_MAX : topic().position_at(visible_.lsn_end);
+        const uint64_t stop = options_.to ? std::min(end, raw(*options_.to) + 1) : end;
+        require((next_ != 0 ? next_ : start_at(now)) >= stop, "ended too early");
+    } else if (failure->reason == Reason::no_topic) {
+        oracle_.topics().check_missing(options_.topic, tail.topic_id(), opened_at_);
+        coverage_.hit(CoveragePoint::topic_read_deleted, next_ != 0);
+    } else if (failure->reason == Reason::trimmed) {
+        require(tail.next_lsn() != Lsn{} && raw(tail.next_lsn()) < nearest &&
+                    nearest >= topic().position_at(visible_.first_lsn) && nearest <= topic().position_at(now.first_lsn),
+                fmt::format("wrongly reported that the records before position {} were trimmed", nearest));
+        coverage_.hit(CoveragePoint::topic_read_trimmed);
+    } else if (failure->code == Errc::not_found && failure->reason != Reason::unknown_member) {
+        require(options_.value > nearest && nearest + 1 >= topic().position_at(visible_.lsn_end) &&
+                    nearest < topic().next_position(),
+                fmt::format("wrongly reported that the last position is {}", nearest));
+    } else {
+        require(failure->code != Errc::bad_input && (failure->code != Errc::damaged || expects_corruption_),
+                "failed: " + failure->message);
+    }
+}
+
+void TopicReader::check_caught_up() const {
+    // A tail that is tied to a removed member is never updated again.
+    if (!tail_ || !options_.member.empty() || !session_.tail(*tail_).is_caught_up()) return;
+    require(topic().deleted_at == Index{}, "did not end when the topic was deleted");
+    require((next_ != 0 ? next_ : start_at(oracle_.commit_mark())) >= topic().next_position(), "has stalled");
+}
+
+}  // namespace raftd::sim

@@ -1,0 +1,95 @@
+#include "sim/checks/topic_checker.h"
+
+#include <algorithm>
+#include <set>
+
+#include "proto/control.pb.h"
+#include "sim/checks/invariant_checker.h"
+
+namespace raftd::sim {
+
+uint64_t TopicChecker::Topic::position_at(Lsn lsn) const {
+    return static_cast<uint64_t>(std::lower_bound(lsns.begin(), lsns.end(), lsn) - lsns.begin()) + 1;
+}
+
+uint64_t TopicChecker::Topic::position_at_time(uint64_t time_ms) const {
+    return static_cast<uint64_t>(std::lower_bound(times_ms.begin(), times_ms.end(), time_ms) - times_ms.begin()) + 1;
+}
+
+void TopicChecker::on_created(ByteView entry) {
+    EntryCursor cursor(entry);
+    const EntryHeader& header = *cursor.next();
+    if (header.kind == EntryKind::command) uncommitted_[header.chain] = {header, std::string(as_text(cursor.body()))};
+    if (header.topic != 0) uncommitted_[header.chain].first = header;
+}
+
+void TopicChecker::on_committed(uint64_t chain) {
+    const auto entry = uncommitted_.extract(chain);
+    if (entry.empty()) return;
+    const auto& [header, body] = entry.mapped();
+    header.topic != 0 ? apply_batch(header) : apply_command(Index{header.index}, body);
+}
+
+void TopicChecker::apply_batch(const EntryHeader& header) {
+    if (const Index deleted_at = at(header.topic).deleted_at; deleted_at != Index{})
+        fail_run("entry {} appends to topic {}, which entry {} deleted", header.index, header.topic, deleted_at);
+    Topic& topic = topics_.at(header.topic);
+    if (header.position != topic.next_position())
+        fail_run("entry {} has position {} in topic {}, expected position {}", header.index, header.position,
+                 header.topic, topic.next_position());
+    locations_.resize(header.lsn_first);
+    for (uint32_t i = 0; i < header.record_count; ++i) {
+        locations_.push_back({header.topic, header.position + i});
+        topic.lsns.push_back(Lsn{header.lsn_first + i});
+        topic.times_ms.push_back(header.timestamp_ms);
+    }
+}
+
+void TopicChecker::apply_command(Index index, const std::string& body) {
+    pb::Command command;
+    CHECK(command.ParseFromString(body));
+    for (const pb::TopicInfo& deleted : command.request().delete_topics().topics()) {
+        const Topic& topic = at(deleted.id());
+        if (topic.deleted_at != Index{}) continue;
+        if (deleted.name() != topic.name || deleted.next_position() != topic.next_position())
+            fail_run("entry {} deletes topic {} with the wrong name or next position", index, deleted.id());
+        topics_.at(deleted.id()).deleted_at = index;
+        ids_.erase(topic.name);
+    }
+    std::set<std::string> added;
+    for (const std::string& name : command.request().create_topics().names())
+        if (!ids_.contains(name)) added.insert(name);
+    if (ids_.size() + added.size() > topics_max_) return;
+    for (TopicId id = make_topic_id(index, 0); const std::string& name : added) {
+        topics_[id].name = name;
+        ids_[name] = id++;
+    }
+}
+
+const TopicChecker::Topic& TopicChecker::at(TopicId id) const {
+    const auto found = topics_.find(id);
+    if (found == topics_.end()) fail_run("topic {} is in use, but no committed command created it", id);
+    return found->second;
+}
+
+TopicId TopicChecker::find(const std::string& name) const {
+    const auto found = ids_.find(name);
+    return found == ids_.end() ? 0 : found->second;
+}
+
+void TopicChecker::check_missing(const std::string& name, TopicId id, const CommitMark& since) const {
+    const TopicId current = find(name);
+    if (id != 0 ? at(id).deleted_at == Index{} : current != 0 && creation_index(current) <= since.index)
+        fail_run("topic {} ({}) was reported as missing, but it exists", name, id != 0 ? id : current);
+}
+
+void TopicChecker::check_table(const snapshot::TopicTable& table) const {
+    if (table.size() != ids_.size()) fail_run("a member has {} topics, expected {}", table.size(), ids_.size());
+    for (const auto& [name, id] : ids_) {
+        const snapshot::TopicRecord* record = table.find(name);
+        if (record == nullptr || record->id != id || record->next_position != at(id).next_position())
+            fail_run("a member lacks topic {} ({}) with next position {}", name, id, at(id).next_position());
+    }
+}
+
+}  // namespace raftd::sim

@@ -1,0 +1,71 @@
+// An independent model of the topics in the committed log (P11). Each committed batch must continue its topic without a
+// gap and must precede the topic's deletion. ClientOracle and TopicReader compare what clients observe with this model.
+#pragma once
+
+#include <map>
+#include <string>
+#include <vector>
+
+#include "base/entry.h"
+#include "snapshot/state/topic_table.h"
+
+namespace raftd::sim {
+
+/// The extent of the committed log when a request began. A linearizable request must see at least this state.
+struct CommitMark {
+    Index index{};
+    Lsn first_lsn{1}, lsn_end{1};
+};
+
+/// Tracks every topic that has ever existed. Throws Violation if the committed log breaks a rule of topics.
+class TopicChecker {
+public:
+    struct Topic {
+        std::string name;
+        Index deleted_at{};
+        std::vector<Lsn> lsns{};  // of each record, in order of position
+        std::vector<uint64_t> times_ms{};
+
+        uint64_t next_position() const { return lsns.size() + 1; }
+        /// Returns the first position whose LSN is at least `lsn`, or next_position() if there is none.
+        uint64_t position_at(Lsn lsn) const;
+        /// Returns the first position whose timestamp is at least `time_ms`, or next_position() if there is none.
+        uint64_t position_at_time(uint64_t time_ms) const;
+    };
+    /// The topic and position of a record. Both are 0 if the record has no topic.
+    struct Location {
+        TopicId topic = 0;
+        uint64_t position = 0;
+        bool operator==(const Location&) const = default;
+    };
+
+    explicit TopicChecker(uint64_t topics_max) : topics_max_(topics_max) {}
+
+    /// Remembers an encoded entry that a leader has created. Call on_committed() if the entry is committed.
+    void on_created(ByteView entry);
+    /// Applies the entry with the chain value `chain`. Entries must be committed in log order.
+    void on_committed(uint64_t chain);
+
+    /// Returns the topic with `id`, even if it was deleted. Throws Violation if no committed command created it.
+    const Topic& at(TopicId id) const;
+    /// Returns the ID of the topic that currently has `name`, or 0 if there is none.
+    TopicId find(const std::string& name) const;
+    Location locate(Lsn lsn) const { return raw(lsn) < locations_.size() ? locations_[raw(lsn)] : Location{}; }
+    /// Throws Violation unless a request that began at `since` may fail with `no_topic`. `id` is 0 if the request
+    /// failed while looking up `name`.
+    void check_missing(const std::string& name, TopicId id, const CommitMark& since) const;
+    /// Throws Violation unless `table`, which must reflect the entire committed log, matches the model.
+    void check_table(const snapshot::TopicTable& table) const;
+
+private:
+    void apply_batch(const EntryHeader& header);
+    void apply_command(Index index, const std::string& body);
+
+    uint64_t topics_max_;
+    std::map<uint64_t, std::pair<EntryHeader, std::string>> uncommitted_;  // by chain value; only commands have a body
+    std::map<TopicId, Topic> topics_;
+    std::map<std::string, TopicId> ids_;  // of the topics that are not deleted
+    std::vector<Location> locations_;     // by LSN
+};
+
+}  // namespace raftd::sim
