@@ -50,9 +50,10 @@ Output detect_output_format(const std::vector<std::string>& args) {
 /// order.
 #define ADD(command)              \
     void add_##command(Command&); \
-    add_##command(raftctl)
+    if (is_selected(#command)) add_##command(raftctl)
 
-static void add_commands(Command& raftctl) {
+/// Registers the commands whose file names `is_selected` accepts.
+static void add_commands(Command& raftctl, const std::function<bool(std::string_view)>& is_selected) {
     ADD(init);
     ADD(start);
     ADD(append);
@@ -90,6 +91,17 @@ static void add_commands(Command& raftctl) {
     ADD(help);
 }
 
+/// Registers only the command `name` at first, because declaring all commands takes longer than running most of them.
+/// Registers all commands if `name` is not a command, or is one that describes the others.
+static void add_needed_commands(Command& raftctl, const std::string& name) {
+    const auto is_needed = [name](std::string_view command) { return command == name || command == "version"; };
+    bool exists = false;
+    add_commands(raftctl, [&](std::string_view command) { return (exists |= command == name, false); });
+    if (!exists || name == "help" || name == "completion") return add_commands(raftctl, [](auto) { return true; });
+    add_commands(raftctl, is_needed);
+    raftctl.before_nested_run([&raftctl, is_needed] { add_commands(raftctl, std::not_fn(is_needed)); });
+}
+
 ExitCode run_complete(const Context& context, std::vector<std::string> words);  // commands/completion.cpp
 
 static ExitCode run_raftctl(std::vector<std::string> args) {
@@ -101,7 +113,7 @@ static ExitCode run_raftctl(std::vector<std::string> args) {
     context.command_line = "raftctl";
     for (const std::string& arg : args) context.command_line += " " + shell_quote(arg);
     add_global_flags(raftctl, context);
-    add_commands(raftctl);
+    add_needed_commands(raftctl, args.empty() ? "" : args.front());
     // This hidden command bypasses the parser, because its arguments are an unfinished command line.
     if (!args.empty() && args.front() == "__complete") return run_complete(context, {args.begin() + 1, args.end()});
     const ExitCode exit = raftctl.run(context, args);

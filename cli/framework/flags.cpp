@@ -374,6 +374,7 @@ ExitCode Command::run_handler(const Context& context) const {
 }
 
 ExitCode Command::run(const Context& context, const std::vector<std::string>& args) {
+    if (std::exchange(has_run_, true) && prepare_nested_run_) std::exchange(prepare_nested_run_, {})();
     try {
         app_->parse(to_parser_arguments(args));
     } catch (const CLI::CallForHelp&) {

@@ -146,6 +146,8 @@ public:
     /// Reports a usage error, with a suggestion if possible, if `args` is invalid. Commands may call this to
     /// run other commands, as `restart` does with `stop` and `start`.
     ExitCode run(const Context& context, const std::vector<std::string>& args);
+    /// Sets a function that is called once, if a handler calls run() to execute another command.
+    void before_nested_run(std::function<void()> prepare) { prepare_nested_run_ = std::move(prepare); }
 
     const CommandHelp& help() const { return help_; }
     const std::vector<std::unique_ptr<Command>>& subcommands() const { return subcommands_; }
@@ -189,6 +191,8 @@ private:
     std::shared_ptr<CLI::App> app_;
     std::function<Result<ExitCode>(const Context&)> handler_;
     std::vector<std::unique_ptr<Command>> subcommands_;
+    std::function<void()> prepare_nested_run_;
+    bool has_run_ = false;
 };
 
 }  // namespace raftd::cli
