@@ -91,13 +91,15 @@ void TopicService::handle_create(const Requester& from, const pb::Request& reque
 
 /// `created_at` is the index of the request's command, or 0 if the request wrote nothing.
 void TopicService::send_created(const Requester& to, const pb::CreateTopics& params, Index created_at) {
-    const auto missing = state_.plan_creation(params);
-    if (!missing) return refuse(to, missing.error());
-    if (!missing->empty()) return refuse(to, error(Errc::unavailable, "the topics changed during the request"));
     pb::Response response = make_response();
     for (const std::string& name : params.names()) {
-        const snapshot::TopicRecord& topic = *state_.topics().find(name);
-        add_topic_info(response, topic, name).set_is_new(creation_index(topic.id) == created_at);
+        const snapshot::TopicRecord* topic = state_.topics().find(name);
+        if (topic == nullptr) {
+            const auto missing = state_.plan_creation(params);
+            return refuse(
+                to, missing ? error(Errc::unavailable, "the topics changed during the request") : missing.error());
+        }
+        add_topic_info(response, *topic, name).set_is_new(creation_index(topic->id) == created_at);
     }
     send_response(clients_, to, response);
 }

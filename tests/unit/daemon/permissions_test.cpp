@@ -160,9 +160,19 @@ TEST_F(PermissionsTest, LargeRequestsAreParsedForAdminsOnly) {
         return static_cast<Errc>(immediate_error(large).code()) != Errc::denied;
     };
     EXPECT_FALSE(is_parsed(kReadOnly, 10'000));
-    EXPECT_TRUE(is_parsed(kReadAppend, 10'000)) << "a list of topics to create can be this large";
-    EXPECT_FALSE(is_parsed(kReadAppend, 300'000));
+    EXPECT_FALSE(is_parsed(kReadAppend, 10'000));
     EXPECT_TRUE(is_parsed(Permissions::all(), 300'000));
+
+    // The exception is a list of topics to create. The invalid names make the member respond immediately.
+    const auto is_creation_denied = [&](const Permissions& permissions, uint64_t count) {
+        pb::Request large;
+        for (uint64_t i = 0; i < count; ++i) large.mutable_create_topics()->add_names("not a name");
+        harness.reconnect_client(make_principal(permissions));
+        return harness.rpc(large).error().code() == static_cast<uint32_t>(Errc::denied);
+    };
+    EXPECT_FALSE(is_creation_denied(kReadAppend, kTopicsPerCommandMax));
+    EXPECT_TRUE(is_creation_denied(kReadAppend, kTopicsPerCommandMax + 1));
+    EXPECT_TRUE(is_creation_denied(kReadOnly, kTopicsPerCommandMax));
 }
 
 // Otherwise a reader could release records that another consumer has not read yet.
