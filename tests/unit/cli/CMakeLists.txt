@@ -1,4 +1,4 @@
-raftd_add_unit_tests(cli BATCH_SIZE 20
+raftd_add_unit_tests(cli LONG BATCH_SIZE 20
     SOURCES
         archive_differences_test.cpp
         backup_file_test.cpp

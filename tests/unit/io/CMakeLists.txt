@@ -1,4 +1,4 @@
-raftd_add_unit_tests(io
+raftd_add_unit_tests(io LONG
     SOURCES
         certificates.cpp
         disk_test.cpp

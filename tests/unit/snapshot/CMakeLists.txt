@@ -1,4 +1,4 @@
-raftd_add_unit_tests(snapshot
+raftd_add_unit_tests(snapshot LONG
     SOURCES
         address_hints_test.cpp
         archive_compression_test.cpp

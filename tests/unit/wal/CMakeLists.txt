@@ -1,4 +1,4 @@
-raftd_add_unit_tests(wal BUSY
+raftd_add_unit_tests(wal LONG BUSY
     SOURCES
         concurrent_jobs_test.cpp
         crash_test.cpp
