@@ -183,9 +183,9 @@ class Log:
             *records: The records, or a single list or tuple of records. Text is encoded as UTF-8.
             expect_lsn: If set, the append succeeds only if the first record gets this LSN.
             topic: The topic of the records. A name that does not exist is created, unless `expect_position` is above 1.
-            expect_position: If set, the append succeeds only if the first record gets this position in the topic. Above
-                1, the append also fails if the topic was deleted since this Log last saw it, even if a new topic has
-                the name. A Log sees a topic when it appends to it, starts reading it or returns its Topic.
+            expect_position: If set, the append succeeds only if the first record gets this position in the topic. If
+                the value is above 1, the append also fails with `no_topic` if the topic was deleted after this Log last
+                appended to it, read it or returned its Topic, even if the name was reused.
 
         Raises:
             Refused: Nothing was appended. The code is `condition_failed` if `expect_lsn` or `expect_position` did not
@@ -203,6 +203,9 @@ class Log:
         if expect_position == 0:
             raise ValueError("expect_position is 0, but positions start at 1: pass 1 to append only to an empty topic, "
                              "or None to append without a condition")
+        # The gateway does not compare the ID of a numbered append with the name, and IDs differ between clusters.
+        if isinstance(topic, Topic) and not self._topic_ids.has_seen(topic):
+            self._find_last(topic)
         # Sending the ID also keeps the retry of a committed batch from recreating a topic that was deleted meanwhile.
         body, pinned = encode_records(records), self._topic_ids.pin(options)
 
@@ -262,7 +265,8 @@ class Log:
             return producer, state, [batch for batch in found["batches"] if batch["sequence"] <= state["last_sequence"]]
 
         self._check_named()
-        # A repeated batch ignores its condition, which only keeps the gateway from recreating a deleted topic.
+        # The cluster ignores the condition of a repeated batch. The expected position 2 only keeps the gateway from
+        # recreating a deleted topic.
         options = _condition_query(topic, None, None if topic is None else 2)
         rest = iter(records)
         producer, state, batches = self._with_producer(take_over)
@@ -407,7 +411,8 @@ class Log:
         query = topic_query(topic)
         found = self._get(topic_path(query["topic"]))
         if query.get("topic_id", found["id"]) != found["id"]:
-            raise Refused("no_topic", f"topic {topic.name} was deleted, and its name now belongs to a new topic")
+            raise Refused("no_topic", f"topic {topic.name} was deleted and its name was reused, or the Topic belongs "
+                          "to another cluster")
         return self._topic_ids.parse(found), found["next_position"] - 1
 
     def _find_first(self, topic):
@@ -563,6 +568,7 @@ class Log:
             expect_lsn: If set, the change succeeds only if the cursor is at this LSN (compare-and-set). With 0, the
                 change succeeds only if the cursor does not exist.
             topic: If set, the cursor belongs to this topic and `lsn` is a position. Such a cursor cannot have a hold.
+                A trimmed position is accepted, and reading from it then fails.
             expect_position: Replaces `expect_lsn` for the cursor of a topic.
 
         Raises:

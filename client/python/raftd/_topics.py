@@ -38,6 +38,9 @@ class TopicIds:
         if len(self._ids) > _REMEMBERED_MAX:
             self._ids.popitem(last=False)
 
+    def has_seen(self, topic):
+        return self._ids.get(topic.name) == topic.id
+
     def parse(self, document):
         """Returns the Topic that a response describes, and remembers its ID."""
         self.remember(document["name"], document["id"])

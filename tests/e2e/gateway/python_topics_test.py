@@ -116,6 +116,14 @@ class Topics(OneMember):
             self.assert_refused("no_topic", call)
         self.assertEqual(log.topic("reused").next_position, 2)
 
+    def test_append_rejects_a_topic_whose_id_belongs_to_another_name(self):
+        """A Topic from another cluster can have the ID of an unrelated topic in this cluster."""
+        log = self.log()
+        payments = log.create_topic("payments")
+        self.assert_refused("no_topic", log.append, "x", topic=raftd.Topic("foreign", payments.id, 1))
+        self.assertEqual(log.topic("payments").next_position, 1)
+        self.assertEqual(self.log().append("x", topic=payments).first_position, 1)
+
     def test_a_reconnecting_tail_stays_with_its_topic(self):
         """The first connection fails before it delivers an event ID, so only `topic_id` identifies the topic."""
         log, real, attempts = self.log(), raftd._http.stream, []
