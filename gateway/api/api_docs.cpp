@@ -79,8 +79,8 @@ read. Once that topic is deleted, an append fails with 404 `no_topic`, and any o
 
 - Event IDs contain the topic's ID, so a stream never resumes in a new topic.
 - All records of one request go to the same topic. If it is deleted during an upload, the status is 422.
-- An append with an `expect_position` above 1 fails with 404 if the gateway last knew the name as a topic that has since
-  been deleted. Check that the position refers to the new topic before you repeat the request.
+- If a topic was deleted and created again, an append with an `expect_position` above 1 can fail once with 404, because
+  the gateway has cached the old ID. Check that the position refers to the new topic before you repeat the request.
 - Pass `topic_id` together with `sequence`. A retry then returns the original positions even if the topic was deleted,
   whereas a retry by name would create a new topic and fail with `sequence_reused`. In such a request the ID alone
   selects the topic.
@@ -220,14 +220,14 @@ for the same error (see `raftctl help exit-codes`). Some errors have additional 
 | 409 | `conflict` | another checkpoint for the same or a later LSN exists |
 | 409 | `topic_limit`, `feature_level` | the cluster cannot hold more topics; topics need `raftctl feature raise` |
 | 409 | `wrong_cluster` | `Last-Event-ID`, `key`, `receipt` or `precondition` was issued before a restore |
-| 410 | `trimmed` | the record was trimmed; `first_lsn` or `first_position` is the oldest available one |
+| 410 | `trimmed` | the record was trimmed; `first_lsn` or `first_position` gives the oldest available record |
 | 411 | `bad_input` | the request needs a `Content-Length`; send 0 to append an empty record |
 | 412 | `condition_failed` | `expect_lsn` does not match the next LSN, which is given in `next_lsn` |
 | 412 | `condition_failed` | `expect_position` does not match the next position, which is given in `next_position` |
 | 412 | `condition_failed` | the cursor is not at `expect_lsn` or `expect_position`; nothing changed |
 | 412 | `precondition_expired`, `superseded` | nothing changed; `precondition` holds a new value |
 | 413 | `too_large` | a record, batch or checkpoint exceeds the size limit; `record` identifies the record |
-| 416 | `beyond_end` | the record does not exist yet; `last_lsn` or `last_position` is the newest one |
+| 416 | `beyond_end` | the record does not exist yet; `last_lsn` or `last_position` gives the newest record |
 | 421 | `denied` | the `Host` header is not a loopback name or an allowed host (plain HTTP only) |
 | 422 | `partially_committed` | only the first `committed` records of the body were appended |
 | 424 | `unknown_outcome` | the request may have taken effect, and repeating it is **not safe** |

@@ -98,7 +98,8 @@ const std::vector<Route> kRoutes{
      "/v1/topics/NAME",
      Operation::get_topic,
      Permission::read,
-     "Returns one topic. NAME may contain `/`, with or without percent-encoding.",
+     "Returns one topic. NAME may contain `/`. Write it as `%2F` if NAME has a segment `.` or `..`, which HTTP clients "
+     "would remove.",
      {},
      "URL/v1/topics/orders"},
     {"PUT",
@@ -177,7 +178,7 @@ const std::vector<Route> kRoutes{
        "set a hold that stops applying once it retains more than this much data, such as `10GiB`"},
       {kCursorTopic.name, kCursorTopic.type, "the topic to which the cursor belongs; such a cursor cannot have a hold"},
       kTopicId,
-      {"position", ParamType::number, "with `topic`, the position of the next record to read; replaces `lsn`"},
+      {"position", ParamType::number, "with `topic`, the next position to read, even a trimmed one; replaces `lsn`"},
       {"expect_position", ParamType::number_or_zero, "with `topic`, replaces `expect_lsn`"},
       kPrecondition},
      "-X PUT 'URL/v1/cursors/reader?lsn=1'"},

@@ -14,7 +14,7 @@ constexpr size_t kSignatureDigits = 24;
 std::string key_subject(uint64_t producer) { return "key " + std::to_string(producer); }
 
 std::string receipt_subject(uint64_t producer, std::string_view numbers) {
-    return fmt::format("receipt2 {}{}", producer, numbers);
+    return fmt::format("receipt {}{}", producer, numbers);
 }
 
 /// Removes a dot and a number from the front of `text` and returns the number.

@@ -175,7 +175,7 @@ void TailFanout::read_records(Instant now) {
         if (count == 0) break;
         for (const client::Record& record : std::span(records, count)) {
             if (record.lsn < next_lsn_) continue;
-            bytes_read += std::max<uint64_t>(record.data.size(), 1);
+            bytes_read += std::max<uint64_t>(record.data.size() + record.metadata.size(), 1);
             // The records of one append have the same timestamp.
             appends += std::exchange(timestamp_ms, record.timestamp_ms) != record.timestamp_ms;
             distribute(record, kept_bytes);

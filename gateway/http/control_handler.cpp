@@ -299,7 +299,9 @@ private:
             to_http_error(error(Errc::unknown, "the change may have taken effect: " + cause.message));
         if (request_.route->operation == Operation::delete_topic && topic_.required_id() == 0) {
             http_error.status = 424;  // A retry by name could delete a newer topic.
-            http_error.resolve_request = fmt::format("DELETE /v1/topics/{}?topic_id={}", topic_.name(), topic_.id());
+            std::string name;         // HTTP clients would remove the segments `.` and `..` of an unencoded name
+            for (const char c : topic_.name()) name += c == '/' ? "%2F" : std::string(1, c);
+            http_error.resolve_request = fmt::format("DELETE /v1/topics/{}?topic_id={}", name, topic_.id());
         }
         return respond_error(http_error);
     }

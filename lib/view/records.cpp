@@ -130,8 +130,10 @@ std::string format_data_field(ByteView data, DataEncoding encoding, const std::s
 }
 
 /// Returns the `key` and `headers` fields, each followed by a comma. Omits metadata that cannot be parsed, because
-/// members store any bytes.
+/// members store any bytes. Also omits large metadata, because empty headers take twelve times as much space in JSON.
 static std::string format_metadata_fields(ByteView encoded, DataEncoding encoding) {
+    constexpr size_t kMetadataBytesMax = 64u << 10;
+    if (encoded.size() > kMetadataBytesMax) return {};
     pb::RecordMetadata metadata;
     if (!metadata.ParseFromArray(encoded.data(), static_cast<int>(encoded.size()))) return {};
     std::string json = metadata.has_key() ? format_data_field(as_bytes(metadata.key()), encoding, "key") + "," : "";
