@@ -317,7 +317,7 @@ private:
     bool is_at_end(const Error& failure, const client::Tail& tail) const {
         // All records up to the --to time have been trimmed.
         if (range_.counts_back_from_to && range_.to_ms != UINT64_MAX && failure.code == Errc::not_found) return true;
-        return committer_ != nullptr && failure.code == Errc::not_found &&
+        return (committer_ != nullptr || has_skipped_) && failure.code == Errc::not_found &&
                range_.tail.from == client::StartPosition::lsn && raw(tail.nearest_lsn()) + 1 == range_.tail.value;
     }
 
@@ -338,6 +338,7 @@ private:
                        fmt::format("warning: {}; starting from that {}", failure.message, range_.scope.unit()));
         range_.tail.from = client::StartPosition::lsn;
         range_.tail.value = raw(first);
+        has_skipped_ = true;
         if (committer_ != nullptr) committer_->on_written(first - 1, 0);  // even if no record follows the gap
         return true;
     }
@@ -368,6 +369,7 @@ private:
     bool is_done_ = false;         // no more records will be printed
     bool has_written_ = false;     // some output has been written to stdout
     bool output_closed_ = false;   // a write to stdout has failed
+    bool has_skipped_ = false;     // the start of the range was moved past trimmed records
     bool has_noted_wait_ = false;  // note_if_waiting() has made its check
 };
 

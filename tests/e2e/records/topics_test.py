@@ -303,7 +303,7 @@ class Topics(unittest.TestCase):
             cluster.run("snapshot", "take")
             cluster.run("restart")
             self.check_topics(cluster, {"a": 7, "b": 7, "gone": 3})
-            self.assertEqual(tail(cluster, "gone"), [])
+            self.assertEqual(tail(cluster, "gone") + tail(cluster, "gone", "--from", 1), [])
             remaining = ["a-1-1-z", "a-1-2-z"]
             self.assertEqual(tail(cluster, "a", "--from", 1), remaining)
             for line in ("get 4", "tail --from 4 --strict", "tail --cursor c", "tail --cursor c --exec true",
