@@ -342,7 +342,7 @@ private:
         if (in_doubt_.records > 0) return fail_unknown();
         if (failure_) {
             const char* rest = committed_ == 0 ? ": " : "; the remaining records were refused: ";
-            if (observed_ != Lsn{}) failure_->hint = command_with_expected(observed_);
+            if (observed_ != Lsn{}) failure_->hint = command_to_show_conflict();
             return fail_with_cluster(context_, connection_, *failure_, describe_committed() + rest);
         }
         if (is_interrupted()) {
@@ -404,17 +404,12 @@ private:
         return line;
     }
 
-    /// Returns the original command line with the value of --expect-lsn or --expect-position changed to `next`.
-    std::string command_with_expected(Lsn next) const {
-        const std::string name = options_.expect_position != 0 ? "--expect-position" : "--expect-lsn";
-        const std::string value = std::to_string(std::max(options_.expect_position, options_.expect_lsn));
-        std::string line = context_.command_line;
-        for (const char* separator : {" ", "="}) {
-            const std::string flag = name + separator + value;
-            if (const size_t pos = line.find(flag); pos != std::string::npos)
-                return line.replace(pos, flag.size(), name + " " + std::to_string(raw(next)));
-        }
-        return line;
+    /// Returns a command that shows the records that made the condition fail. Suggesting the append with the current
+    /// value instead would bypass the condition.
+    std::string command_to_show_conflict() const {
+        const uint64_t expected = std::max(options_.expect_position, options_.expect_lsn);
+        const std::string tail = "raftctl tail" + (options_.expect_position != 0 ? scope_.flag() : "");
+        return raw(observed_) > expected ? fmt::format("{} --from {}", tail, expected) : tail + " -n 1";
     }
 
     void print_summary_json() {

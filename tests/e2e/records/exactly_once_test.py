@@ -312,8 +312,9 @@ class ExactlyOnce(unittest.TestCase):
             self.assertEqual(cluster.run("append", "--expect-lsn", 1, "a", "b").stdout, "1\n2\n")
             done = cluster.run("append", "--expect-lsn", 2, "c", check=7)
             self.assertIn("the next LSN is 3, not 2", done.stderr)
-            hint = re.search(r"hint: raftctl (append --expect-lsn \d+)", done.stderr)[1].split()
-            self.assertEqual(cluster.run(*hint, "c").stdout, "3\n")
+            hint = re.search(r"hint: raftctl (.*)", done.stderr)[1].split()
+            self.assertEqual(cluster.run(*hint).stdout, "b\n")
+            self.assertEqual(cluster.run("append", "--expect-lsn", 3, "c").stdout, "3\n")
             error = json.loads(cluster.run("append", "--expect-lsn", 9, "-o", "json", "d", check=7).stdout)
             self.assertEqual(error["error"]["exit"], 7)
             # The condition applies to the first batch. If it fails, no later batch is committed.

@@ -106,7 +106,8 @@ class Topics(unittest.TestCase):
             done = cluster.run("append", "--topic", "orders", "--expect-position", 3, "--batch", 1, "h", "i", check=7)
             self.assertIn("nothing was appended: the next position is 8, not 3", done.stderr)
             append(cluster, "other", "does not affect the condition")
-            self.assertEqual(run_hint(cluster, done), "8\n9\n")
+            self.assertEqual(run_hint(cluster, done), "c\nd\ne\nf\ng\n")
+            self.assertEqual(append(cluster, "orders", "--expect-position", 8, "h", "i"), [8, 9])
             self.assertEqual(append(cluster, "orders", "--expect-lsn", 12, "j"), [10])
             self.assertEqual(tail(cluster, "orders"), list("abcdefghij"))
 
