@@ -92,6 +92,9 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
     };
     std::error_code ec;  // a path that cannot be examined is reported as an unreadable archive
     for (const std::string& argument : options.files) {
+        if (argument == "-")
+            return error(Errc::bad_input, "this command cannot read standard input",
+                         "to verify a stream, use raftctl snapshot restore - DIR --dry-run");
         TRY(file, resolve_data_path(context, argument));
         if (is_backup_dir(files, file)) {
             const std::string dir = resolve_data_dir(file);  // removes trailing slashes
@@ -162,8 +165,14 @@ ExitCode report_inspections(const Context& context, const std::vector<Inspection
         return finish_output(first_bad == nullptr ? ExitCode::success
                                                   : to_exit_code(effective_error_code(first_bad->info.error())));
     }
-    for (const Inspection& inspection : inspections)
-        if (inspection.info) write_text(verify_contents ? inspection.path + "  good\n" : format_inspection(inspection));
+    for (auto inspection = inspections.begin(); inspection != inspections.end(); ++inspection) {
+        if (!inspection->info) continue;
+        // A backup is good only if its archives, which directly follow it, are good.
+        const size_t count = verify_contents && inspection->backup ? inspection->backup->archives.size() : 0;
+        if (std::ranges::all_of(std::span(inspection + 1, count),
+                                [](const Inspection& archive) { return archive.info.has_value(); }))
+            write_text(verify_contents ? inspection->path + "  good\n" : format_inspection(*inspection));
+    }
     if (first_bad != nullptr) return finish_output(fail(context, first_bad->info.error()));
     const auto archives = static_cast<uint64_t>(
         std::ranges::count_if(inspections, [](const Inspection& inspection) { return !inspection.backup; }));

@@ -441,6 +441,9 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     TRY(source, options.is_from_stdin() ? open_stdin_source(options, stdin_copy)
                                         : open_restore_source(options, files, lock, backup_lock));
     if (lock) TRY_VOID(check_cluster_is_lost(context, source));
+    if (backup_lock && normalize_restore_path(options.dir).starts_with(normalize_restore_path(options.from) + "/"))
+        return error(Errc::bad_input, fmt::format("cannot restore to {}: it is inside the backup", options.dir),
+                     "choose a directory outside " + options.from);
     RestoredCluster cluster;
     if (!options.dry_run || !options.recover) {  // fail early, before the slow verification
         TRY(planned, plan_restore(source, options));
@@ -451,6 +454,7 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     Context unquiet = context;  // -q must not hide a loss of records
     unquiet.quiet = false;
     for (const std::string& warning : source.warnings) print_note(unquiet, "warning: " + warning);
+    const uint64_t source_last = raw(source.last.lsn_next) - 1;
     if (upto) TRY_VOID(truncate_source(files, source, *upto));
     const uint64_t last = raw(source.last.lsn_next) - 1;
     if (upto && upto->by == RestoreTarget::By::lsn && last < upto->value)
@@ -461,8 +465,13 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
         print_note(context, fmt::format("the last restored record is LSN {}", last));
     if (lock)
         if (auto exit = confirm_recovery(context, source, options, cluster.dir)) return *exit;
-    if (options.dry_run)
-        return *confirm(context, LocatedCluster{}, {.dry_run = true}, "", "y", Json::object().add("lsn", last));
+    if (options.dry_run) {
+        const std::string loss = last == source_last
+                                     ? ""
+                                     : fmt::format("omit {} and all of the backup's producers and cursors",
+                                                   format_count(source_last - last, "record"));
+        return *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y", Json::object().add("lsn", last));
+    }
     bool has_staging_dir = false;
     cluster.on_staging_created = [&has_staging_dir] { has_staging_dir = true; };
     auto genesis = create_restored_cluster(files, source, cluster);

@@ -224,6 +224,9 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
 
 Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& options) {
     TRY(cluster, find_cluster(context));
+    if (options.dir == "-")
+        return error(Errc::bad_input, "--into requires a directory",
+                     "use raftctl snapshot save - to write to standard output");
     if (!options.dir.empty()) {
         const Result<void> saved = save_into_dir(context, cluster, options);
         return saved ? finish_output(ExitCode::success) : fail_interruptible(context, saved.error());
@@ -233,6 +236,9 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
         return error(Errc::bad_input, "cannot write a backup to a terminal", "raftctl snapshot save FILE");
     io::asio::FileTable table;
     OwnerFiles files(table);
+    if (!to_stdout && (options.file.ends_with('/') || is_backup_dir(files, options.file)))
+        return error(Errc::bad_input, options.file + " names a directory",
+                     "raftctl snapshot save --into " + shell_quote(options.file));
     auto path = to_stdout ? Result<std::filesystem::path>(options.file) : resolve_output_file(options.file);
     if (!path)
         return wrap_error(path.error(), path.error().code, path.error().message,

@@ -86,7 +86,8 @@ Result<BackupLabel> read_backup_label(io::Files& files, const std::string& dir) 
     } else if (text.starts_with(kLabelMagic) && std::atoi(text.c_str() + kLabelMagic.size()) > 1) {
         return error(Errc::too_new, dir + " was written by a newer version of raftctl", "upgrade raftctl");
     }
-    return error(Errc::damaged, path + " is corrupt or does not belong to a backup");
+    return error(Errc::damaged, path + " is corrupt or does not belong to a backup",
+                 "copy BACKUP from another backup directory of the same cluster, or save to a new directory");
 }
 
 Result<snapshot::BackupReader> open_backup_dir(io::Files& files, const std::string& dir) {
