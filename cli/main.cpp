@@ -96,7 +96,10 @@ static void add_commands(Command& raftctl, const std::function<bool(std::string_
 static void add_needed_commands(Command& raftctl, const std::string& name) {
     const auto is_needed = [name](std::string_view command) { return command == name || command == "version"; };
     bool exists = false;
-    add_commands(raftctl, [&](std::string_view command) { return (exists |= command == name, false); });
+    add_commands(raftctl, [&](std::string_view command) {
+        exists |= command == name;
+        return false;
+    });
     if (!exists || name == "help" || name == "completion") return add_commands(raftctl, [](auto) { return true; });
     add_commands(raftctl, is_needed);
     raftctl.before_nested_run([&raftctl, is_needed] { add_commands(raftctl, std::not_fn(is_needed)); });

@@ -1,4 +1,4 @@
-// Finds out which records of a topic still exist. The replicated state does not know where a trim has cut each topic,
+// Finds out which records of a topic still exist. The replicated state does not record which positions were trimmed,
 // so these functions read the log. They block for at most the client's timeout.
 #pragma once
 

@@ -27,7 +27,7 @@ struct CursorOptions {
 };
 
 Json cursor_to_json(const client::Cursor& cursor) {
-    return cursor_place_json(cursor)
+    return cursor_to_brief_json(cursor)
         .add("hold", cursor.hold)
         .add("hold_max_bytes", cursor.hold_bytes_max)
         .add("hold_over", cursor.hold_expired)
@@ -144,7 +144,7 @@ Result<ExitCode> cursor_set_in_topic(const Context& context, const CursorOptions
     const auto expected = options.expect_lsn ? std::optional(Lsn{*options.expect_lsn}) : std::nullopt;
     const auto result = set_topic_cursor(connection.client, *scope, cursor, expected);
     if (!result) return fail_with_cluster(context, connection, result.error());
-    if (context.output != Output::text) print_json(cursor_place_json(cursor));
+    if (context.output != Output::text) print_json(cursor_to_brief_json(cursor));
     return finish_output(ExitCode::success);
 }
 
@@ -182,7 +182,7 @@ Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options
                                               : options.hold            ? " --hold"
                                                                         : "")));
     if (!result) return fail_with_cluster(context, connection, result.error());
-    if (context.output != Output::text) print_json(cursor_place_json(cursor));
+    if (context.output != Output::text) print_json(cursor_to_brief_json(cursor));
     return finish_output(ExitCode::success);
 }
 

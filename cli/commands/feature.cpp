@@ -45,7 +45,7 @@ Json features_to_json(const pb::Features& features) {
         .add("members", members);
 }
 
-/// Warns if raising the level from that in `features` to `target` would exclude old clients.
+/// Prints a warning if raising the feature level to `target` would reject clients of version 0.1.0.
 void warn_about_old_clients(const Context& context, const pb::Features& features, uint32_t target) {
     if (features.level() < kTopicsFeatureLevel && target >= kTopicsFeatureLevel)
         print_note(context,

@@ -58,7 +58,8 @@ Result<Lsn> CursorCommitter::load_position() {
     if (should_commit_) return Lsn{};
     TRY(first, client::find_first_available(client_, scope_));
     return error(Errc::not_found,
-                 "cursor " + name_ + " does not exist; create it, or pass --exec COMMAND to start a consumer",
+                 "cursor " + name_ + " does not exist; create it, or pass --exec COMMAND to start a consumer" +
+                     (scope_.is_topic() ? "" : " (the cursor of a topic requires --topic)"),
                  cursor_set_command(name_, std::to_string(raw(first)), scope_.flag()));
 }
 

@@ -105,7 +105,7 @@ std::string format_overtaken_cursors(const std::vector<client::Cursor>& cursors)
     return text;
 }
 
-Json cursor_place_json(const client::Cursor& cursor) {
+Json cursor_to_brief_json(const client::Cursor& cursor) {
     Json json = Json::object().add("name", cursor.name).add("lsn", null_if_empty(raw(cursor.lsn)));
     if (!cursor.topic.empty()) json.add("topic", cursor.topic).add("position", cursor.position);
     return json;
@@ -114,7 +114,7 @@ Json cursor_place_json(const client::Cursor& cursor) {
 std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect) {
     if (!effect) return std::nullopt;
     Json list = Json::array();
-    for (const client::Cursor& cursor : effect->overtaken) list.add(cursor_place_json(cursor));
+    for (const client::Cursor& cursor : effect->overtaken) list.add(cursor_to_brief_json(cursor));
     return list;
 }
 

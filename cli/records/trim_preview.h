@@ -37,9 +37,9 @@ Result<std::string> preview_trim(client::Client& client, const ProposedTrim& tri
 std::string format_overtaken_cursors(const std::vector<client::Cursor>& cursors);
 /// Returns a JSON object with the name and LSN of `cursor`. For the cursor of a topic, the LSN is null, and the object
 /// also has the topic and the position.
-Json cursor_place_json(const client::Cursor& cursor);
-/// Returns the value of the JSON field `overtaken_cursors`: an array with cursor_place_json() of each overtaken cursor,
-/// or std::nullopt if the prediction failed.
+Json cursor_to_brief_json(const client::Cursor& cursor);
+/// Returns the value of the JSON field `overtaken_cursors`: an array with cursor_to_brief_json() of each overtaken
+/// cursor, or std::nullopt if the prediction failed.
 std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect);
 
 /// Asks the user to confirm `loss`, the result of preview_trim(). Returns std::nullopt if the command may
