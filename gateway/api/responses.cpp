@@ -38,7 +38,7 @@ const ObjectSchema kRecordHeaderSchema{
     {{"name", kString, "", "The header's name as text.", kOptional},
      {"name_base64", kString, "", "The header's name in Base64, if it is not UTF-8.", kOptional},
      {"value", kString, "", "The header's value as text; null if it has none.", kOptionalNullable},
-     {"value_base64", kString, "", "The header's value in Base64, like `data_base64`.", kOptional}}};
+     {"value_base64", kString, "", "The value in Base64, if it is not UTF-8 or with `data=base64`.", kOptional}}};
 
 const ObjectSchema kRecordSchema{
     "Record",

@@ -505,6 +505,10 @@ class Incremental(unittest.TestCase):
             self.assertEqual(output["written_bytes"], sum(size for _, _, size in versions_of(directory) - before))
             self.assert_no_leftovers(directory)
             self.assertEqual(json.loads(restore(cluster, directory, "new", "--dry-run", "-o", "json").stdout)["lsn"], 2)
+            self.assertIn("inside the backup", restore(cluster, directory, directory / "new", check=2).stderr)
+            self.assertIn("snapshot save --into", cluster.run("snapshot", "save", directory, check=2).stderr)
+            for line in ("save --into -", "verify -"):
+                cluster.run("snapshot", *line.split(), check=2)
 
     @long_tier
     def test_members_that_compress_differently_share_a_directory(self):
@@ -550,7 +554,7 @@ class Incremental(unittest.TestCase):
                 archive.unlink()
                 if content is not None:
                     archive.write_bytes(content)
-                cluster.run("snapshot", "verify", directory, check=8)
+                self.assertNotIn(f"{directory}  good", cluster.run("snapshot", "verify", directory, check=8).stdout)
                 restore(cluster, directory, cluster.work / "new", check=8)
                 done = cluster.run("snapshot", "save", "--into", directory, "-q")
                 self.assertEqual(archive.name in done.stderr, content is not None)
@@ -671,6 +675,7 @@ class Incremental(unittest.TestCase):
             for to, last in (("4", 2), ("5", 5), ("@2100-01-01", 5)):
                 done = restore_from_stdin(cluster, content, directory, "--to", to, "--dry-run")
                 self.assertIn(f"the last restored record is LSN {last}\n", done.stderr.decode())
+                self.assertIn("omit 3 records" if last == 2 else "nothing would be lost", done.stdout.decode())
             self.assertEqual(set(cluster.work.iterdir()), before)
             done = restore_from_stdin(cluster, content, directory, "--to", "4", "-o", "json")
             self.assertEqual(json.loads(done.stdout)["lsn"], 2)

@@ -101,5 +101,18 @@ TEST(Format, UsesBase64OnlyForInvalidUtf8ByDefault) {
         EXPECT_TRUE(is_utf8(good)) << good;
 }
 
+TEST(Format, OmitsInvalidAndOversizedMetadata) {
+    const auto format = [](const std::string& metadata) {
+        return format_record_json(1, 2, {}, DataEncoding::automatic, UINT64_MAX, {.metadata = as_bytes(metadata)});
+    };
+    const std::string key = "\x0a\x01k", empty_header("\x12\x00", 2);  // fields of pb::RecordMetadata
+    EXPECT_EQ(format(key + empty_header),
+              R"({"schema":1,"lsn":1,"timestamp_ms":2,"key":"k","headers":[{"name":"","value":null}],"data":""})");
+    EXPECT_EQ(format("\xff"), format(""));
+    std::string oversized = key;
+    while (oversized.size() <= 64u << 10) oversized += empty_header;
+    EXPECT_EQ(format(oversized).size(), format("").size());
+}
+
 }  // namespace
 }  // namespace raftd::view
