@@ -222,9 +222,15 @@ SimClient& Simulation::add_idle_client(const std::set<uint32_t>& healed) {
 
 /// Fails the run unless a new client that knows `members` gets an append acknowledged in time.
 void Simulation::expect_append(const std::set<uint32_t>& members, const std::string& description) {
+    // A commit may need the member with the shortest log, which has to catch up first.
+    const uint64_t committed = cluster_->checker().committed();
+    uint64_t shortest = committed;
+    for (uint32_t i : members)
+        if (const daemon::Node* node = cluster_->node(i)) shortest = std::min(shortest, raw(node->core().last()));
+    const Duration timeout = recovery_timeout() + kCatchUpPerEntry * static_cast<int64_t>(committed - shortest);
     SimClient& client = add_idle_client(members);
     client.probe();
-    wait_for(recovery_timeout(), description + ": no new append was acknowledged", [&] {
+    wait_for(timeout, description + ": no new append was acknowledged", [&] {
         if (client.probes_acked() > 0) return true;
         client.probe();  // retries a probe that was refused or lost
         return false;
