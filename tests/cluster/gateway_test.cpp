@@ -334,7 +334,7 @@ TEST(SimGateway, ARetryDoesNotOverwriteANewerChange) {
     world.gateway.reset();
     world.gateway = std::make_unique<GatewayProcess>(world, kGatewayHost, 98, seconds(30));
     GatewayProcess other(world, kGatewayHost + 1, 99);
-    const auto& cursors = world.state(world.leader()).retention().cursors();
+    const auto& retention = world.state(world.leader()).retention();
     const uint64_t before = world.cluster.checker().committed();
     const io::HttpId older = world.gateway->send("PUT", "/v1/cursors/audit?lsn=1");
     while (raw(world.cluster.node(world.leader())->core().last()) <= before) world.run_for(microseconds(10));
@@ -345,7 +345,7 @@ TEST(SimGateway, ARetryDoesNotOverwriteANewerChange) {
     world.block_responses(false);
     world.run_until([&] { return world.gateway->response(older).is_finished(); });
     EXPECT_EQ(world.gateway->response(older).status, 424) << world.gateway->response(older).body;
-    EXPECT_TRUE(cursors.at("audit").hold);
+    EXPECT_TRUE(retention.cursors().at("audit").hold);
 }
 
 }  // namespace

@@ -105,7 +105,7 @@ Script roll_script() {
 // Rolls while the segments grow, so that a partly preallocated spare can have a size that recovery accepts.
 Script grow_script() {
     const Step run = [](WalRig& rig) {
-        while (rig.wal->counters().rolls < 2) ASSERT_TRUE(rig.run_until_durable(rig.append(4, 3000)));
+        while (rig.wal->counters().rolls < 2) ASSERT_TRUE(rig.run_until_durable(rig.append(1, 3000)));
         rig.run_until_idle();
         EXPECT_EQ(rig.wal->total_bytes(), uint64_t{32 + 32 + 64 + 64} << 10);
     };
