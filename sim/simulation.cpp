@@ -222,12 +222,14 @@ SimClient& Simulation::add_idle_client(const std::set<uint32_t>& healed) {
 
 /// Fails the run unless a new client that knows `members` gets an append acknowledged in time.
 void Simulation::expect_append(const std::set<uint32_t>& members, const std::string& description) {
-    // A commit may need the member with the shortest log, which has to catch up first.
+    // A commit may need the member with the shortest log. Only runs with slow disk reads get extra time for that
+    // member to catch up.
     const uint64_t committed = cluster_->checker().committed();
     uint64_t shortest = committed;
     for (uint32_t i : members)
         if (const daemon::Node* node = cluster_->node(i)) shortest = std::min(shortest, raw(node->core().last()));
-    const Duration timeout = recovery_timeout() + kCatchUpPerEntry * static_cast<int64_t>(committed - shortest);
+    const uint64_t missing = knobs_.cluster.read_bytes_per_second != 0 ? committed - shortest : 0;
+    const Duration timeout = recovery_timeout() + kCatchUpPerEntry * static_cast<int64_t>(missing);
     SimClient& client = add_idle_client(members);
     client.probe();
     wait_for(timeout, description + ": no new append was acknowledged", [&] {
