@@ -26,7 +26,7 @@ struct AppendResponseView {
             positions = payload.subspan(items_end, positions_bytes);
         return proto::fixed_size(payload) >= items_end;
     }
-    /// Returns the topic position that belongs to the item at `index`, or 0 if there is none.
+    /// Returns the topic position that belongs to the item at `index`, or 0 if the item has no position.
     uint64_t position(uint32_t index) const {
         return positions.empty() ? 0 : ByteReader(positions.subspan(index * sizeof(uint64_t))).get<uint64_t>();
     }

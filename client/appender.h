@@ -72,7 +72,7 @@ public:
     /// enough, because a named producer reuses the number of a batch that was not committed.
     struct InDoubtBatch {
         uint64_t sequence, body_checksum;
-        uint64_t last_ticket;                // of the appends that were combined into the batch
+        uint64_t last_ticket;                // ticket of the last append combined into the batch
         std::optional<bool> is_committed{};  // set once this session has reopened the producer
     };
     /// Returns the record of the batch with `ticket`, or nullptr unless its outcome was unknown and the

@@ -9,7 +9,7 @@ namespace raftd::client {
 /// The result of locate_position().
 struct PositionLocation {
     uint64_t available = 0;  // the requested position or, if that was trimmed, the topic's first available position
-    Lsn lsn{};               // of the record at the requested position; 0 if it was trimmed or does not exist yet
+    Lsn lsn{};               // LSN at the requested position; 0 if that record was trimmed or does not exist yet
 };
 
 /// Looks up the record at `position` in `topic`, which needs a name or an ID. Fails with the errors of a tail, except

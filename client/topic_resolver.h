@@ -27,7 +27,7 @@ public:
     TopicResolver(io::Network& network, ConnectionPool& pool, const ClientOptions& options, uint32_t& last_stream)
         : options_(options), call_(network, pool, options, last_stream) {}
 
-    /// Returns the cached ID of the topic `name`, or 0 if there is none. The topic may have been deleted since.
+    /// Returns the cached ID of the topic `name`, or 0 if no ID is cached. The topic may have been deleted since.
     TopicId find_cached(const std::string& name) const;
     /// Starts a linearizable lookup, which completes in a later turn. If the topic does not exist, creates it if
     /// `may_create` is true, and otherwise fails with Reason::no_topic. An invalid name fails immediately.
@@ -36,7 +36,7 @@ public:
     void remember(const std::string& name, TopicId id);
     /// Removes `name` from the cache if it maps to the deleted topic `id`.
     void forget(const std::string& name, TopicId id);
-    /// Returns the error of the latest failed attempt of the request in progress, or nullptr if there is none.
+    /// Returns the error of the latest failed attempt of the request in progress, or nullptr if no attempt failed.
     std::shared_ptr<const Error> last_error() const { return sent_.empty() ? nullptr : call_.last_error(); }
 
     /// Handles a response frame. Returns false if `frame` does not belong to this resolver.

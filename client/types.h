@@ -132,7 +132,7 @@ struct Resolution {
     Lsn first_lsn{};  // of a committed batch; 0 if no longer remembered
     uint32_t count = 0;
     ProducerInfo producer;
-    uint64_t first_position = 0;  // of a committed batch with a topic; 0 if no longer remembered
+    uint64_t first_position = 0;  // a committed batch's position in its topic; 0 if no longer remembered
 };
 
 /// Returns the stable name of `status` that is used in machine-readable output.
@@ -224,7 +224,7 @@ struct Record {
     uint64_t position = 0;      // within the topic
     /// Is empty if the record has no topic, its topic was deleted, or the tail does not provide names.
     std::string_view topic_name = {};
-    ByteView metadata = {};  // a serialized pb::RecordMetadata; empty if there is none
+    ByteView metadata = {};  // a serialized pb::RecordMetadata; empty if the record has no metadata
 };
 
 }  // namespace raftd::client

@@ -94,7 +94,7 @@ static_assert(sizeof(FrameRecord) == 64);
 /// On-disk index record that describes one block of topic rows, so that a search reads only the blocks that it needs.
 struct TopicBlockRecord {
     TopicRow last;
-    uint64_t checksum;  // of the block's rows
+    uint64_t checksum;  // checksum of the block's rows
 };
 static_assert(sizeof(TopicBlockRecord) == 40);
 

@@ -58,7 +58,7 @@ public:
     /// Copies the first entry even if it exceeds that limit. If the first entry does not fit in `into`,
     /// succeeds without copying and sets ArchiveReadResult::bytes_needed. Errors: damaged, io.
     Result<ArchiveReadResult> read(const ArchiveReadRequest& request, MutableBytes into);
-    /// Returns the first topic rows that `query` selects: at least one unless there is none, and at most one block.
+    /// Returns the first topic rows that `query` selects, up to one block. The result is empty only if no row matches.
     /// Errors: damaged, io.
     Result<std::vector<TopicRow>> find_topic_rows(const TopicQuery& query);
     /// Reads all topic rows and verifies their checksums and order. Returns the sum of the rows' individual checksums.

@@ -15,7 +15,7 @@ namespace raftd::snapshot {
 /// that topic. Rows sort by topic and then by position.
 struct TopicRow {
     TopicId topic = 0;
-    uint64_t position = 0;  // of the first record
+    uint64_t position = 0;  // position of the first record
     Index first{};
     uint32_t record_count = 0;
     uint32_t entry_count = 0;  // including the entries of other topics

@@ -57,7 +57,7 @@ std::string subject_of(const pb::CursorChange& change) {
     return fmt::format("cursor {} {}", change.topic(), change.name());
 }
 
-/// Returns the cursor that `change` refers to, or a cursor at LSN 0 if there is none.
+/// Returns the cursor that `change` refers to, or a cursor at LSN 0 if that cursor does not exist.
 Cursor cursor_or_default(const State& state, const pb::CursorChange& change) {
     const Cursor* cursor = state.retention().find_cursor(change.topic(), change.name());
     return cursor == nullptr ? Cursor{} : *cursor;

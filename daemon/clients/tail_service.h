@@ -68,7 +68,7 @@ private:
     struct TopicTail {
         TopicId id = 0;
         uint64_t to = 0;             // the last requested position, or 0 for no limit
-        uint64_t position = 0;       // of the next record to send
+        uint64_t position = 0;       // position of the next record to send
         uint64_t stop = UINT64_MAX;  // the position after the last record to send
         bool is_start_open = false;  // the tail starts at the first suitable record at or after `position`
         uint64_t time_ms = 0;        // while is_start_open, records before this time are not suitable

@@ -81,7 +81,7 @@ void TopicService::handle_create(const Requester& from, const pb::Request& reque
     const pb::CreateTopics& params = request.create_topics();
     const auto missing = state_.plan_creation(params);
     if (!missing && missing.error().code == Errc::bad_input) return refuse(from, missing.error());
-    // The applied state may be stale, so only a linearizable read can establish that there is nothing to create.
+    // The applied state may be stale, so only a linearizable read can establish that all topics exist.
     if (!missing || missing->empty())
         return pending_.read(from, [this, params](const Requester& to, Index) { send_created(to, params, {}); });
     pending_.propose(from, command_of(request), [this, params](const Requester& to, const ApplyResult&) {

@@ -66,7 +66,7 @@ void TailService::wait_or_end_topic(Tail& tail, const snapshot::TopicRecord& top
     if (read.time_ms == 0) read.lsn_min = state_.point().lsn_next;
 }
 
-/// Advances the tail to the next range that the index has returned. Returns false if there is none.
+/// Advances the tail to the next range that the index has returned. Returns false if no range remains.
 bool TailService::select_topic_range(Tail& tail) {
     TopicRanges& found = tail.topic->found;
     tail.next = std::max(tail.next, reader_.base().index + 1);

@@ -133,7 +133,7 @@ public:
     const RetentionPolicy& policy() const { return policy_; }
     /// Returns the cursors of `topic`, or those of the entire log if `topic` is 0.
     const CursorMap& cursors(TopicId topic = 0) const;
-    /// Returns the cursor `name` of `topic`, or nullptr if there is none.
+    /// Returns the cursor `name` of `topic`, or nullptr if the cursor does not exist.
     const Cursor* find_cursor(TopicId topic, std::string_view name) const;
     /// Returns all cursors by topic. No CursorMap in the result is empty.
     const std::map<TopicId, CursorMap>& all_cursors() const { return cursors_; }

@@ -63,7 +63,7 @@ inline constexpr uint64_t kProducerQuotaMin = 16;
 
 /// The result of a producer's batch. `body_checksum` holds the batch_fingerprint().
 struct BatchResult : snapshot::BatchResultRecord {
-    uint64_t position = 0;  // of the first record; 0 if the batch has no topic or the position is no longer known
+    uint64_t position = 0;  // the first record's position; 0 if unknown or if the batch has no topic
 };
 
 /// The replicated state of an idempotent producer, used to deduplicate its retried batches.

@@ -105,7 +105,7 @@ private:
     const uint64_t bytes_max_;
     Channels channels_;                   // the open channels: one per format in use
     std::optional<client::TailId> tail_;  // open while there are channels
-    Lsn next_lsn_{};                      // of the next record to distribute
+    Lsn next_lsn_{};                      // LSN of the next record to distribute
     bool has_position_ = false;           // a member has chosen where tail_ starts, so tail_ sees all later deletions
     std::deque<TopicRun> history_;        // all distributed records of topics after history_after_
     Lsn history_after_{};

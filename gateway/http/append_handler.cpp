@@ -405,7 +405,7 @@ private:
     const bool is_single_record_;               // the body is one record
     const std::optional<uint64_t> body_bytes_;  // std::nullopt for a chunked body
     TopicSelector topic_;
-    const uint64_t expected_lsn_, expected_position_;  // of the first record; 0 means no condition
+    const uint64_t expected_lsn_, expected_position_;  // conditions on the first record; 0 means no condition
     const bool is_conditional_ = expected_lsn_ != 0 || expected_position_ != 0;
     const std::string key_;
     const bool is_atomic_;          // the body must not be split into several batches

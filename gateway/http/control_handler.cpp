@@ -477,7 +477,7 @@ private:
     }
 
     const ParsedRequest request_;
-    TopicSelector topic_;  // of a cursor, or the topic to delete
+    TopicSelector topic_;  // the cursor's topic, or the topic to delete
     Quotas::Usage usage_;
     client::LeaderCall& leader_call_;
     const Instant deadline_;

@@ -421,7 +421,7 @@ private:
     const Instant headers_deadline_;  // for the response headers
 
     Lsn next_lsn_{};                  // the first record that has not been sent completely; 0 until known
-    uint64_t unsent_bytes_ = 0;       // of the record at next_lsn_, if it has been sent in part; otherwise 0
+    uint64_t unsent_bytes_ = 0;       // remaining bytes of a partly sent record at next_lsn_; otherwise 0
     uint64_t last_lsn_ = kUnbounded;  // the last LSN of the range
     Lsn log_end_{};                   // the LSN after the log's last record, when the reader last caught up
     bool has_begun_ = false;

@@ -169,7 +169,7 @@ struct [[nodiscard]] AppendResult {
 /// The result of Client::resolve().
 struct Resolution {
     ResolutionStatus status = ResolutionStatus::pending;  // whether the batch is in the log
-    std::optional<Lsn> first_lsn = {};  // of the append's own records, if they are committed and the LSN is still known
+    std::optional<Lsn> first_lsn = {};            // LSN of the append's own first record, if committed and still known
     std::optional<uint64_t> first_position = {};  // like `first_lsn`, for the position in the append's topic
 };
 

@@ -32,7 +32,7 @@ struct EntryHeader {
     uint64_t producer;      // index of the producer's registration, or 0 if there is no producer
     uint64_t sequence;
     uint64_t body_checksum;  // XXH3-64 of the body
-    uint64_t topic;          // ID of the batch's topic, or 0 if there is none
+    uint64_t topic;          // ID of the batch's topic, or 0 if the batch has no topic
     uint64_t position;       // position of the first record in the topic, or 0 if there is no topic
     uint64_t chain;          // XXH3-64 of the preceding 88 bytes, seeded with the previous chain
 };

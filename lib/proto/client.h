@@ -159,9 +159,9 @@ struct TailData {
 struct TopicData {
     uint32_t size;
     uint32_t flags;          // kTailCaughtUp
-    uint64_t position;       // of the next record to deliver; 0 until a record with the requested time exists
-    uint64_t last_position;  // of the topic, as known to the sender
-    uint64_t last_lsn;       // of the log; with kTailCaughtUp, the topic has no unsent record up to this LSN
+    uint64_t position;       // next position to deliver; 0 until a record with the requested time exists
+    uint64_t last_position;  // the topic's last position, as known to the sender
+    uint64_t last_lsn;       // the log's last LSN; with kTailCaughtUp, the topic has no unsent record up to this LSN
 };
 /// The reason why a tail ended.
 enum class TailCode : uint32_t {

@@ -117,7 +117,7 @@ private:
     std::unique_ptr<Machine> machine_;
     std::unique_ptr<client::Session> session_;
     std::optional<TopicReader> topic_reader_;  // uses session_
-    std::string topic_;                        // of the most recent append
+    std::string topic_;                        // topic of the most recent append
     std::deque<PendingAppend> window_;
     std::vector<std::byte> scratch_;
     uint64_t seq_ = 0, acked_ = 0, probes_acked_ = 0;

@@ -23,13 +23,13 @@ public:
     struct Topic {
         std::string name;
         Index deleted_at{};
-        std::vector<Lsn> lsns{};  // of each record, in order of position
+        std::vector<Lsn> lsns{};  // LSN of each record, in order of position
         std::vector<uint64_t> times_ms{};
 
         uint64_t next_position() const { return lsns.size() + 1; }
-        /// Returns the first position whose LSN is at least `lsn`, or next_position() if there is none.
+        /// Returns the first position whose LSN is at least `lsn`, or next_position() if no record matches.
         uint64_t position_at(Lsn lsn) const;
-        /// Returns the first position whose timestamp is at least `time_ms`, or next_position() if there is none.
+        /// Returns the first position whose timestamp is at least `time_ms`, or next_position() if no record matches.
         uint64_t position_at_time(uint64_t time_ms) const;
     };
     /// The topic and position of a record. Both are 0 if the record has no topic.
@@ -48,7 +48,7 @@ public:
 
     /// Returns the topic with `id`, even if it was deleted. Throws Violation if no committed command created it.
     const Topic& at(TopicId id) const;
-    /// Returns the ID of the topic that currently has `name`, or 0 if there is none.
+    /// Returns the ID of the topic that currently has `name`, or 0 if the name is unused.
     TopicId find(const std::string& name) const;
     Location locate(Lsn lsn) const { return raw(lsn) < locations_.size() ? locations_[raw(lsn)] : Location{}; }
     /// Throws Violation unless a request that began at `since` may fail with `no_topic`. `id` is 0 if the request
@@ -64,7 +64,7 @@ private:
     uint64_t topics_max_;
     std::map<uint64_t, std::pair<EntryHeader, std::string>> uncommitted_;  // by chain value; only commands have a body
     std::map<TopicId, Topic> topics_;
-    std::map<std::string, TopicId> ids_;  // of the topics that are not deleted
+    std::map<std::string, TopicId> ids_;  // IDs of the topics that are not deleted
     std::vector<Location> locations_;     // by LSN
 };
 

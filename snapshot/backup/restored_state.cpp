@@ -101,7 +101,7 @@ public:
 
 private:
     Index at_;
-    std::map<TopicId, uint64_t> positions_;  // of each topic's first dropped batch
+    std::map<TopicId, uint64_t> positions_;  // position of each topic's first dropped batch
     std::map<TopicId, std::pair<TopicRecord, std::string>> topics_;
 };
 

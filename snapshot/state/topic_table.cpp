@@ -12,7 +12,7 @@ constexpr size_t kTopicsPerBlock = 512;
 
 }  // namespace
 
-/// Returns the row number of the topic, or size() if there is none.
+/// Returns the row number of the topic, or size() if the topic does not exist.
 size_t TopicTable::row_of(TopicId id) const {
     const auto row = std::partition_point(rows_.begin(), rows_.end(), [id](const Row& r) { return r.record.id < id; });
     return row != rows_.end() && row->record.id == id ? static_cast<size_t>(row - rows_.begin()) : size();

@@ -41,9 +41,9 @@ public:
         return count * (sizeof(Row) + sizeof(uint32_t)) + name_bytes;
     }
 
-    /// Returns the topic with this ID, or nullptr if there is none.
+    /// Returns the topic with this ID, or nullptr if the topic does not exist.
     const TopicRecord* find(TopicId id) const;
-    /// Returns the topic with this name, or nullptr if there is none.
+    /// Returns the topic with this name, or nullptr if the topic does not exist.
     const TopicRecord* find(std::string_view name) const;
     /// Returns the name of the topic, or an empty view if no topic has this ID.
     std::string_view name_of(TopicId id) const;

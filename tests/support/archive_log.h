@@ -16,7 +16,7 @@ struct ArchiveLog {
     std::vector<std::byte> bytes;
     std::vector<LogPoint> points;                // the point after each entry
     std::vector<uint64_t> end_offsets;           // the byte offset after each entry
-    uint64_t topic = 0;                          // of the batches that are added from now on
+    uint64_t topic = 0;                          // topic of subsequently added batches
     std::map<uint64_t, uint64_t> record_counts;  // by topic
 
     explicit ArchiveLog(const LogPoint& start = {}) : before(start), end(start) {}

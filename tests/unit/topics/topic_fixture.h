@@ -61,9 +61,9 @@ struct TopicFixture : RequestFixture, testing::Test {
         return stream;
     }
     struct TailResult {
-        Positions positions;  // of the records that a client would deliver
+        Positions positions;  // positions of the records that a client would deliver
         std::optional<proto::TailCode> code;
-        uint64_t value = 0;  // of the TailEnd frame
+        uint64_t value = 0;  // the value in the TailEnd frame
         bool operator==(const TailResult&) const = default;
         friend std::ostream& operator<<(std::ostream& out, const TailResult& result) {
             return out << testing::PrintToString(result.positions) << " code "
