@@ -273,13 +273,15 @@ class HostileClients(GatewayCase):
         with Flood(self.tls, credentials) as flood:  # creates nearly as many cursors as the cluster allows
             writers = [flood.connect() for _ in range(25)]
             path = "/v1/cursors/" + "%01" * 124  # six times as large in JSON
-            for writer, (connection, caller) in enumerate(writers):
-                connection.sendall("".join(f"PUT {path}{350 * writer + i:04}?lsn=1 HTTP/1.1\r\n{caller}\r\n"
-                                           for i in range(350)).encode())
-            for connection, _ in writers:
-                with connection.makefile("rb") as responses:
-                    statuses = itertools.islice((line for line in responses if line.startswith(b"HTTP/")), 350)
-                    self.assertEqual(set(statuses), {b"HTTP/1.1 204 No Content\r\n"})
+            statuses = [(line for line in flood.enter_context(connection.makefile("rb")) if line.startswith(b"HTTP/"))
+                        for connection, _ in writers]
+            # The gateway stops reading requests while responses are unread, so each round must fit the socket buffers.
+            for first in range(0, 350, 10):
+                for writer, (connection, caller) in enumerate(writers):
+                    connection.sendall("".join(f"PUT {path}{350 * writer + i:04}?lsn=1 HTTP/1.1\r\n{caller}\r\n"
+                                               for i in range(first, first + 10)).encode())
+                for lines in statuses:
+                    self.assertEqual(list(itertools.islice(lines, 10)), [b"HTTP/1.1 204 No Content\r\n"] * 10)
         producers = [json.loads(call("POST", "/v1/producers", b"")) for _ in range(12)]
 
         with Flood(self.tls, credentials) as flood:
