@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "base/record_metadata.h"
+
 namespace raftd::client {
 namespace {
 
@@ -16,7 +18,7 @@ void write_draft(Batch& batch) {
 
 }  // namespace
 
-Batch Batch::encode(std::span<const ByteView> records, std::span<const ByteView> metadata) {
+Batch Batch::encode(std::span<const ByteView> records, std::span<const ByteView> metadata, int64_t base_time_ms) {
     Batch batch;
     uint64_t payload_bytes = 0;
     for (ByteView record : records) {
@@ -24,13 +26,13 @@ Batch Batch::encode(std::span<const ByteView> records, std::span<const ByteView>
         batch.record_bytes_max = std::max<uint64_t>(batch.record_bytes_max, record.size());
     }
     const uint64_t records_end = kHeaderBytes + body_bytes_for(records.size(), payload_bytes);
-    uint64_t total_bytes = records_end + body_bytes_for(metadata.size(), 0);
-    for (ByteView item : metadata) total_bytes += item.size();
+    const std::string block = metadata.empty() ? std::string() : encode_metadata_block(base_time_ms, metadata);
+    const uint64_t total_bytes = records_end + block.size();
     if (records.empty() || total_bytes > UINT32_MAX) return batch;
     batch.count = static_cast<uint32_t>(records.size());
     batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
     encode_body(records, batch.frame.writable().first(records_end).subspan(kHeaderBytes));
-    encode_body(metadata, batch.frame.writable().subspan(records_end));
+    std::ranges::copy(as_bytes(block), batch.frame.data() + records_end);
     batch.has_metadata = !metadata.empty();
     write_draft(batch);
     return batch;

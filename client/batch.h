@@ -56,8 +56,10 @@ struct Batch {
     /// header, because the network may still reference the previous attempt.
     void append_frame(std::vector<Slice>& buffers, const SendParams& params) const;
     /// Encodes `records` as a batch. If there are no records or they need 4 GiB or more, the result has a
-    /// `count` of 0 and the appender refuses it. `metadata` must be empty or have one item per record.
-    static Batch encode(std::span<const ByteView> records, std::span<const ByteView> metadata = {});
+    /// `count` of 0 and the appender refuses it. `metadata` must be empty or have one item per record
+    /// (base/record_metadata.h), whose timestamps are relative to `base_time_ms`.
+    static Batch encode(std::span<const ByteView> records, std::span<const ByteView> metadata = {},
+                        int64_t base_time_ms = 0);
     static Batch encode(ByteView record) { return encode({&record, 1}); }
     /// Returns a batch with the records of all `parts`, in order. The parts must have records, the same topic
     /// and no metadata, and their total size must be below 4 GiB.

@@ -464,7 +464,7 @@ void TailStream::start_entry(const EntryHeader& header, ByteView body, const Que
     header_ = header;
     body_ = body;
     reader_.emplace(header, body);
-    metadata_reader_ = read_metadata(header, body);
+    metadata_reader_ = MetadataReader::open(header, body);
     record_offset_ = 0;
     const auto name = std::ranges::lower_bound(frame.topic_names, std::pair(header.topic, std::string_view()));
     const bool has_name = name != frame.topic_names.end() && name->first == header.topic;
@@ -527,7 +527,8 @@ size_t TailStream::next(std::span<Record> out) {
                         header_.topic,
                         header_.topic != 0 ? header_.position + offset : 0,
                         topic_name_,
-                        metadata};
+                        metadata,
+                        metadata_reader_ ? metadata_reader_->base_time_ms() : 0};
     }
     if (count > 0) has_delivered_ = true;
     return count;

@@ -12,7 +12,7 @@
 #include <optional>
 #include <span>
 
-#include "base/entry.h"
+#include "base/record_metadata.h"
 #include "client/topic_resolver.h"
 #include "proto/client.h"
 
@@ -139,7 +139,8 @@ private:
     // Iteration state for the entry that next() is decoding.
     EntryHeader header_{};
     ByteView body_;  // in the frame at the front of queue_
-    std::optional<RecordReader> reader_, metadata_reader_;
+    std::optional<RecordReader> reader_;
+    std::optional<MetadataReader> metadata_reader_;
     std::string_view topic_name_;
     uint32_t record_offset_ = 0;  // within the entry
 };

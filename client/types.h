@@ -224,7 +224,8 @@ struct Record {
     uint64_t position = 0;      // within the topic
     /// Is empty if the record has no topic, its topic was deleted, or the tail does not provide names.
     std::string_view topic_name = {};
-    ByteView metadata = {};  // a serialized pb::RecordMetadata; empty if the record has no metadata
+    ByteView metadata = {};    // for RecordMetadata::decode(); empty if the record has no metadata
+    int64_t base_time_ms = 0;  // what RecordMetadata::time_delta_ms is relative to
 };
 
 }  // namespace raftd::client

@@ -7,6 +7,7 @@ raftd_add_library(raftd_base PCH raftd_std_pch
         features.cpp
         log.cpp
         principal.cpp
+        record_metadata.cpp
         topic.cpp
         uuid.cpp
     LINK Boost::headers PkgConfig::XXHASH)

@@ -11,8 +11,8 @@ namespace {
 constexpr uint32_t kChainedBytes = 88;  // the header bytes before the `chain` field
 static_assert(offsetof(EntryHeader, chain) == kChainedBytes);
 
-/// Returns the size of the `count` lengths at the start of `body` plus their sum, or UINT64_MAX if `body` is too short
-/// for the lengths.
+}  // namespace
+
 uint64_t records_bytes(uint32_t count, ByteView body) {
     uint64_t total = uint64_t{count} * 4;
     if (total > body.size()) return UINT64_MAX;
@@ -23,8 +23,6 @@ uint64_t records_bytes(uint32_t count, ByteView body) {
     }
     return total;
 }
-
-}  // namespace
 
 uint64_t batch_fingerprint(const EntryHeader& header) {
     if (header.topic == 0) return header.body_checksum;
@@ -133,13 +131,6 @@ std::optional<ByteView> RecordReader::next() {
     payload_ = payload_.subspan(length);
     --remaining_;
     return record;
-}
-
-std::optional<RecordReader> read_metadata(const EntryHeader& header, ByteView body) {
-    if ((header.flags & kEntryHasMetadata) == 0) return std::nullopt;
-    const ByteView block = body.subspan(records_bytes(header.record_count, body));
-    if (records_bytes(header.record_count, block) != block.size()) return std::nullopt;
-    return RecordReader(header, block);
 }
 
 }  // namespace raftd

@@ -117,6 +117,9 @@ private:
 constexpr uint64_t body_bytes_for(uint64_t record_count, uint64_t payload_bytes) {
     return record_count * 4 + payload_bytes;
 }
+/// Returns the size of `count` lengths at the start of `body` plus the sum of those lengths, or UINT64_MAX if `body` is
+/// too short for the lengths.
+uint64_t records_bytes(uint32_t count, ByteView body);
 /// Encodes `records` as a batch body into `out`, whose size must equal body_bytes_for() of the records.
 void encode_body(std::span<const ByteView> records, MutableBytes out);
 /// Returns the draft header that a client sends with a batch. Only the kind, record count, body size and body
@@ -134,9 +137,5 @@ private:
     ByteView lengths_, payload_;
     uint32_t remaining_;
 };
-
-/// Returns a reader for the metadata block of a batch, which has the layout of a batch body with one item per record.
-/// Returns std::nullopt if there is no block or its layout is invalid. The body must have passed check_body().
-std::optional<RecordReader> read_metadata(const EntryHeader& header, ByteView body);
 
 }  // namespace raftd

@@ -4,7 +4,7 @@
 #include <cstring>
 
 #include "base/format.h"
-#include "proto/control.pb.h"
+#include "base/record_metadata.h"
 #include "view/text.h"
 
 namespace raftd::view {
@@ -134,16 +134,15 @@ std::string format_data_field(ByteView data, DataEncoding encoding, const std::s
 static std::string format_metadata_fields(ByteView encoded, DataEncoding encoding) {
     constexpr size_t kMetadataBytesMax = 64u << 10;
     if (encoded.size() > kMetadataBytesMax) return {};
-    pb::RecordMetadata metadata;
-    if (!metadata.ParseFromArray(encoded.data(), static_cast<int>(encoded.size()))) return {};
-    std::string json = metadata.has_key() ? format_data_field(as_bytes(metadata.key()), encoding, "key") + "," : "";
-    if (metadata.headers().empty()) return json;
+    std::optional<RecordMetadata> metadata = RecordMetadata::decode(encoded);
+    if (!metadata) return {};
+    std::string json = metadata->key ? format_data_field(as_bytes(*metadata->key), encoding, "key") + "," : "";
+    if (metadata->headers.empty()) return json;
     json += "\"headers\":[";
-    for (const pb::RecordMetadata::Header& header : metadata.headers())
-        json +=
-            "{" + format_data_field(as_bytes(header.name()), DataEncoding::automatic, "name") + "," +
-            (header.has_value() ? format_data_field(as_bytes(header.value()), encoding, "value") : "\"value\":null") +
-            "},";
+    while (const std::optional<RecordHeader> header = take_header(metadata->headers))
+        json += "{" + format_data_field(as_bytes(header->name), DataEncoding::automatic, "name") + "," +
+                (header->value ? format_data_field(as_bytes(*header->value), encoding, "value") : "\"value\":null") +
+                "},";
     json.back() = ']';
     return json + ",";
 }

@@ -1,5 +1,5 @@
 // Fuzzes the parsing of concatenated entries, as they arrive from a peer, a file or a tail stream.
-#include "base/entry.h"
+#include "base/record_metadata.h"
 
 using namespace raftd;
 
@@ -15,9 +15,10 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
             const uint64_t records_end = body_bytes_for(header->record_count, bytes);
             if (records_end > header->body_bytes || (records_end < header->body_bytes) != (header->flags != 0))
                 __builtin_trap();
-            if (auto metadata = read_metadata(*header, cursor.body())) {
-                for (bytes = 0; auto item = metadata->next();) bytes += item->size();
-                if (records_end + body_bytes_for(header->record_count, bytes) != header->body_bytes) __builtin_trap();
+            if (auto metadata = MetadataReader::open(*header, cursor.body())) {
+                uint32_t count = 0;
+                for (; auto item = metadata->next(); ++count) RecordMetadata::decode(*item);
+                if (count != header->record_count) __builtin_trap();
             }
         }
         if (check_continuity(at, *header) != EntryError::none) return 0;

@@ -7,8 +7,8 @@
 #include <map>
 
 #include "base/codec.h"
-#include "base/entry.h"
 #include "base/random.h"
+#include "base/record_metadata.h"
 #include "snapshot/state/state_format.h"
 
 namespace raftd::snapshot {
@@ -53,7 +53,7 @@ TEST(TopicEntries, OnlyBatchesHaveTopicsAndMetadata) {
 
 // Members store any block, so readers must not trust its lengths.
 TEST(TopicEntries, MetadataBlockIsOpaqueToMembersAndCheckedByReaders) {
-    const std::string records("\1\0\0\0\2\0\0\0abc", 11), block("\0\0\0\0\3\0\0\0key", 11);
+    const std::string records("\1\0\0\0\2\0\0\0abc", 11), block("\7\0\0\0\0\0\0\0\0\3key", 13);
     const auto header_of = [](const std::string& body, uint16_t flags) {
         EntryHeader header = make_batch_header(2, as_bytes(body));
         header.flags = flags;
@@ -62,16 +62,17 @@ TEST(TopicEntries, MetadataBlockIsOpaqueToMembersAndCheckedByReaders) {
     const std::string body = records + block;
     EXPECT_EQ(check_body(header_of(body, 0), as_bytes(body)), EntryError::invalid_records);
     EXPECT_EQ(check_body(header_of(records, kEntryHasMetadata), as_bytes(records)), EntryError::invalid_records);
-    EXPECT_FALSE(read_metadata(header_of(records, 0), as_bytes(records)));
-    auto items = read_metadata(header_of(body, kEntryHasMetadata), as_bytes(body));
+    EXPECT_FALSE(MetadataReader::open(header_of(records, 0), as_bytes(records)));
+    auto items = MetadataReader::open(header_of(body, kEntryHasMetadata), as_bytes(body));
     ASSERT_TRUE(items);
+    EXPECT_EQ(items->base_time_ms(), 7);
     EXPECT_EQ(as_text(*items->next()), "");
     EXPECT_EQ(as_text(*items->next()), "key");
     EXPECT_FALSE(items->next());
     for (const std::string& malformed : {records + "x", records + block.substr(0, 10), body + "x"}) {
         const EntryHeader header = header_of(malformed, kEntryHasMetadata);
         EXPECT_EQ(check_body(header, as_bytes(malformed)), EntryError::none);
-        EXPECT_FALSE(read_metadata(header, as_bytes(malformed)));
+        EXPECT_FALSE(MetadataReader::open(header, as_bytes(malformed)));
     }
 }
 

@@ -105,7 +105,7 @@ TEST(Format, OmitsInvalidAndOversizedMetadata) {
     const auto format = [](const std::string& metadata) {
         return format_record_json(1, 2, {}, DataEncoding::automatic, UINT64_MAX, {.metadata = as_bytes(metadata)});
     };
-    const std::string key = "\x0a\x01k", empty_header("\x12\x00", 2);  // fields of pb::RecordMetadata
+    const std::string key("\0\4k", 3), empty_header("\0\1", 2);  // see RecordMetadata::encode()
     EXPECT_EQ(format(key + empty_header),
               R"({"schema":1,"lsn":1,"timestamp_ms":2,"key":"k","headers":[{"name":"","value":null}],"data":""})");
     EXPECT_EQ(format("\xff"), format(""));

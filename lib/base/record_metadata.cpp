@@ -1,0 +1,92 @@
+#include "base/record_metadata.h"
+
+#include <cstring>
+
+namespace raftd {
+namespace {
+
+std::optional<std::string_view> take_prefix(std::string_view& input, uint64_t size) {
+    if (size > input.size()) return std::nullopt;
+    const std::string_view prefix = input.substr(0, size);
+    input.remove_prefix(size);
+    return prefix;
+}
+
+}  // namespace
+
+void put_varint(std::string& out, uint64_t value) {
+    for (; value >= 0x80; value >>= 7) out.push_back(static_cast<char>(value | 0x80));
+    out.push_back(static_cast<char>(value));
+}
+
+std::optional<uint64_t> take_varint(std::string_view& input) {
+    uint64_t value = 0;
+    for (int shift = 0; shift < 64 && !input.empty(); shift += 7) {
+        const auto byte = static_cast<uint8_t>(input.front());
+        input.remove_prefix(1);
+        value |= uint64_t{byte & 0x7fu} << shift;
+        if (byte < 0x80) return value;
+    }
+    return std::nullopt;
+}
+
+bool take_nullable(std::string_view& input, std::optional<std::string_view>& bytes) {
+    const std::optional<uint64_t> length = take_varint(input);
+    if (!length) return false;
+    bytes = take_prefix(input, static_cast<uint64_t>(from_zigzag(*length)));
+    return bytes || from_zigzag(*length) == -1;
+}
+
+std::optional<RecordHeader> take_header(std::string_view& headers) {
+    std::optional<std::string_view> name, value;
+    if (!take_nullable(headers, name) || !name || !take_nullable(headers, value)) return std::nullopt;
+    return RecordHeader{*name, value};
+}
+
+void RecordMetadata::encode(std::string& out) const {
+    put_varint(out, to_zigzag(time_delta_ms));
+    put_varint(out, (key ? key->size() + 1 : 0) * 2 + is_null);
+    if (key) out += *key;
+    out += headers;
+}
+
+std::optional<RecordMetadata> RecordMetadata::decode(ByteView item) {
+    std::string_view rest = as_text(item);
+    const std::optional<uint64_t> time = take_varint(rest), key_tag = take_varint(rest);
+    if (!time || !key_tag) return std::nullopt;
+    RecordMetadata metadata{from_zigzag(*time), *key_tag % 2 != 0};
+    if (*key_tag >= 2 && !(metadata.key = take_prefix(rest, *key_tag / 2 - 1))) return std::nullopt;
+    for (metadata.headers = rest; !rest.empty(); ++metadata.header_count)
+        if (!take_header(rest)) return std::nullopt;
+    return metadata;
+}
+
+std::string encode_metadata_block(int64_t base_time_ms, std::span<const ByteView> items) {
+    std::string block(reinterpret_cast<const char*>(&base_time_ms), sizeof base_time_ms);
+    for (ByteView item : items) {
+        put_varint(block, item.size());
+        block += as_text(item);
+    }
+    return block;
+}
+
+std::optional<MetadataReader> MetadataReader::open(const EntryHeader& header, ByteView body) {
+    if ((header.flags & kEntryHasMetadata) == 0) return std::nullopt;
+    MetadataReader reader;
+    reader.items_ = as_text(body.subspan(records_bytes(header.record_count, body)));
+    const auto base_time = take_prefix(reader.items_, sizeof reader.base_time_ms_);
+    if (!base_time) return std::nullopt;
+    std::memcpy(&reader.base_time_ms_, base_time->data(), base_time->size());
+    MetadataReader check = reader;
+    for (uint32_t i = 0; i < header.record_count; ++i)
+        if (!check.next()) return std::nullopt;
+    return check.items_.empty() ? std::optional(reader) : std::nullopt;
+}
+
+std::optional<ByteView> MetadataReader::next() {
+    const std::optional<uint64_t> size = take_varint(items_);
+    const auto item = size ? take_prefix(items_, *size) : std::nullopt;
+    return item ? std::optional(as_bytes(*item)) : std::nullopt;
+}
+
+}  // namespace raftd
