@@ -18,7 +18,7 @@ BatchInfo decode_batch_info(const pb::SequenceInfo& batch) {
 constexpr size_t kInspectedBytesMax = 4096;
 
 bool is_overwrite(const pb::Request& request) {
-    return request.has_change_retention() || request.has_change_cursor_if() ||
+    return request.has_change_retention() || request.has_change_cursor_if() || request.has_commit_offsets() ||
            (request.has_change_cursor() && request.change_cursor().op() != pb::CursorChange::ADVANCE);
 }
 
@@ -26,7 +26,7 @@ bool needs_precondition(const pb::Request& request) {
     const bool acquires_name = request.open_producer().id() == 0 && !request.open_producer().name().empty();
     return !request.has_precondition() &&
            (acquires_name || request.has_change_cursor() || request.has_change_cursor_if() ||
-            request.has_change_retention() || request.has_trim());
+            request.has_commit_offsets() || request.has_change_retention() || request.has_trim());
 }
 
 /// Returns bytes that set the precondition of the serialized request that they are appended to.
@@ -40,7 +40,7 @@ std::string encode_precondition(const pb::Precondition& precondition) {
 void derive_lag(pb::RetentionInfo& log) {
     for (pb::CursorInfo& cursor : *log.mutable_cursors()) {
         if (cursor.topic() != 0) continue;
-        cursor.set_lag_records(log.last_lsn() + 1 - cursor.lsn());
+        cursor.set_lag_records(log.last_lsn() + 1 - std::min(cursor.lsn(), log.last_lsn() + 1));
         cursor.set_is_trimmed(cursor.lsn() < log.first_lsn());
         if (cursor.lag_records() == 0) cursor.set_lag_ms(0);
     }

@@ -16,7 +16,8 @@ constexpr uint64_t kTopicLagReadBytes = 256u << 10;
 }  // namespace
 
 uint64_t CursorLag::lag_of(TopicId topic, const Cursor& cursor) const {
-    return (topic == 0 ? raw(state_.point().lsn_next) : state_.topics().find(topic)->next_position) - raw(cursor.lsn);
+    const uint64_t end = topic == 0 ? raw(state_.point().lsn_next) : state_.topics().find(topic)->next_position;
+    return end - std::min(end, raw(cursor.lsn));  // a consumer group may commit an offset beyond the end
 }
 
 void CursorLag::describe(const CursorId& id, const Cursor& cursor, pb::CursorInfo& info) const {

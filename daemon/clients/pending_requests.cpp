@@ -31,7 +31,8 @@ std::optional<Error> PendingRequests::check_capacity(const Requester& from, cons
     const uint64_t bytes_max = may_be_large ? context_.options.settings.raft.batch_bytes_max : kSmallChangeBytes;
     if (bytes > bytes_max) return error(Errc::bad_input, fmt::format("the request is longer than {} bytes", bytes_max));
     // Requests that can free disk space are accepted even when the disk is almost full.
-    const bool frees_space = request.has_trim() || request.has_change_retention() || request.has_change_cursor();
+    const bool frees_space = request.has_trim() || request.has_change_retention() || request.has_change_cursor() ||
+                             request.has_commit_offsets();
     if (!frees_space && append_capacity(context_, wal_) == 0)
         return error(Errc::unavailable, context_.dir.identity.name + (context_.world.disk.has_free_inodes()
                                                                           ? " is low on disk space"

@@ -133,7 +133,9 @@ uint64_t ProducerService::pick_own_victim(const std::string& client, uint64_t no
         return 0;
     for (const auto& [id, owner] : owners_) {
         const Producer* producer = owner == client && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
-        if (producer != nullptr && producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms) return id;
+        if (producer != nullptr && producer->can_be_evicted() &&
+            producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms)
+            return id;
     }
     return 0;
 }
@@ -152,7 +154,8 @@ uint64_t ProducerService::pick_over_quota_victim(const std::string& client) cons
     for (const auto& [id, owner] : owners_) {
         const Producer* producer =
             owner == largest->first && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
-        if (producer != nullptr && (victim == nullptr || producer->last_used_ms < victim->last_used_ms))
+        if (producer != nullptr && producer->can_be_evicted() &&
+            (victim == nullptr || producer->last_used_ms < victim->last_used_ms))
             victim = producer;
     }
     return victim == nullptr ? 0 : victim->id;

@@ -69,6 +69,8 @@ constexpr Route kRoutes[] = {
      dispatch<&RetentionRequests::handle_change_cursor>},
     {ControlRequest::kChangeCursorIf, Permission::read, RunsOn::leader,
      dispatch<&RetentionRequests::handle_change_cursor>},
+    {ControlRequest::kCommitOffsets, Permission::read, RunsOn::leader,
+     dispatch<&RetentionRequests::handle_commit_offsets>},
     {ControlRequest::kCheckpoints, Permission::read, RunsOn::leader,
      dispatch<&RetentionRequests::handle_list_checkpoints>},
     // Applications restore from the latest checkpoint, and a new checkpoint can evict the oldest.
@@ -95,10 +97,11 @@ bool is_topic_creation(ByteView bytes) {
     uint32_t length = 0;
     if (input.ReadTag() != tag_of(ControlRequest::kCreateTopics) || !input.ReadVarint32(&length)) return false;
     if (length != bytes.size() - static_cast<size_t>(input.CurrentPosition())) return false;
-    for (uint64_t count = 0; count < kTopicsPerCommandMax && !input.ExpectAtEnd(); ++count)
-        if (input.ReadTag() != tag_of(pb::CreateTopics::kNamesFieldNumber) || !input.ReadVarint32(&length) ||
-            length > kTopicNameBytesMax || !input.Skip(static_cast<int>(length)))
+    for (uint64_t count = 0;
+         count < kTopicsPerCommandMax && input.ExpectTag(tag_of(pb::CreateTopics::kNamesFieldNumber)); ++count)
+        if (!input.ReadVarint32(&length) || length > kTopicNameBytesMax || !input.Skip(static_cast<int>(length)))
             return false;
+    if (input.ExpectTag(pb::CreateTopics::kIsExclusiveFieldNumber << 3) && !input.Skip(1)) return false;
     return input.ExpectAtEnd();
 }
 

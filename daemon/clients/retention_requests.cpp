@@ -10,8 +10,6 @@ namespace {
 
 using Rejection = RetentionResult::Rejection;
 
-constexpr uint64_t kAdminCursorDivisor = 100;  // 1 in this many cursors is reserved for admins
-
 /// Returns the encoded size of all records below `lsn`. The result is exact at archive boundaries and
 /// interpolated between them.
 uint64_t bytes_below(const State& state, Lsn lsn) {
@@ -88,6 +86,8 @@ Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) c
             return error(Errc::unavailable,
                          fmt::format("all {} cursor slots are in use", state_.limits().retention.cursors_max),
                          "raftctl cursor delete NAME");
+        case Rejection::held:
+            return error(Errc::denied, "cursor " + cursor.name + " has a hold, so only an admin may change it");
         case Rejection::trimmed:
             return error(Errc::not_found, Reason::trimmed,
                          fmt::format("the requested LSN was trimmed; the oldest available LSN is {}", first));
@@ -162,12 +162,14 @@ void RetentionRequests::send_policy(const Requester& to, const pb::RetentionRequ
 
 void RetentionRequests::handle_list_cursors(const Requester& from, const pb::Request& request) {
     const CursorId selection{request.cursors().topic(), request.cursors().name()};
-    pending_.read(from, [this, selection](const Requester& to, Index) {
-        if (selection.topic != 0 && state_.topics().find(selection.topic) == nullptr)
-            return send_error(clients_, to, error_of(Rejection::no_topic));
-        for_each_cursor(selection, [this](const CursorId& id, const Cursor& cursor) { lag_.refresh(id, cursor); });
-        send_cursors(to, selection);
-    });
+    pending_.read(
+        from, [this, selection, in_all_topics = request.cursors().in_all_topics()](const Requester& to, Index) {
+            if (in_all_topics) return send_cursors_named(to, selection.name);
+            if (selection.topic != 0 && state_.topics().find(selection.topic) == nullptr)
+                return send_error(clients_, to, error_of(Rejection::no_topic));
+            for_each_cursor(selection, [this](const CursorId& id, const Cursor& cursor) { lag_.refresh(id, cursor); });
+            send_cursors(to, selection);
+        });
 }
 
 /// Returns true if the applied state includes all entries from earlier terms and every hold proposed in this
@@ -259,14 +261,13 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
     const bool remove = params.op() == pb::CursorChange::REMOVE;
     // Reserve some cursors for admins, so that consumers cannot use them all.
     const uint64_t count = state_.retention().cursor_count();
-    const uint64_t max = state_.limits().retention.cursors_max;
     // A gateway forwards every reader's advance of that reader's own cursor (gateway/http/auth.cpp), so such a
     // request does not inherit the gateway's admin permission.
     const bool is_callers_advance = conn.principal && conn.principal->is_gateway &&
                                     params.op() == pb::CursorChange::ADVANCE && params.name() == request.caller();
     const bool is_new = !remove && state_.retention().find_cursor(params.topic(), params.name()) == nullptr;
     if (is_new && (!conn.can_administer() || is_callers_advance)) {
-        const uint64_t limit = max - max / kAdminCursorDivisor;
+        const uint64_t limit = state_.limits().retention.consumer_cursors_max();
         if (count >= limit) return send_error(clients_, from, error_of(Rejection::full));
         if (count + pending_.change_count() >= limit)  // pending changes may create cursors
             return send_error(clients_, from, error(Errc::unavailable, "busy: too many requests are in progress"));
@@ -279,18 +280,66 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
     if (!check_expected_lsn(from, request)) return;
     if (!pending_.check_precondition(from, request, subject_of(params))) return;
     auto on_applied = [this, id = id_of_cursor(params)](const Requester& to, const ApplyResult& effects) {
-        const auto last = changing_cursors_.find(id);
-        if (last != changing_cursors_.end() && last->second.index <= state_.applied()) changing_cursors_.erase(last);
+        unmark_if_applied(id);
         if (effects.retention->rejection != Rejection::none)
             return send_error(clients_, to, error_of(effects.retention->rejection, id));
         send_cursors(to, id);
     };
     const auto entry = pending_.propose(from, command_of(request), on_applied);
     if (entry && params.hold()) last_hold_ = {Term{entry->term}, Index{entry->index}};
-    if (!entry) return;
-    if (!changing_cursors_.empty() && changing_cursors_.begin()->second.term != Term{entry->term})
+    if (entry) mark_changing(id_of_cursor(params), *entry);
+}
+
+void RetentionRequests::mark_changing(const CursorId& cursor, const EntryHeader& entry) {
+    if (!changing_cursors_.empty() && changing_cursors_.begin()->second.term != Term{entry.term})
         changing_cursors_.clear();
-    changing_cursors_[id_of_cursor(params)] = id_of(*entry);
+    changing_cursors_[cursor] = id_of(entry);
+}
+
+void RetentionRequests::unmark_if_applied(const CursorId& cursor) {
+    const auto last = changing_cursors_.find(cursor);
+    if (last != changing_cursors_.end() && last->second.index <= state_.applied()) changing_cursors_.erase(last);
+}
+
+/// Returns true if `commit` would succeed without changing a cursor, even after the entire log has been applied.
+bool RetentionRequests::is_unchanged(const pb::CommitOffsets& commit) const {
+    return state_.can_commit(commit) && std::ranges::all_of(commit.cursors(), [&](const auto& change) {
+               const Cursor* cursor = state_.retention().find_cursor(change.topic(), commit.name());
+               return (cursor == nullptr ? 0 : raw(cursor->lsn)) == change.lsn() &&
+                      has_applied_all_changes({change.topic(), commit.name()});
+           });
+}
+
+void RetentionRequests::handle_commit_offsets(const Requester& from, const pb::Request& request) {
+    const pb::CommitOffsets& commit = request.commit_offsets();
+    if (auto supported = check_topics_supported(state_.feature_level()); !supported)
+        return send_error(clients_, from, error(Errc::unavailable, supported.error().message));
+    if (!pending_.check_precondition(from, request, "offsets " + commit.name())) return;
+    if (is_unchanged(commit))
+        return pending_.read(from, [this, commit](const Requester& to, Index) {
+            if (is_unchanged(commit)) return send_response(clients_, to, make_response());
+            send_error(clients_, to, error(Errc::unavailable, "the cursors changed during the request"));
+        });
+    const auto entry = pending_.propose(
+        from, command_of(request),
+        [this, commit](const Requester& to, const ApplyResult& effects) { send_commit_result(to, commit, effects); });
+    if (!entry) return;
+    for (const pb::CommitOffsets::Cursor& change : commit.cursors())
+        mark_changing({change.topic(), commit.name()}, *entry);
+}
+
+void RetentionRequests::send_commit_result(const Requester& to, const pb::CommitOffsets& commit,
+                                           const ApplyResult& effects) {
+    for (const pb::CommitOffsets::Cursor& change : commit.cursors()) unmark_if_applied({change.topic(), commit.name()});
+    if (!effects.retention)
+        return send_error(clients_, to, error(Errc::conflict, Reason::fenced, "another coordinator has taken over"));
+    const Rejection rejection = effects.retention->rejection;
+    if (rejection == Rejection::none) return send_response(clients_, to, make_response());
+    const Error cause = error_of(rejection, {0, commit.name()});
+    // A client would retry `unavailable` until its timeout.
+    send_error(
+        clients_, to,
+        rejection == Rejection::full ? error(Errc::conflict, Reason::cursor_limit, cause.message, cause.hint) : cause);
 }
 
 /// Visits the cursor `selection`. If `selection` has no name, visits all cursors of its topic, or all cursors if it has
@@ -312,6 +361,14 @@ void RetentionRequests::send_cursors(const Requester& to, const CursorId& select
     for_each_cursor(selection, [&](const CursorId& id, const Cursor& cursor) {
         lag_.describe(id, cursor, *response.mutable_retained()->add_cursors());
     });
+    send_response(clients_, to, response);
+}
+
+void RetentionRequests::send_cursors_named(const Requester& to, const std::string& name) const {
+    pb::Response response = make_response();
+    for (const auto& [topic, cursors] : state_.retention().all_cursors())
+        if (const auto found = cursors.find(name); found != cursors.end())
+            lag_.describe({topic, name}, found->second, *response.mutable_retained()->add_cursors());
     send_response(clients_, to, response);
 }
 

@@ -37,6 +37,9 @@ public:
     /// If the request has an expected LSN and the cursor is elsewhere, responds with Reason::cursor_moved. The
     /// leader compares before it proposes the change, so the log entry is valid at every feature level.
     void handle_change_cursor(const Requester& from, const pb::Request& request);
+    /// Sets or removes the cursors of a Kafka consumer group. Responds with Reason::fenced if the coordinator has been
+    /// replaced, with Reason::cursor_limit if the cursors do not fit, and with Errc::denied if one has a hold.
+    void handle_commit_offsets(const Requester& from, const pb::Request& request);
     /// Responds with all checkpoints, including incomplete uploads.
     void handle_list_checkpoints(const Requester& from, const pb::Request& request);
     /// Appends one chunk of a checkpoint upload to the log and responds with the state of that checkpoint.
@@ -45,6 +48,10 @@ public:
 private:
     bool has_applied_all_holds() const;
     bool has_applied_all_changes(const CursorId& cursor) const;
+    void mark_changing(const CursorId& cursor, const EntryHeader& entry);
+    void unmark_if_applied(const CursorId& cursor);
+    bool is_unchanged(const pb::CommitOffsets& commit) const;
+    void send_commit_result(const Requester& to, const pb::CommitOffsets& commit, const ApplyResult& effects);
     Result<void> check_cursor_change(const pb::CursorChange& params) const;
     bool check_expected_lsn(const Requester& from, const pb::Request& request);
     void send_mismatch(const Requester& to, const pb::Request& request) const;
@@ -52,6 +59,7 @@ private:
     void for_each_cursor(const CursorId& selection,
                          const std::function<void(const CursorId&, const Cursor&)>& visit) const;
     void send_cursors(const Requester& to, const CursorId& selection) const;
+    void send_cursors_named(const Requester& to, const std::string& name) const;
     void send_checkpoints(const Requester& to, uint64_t id) const;  // all checkpoints if `id` is 0
     pb::Response make_response() const;
     Error error_of(RetentionResult::Rejection rejection, const CursorId& cursor = {}) const;

@@ -23,6 +23,15 @@ pb::TopicInfo& add_topic_info(pb::Response& response, const snapshot::TopicRecor
     return info;
 }
 
+void add_partitions(pb::Response& response, const snapshot::TopicTable& topics, std::string_view name) {
+    for (uint64_t partition = 1; partition < kTopicsPerCommandMax; ++partition) {
+        const std::string full_name = partition_name(name, partition);
+        const snapshot::TopicRecord* topic = topics.find(full_name);
+        if (topic == nullptr) return;
+        add_topic_info(response, *topic, full_name);
+    }
+}
+
 std::string find_closest_topic(const snapshot::TopicTable& topics, std::string_view name) {
     if (name.size() > kSuggestedNameBytesMax) return {};
     const size_t middle = topics.rank_of(name), end = std::min(topics.size(), middle + kSuggestionDistance);
@@ -94,7 +103,7 @@ void TopicService::send_created(const Requester& to, const pb::CreateTopics& par
     pb::Response response = make_response();
     for (const std::string& name : params.names()) {
         const snapshot::TopicRecord* topic = state_.topics().find(name);
-        if (topic == nullptr) {
+        if (topic == nullptr || (params.is_exclusive() && creation_index(topic->id) != created_at)) {
             const auto missing = state_.plan_creation(params);
             return refuse(
                 to, missing ? error(Errc::unavailable, "the topics changed during the request") : missing.error());
@@ -149,10 +158,15 @@ void TopicService::send_named(const Requester& to, const pb::GetTopics& query, b
     if (auto supported = check_topics_supported(state_.feature_level()); !supported)
         return refuse(to, supported.error());
     pb::Response response = make_response();
-    bool needs_suggestion = can_read && context_.now >= next_suggestion_at_;
+    bool needs_suggestion = can_read && !query.with_partitions() && context_.now >= next_suggestion_at_;
     for (const std::string& name : query.names()) {
+        if (query.with_partitions() && response.topics().topics_size() >= static_cast<int>(kListedTopicsMax)) {
+            response.mutable_topics()->set_more(true);
+            break;
+        }
         if (const snapshot::TopicRecord* topic = state_.topics().find(name)) {
             add_topic_info(response, *topic, name);
+            if (query.with_partitions()) add_partitions(response, state_.topics(), name);
         } else if (std::exchange(needs_suggestion, false)) {
             response.mutable_topics()->set_closest(find_closest_topic(state_.topics(), name));
             const auto considered = static_cast<int64_t>(std::min(state_.topics().size(), 2 * kSuggestionDistance));
@@ -181,6 +195,8 @@ void TopicService::send_list(const Requester& to, const pb::GetTopics& query) {
 pb::Response TopicService::make_response() const {
     pb::Response response;
     response.mutable_topics()->set_total(state_.topics().size());
+    response.mutable_topics()->set_first_lsn(raw(state_.first_lsn()));
+    response.mutable_topics()->set_last_lsn(raw(state_.point().lsn_next) - 1);
     return response;
 }
 

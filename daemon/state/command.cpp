@@ -32,6 +32,7 @@ bool is_supported(const pb::Command& command) {
         case pb::Request::kTrim:
         case pb::Request::kChangeRetention:
         case pb::Request::kChangeCursor:
+        case pb::Request::kCommitOffsets:
         case pb::Request::kPutCheckpoint:
         case pb::Request::kCreateTopics:
         case pb::Request::kDeleteTopics:

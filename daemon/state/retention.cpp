@@ -48,7 +48,7 @@ const char* text_of(TrimReason reason) {
 
 bool RetentionState::is_affected_by(const pb::Request& request) const {
     return uploads_ != 0 || request.has_trim() || request.has_change_retention() || request.has_change_cursor() ||
-           request.has_put_checkpoint();
+           request.has_commit_offsets() || request.has_put_checkpoint();
 }
 
 RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Command& command,
@@ -68,6 +68,8 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
         apply_change(request.change_retention());
     } else if (request.has_change_cursor()) {
         effects.rejection = apply_change(header, request.change_cursor(), topics);
+    } else if (request.has_commit_offsets()) {
+        effects.rejection = apply_commit(header, request.commit_offsets(), topics);
     } else if (request.has_put_checkpoint()) {
         effects = put_chunk(header, request.put_checkpoint(), bytes_total);
     }
@@ -203,6 +205,30 @@ Rejection RetentionState::apply_change(const EntryHeader& header, const pb::Curs
     } else {
         cursor.lsn = std::max(cursor.lsn, lsn);
         cursor.updated_ms = header.timestamp_ms;
+    }
+    return Rejection::none;
+}
+
+/// Applies all of the commit or none of it.
+Rejection RetentionState::apply_commit(const EntryHeader& header, const pb::CommitOffsets& commit,
+                                       const TopicTable& topics) {
+    const std::string& name = commit.name();
+    if (!name.starts_with(kGroupCursorPrefix) || name.size() > kCursorNameBytesMax) return Rejection::malformed;
+    std::map<TopicId, Lsn> changes;
+    for (const pb::CommitOffsets::Cursor& change : commit.cursors())
+        if (change.topic() == 0 || topics.find(change.topic()) != nullptr) changes[change.topic()] = Lsn{change.lsn()};
+    uint64_t added = 0;
+    for (const auto& [topic, lsn] : changes) {
+        const Cursor* existing = find_cursor(topic, name);
+        if (existing != nullptr && existing->hold) return Rejection::held;
+        added += existing == nullptr && lsn != Lsn{};
+    }
+    if (added != 0 && cursor_count_ + added > limits_.consumer_cursors_max()) return Rejection::full;
+    for (const auto& [topic, lsn] : changes) {
+        if (lsn != Lsn{})
+            add_cursor(topic, name) = {lsn, false, 0, header.timestamp_ms};
+        else if (find_cursor(topic, name) != nullptr)
+            remove_cursor(topic, name);
     }
     return Rejection::none;
 }
@@ -356,7 +382,7 @@ bool RetentionState::is_consistent(const LogPoint& applied, uint64_t bytes_total
         const TopicRecord* topic = topics.find(id);
         const Lsn end = id == 0 ? applied.lsn_next : Lsn{topic != nullptr ? topic->next_position : 0};
         for (const auto& [name, cursor] : named)
-            if (cursor.lsn > end) return false;
+            if (cursor.lsn > end && (end == Lsn{} || !name.starts_with(kGroupCursorPrefix))) return false;
     }
     for (const auto& [id, checkpoint] : checkpoints_) {
         const Index last = checkpoint.is_complete() ? checkpoint.committed : Index{id};

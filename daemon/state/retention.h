@@ -13,6 +13,7 @@
 namespace raftd::pb {
 class CheckpointChunk;
 class Command;
+class CommitOffsets;
 class CursorChange;
 class Request;
 class RetentionChange;
@@ -50,6 +51,8 @@ struct RetentionLimits {
     uint64_t uploads_max = 4;       // above this, the upload that has been idle longest is dropped
     /// An incomplete upload is dropped when the log has grown by this many bytes since its last chunk.
     uint64_t upload_idle_bytes_max = 1u << 30;
+    /// Returns how many cursors may exist before only admins can create more.
+    uint64_t consumer_cursors_max() const { return cursors_max - cursors_max / 100; }
     bool operator==(const RetentionLimits&) const = default;
 };
 
@@ -93,6 +96,7 @@ struct RetentionResult {
         not_found,         // the cursor or upload does not exist
         no_topic,          // the cursor's topic does not exist
         full,              // the limit on the number of cursors has been reached
+        held,              // a consumer group cannot change a cursor that has a hold
         trimmed,           // below the first LSN
         beyond_end,        // past the end of the log
         stale_checkpoint,  // an existing checkpoint covers at least the same LSN
@@ -178,6 +182,8 @@ private:
     RetentionResult trim(const TrimTarget& target, const ArchiveBounds& archives, Lsn lsn_next);
     void apply_change(const pb::RetentionChange& change);
     RetentionResult::Rejection apply_change(const EntryHeader& header, const pb::CursorChange& change,
+                                            const snapshot::TopicTable& topics);
+    RetentionResult::Rejection apply_commit(const EntryHeader& header, const pb::CommitOffsets& commit,
                                             const snapshot::TopicTable& topics);
     Cursor& add_cursor(TopicId topic, std::string_view name);
     void remove_cursor(TopicId topic, const std::string& name);

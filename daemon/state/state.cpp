@@ -128,10 +128,21 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
     }
     if (request.has_create_topics()) create_topics(header, request.create_topics());
     if (request.has_delete_topics()) delete_topics(request.delete_topics(), effects);
+    if (request.has_commit_offsets() && !can_commit(request.commit_offsets())) return;
     if (!retention_.is_affected_by(request)) return;
     effects.retention = retention_.apply(header, command, archives_, point_, topics_);
     if (effects.retention->trimmed_to != Lsn{} || !effects.retention->dropped.empty())
         archives_.drop_below(retention_.first_index(archives_));
+}
+
+bool State::can_commit(const pb::CommitOffsets& commit) const {
+    const Producer* coordinator = find(commit.producer());
+    return feature_level_ >= kTopicsFeatureLevel && coordinator != nullptr && coordinator->epoch == commit.epoch();
+}
+
+bool State::is_disposable(std::string_view producer_name) const {
+    return producer_name.empty() ||
+           (feature_level_ >= kTopicsFeatureLevel && producer_name.starts_with(kKafkaProducerPrefix));
 }
 
 void State::open_producer(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
@@ -161,7 +172,7 @@ void State::open_producer(const EntryHeader& header, const pb::Command& command,
             if (evicted->last_result.index != 0 && evicted->last_sequence == added.last_sequence)
                 add_result(added, {evicted->last_result});
         } else {
-            added.history_unknown = !params.name().empty() && evicted_.is_incomplete();
+            added.history_unknown = !is_disposable(params.name()) && evicted_.is_incomplete();
         }
         evicted_.remove(params.name());
         add_producer(std::move(added));
@@ -197,7 +208,10 @@ Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopic
     uint64_t name_bytes = topics_.name_bytes();
     for (const std::string& name : params.names()) {
         TRY_VOID(check_topic_name(name));
-        if (topics_.find(name) == nullptr && names.insert(name).second) name_bytes += name.size();
+        const bool exists = topics_.find(name) != nullptr;
+        if (exists && params.is_exclusive())
+            return error(Errc::conflict, Reason::topic_exists, fmt::format("topic {} already exists", name));
+        if (!exists && names.insert(name).second) name_bytes += name.size();
     }
     const TopicLimits& limits = limits_.topics;
     if (topics_.size() + names.size() <= limits.topics_max && name_bytes <= limits.name_bytes_max)
@@ -257,11 +271,10 @@ bool State::remove_producer(uint64_t id) {
     auto found = producers_.find(id);
     if (found == producers_.end()) return false;
     Producer& producer = found->second;
-    if (!producer.name.empty()) {
-        by_name_.erase(producer.name);
+    by_name_.erase(producer.name);
+    if (!is_disposable(producer.name))
         evicted_.add(producer.name, producer.last_sequence, producer.records,
                      producer.result_of(producer.last_sequence));
-    }
     result_count_ -= producer.results.size();
     by_id_.erase(id);
     last_found_ = nullptr;
@@ -288,8 +301,9 @@ std::vector<uint64_t> State::idle_producers(uint64_t now_ms, size_t count) const
     };
     std::vector<Idle> candidates;
     for (const auto& [id, producer] : producers_)
-        if (now_ms >= producer.last_used_ms && now_ms - producer.last_used_ms >= limits_.producer_idle_ms)
-            candidates.push_back({!producer.name.empty(), producer.last_used_ms, id});
+        if (producer.can_be_evicted() && now_ms >= producer.last_used_ms &&
+            now_ms - producer.last_used_ms >= limits_.producer_idle_ms)
+            candidates.push_back({!is_disposable(producer.name), producer.last_used_ms, id});
     const size_t limit = std::min(count, candidates.size());
     std::partial_sort(candidates.begin(), candidates.begin() + static_cast<std::ptrdiff_t>(limit), candidates.end());
     std::vector<uint64_t> ids;
@@ -299,7 +313,8 @@ std::vector<uint64_t> State::idle_producers(uint64_t now_ms, size_t count) const
 
 uint64_t State::earliest_idle_ms() const {
     uint64_t used_ms = UINT64_MAX - limits_.producer_idle_ms;
-    for (const auto& [id, producer] : producers_) used_ms = std::min(used_ms, producer.last_used_ms);
+    for (const auto& [id, producer] : producers_)
+        if (producer.can_be_evicted()) used_ms = std::min(used_ms, producer.last_used_ms);
     return used_ms + limits_.producer_idle_ms;
 }
 

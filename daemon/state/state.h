@@ -27,6 +27,7 @@
 
 namespace raftd::pb {
 class CloseProducer;
+class CommitOffsets;
 class CreateTopics;
 class DeleteTopics;
 }  // namespace raftd::pb
@@ -77,6 +78,7 @@ struct Producer {
     std::string name;
     bool history_unknown = false;     // the name may have had a history that is no longer retained
     std::deque<BatchResult> results;  // oldest first, ending with that of last_sequence
+    bool can_be_evicted() const { return name != kCoordinatorProducer; }
     /// Returns the result of batch `sequence`, or nullptr if the batch has not been applied or its result is
     /// no longer retained. The pointer is valid until the next entry is applied.
     const BatchResult* result_of(uint64_t sequence) const {
@@ -131,14 +133,18 @@ public:
     uint64_t result_count() const { return result_count_; }  // batch results retained in total
     /// Returns all registered producers, keyed by ID.
     const std::map<uint64_t, Producer>& all_producers() const { return producers_; }
-    /// Returns the IDs of up to `count` producers that may be evicted at log time `now_ms`. Unnamed producers
-    /// come first, and each group is ordered by longest idle time.
+    /// Returns the IDs of up to `count` producers that may be evicted at log time `now_ms`. Unnamed and Kafka
+    /// producers come first, and each group is ordered by longest idle time.
     std::vector<uint64_t> idle_producers(uint64_t now_ms, size_t count) const;
     /// Returns the earliest log time at which idle_producers() can return a producer.
     uint64_t earliest_idle_ms() const;
+    /// Returns true if the feature level allows `commit` and its coordinator has not been fenced. Otherwise applying
+    /// the commit leaves ApplyResult::retention empty.
+    bool can_commit(const pb::CommitOffsets& commit) const;
     const snapshot::TopicTable& topics() const { return topics_; }
     /// Returns the distinct names in `params` that do not exist yet, in order of name. Fails with `bad_input` if the
-    /// request is invalid, and with `conflict` if the feature level is too low or a limit would be exceeded.
+    /// request is invalid, and with `conflict` if the feature level is too low, a limit would be exceeded, or
+    /// the request is exclusive and a name exists.
     Result<std::vector<std::string_view>> plan_creation(const pb::CreateTopics& params) const;
     /// Returns every member ID that has appeared in a configuration. These IDs must not be reused.
     const std::set<NodeId>& used_ids() const { return used_ids_; }
@@ -175,6 +181,8 @@ private:
     void close_producer(const pb::CloseProducer& params, ApplyResult& effects);
     void create_topics(const EntryHeader& header, const pb::CreateTopics& params);
     void delete_topics(const pb::DeleteTopics& params, ApplyResult& effects);
+    /// Returns true if nothing is remembered about a producer with this name after its removal.
+    bool is_disposable(std::string_view producer_name) const;
     Producer* find_mutable(uint64_t id);
     void add_producer(Producer&& producer);
     bool remove_producer(uint64_t id);

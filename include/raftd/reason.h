@@ -22,6 +22,8 @@ enum class Reason : uint32_t {
     no_topic = 8,            // the topic does not exist or was deleted
     topic_limit = 9,         // the cluster cannot hold more topics
     feature_level = 10,      // the request needs a higher feature level
+    topic_exists = 11,       // a topic with the name already exists
+    cursor_limit = 12,       // the cluster cannot hold more cursors
 
     // Appends and conditional changes
     condition_failed = 20,      // the next LSN or position is not the expected one

@@ -16,6 +16,18 @@ inline constexpr uint32_t kTopicsFeatureLevel = 2;
 inline constexpr size_t kTopicNameBytesMax = 255;
 inline constexpr uint64_t kTopicsPerCommandMax = 1024;
 
+/// Returns the name of the topic that stores `partition` of the Kafka topic `name` (docs/kafka.md).
+inline std::string partition_name(std::string_view name, uint64_t partition) {
+    return partition == 0 ? std::string(name) : std::string(name) + ":" + std::to_string(partition);
+}
+
+/// The prefix of the cursors that store the offsets of Kafka consumer groups.
+inline constexpr std::string_view kGroupCursorPrefix = "kafka/";
+/// The producer with which the coordinator of Kafka consumer groups fences its predecessor. It is never evicted.
+inline constexpr std::string_view kCoordinatorProducer = "kafka-groups";
+/// The prefix of the producers that represent Kafka clients. They are evicted like anonymous producers.
+inline constexpr std::string_view kKafkaProducerPrefix = "__kafka/";
+
 /// Returns the ID of topic number `ordinal`, counting from 0, among those that the command at `index` creates.
 constexpr TopicId make_topic_id(Index index, uint64_t ordinal) { return raw(index) * kTopicsPerCommandMax + ordinal; }
 /// Returns the index of the command that created the topic.
