@@ -1,7 +1,8 @@
-// A non-blocking `GET /healthz` request to a gateway. The server's certificate is not verified: it may come
+// A non-blocking request that checks whether a gateway responds. The server's certificate is not verified: it may come
 // from any certificate authority, and the request carries no credentials.
 #pragma once
 
+#include <cstdint>
 #include <memory>
 #include <optional>
 #include <string>
@@ -11,8 +12,13 @@ namespace raftd::io::asio {
 /// One health check of a gateway, driven by calls to poll().
 class HealthProbe {
 public:
+    enum class Protocol : uint8_t {
+        http,   // sends GET /healthz
+        kafka,  // sends ApiVersions
+    };
+
     /// Prepares a request to `address` (HOST:PORT).
-    HealthProbe(const std::string& address, bool uses_tls);
+    HealthProbe(const std::string& address, bool uses_tls, Protocol protocol = Protocol::http);
     ~HealthProbe();
     HealthProbe(const HealthProbe&) = delete;
     HealthProbe& operator=(const HealthProbe&) = delete;

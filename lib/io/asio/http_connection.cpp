@@ -45,7 +45,7 @@ void HttpConnection::write_body(std::string_view chunk) {
 void HttpConnection::decrypt(std::string_view ciphertext) {
     tls->feed(as_bytes(ciphertext));
     std::array<std::byte, kTlsRecordBytes> plaintext;
-    while (const size_t count = tls->read(plaintext)) parser.feed(as_text(ByteView(plaintext).first(count)));
+    while (const size_t count = tls->read(plaintext)) feed(as_text(ByteView(plaintext).first(count)));
     tls->release_empty_buffers();
 }
 

@@ -47,6 +47,8 @@ struct HttpConnection {
     bool has_content_length = false;
     size_t read_bytes = kSmallReadBytes;  // limit of the next read from the socket
     bool is_deferred = false;             // the server resumes this connection in the next turn
+    bool is_plain_stream = false;         // belongs to io::Stream, and stays in Phase::handling while it is open
+    std::string input;                    // of a plain stream: received, but not yet delivered
     bool is_abortive = false;             // closing the socket resets the connection
     std::string peer;                     // see HttpRequest::peer
     HttpOwners::iterator owner;
@@ -55,7 +57,9 @@ struct HttpConnection {
     size_t queued_bytes() const { return output.size() - output_offset + (tls ? tls->pending_output().size() : 0); }
     /// Sets whether closing the socket resets the connection. This also applies if the process is killed.
     void set_abortive(bool is_on);
-    /// Decrypts `ciphertext` and feeds the result to the parser. Requires `tls`; check tls->failure()
+    /// Passes received plaintext to the parser, or to `input` for a plain stream.
+    void feed(std::string_view bytes) { is_plain_stream ? void(input += bytes) : parser.feed(bytes); }
+    /// Decrypts `ciphertext` and passes the result to feed(). Requires `tls`; check tls->failure()
     /// afterwards.
     void decrypt(std::string_view ciphertext);
     bool is_flushed() const { return output_offset == output.size() && (!tls || tls->pending_output().empty()); }

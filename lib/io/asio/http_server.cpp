@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <boost/asio/steady_timer.hpp>
 #include <cerrno>
 #include <chrono>
@@ -21,7 +22,7 @@
 
 namespace raftd::io::asio {
 
-struct HttpServer::Impl {
+struct HttpServer::Impl final : Stream {
     using Descriptor = boost::asio::posix::stream_descriptor;
     using Ptr = std::shared_ptr<HttpConnection>;
     using Phase = HttpConnection::Phase;
@@ -31,12 +32,38 @@ struct HttpServer::Impl {
     /// called.
     static constexpr uint32_t kReadsPerTurn = 256, kAcceptsPerTurn = 64;
 
+    struct Acceptor {
+        Descriptor socket;
+        bool is_waiting = false;
+    };
+
     Impl(Loop& loop_in, HttpOptions options_in)
-        : loop(loop_in), options(options_in), acceptor(loop.context()), timer(loop.context()) {}
+        : loop(loop_in),
+          options(options_in),
+          acceptors{{{Descriptor(loop.context())}, {Descriptor(loop.context())}}},
+          timer(loop.context()) {}
+
+    bool take_event(StreamEvent& into) override;
+    void read(StreamId id, size_t bytes_max) override { read_body(request_of(id), bytes_max); }
+    void write(StreamId id, std::string bytes) override;
+    uint64_t queued_bytes(StreamId id) override { return queued_bytes(request_of(id)); }
+    void mark_authenticated(StreamId id, const std::string& caller) override {
+        mark_authenticated(request_of(id), caller);
+    }
+    void close(StreamId id) override;
+    /// A plain stream is tracked like a request that never ends.
+    static HttpId request_of(StreamId id) { return HttpId{static_cast<uint64_t>(id)}; }
+    StreamEvent& add_stream_event(StreamEvent::Kind kind, const HttpConnection& conn) {
+        return stream_events.emplace_back(StreamEvent{kind, StreamId{static_cast<uint64_t>(conn.id)}});
+    }
+    void deliver_stream_input(const Ptr& conn);
+    uint64_t queued_bytes(HttpId id) const;
+    void mark_authenticated(HttpId id, const std::string& caller);
 
     Instant now() { return loop.world().clock.now(); }
-    void wait_to_accept();
-    void accept();
+    Acceptor& acceptor_of(Port port) { return acceptors[static_cast<size_t>(port)]; }
+    void wait_to_accept(Acceptor& acceptor);
+    void accept(Acceptor& acceptor);
     void set_owner(HttpConnection& conn, bool is_authenticated, const std::string& name);
     void remove_owner(HttpConnection& conn);
     bool evict_connection();
@@ -70,14 +97,15 @@ struct HttpServer::Impl {
     const HttpOptions options;
     std::shared_ptr<const TlsKeys> tls;
     std::shared_ptr<const ServerCertificate> certificate;
-    Descriptor acceptor;
+    std::array<Acceptor, 2> acceptors;  // by Port
     boost::asio::steady_timer timer;
-    bool is_listening = false, is_waiting_to_accept = false, is_sweep_scheduled = false;
+    bool is_listening = false, is_sweep_scheduled = false;
     std::vector<Ptr> connections;  // oldest first
     HttpOwners owners;
     std::map<HttpId, Ptr> active_requests;
     uint64_t last_id = 0;
     std::deque<HttpEvent> events;
+    std::deque<StreamEvent> stream_events;
     uint32_t reads_this_turn = 0, accepts_this_turn = 0;
     std::vector<Ptr> deferred;
     /// Lets pending Asio handlers detect that the server has been destroyed.
@@ -127,7 +155,8 @@ EvictionRank eviction_rank(const HttpConnection& conn, Instant now, bool is_rese
     if (conn.phase == HttpConnection::Phase::flushing)
         return now - conn.last_write_at >= kEvictionStallTime ? EvictionRank::idle : EvictionRank::responding;
     if (conn.phase != HttpConnection::Phase::handling) return EvictionRank::idle;
-    const bool is_stalled = conn.is_body_requested && now - conn.wait_started_at + conn.body_wait >= kEvictionStallTime;
+    const bool is_stalled = conn.is_body_requested && !conn.is_plain_stream &&
+                            now - conn.wait_started_at + conn.body_wait >= kEvictionStallTime;
     return is_stalled ? EvictionRank::stalled_upload : EvictionRank::never;
 }
 
@@ -176,7 +205,7 @@ void HttpServer::Impl::read(const Ptr& conn) {
     if (conn->phase == Phase::lingering) return wait_to_read(conn);
     const std::string_view received(bytes, static_cast<size_t>(count));
     if (!conn->tls)
-        conn->parser.feed(received);
+        conn->feed(received);
     else if (!decrypt(conn, received))
         return;
     parse_input(conn);
@@ -197,7 +226,7 @@ bool HttpServer::Impl::decrypt(const Ptr& conn, std::string_view ciphertext) {
         return true;
     }
     events.emplace_back(HttpDropped{"tls_error", conn->peer, session.failure_message()});
-    if (failure == TlsSession::Failure::no_tls) {
+    if (failure == TlsSession::Failure::no_tls && !conn->is_plain_stream) {
         send_tls_required(conn);
     } else if (conn->phase != Phase::reading_headers) {
         close_connection(conn);
@@ -240,6 +269,7 @@ void HttpServer::Impl::dispatch_request(const Ptr& conn, HttpRequest request) {
 
 /// Parses as much of the buffered input as the application has requested.
 void HttpServer::Impl::parse_input(const Ptr& conn) {
+    if (conn->is_plain_stream) return deliver_stream_input(conn);
     if (conn->phase == Phase::reading_headers) {
         HttpRequest request;
         if (conn->parser.parse_headers(request)) return dispatch_request(conn, std::move(request));
@@ -280,6 +310,7 @@ void HttpServer::Impl::flush(const Ptr& conn) {
 }
 
 void HttpServer::Impl::on_output_drained(const Ptr& conn) {
+    if (conn->phase == Phase::handling && conn->is_plain_stream) add_stream_event(StreamEvent::Kind::writable, *conn);
     if (conn->phase == Phase::handling && conn->is_streaming) events.emplace_back(HttpWritable{conn->id});
     if (conn->phase != Phase::flushing) return;
     conn->wait_started_at = now();
@@ -310,7 +341,8 @@ void HttpServer::Impl::close_connection(const Ptr& conn) {
     if (conn->phase == Phase::closed) return;
     remove_owner(*conn);
     if (conn->phase == Phase::handling && active_requests.erase(conn->id) != 0)
-        events.emplace_back(HttpClosed{conn->id});
+        conn->is_plain_stream ? void(add_stream_event(StreamEvent::Kind::closed, *conn))
+                              : void(events.emplace_back(HttpClosed{conn->id}));
     conn->phase = Phase::closed;
     conn->is_body_requested = false;
     boost::system::error_code ignored;
@@ -331,7 +363,8 @@ void HttpServer::Impl::schedule_sweep() {
 void HttpServer::Impl::sweep() {
     const Instant at = now();
     for (const Ptr& conn : std::vector<Ptr>(connections)) check_timeouts(conn, at);
-    if (is_listening) accept();  // retry after running out of descriptors
+    for (Acceptor& acceptor : acceptors)
+        if (acceptor.socket.is_open()) accept(acceptor);  // retry after running out of descriptors
     if (!connections.empty()) schedule_sweep();
 }
 
@@ -357,6 +390,7 @@ void HttpServer::Impl::check_timeouts(const Ptr& conn, Instant at) {
             if (!conn->is_body_requested && !conn->is_waiting_readable &&
                 has_peer_closed(conn->socket.native_handle(), conn->is_streaming))
                 return close_connection(conn);
+            if (conn->is_plain_stream) return;  // the application times its requests
             if (!conn->is_body_requested || conn->body_wait + (at - conn->wait_started_at) <= options.body_timeout)
                 return;
             conn->is_body_requested = conn->keep_alive = false;
@@ -384,7 +418,7 @@ HttpServer::~HttpServer() {
     for (const Ptr& conn : std::vector<Ptr>(impl_->connections)) impl_->close_connection(conn);
 }
 
-Result<void> HttpServer::listen(const std::string& text) {
+Result<void> HttpServer::listen(const std::string& text, Port port) {
     Address address;
     if (!parse_address(text, address) || address.is_unix)
         return error(Errc::bad_input, "invalid address `" + text + "`: expected HOST:PORT");
@@ -393,11 +427,13 @@ Result<void> HttpServer::listen(const std::string& text) {
     if (socket < 0)
         return error(error_number == EADDRINUSE ? Errc::conflict : Errc::io,
                      "cannot listen on " + text + ": " + std::generic_category().message(error_number));
-    impl_->acceptor.assign(socket);
+    impl_->acceptor_of(port).socket.assign(socket);
     impl_->is_listening = true;
-    impl_->wait_to_accept();
+    impl_->wait_to_accept(impl_->acceptor_of(port));
     return {};
 }
+
+Stream& HttpServer::streams() { return *impl_; }
 
 void HttpServer::set_tls_keys(std::shared_ptr<const TlsKeys> tls) {
     impl_->tls = std::move(tls);
@@ -418,18 +454,21 @@ void HttpServer::set_certificate(std::shared_ptr<const ServerCertificate> certif
     impl_->certificate = std::move(certificate);
 }
 
-std::string HttpServer::address() const { return text_of(local_address(impl_->acceptor.native_handle())); }
+std::string HttpServer::address(Port port) const {
+    return text_of(local_address(impl_->acceptor_of(port).socket.native_handle()));
+}
 
 void HttpServer::stop_listening() {
     impl_->is_listening = false;
     boost::system::error_code ignored;
-    impl_->acceptor.close(ignored);
+    for (Impl::Acceptor& acceptor : impl_->acceptors) acceptor.socket.close(ignored);
     for (const Ptr& conn : std::vector<Ptr>(impl_->connections))
         if (conn->phase == Phase::reading_headers) impl_->close_connection(conn);
 }
 
 bool HttpServer::has_events() const {
-    return !impl_->events.empty() || !impl_->deferred.empty() || impl_->accepts_this_turn >= Impl::kAcceptsPerTurn;
+    return !impl_->events.empty() || !impl_->stream_events.empty() || !impl_->deferred.empty() ||
+           impl_->accepts_this_turn >= Impl::kAcceptsPerTurn;
 }
 bool HttpServer::is_idle() const {
     return std::ranges::all_of(impl_->connections, [](const Ptr& conn) { return conn->phase == Phase::lingering; });
@@ -461,11 +500,13 @@ void HttpServer::Impl::read_body(HttpId id, size_t bytes_max) {
 void HttpServer::read_body(HttpId id) { impl_->read_body(id, impl_->options.body_chunk_bytes); }
 void HttpServer::read_body_small(HttpId id) { impl_->read_body(id, kSmallReadBytes); }
 
-void HttpServer::mark_authenticated(HttpId id, const std::string& caller) {
-    const Ptr conn = impl_->find(id);
+void HttpServer::mark_authenticated(HttpId id, const std::string& caller) { impl_->mark_authenticated(id, caller); }
+
+void HttpServer::Impl::mark_authenticated(HttpId id, const std::string& caller) {
+    const Ptr conn = find(id);
     if (!conn || (conn->is_authenticated() && conn->owner->first.second == caller)) return;
-    impl_->remove_owner(*conn);
-    impl_->set_owner(*conn, true, caller);
+    remove_owner(*conn);
+    set_owner(*conn, true, caller);
 }
 
 void HttpServer::respond(HttpId id, const HttpResponse& response, std::string body) {
@@ -522,30 +563,76 @@ void HttpServer::abort_response(HttpId id) {
     impl_->close_connection(conn);
 }
 
-uint64_t HttpServer::queued_bytes(HttpId id) {
-    const Ptr conn = impl_->find(id);
+uint64_t HttpServer::queued_bytes(HttpId id) { return impl_->queued_bytes(id); }
+
+uint64_t HttpServer::Impl::queued_bytes(HttpId id) const {
+    const Ptr conn = find(id);
     return conn ? conn->queued_bytes() : 0;
+}
+
+// The functions below serve plain streams.
+
+/// Opens the stream when its first bytes arrive. Received data is reported at once, even before the first read, so
+/// that it always precedes the `closed` event.
+void HttpServer::Impl::deliver_stream_input(const Ptr& conn) {
+    if (conn->input.empty()) return wait_to_read(conn);
+    if (conn->phase == Phase::reading_headers) {
+        if (conn->tls && !conn->tls->is_trusted_by(*tls)) return close_connection(conn);
+        conn->phase = Phase::handling;
+        conn->id = HttpId{++last_id};
+        active_requests.emplace(conn->id, conn);
+        StreamEvent& opened = add_stream_event(StreamEvent::Kind::opened, *conn);
+        opened.peer = conn->peer;
+        if (conn->tls && !conn->tls->peer().name.empty()) opened.principal = conn->tls->peer();
+    }
+    conn->is_body_requested = false;
+    add_stream_event(StreamEvent::Kind::data, *conn).bytes = std::exchange(conn->input, {});
+}
+
+bool HttpServer::Impl::take_event(StreamEvent& into) {
+    if (stream_events.empty()) return false;
+    into = std::move(stream_events.front());
+    stream_events.pop_front();
+    return true;
+}
+
+void HttpServer::Impl::write(StreamId id, std::string bytes) {
+    const Ptr conn = find(request_of(id));
+    if (!conn) return;
+    if (!conn->is_flushed()) return void(conn->output += bytes);
+    conn->output = std::move(bytes);
+    conn->output_offset = 0;
+    conn->last_write_at = now();
+    flush(conn);
+}
+
+void HttpServer::Impl::close(StreamId id) {
+    const Ptr conn = find(request_of(id));
+    if (!conn) return;
+    conn->keep_alive = conn->is_body_requested = false;
+    finish_response(conn);
 }
 
 // The functions below accept and evict connections, and share each turn of the loop among the connections.
 
-void HttpServer::Impl::wait_to_accept() {
-    if (std::exchange(is_waiting_to_accept, true)) return;
-    acceptor.async_wait(Descriptor::wait_read, [this, is_alive = alive](const boost::system::error_code& error) {
-        if (!*is_alive) return;
-        is_waiting_to_accept = false;
-        if (!error && is_listening) accept();
-    });
+void HttpServer::Impl::wait_to_accept(Acceptor& acceptor) {
+    if (!acceptor.socket.is_open() || std::exchange(acceptor.is_waiting, true)) return;
+    acceptor.socket.async_wait(Descriptor::wait_read,
+                               [this, &acceptor, is_alive = alive](const boost::system::error_code& error) {
+                                   if (!*is_alive) return;
+                                   acceptor.is_waiting = false;
+                                   if (!error && is_listening) accept(acceptor);
+                               });
 }
 
-void HttpServer::Impl::accept() {
+void HttpServer::Impl::accept(Acceptor& acceptor) {
     for (; accepts_this_turn < kAcceptsPerTurn; ++accepts_this_turn) {
         SocketAddress address{.bytes = sizeof(sockaddr_storage)};
-        const int fd = ::accept4(acceptor.native_handle(), reinterpret_cast<sockaddr*>(&address.storage),
+        const int fd = ::accept4(acceptor.socket.native_handle(), reinterpret_cast<sockaddr*>(&address.storage),
                                  &address.bytes, SOCK_NONBLOCK | SOCK_CLOEXEC);
         if (fd < 0) {
             // accept() fails with EMFILE even if no connection is pending.
-            if (errno == EMFILE && !has_pending_connection(acceptor.native_handle())) break;
+            if (errno == EMFILE && !has_pending_connection(acceptor.socket.native_handle())) break;
             if (errno == EMFILE && evict_connection()) continue;
             // Without free descriptors the listener stays readable, so leave the retry to the next sweep.
             if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) return schedule_sweep();
@@ -562,12 +649,13 @@ void HttpServer::Impl::accept() {
         if (tls) conn->tls = std::make_unique<TlsSession>(tls, TlsSession::Role::accepts_http_clients);
         if (tls && certificate) conn->tls->set_certificate(*certificate);
         conn->wait_started_at = now();
+        conn->is_plain_stream = &acceptor == &acceptor_of(Port::streams);
         conn->peer = peer_name(address);
         set_owner(*conn, false, conn->peer);
         connections.push_back(conn);
         wait_to_read(conn);
     }
-    if (accepts_this_turn < kAcceptsPerTurn) wait_to_accept();
+    if (accepts_this_turn < kAcceptsPerTurn) wait_to_accept(acceptor);
     schedule_sweep();
 }
 
@@ -626,7 +714,8 @@ void HttpServer::Impl::defer(const Ptr& conn) {
 
 void HttpServer::Impl::resume_deferred() {
     reads_this_turn = 0;
-    if (std::exchange(accepts_this_turn, 0) >= kAcceptsPerTurn && is_listening) wait_to_accept();
+    if (std::exchange(accepts_this_turn, 0) >= kAcceptsPerTurn)
+        for (Acceptor& acceptor : acceptors) wait_to_accept(acceptor);
     for (const Ptr& conn : std::exchange(deferred, {})) {
         conn->is_deferred = false;
         if (conn->phase == Phase::reading_headers || conn->is_body_requested)

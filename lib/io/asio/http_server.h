@@ -1,6 +1,9 @@
 // The real implementation of io::Http: HTTP/1.1 over TCP, with optional TLS. A connection's next request is
 // read only after the previous response, so pipelined requests are handled in order. A request with ambiguous
 // framing is rejected and closes the connection.
+//
+// The server also implements io::Stream on an optional second port. Both ports share the TLS keys, the connection limit
+// and the rules for eviction.
 #pragma once
 
 #include <memory>
@@ -8,6 +11,7 @@
 
 #include "base/result.h"
 #include "io/http.h"
+#include "io/stream.h"
 #include "raftd/instant.h"
 
 namespace raftd::io::asio {
@@ -39,9 +43,14 @@ public:
     HttpServer(Loop& loop, HttpOptions options);
     ~HttpServer() override;
 
+    /// What the connections to a port carry.
+    enum class Port : uint8_t { http, streams };
+
     /// Starts listening on `address`. Fails with bad_input if it is not HOST:PORT, with conflict if it is in
     /// use, and otherwise with io.
-    Result<void> listen(const std::string& address);
+    Result<void> listen(const std::string& address, Port port = Port::http);
+    /// Returns the interface to the connections of Port::streams.
+    Stream& streams();
     /// Uses TLS with these keys for new connections; client certificates are optional. Existing connections
     /// were authenticated with the old keys, so they close after their next response, or immediately if no
     /// longer trusted.
@@ -50,10 +59,10 @@ public:
     /// set_tls_keys().
     void set_certificate(std::shared_ptr<const ServerCertificate> certificate);
     /// Returns the listening address, with the actual port if port 0 was requested.
-    std::string address() const;
+    std::string address(Port port = Port::http) const;
     /// Stops accepting new connections and requests. Responses in progress continue.
     void stop_listening();
-    /// Returns true if take_event() has an event. Loop::turn() may return for this reason alone.
+    /// Returns true if take_event() or streams() has an event. Loop::turn() may return for this reason alone.
     bool has_events() const;
     /// Returns true if all responses have been sent.
     bool is_idle() const;

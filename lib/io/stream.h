@@ -1,0 +1,52 @@
+// A server for plain byte streams, on which the gateway implements the Kafka protocol. It is implemented by
+// lib/io/asio/http_server.h, where streams share TLS and the connection limit with HTTP, and by tests. The application
+// polls for events between turns. Data is read only on demand, which applies backpressure to the client.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+
+#include "base/principal.h"
+
+namespace raftd::io {
+
+/// Identifies a connection. IDs are never reused.
+enum class StreamId : uint64_t {};
+
+/// Something that happened on a connection.
+struct StreamEvent {
+    enum class Kind : uint8_t {
+        opened,    // the client has started to send data; a `data` event follows without a call to read()
+        data,      // the result of Stream::read()
+        writable,  // all queued data has been sent
+        closed,    // no more data can be sent or received; not reported after Stream::close()
+    };
+    Kind kind = Kind::closed;
+    StreamId id{};
+    std::string bytes = {};                   // for `data`; never empty
+    std::string peer = {};                    // for `opened`; see HttpRequest::peer
+    std::optional<Principal> principal = {};  // for `opened`; from the TLS client certificate, if any
+};
+
+/// Accepts connections and transfers their data without blocking. Calls with the ID of a closed connection are
+/// ignored. Not thread-safe.
+class Stream {
+public:
+    virtual ~Stream() = default;
+    /// Moves the next event to `into`. Returns false if there is none.
+    virtual bool take_event(StreamEvent& into) = 0;
+    /// Requests up to `bytes_max` bytes, which TLS can exceed by one record. A `data` or `closed` event follows. Only
+    /// one read per connection may be outstanding.
+    virtual void read(StreamId id, size_t bytes_max) = 0;
+    /// Sends `bytes`, and queues what the socket does not accept immediately.
+    virtual void write(StreamId id, std::string bytes) = 0;
+    /// Returns the number of bytes that have not been written to the socket yet.
+    virtual uint64_t queued_bytes(StreamId id) = 0;
+    /// Marks the connection as authenticated, which protects it from eviction.
+    virtual void mark_authenticated(StreamId id, const std::string& caller) = 0;
+    /// Closes the connection after a best-effort attempt to send its queued data.
+    virtual void close(StreamId id) = 0;
+};
+
+}  // namespace raftd::io
