@@ -98,8 +98,8 @@ private:
     /// Returns the line after which to insert a missing key. Member keys keep the order in which `raftctl
     /// init` writes them.
     static size_t find_insertion_line(const toml::table& table, std::string_view key) {
-        static constexpr std::string_view kOrder[] = {"id",   "name", "peer",     "client",
-                                                      "http", "role", "priority", "data"};
+        static constexpr std::string_view kOrder[] = {"id",    "name", "peer",     "client", "http",
+                                                      "kafka", "role", "priority", "data"};
         size_t line = line_of(table.source());
         for (std::string_view other : kOrder) {
             if (other == key) return line;

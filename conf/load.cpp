@@ -108,6 +108,7 @@ std::string render_cluster_toml(const ClusterSpec& spec) {
         text += "peer = " + toml_quote(member.peer) + "\n";
         text += "client = " + toml_quote(member.client) + "\n";
         if (!member.http.empty()) text += "http = " + toml_quote(member.http) + "\n";
+        if (!member.kafka.empty()) text += "kafka = " + toml_quote(member.kafka) + "\n";
         text += std::string("role = ") + (member.learner ? "\"learner\"" : "\"voter\"") + "\n";
         text += "priority = " + std::to_string(member.priority) + "\n";
         if (!member.data.empty()) text += "data = " + toml_quote(member.data) + "\n";

@@ -219,6 +219,9 @@ MemberSpec read_member(TableReader& reader) {
     member.priority = static_cast<uint8_t>(reader.read_number("priority", 0, 255, 0));
     member.data = reader.read_string("data", false);
     member.http = reader.read_address("http", false, kHttpOff);
+    member.kafka = reader.read_address("kafka", false);
+    if (!member.kafka.empty() && !has_gateway(member))
+        reader.report_error("kafka", "requires an `http` address, because the member's gateway serves Kafka clients");
     return member;
 }
 
@@ -236,11 +239,11 @@ private:
     std::map<std::string, std::string> seen_;
 };
 
-/// Returns the group in which the member's `http` must be unique. Members on different machines can have the
-/// same loopback or wildcard address.
-std::string http_scope(const MemberSpec& member) {
-    const auto http = parse_host_port(member.http), peer = parse_host_port(member.peer);
-    const bool is_per_machine = http && (is_wildcard_host(http->host) || is_loopback(member.http));
+/// Returns the group in which the member's `http` or `kafka` address must be unique. Members on different machines can
+/// have the same loopback or wildcard address.
+std::string gateway_scope(const MemberSpec& member, const std::string& address) {
+    const auto parsed = parse_host_port(address), peer = parse_host_port(member.peer);
+    const bool is_per_machine = parsed && (is_wildcard_host(parsed->host) || is_loopback(address));
     return is_per_machine && peer && !is_loopback(member.peer) ? "address on " + peer->host : "address";
 }
 
@@ -258,7 +261,7 @@ void read_members(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
             continue;
         }
         report.add_unknown_keys(*table, "member.",
-                                {"id", "name", "peer", "client", "http", "role", "priority", "data"});
+                                {"id", "name", "peer", "client", "http", "kafka", "role", "priority", "data"});
         TableReader reader(*table, "member.", report);
         MemberSpec member = read_member(reader);
         std::string owner_suffix = " of " + member.name;
@@ -269,7 +272,10 @@ void read_members(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
         uniqueness.check(reader, "peer", "address", member.peer, "the peer address" + owner_suffix);
         uniqueness.check(reader, "client", "address", member.client, "the client address" + owner_suffix);
         if (has_gateway(member))
-            uniqueness.check(reader, "http", http_scope(member), member.http, "the http address" + owner_suffix);
+            uniqueness.check(reader, "http", gateway_scope(member, member.http), member.http,
+                             "the http address" + owner_suffix);
+        uniqueness.check(reader, "kafka", gateway_scope(member, member.kafka), member.kafka,
+                         "the kafka address" + owner_suffix);
         voters += !member.learner;
         spec.members.push_back(std::move(member));
     }

@@ -80,8 +80,9 @@ struct MemberSpec {
     std::string name, peer, client;
     bool learner = false;
     uint8_t priority = 0;
-    std::string data;       // directory of a local member, relative to cluster.toml; empty if remote
-    std::string http = {};  // address of the member's gateway; see conf/http_address.h
+    std::string data;        // directory of a local member, relative to cluster.toml; empty if remote
+    std::string http = {};   // address of the member's gateway; see conf/http_address.h
+    std::string kafka = {};  // address of the gateway's Kafka listener; empty if it has none
     bool operator==(const MemberSpec&) const = default;
 };
 /// The contents of cluster.toml: the identity and desired membership of a cluster.

@@ -300,7 +300,9 @@ void add_init(Command& raftctl) {
     command.add_number("--min-members N", options.min_members,
                        "delay the first election until this many members are up", {1, 16});
     command.add_number("--max-members N", options.max_members, "limit the cluster to this many members", {1, 16});
-    command.add_flag("--no-http", options.has_no_gateways, "disable the members' HTTP gateways");
+    Flag no_http = command.add_flag("--no-http", options.has_no_gateways, "disable the members' HTTP gateways");
+    command.add_flag("--kafka", options.local.has_kafka, "also accept Kafka clients, on the HTTP port plus 50")
+        .excludes(no_http);
     command.add_flag("--tls", options.tls, "encrypt all connections and require certificates from members and clients");
 }
 

@@ -43,6 +43,11 @@ Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec&
         }
         spec.members.push_back(std::move(member));
     }
+    for (conf::MemberSpec& member : spec.members) {
+        if (!options.has_kafka || !conf::has_gateway(member)) continue;
+        TRY(port, http_ports.allocate(conf::parse_host_port(member.http)->port + kKafkaPortOffset));
+        member.kafka = conf::format_host_port(conf::HostPort{options.http_host, port});
+    }
     return {};
 }
 

@@ -15,11 +15,13 @@ struct InitialMembers {
     /// The first peer port to try. Client ports start kClientPortOffset higher, and HTTP ports twice that.
     uint32_t base_port = 7101;
     std::string http_host = "127.0.0.1";  // where the gateways listen; empty for no gateways
+    bool has_kafka = false;  // the gateways also listen for Kafka clients, kKafkaPortOffset above their HTTP ports
     std::string host = "127.0.0.1";
     std::string parent_directory;  // absolute; the ports of the clusters in this directory are avoided
     ClusterId replaced_cluster{};  // a cluster whose ports may be reused
 };
 using conf::kClientPortOffset;
+inline constexpr uint32_t kKafkaPortOffset = 50;
 
 /// Adds the members n1, n2, ... to `spec`, with IDs from 1 and ports that are currently free. Errors:
 /// bad_input if a count or a host is invalid; conflict if no port is free.

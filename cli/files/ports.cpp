@@ -153,7 +153,7 @@ void PortAllocator::reserve_cluster(const fs::path& directory, ClusterId replace
     if (!spec || spec->id == replaced_cluster) return;
     const bool is_loopback = conf::is_loopback(conf::format_host_port(conf::HostPort{host_, 1}));
     for (const conf::MemberSpec& member : spec->members)
-        for (const std::string& text : {member.peer, member.client, member.http}) {
+        for (const std::string& text : {member.peer, member.client, member.http, member.kafka}) {
             const auto address = conf::parse_host_port(text);
             if (!address) continue;
             if (address->host == host_ || conf::is_wildcard_host(address->host) ||
