@@ -1,6 +1,7 @@
 #include "conf/gateway.h"
 
 #include "base/format.h"
+#include "base/topic.h"
 #include "conf/tokens.h"
 #include "conf/toml_reader.h"
 
@@ -76,10 +77,10 @@ GatewaySettings parse_gateway_settings(const std::string& text, const std::strin
     GatewaySettings settings;
     if (root) {
         check_format(*root, report);
-        report.add_unknown_keys(
-            *root, "",
-            {"format", "hosts", "origins", "certificate", "key", "memory_bytes_max", "connections_max",
-             "caller_connections_max", "caller_streams_max", "caller_buffer_bytes_max", "body_timeout"});
+        report.add_unknown_keys(*root, "",
+                                {"format", "hosts", "origins", "certificate", "key", "memory_bytes_max",
+                                 "connections_max", "caller_connections_max", "caller_streams_max",
+                                 "caller_buffer_bytes_max", "body_timeout", "kafka_partitions"});
         TableReader reader(*root, "", report);
         settings.hosts = read_list(*root, reader, "hosts", is_host_name, "log.example.org");
         settings.origins = read_list(*root, reader, "origins", is_origin, "https://app.example.org");
@@ -87,6 +88,7 @@ GatewaySettings parse_gateway_settings(const std::string& text, const std::strin
         settings.key = reader.read_string("key", root->contains("certificate"));
         for (std::string* file : {&settings.certificate, &settings.key})
             if (!file->empty()) *file = resolve_relative_to_file(path, *file);
+        settings.kafka_partitions = reader.read_number("kafka_partitions", 1, kTopicsPerCommandMax, 1);
         read_limits(*root, reader, settings);
     }
     report.sort();

@@ -24,6 +24,8 @@ struct GatewaySettings {
     uint64_t caller_streams_max = 1024;
     uint64_t caller_buffer_bytes_max = 32u << 20;  // for uploads and for downloads, separately
     Duration body_timeout = seconds(30);
+    uint64_t kafka_partitions = 1;    // of a topic that a Kafka client creates without giving a number
+    bool has_kafka_listener = false;  // set by raftgate instead of by the file
 };
 
 /// Parses the contents of the gateway.toml at `path`, and adds each invalid setting to `problems`.

@@ -23,8 +23,22 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         http/request_handler.cpp
         http/status_handler.cpp
         http/topic_selector.cpp
+        kafka/brokers.cpp
+        kafka/codec.cpp
+        kafka/compression.cpp
+        kafka/connection.cpp
+        kafka/coordinator.cpp
+        kafka/exchange.cpp
+        kafka/fetch_requests.cpp
+        kafka/group.cpp
+        kafka/group_requests.cpp
+        kafka/listener.cpp
+        kafka/produce_requests.cpp
+        kafka/record_batch.cpp
+       
+        kafka/topic_requests.cpp
         member_files.cpp
-    LINK raftd_client raftd_view raftd_conf fmt::fmt OpenSSL::Crypto)
+    LINK raftd_client raftd_view raftd_conf fmt::fmt OpenSSL::Crypto PkgConfig::KAFKA_CODECS)
 
 raftd_add_program(raftgate LINK raftd_gateway raftd_asio raftd_argument_parser)
 

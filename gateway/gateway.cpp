@@ -77,6 +77,10 @@ Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const G
                fanout_, probe_, quotas_,  rejections_,   options.session.timeout} {
     if (options.principal) auth_ = AuthConfig{*options.principal};
     session_.require_connection(true);
+    if (!options.kafka) return;
+    kafka_.emplace(kafka::Backend{clock, session_, append_queue_, fanout_, quotas_, rejections_, auth_, settings_},
+                   *options.kafka);
+    context_.kafka_metrics = [this] { return kafka_->metrics(); };
 }
 
 void Gateway::handle(io::Event& event) {
@@ -90,6 +94,7 @@ void Gateway::stop() {
     stop_deadline_ = clock_.now() + kStopTimeout;
     // Leave time to report which records were committed.
     append_queue_.set_read_deadline(clock_.now() + kStopTimeout / 2);
+    if (kafka_) kafka_->stop();
     handlers_.merge(parked_);
     std::erase_if(handlers_, [this](const auto& entry) {
         if (!entry.second->is_unbounded_stream()) return false;
@@ -105,6 +110,7 @@ void Gateway::set_tokens(Result<conf::Tokens> tokens) {
     auth_->tokens = std::move(tokens);
     if (!auth_->tokens) return;
     const conf::Tokens& valid_tokens = *auth_->tokens;
+    if (kafka_) kafka_->close_revoked(valid_tokens);
     handlers_.merge(parked_);
     std::erase_if(handlers_, [&](const auto& entry) {
         const conf::Token& token = entry.second->token;
@@ -228,9 +234,10 @@ bool Gateway::run_handlers(Instant now) {
         }
         entry = next;
     }
+    const bool has_kafka_progress = kafka_ && kafka_->run(now, woken);
     if (is_delivering) fanout_.end_delivery(clock_.now());
     context_.open_requests = handlers_.size() + parked_.size();
-    return finished != 0;
+    return finished != 0 || has_kafka_progress;
 }
 
 void Gateway::end_turn(Instant now) {
@@ -246,6 +253,7 @@ void Gateway::end_turn(Instant now) {
     Instant earliest = std::min(poller_.deadline(), fanout_.deadline());
     if (!parked_.empty()) earliest = std::min(earliest, woken_at_ + kParkTimeMax);
     for (const auto& [id, handler] : handlers_) earliest = std::min(earliest, handler->deadline());
+    if (kafka_) earliest = std::min(earliest, kafka_->deadline());
     if (stop_requests_ > 0) earliest = std::min(earliest, stop_deadline_);
     if (quotas_.consume_progress()) earliest = now;
     if (earliest != kNever) clock_.wake_at(earliest);

@@ -1,8 +1,8 @@
-// The HTTP gateway: translates HTTP requests into calls to the client library. It has no sockets or clock of
+// The gateway: translates HTTP and Kafka requests into calls to the client library. It has no sockets or clock of
 // its own, so the same code also runs against a simulated cluster. Read and write positions are carried in
 // the request or stored in the cluster, so a gateway can be killed at any time. Single-threaded.
 //
-// Read next: api/routes.h (the API), http/append_handler.cpp and http/read_handler.cpp.
+// Read next: api/routes.h (the API), http/append_handler.cpp, http/read_handler.cpp and kafka/listener.h.
 #pragma once
 
 #include <map>
@@ -14,6 +14,7 @@
 #include "gateway/http/auth.h"
 #include "gateway/http/middleware.h"
 #include "gateway/http/request_handler.h"
+#include "gateway/kafka/listener.h"
 
 namespace raftd::gateway {
 
@@ -25,7 +26,8 @@ struct GatewayOptions {
     conf::GatewaySettings settings = {};
     LogSink* log = nullptr;  // receives log lines about rejected requests; may be null
     MonitorOptions monitor = {};
-    bool has_background_polls = false;  // extend the history even while no caller requests the status
+    bool has_background_polls = false;                 // extend the history even while no caller requests the status
+    std::optional<kafka::ListenerOptions> kafka = {};  // requires settings.has_kafka_listener
 };
 
 /// Serves the HTTP API. Authorizes each request, creates a RequestHandler for the request, and runs the
@@ -66,7 +68,9 @@ public:
     /// finish. After a second call, is_stopped() returns true immediately.
     void stop();
     /// Returns true if no request or append is in progress.
-    bool is_idle() const { return handlers_.empty() && parked_.empty() && append_queue_.is_idle(); }
+    bool is_idle() const {
+        return handlers_.empty() && parked_.empty() && append_queue_.is_idle() && (!kafka_ || kafka_->is_idle());
+    }
     /// Returns true if stop() has been called.
     bool is_stopping() const { return stop_requests_ > 0; }
     /// Returns true if the process can exit: stop() was called twice, or it was called once and the gateway
@@ -96,6 +100,7 @@ private:
     TailFanout fanout_;
     LeaderProbe probe_;
     Context context_;
+    std::optional<kafka::Listener> kafka_;
     std::map<io::HttpId, HandlerPtr> handlers_;
     std::map<io::HttpId, HandlerPtr> parked_;  // idle streams, possibly thousands; skipped in most turns
     /// The keys of parked_ by the topic that they wait for. May also list requests that are no longer parked.

@@ -36,7 +36,7 @@ int report_fatal(const Error& cause) {
 }
 
 struct Arguments {
-    std::string config, cluster, endpoints, listen, credentials;
+    std::string config, cluster, endpoints, listen, kafka, credentials;
     std::string member_dir;            // the directory of the --config file
     std::string member_name = "NAME";  // the member that --config describes
     std::string tls_dir;               // contains the gateway's certificate; empty without TLS
@@ -69,6 +69,7 @@ Result<Arguments> apply_member_config(Arguments arguments) {
                      fmt::format("member {} has no `http` address in {}", settings.name, arguments.cluster),
                      fmt::format("raftctl member set {} --http HOST:PORT", settings.name));
     arguments.listen = member->http;
+    if (arguments.kafka.empty()) arguments.kafka = member->kafka;
     return arguments;
 }
 
@@ -79,7 +80,8 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
         "usage: raftgate --config FILE\n"
         "       raftgate --cluster PATH --listen HOST:PORT\n"
         "       raftgate --endpoint HOST:PORT[,HOST:PORT...] --listen HOST:PORT\n\n"
-        "Serves the log over HTTP. `raftctl start` runs it for members with `http` in cluster.toml.\n",
+        "Serves the log over HTTP and, optionally, the Kafka protocol. `raftctl start` runs it for\n"
+        "members with `http` in cluster.toml.\n",
         "On SIGTERM, the gateway waits for in-flight appends to complete and then shuts down.\n"
         "A second SIGTERM makes it exit immediately.\n");
     parser.add_string("--config FILE", arguments.config,
@@ -90,6 +92,9 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
     parser.add_string("--listen HOST:PORT", arguments.listen,
                       "address to listen on, which must be a loopback address unless the gateway\n"
                       "has a certificate (gate.pem); port 0 selects a free port");
+    parser.add_string("--kafka HOST:PORT", arguments.kafka,
+                      "also accept Kafka clients on this address, with the same rules as --listen\n"
+                      "(docs/kafka.md); with --config, the default is the member's `kafka` address");
     parser.add_string("--settings FILE", arguments.settings,
                       "limits, allowed hosts and origins, and a certificate (docs/gateway.md);\n"
                       "with --config, the default is gateway.toml next to that file, if it exists");
@@ -150,13 +155,13 @@ Result<std::shared_ptr<const io::asio::TlsKeys>> load_keys(const Arguments& argu
                       fmt::format("raftctl tls gate {} --host HOST", arguments.member_name));
 }
 
-Result<void> check_listen(const Arguments& arguments, bool requires_auth) {
-    const std::string& address = arguments.listen;
+Result<void> check_listen(const Arguments& arguments, std::string_view flag, const std::string& address,
+                          bool requires_auth) {
     const size_t colon = address.rfind(':');
     const bool any_port = colon != std::string::npos && address.substr(colon) == ":0";
     if (!any_port && !conf::parse_host_port(address))
-        return error(Errc::bad_input, fmt::format("--listen: `{}` is not a valid HOST:PORT address", address),
-                     "--listen 127.0.0.1:7301");
+        return error(Errc::bad_input, fmt::format("{}: `{}` is not a valid HOST:PORT address", flag, address),
+                     fmt::format("{} 127.0.0.1:7301", flag));
     if (requires_auth || conf::is_loopback(any_port ? address.substr(0, colon) + ":1" : address)) return {};
     return error(Errc::denied,
                  fmt::format("cannot listen on {}: it is reachable from other machines, and the gateway "
@@ -185,6 +190,58 @@ MonitorOptions monitor_options(const Arguments& arguments, const std::string& fi
             }};
 }
 
+std::string cluster_file(const Arguments& arguments) {
+    std::error_code ignored;
+    return std::filesystem::is_directory(arguments.cluster, ignored) ? arguments.cluster + "/cluster.toml"
+                                                                     : arguments.cluster;
+}
+
+/// Returns the Kafka listeners in cluster.toml that can be reached from this machine, in the order of the file.
+std::vector<kafka::Broker> list_brokers(const Arguments& arguments) {
+    std::vector<kafka::Broker> brokers;
+    if (arguments.cluster.empty()) return brokers;
+    const auto spec = conf::load_cluster_spec(cluster_file(arguments));
+    if (!spec) return brokers;
+    for (const conf::MemberSpec& member : spec->members) {
+        const auto address = view::locate_listener(member, member.kafka, cluster_directory(arguments).string());
+        const bool is_self = member.name == arguments.member_name && member.kafka == arguments.kafka;
+        if (address && member.id != NodeId{} && (address->is_reachable || is_self))
+            brokers.push_back(
+                {static_cast<int32_t>(raw(member.id)), address->address.host, address->address.port, is_self});
+    }
+    return brokers;
+}
+
+/// Starts listening for Kafka clients, and returns the options for the gateway's listener.
+Result<kafka::ListenerOptions> listen_for_kafka(const Arguments& arguments, io::asio::HttpServer& server) {
+    constexpr int32_t kUnlistedBrokerIds = 1'000'000;  // far above the IDs of members
+    constexpr auto kPort = io::asio::HttpServer::Port::streams;
+    TRY_VOID(server.listen(arguments.kafka, kPort));
+    const std::vector<kafka::Broker> listed = list_brokers(arguments);
+    const auto own_entry = std::ranges::find(listed, true, &kafka::Broker::is_self);
+    const conf::HostPort bound =
+        conf::parse_host_port(arguments.kafka).value_or(*conf::parse_host_port(server.address(kPort)));
+    kafka::Broker self = own_entry != listed.end()
+                             ? *own_entry
+                             : kafka::Broker{kUnlistedBrokerIds + bound.port, bound.host, bound.port, true};
+    if (conf::is_wildcard_host(self.host) && arguments.hosts.empty())
+        return error(
+            Errc::bad_input,
+            fmt::format("--kafka {}: Kafka clients must be told a host name at which they can reach the gateway",
+                        arguments.kafka),
+            "add --host NAME");
+    if (conf::is_wildcard_host(self.host)) self.host = arguments.hosts.front();
+    auto start_check = [uses_tls = !arguments.tls_dir.empty()](const kafka::Broker& broker) -> HealthCheck {
+        using io::asio::HealthProbe;
+        const std::string address = conf::format_host_port({broker.host, broker.port});
+        return [probe = std::make_shared<HealthProbe>(address, uses_tls, HealthProbe::Protocol::kafka)] {
+            return probe->poll();
+        };
+    };
+    return kafka::ListenerOptions{
+        &server.streams(), {self, [arguments] { return list_brokers(arguments); }, start_check}, server.address()};
+}
+
 Result<conf::GatewaySettings> load_settings(const Arguments& arguments) {
     if (!arguments.settings.empty()) return conf::load_gateway_settings(arguments.settings);
     if (arguments.member_dir.empty()) return conf::GatewaySettings();
@@ -206,16 +263,14 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
     options.has_background_polls = true;
     TRY(settings, load_settings(arguments));
     options.settings = std::move(settings);
+    options.settings.has_kafka_listener = !arguments.kafka.empty();
     for (const std::string& host : arguments.hosts) options.settings.hosts.push_back(host);
     if (!arguments.cluster.empty()) {
-        std::error_code ignored;
-        std::filesystem::path file = arguments.cluster;
-        if (std::filesystem::is_directory(file, ignored)) file /= "cluster.toml";
-        TRY(spec, conf::load_cluster_spec(file.string()));
+        TRY(spec, conf::load_cluster_spec(cluster_file(arguments)));
         for (const conf::MemberSpec& member : spec.members) options.session.endpoints.push_back(member.client);
         if (spec.id != ClusterId{}) options.session.cluster = spec.id;
         options.spec = std::move(spec);
-        options.monitor = monitor_options(arguments, file.string());
+        options.monitor = monitor_options(arguments, cluster_file(arguments));
         return options;
     }
     std::string_view rest = arguments.endpoints;
@@ -230,6 +285,21 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
         rest.remove_prefix(std::min(comma + 1, rest.size()));
     }
     return options;
+}
+
+Result<void> start_listening(const Arguments& arguments, io::asio::HttpServer& server, GatewayOptions& options) {
+    TRY_VOID(server.listen(arguments.listen));
+    if (arguments.kafka.empty()) return {};
+    TRY(kafka, listen_for_kafka(arguments, server));
+    options.kafka = std::move(kafka);
+    return {};
+}
+
+void log_start(LogSink& log, const std::string& url, const GatewayOptions& options) {
+    LogLine line(log, LogLevel::info, "started");
+    line("version", RAFTD_VERSION)("url", url)("pid", ::getpid());
+    if (options.kafka)
+        line("kafka", conf::format_host_port({options.kafka->brokers.self.host, options.kafka->brokers.self.port}));
 }
 
 /// Serves requests until the gateway is stopped or its member's directory is removed.
@@ -263,7 +333,10 @@ int run(const Arguments& arguments) {
     bool requires_auth = false;
     auto keys = load_keys(arguments, requires_auth);
     if (!keys) return report_fatal(keys.error());
-    if (auto checked = check_listen(arguments, requires_auth); !checked) return report_fatal(checked.error());
+    auto checked = check_listen(arguments, "--listen", arguments.listen, requires_auth);
+    if (checked && !arguments.kafka.empty())
+        checked = check_listen(arguments, "--kafka", arguments.kafka, requires_auth);
+    if (!checked) return report_fatal(checked.error());
     auto options = make_gateway_options(arguments);
     if (!options) return report_fatal(options.error());
     if (auto files = io::asio::raise_descriptor_limit(); !files) return report_fatal(files.error());
@@ -293,16 +366,17 @@ int run(const Arguments& arguments) {
         options->principal = (*keys)->principal();
     }
     // The only other early event is SIGHUP, which the gateway ignores.
-    if (!io::asio::wait_for_listen_addresses(loop, {arguments.listen})) return 0;
-    if (auto listening = http.listen(arguments.listen); !listening) return report_fatal(listening.error());
+    if (!io::asio::wait_for_listen_addresses(
+            loop, {arguments.listen, arguments.kafka.empty() ? arguments.listen : arguments.kafka}))
+        return 0;
+    if (auto listening = start_listening(arguments, http, *options); !listening) return report_fatal(listening.error());
     options->session.seed = loop.world().seed;
     options->log = &log;
     Gateway gateway(loop.world().network, loop.world().clock, http, *options);
     CredentialReloader credentials(
         loop, http, gateway, log, arguments.tls_dir, tokens_file(arguments),
         "raftctl tls gate " + arguments.member_name + (arguments.config.empty() ? " --host HOST" : ""));
-    LogLine(log, LogLevel::info, "started")("version", RAFTD_VERSION)(
-        "url", (requires_auth ? "https://" : "http://") + http.address())("pid", ::getpid());
+    log_start(log, (requires_auth ? "https://" : "http://") + http.address(), *options);
     io::asio::notify_service_manager("READY=1");
     serve(loop, http, gateway, credentials, certificate, lock);
     if (gateway.is_cluster_replaced()) {

@@ -1,6 +1,7 @@
 #include "gateway/backend/quotas.h"
 
 #include <algorithm>
+#include <span>
 #include <utility>
 
 namespace raftd::gateway {
@@ -41,18 +42,21 @@ constexpr BudgetRow kBudgetRows[] = {
     {&MemoryBudget::append_bytes, 3, 15},
     {&MemoryBudget::broadcast_bytes, 2, 6},
     {&MemoryBudget::topic_cache_bytes, 0, 2},
+    // The last row applies only to a gateway with a Kafka listener.
+    {&MemoryBudget::kafka_state_bytes, 2, 14},
 };
 
 }  // namespace
 
 MemoryBudget::MemoryBudget(const conf::GatewaySettings& settings) : margin_bytes(settings.memory_bytes_max / 16) {
+    const auto rows = std::span(kBudgetRows).first(std::size(kBudgetRows) - (settings.has_kafka_listener ? 0 : 1));
     uint64_t assigned = margin_bytes + settings.connections_max * conf::kGatewayConnectionBytes, shares = 0;
-    for (const BudgetRow& row : kBudgetRows) {
+    for (const BudgetRow& row : rows) {
         assigned += row.minimum_mib << 20;
         shares += row.default_mib - row.minimum_mib;
     }
     const uint64_t share_bytes = (std::max(settings.memory_bytes_max, assigned) - assigned) / shares;
-    for (const BudgetRow& row : kBudgetRows)
+    for (const BudgetRow& row : rows)
         this->*row.field += (row.minimum_mib << 20) + (row.default_mib - row.minimum_mib) * share_bytes;
 }
 
@@ -67,7 +71,8 @@ Quotas::Quotas(const conf::GatewaySettings& settings) {
                {budget.upload_bytes, settings.caller_buffer_bytes_max, 3},
                {budget.download_bytes, settings.caller_buffer_bytes_max, 3},
                {kQueriesMax, kCallerQueriesMax, 3},
-               {kListsMax, 1, 1}}};
+               {kListsMax, 1, 1},
+               {budget.kafka_state_bytes, UINT64_MAX, 7}}};
 }
 
 bool Quotas::consume_progress() { return std::exchange(has_progress_, false); }
@@ -100,7 +105,7 @@ bool Quotas::Usage::try_add(Resource resource, uint64_t amount) {
     return true;
 }
 
-bool Quotas::Usage::acquire(Resource resource, uint64_t amount) {
+bool Quotas::Usage::acquire(Resource resource, uint64_t amount, bool may_overdraw) {
     const auto index = static_cast<size_t>(resource);
     const bool is_upload = resource == Resource::upload_bytes;
     std::set<uint64_t>& queue = account_->second.queues[index];
@@ -111,7 +116,8 @@ bool Quotas::Usage::acquire(Resource resource, uint64_t amount) {
     const Pool& pool = quotas_.pools_[index];
     const bool has_capacity = fits(index, amount + (is_upload ? std::min(pool.total_max, pool.caller_max) / 16 : 0));
     if (is_upload && has_capacity && is_next) end_overdraft();
-    if ((is_next && (has_capacity || (is_upload && start_overdraft()))) || (is_upload && overdraft_base_)) {
+    if ((is_next && (has_capacity || (is_upload && may_overdraw && start_overdraft()))) ||
+        (is_upload && overdraft_base_)) {
         leave_queue(index);
         set(resource, held(resource) + amount);
         return true;

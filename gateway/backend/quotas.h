@@ -19,8 +19,9 @@ enum class Resource : uint8_t {
     streams,
     upload_bytes,
     download_bytes,
-    queries,  // requests about cursors, topics, producers and retention that are in flight to the leader
-    lists,    // those queries whose response lists cursors or topics, which can take megabytes
+    queries,            // requests about cursors, topics, producers and retention that are in flight to the leader
+    lists,              // those queries whose response lists cursors or topics, which can take megabytes
+    kafka_state_bytes,  // consumer groups, and the state of producers and readers that Kafka connections keep
 };
 
 /// Divides memory_bytes_max among everything in the gateway that needs memory, according to the table in quotas.cpp.
@@ -39,6 +40,7 @@ struct MemoryBudget {
     uint64_t append_bytes = 0;           // for unsequenced batches, which can outlive their requests
     uint64_t broadcast_bytes = 0;        // for TailFanout
     uint64_t topic_cache_bytes = 0;      // for the IDs of topic names
+    uint64_t kafka_state_bytes = 0;      // see Resource::kafka_state_bytes; 0 without a Kafka listener
 };
 
 /// Tracks the use of each Resource per caller and in total. Requests acquire resources through Quotas::Usage.
@@ -59,7 +61,7 @@ public:
     bool consume_progress();
 
 private:
-    static constexpr size_t kResources = 6;
+    static constexpr size_t kResources = 7;
     struct Pool {
         uint64_t total_max, caller_max;
         uint64_t share;  // a caller gets more only while it holds at most this many times what remains free
@@ -98,8 +100,8 @@ public:
     /// Adds `amount` and returns true if the limits allow it and no earlier request of the caller is waiting.
     /// Otherwise queues this request and returns false; call again in a later turn. Half-received uploads
     /// could wait for each other forever, so one upload per caller may exceed the limits until it has made
-    /// progress. That exception is called an overdraft.
-    bool acquire(Resource resource, uint64_t amount);
+    /// progress. That exception is called an overdraft, and applies only if `may_overdraw` is true.
+    bool acquire(Resource resource, uint64_t amount, bool may_overdraw = true);
     /// Removes this request from the wait queue for `resource`, if acquire() has queued it.
     void stop_waiting(Resource resource) { leave_queue(static_cast<size_t>(resource)); }
     /// Sets how much of `resource` the request holds, even if `amount` exceeds the limits.

@@ -27,10 +27,25 @@ constexpr uint64_t kBytesPerAppend = kFanoutReadBytes / 4;
 /// The capacity of the bucket, in appends. Random arrivals at a third of the limit almost never fill the bucket.
 constexpr int64_t kBurstAppends = 12;
 
+/// Precedes the data and the metadata of a record in RecordFormat::Kind::binary.
+struct BinaryHeader {
+    uint64_t timestamp_ms;
+    int64_t base_time_ms;
+    uint32_t data_bytes, metadata_bytes;
+};
+
 }  // namespace
 
 void RecordFormat::encode(std::string& text, const client::Record& record, std::string_view id_suffix) const {
     if (kind == Kind::framed) return view::write_record(text, framing, record.data, false);
+    if (kind == Kind::binary) {
+        const BinaryHeader header{record.timestamp_ms, record.base_time_ms, static_cast<uint32_t>(record.data.size()),
+                                  static_cast<uint32_t>(record.metadata.size())};
+        text.append(reinterpret_cast<const char*>(&header), sizeof header)
+            .append(as_text(record.data))
+            .append(as_text(record.metadata));
+        return;
+    }
     if (kind == Kind::event_stream)
         text.append("id: ")
             .append(id_prefix)
@@ -40,6 +55,14 @@ void RecordFormat::encode(std::string& text, const client::Record& record, std::
     text += view::format_record_json(raw(record.lsn), record.timestamp_ms, record.data, encoding, bytes_max,
                                      {record.topic, record.position, record.topic_name, record.metadata});
     text += kind == Kind::event_stream ? "\n\n" : "\n";
+}
+
+client::Record RecordFormat::decode_binary(ByteReader& reader) {
+    const auto header = reader.get<BinaryHeader>();
+    return {.data = reader.get_bytes(header.data_bytes),
+            .timestamp_ms = header.timestamp_ms,
+            .metadata = reader.get_bytes(header.metadata_bytes),
+            .base_time_ms = header.base_time_ms};
 }
 
 void EncodedRecords::append(const RecordFormat& format, const client::Record& record, std::string_view id_suffix) {
@@ -97,8 +120,8 @@ void TailFanout::Channel::close() {
     if (entry_) fanout_.channels_.erase(*std::exchange(entry_, std::nullopt));
 }
 
-std::shared_ptr<TailFanout::Channel> TailFanout::subscribe(const RecordFormat& format, Lsn next,
-                                                           const client::TailStream& tail) {
+std::shared_ptr<TailFanout::Channel> TailFanout::subscribe(const RecordFormat& format, Lsn next, Lsn end,
+                                                           Lsn log_last) {
     size_t truncating = 0;
     for (auto [entry, last] = channels_.equal_range(format.topic); entry != last; ++entry) {
         Channel& channel = *entry->second;
@@ -107,10 +130,10 @@ std::shared_ptr<TailFanout::Channel> TailFanout::subscribe(const RecordFormat& f
     }
     if (format.bytes_max != UINT64_MAX && truncating >= kTruncatingChannelsMax) return nullptr;
     // The first reader may wait for a future record, while later readers need the records before that one.
-    const Lsn first = std::min(next, Lsn{tail.commit_lsn()} + 1);
-    if (!tail_) start(format.topic != 0 ? tail.caught_up_lsn() + 1 : first);
+    const Lsn first = std::min(next, end);
+    if (!tail_) start(format.topic != 0 ? log_last + 1 : first);
     if (format.topic == 0) return next >= next_lsn_ ? std::make_shared<Channel>(*this, format, next_lsn_) : nullptr;
-    if (may_have_passed(format.topic, tail.caught_up_lsn())) return nullptr;
+    if (may_have_passed(format.topic, log_last)) return nullptr;
     auto channel = std::make_shared<Channel>(*this, format, first);
     unverified_.push_back(channel);
     verify_topic(*channel);

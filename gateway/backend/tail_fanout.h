@@ -16,6 +16,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/codec.h"
 #include "client/session.h"
 #include "view/records.h"
 
@@ -23,7 +24,8 @@ namespace raftd::gateway {
 
 /// Describes how records are encoded in a response body.
 struct RecordFormat {
-    enum class Kind : uint8_t { framed, json_lines, event_stream, none };
+    /// `binary` keeps the data, times and metadata of a record for decode_binary().
+    enum class Kind : uint8_t { framed, json_lines, event_stream, binary, none };
     Kind kind = Kind::json_lines;
     view::Framing framing = view::Framing::lines;                 // for Kind::framed
     view::DataEncoding encoding = view::DataEncoding::automatic;  // of the record data in JSON
@@ -36,6 +38,8 @@ struct RecordFormat {
     Lsn number_of(const client::Record& record) const { return topic != 0 ? Lsn{record.position} : record.lsn; }
     /// Appends the encoded record to `text`. `id_suffix` follows the record's number in the ID of an event.
     void encode(std::string& text, const client::Record& record, std::string_view id_suffix = {}) const;
+    /// Reads one record that was encoded as Kind::binary. The result points into the reader's buffer.
+    static client::Record decode_binary(ByteReader& reader);
     bool operator==(const RecordFormat&) const = default;
 };
 
@@ -70,7 +74,12 @@ public:
     /// Returns the channel for a reader that needs the records starting at the number `next`, and whose own `tail`
     /// has caught up. Returns null if the reader must catch up again or if there are too many channels. A channel
     /// of Kind::none keeps no records: it stops serving `next` when that record arrives, which wakes the reader.
-    std::shared_ptr<Channel> subscribe(const RecordFormat& format, Lsn next, const client::TailStream& tail);
+    std::shared_ptr<Channel> subscribe(const RecordFormat& format, Lsn next, const client::TailStream& tail) {
+        return subscribe(format, next, Lsn{tail.commit_lsn()} + 1, tail.caught_up_lsn());
+    }
+    /// Subscribes a reader without a tail, which knows that the number `end` followed the last record of the format's
+    /// topic when the log ended at the LSN `log_last`.
+    std::shared_ptr<Channel> subscribe(const RecordFormat& format, Lsn next, Lsn end, Lsn log_last);
     /// Reads new records into the channels. Call this in each turn. Returns the topics whose subscribers need to
     /// run, because records arrived or their channels were closed. Topic 0 stands for the entire log.
     std::vector<TopicId> run(Instant now);
@@ -136,7 +145,9 @@ public:
     /// the buffer or the channel is closed.
     bool can_serve(Lsn next) const { return entry_ && raw(next) >= first_; }
     /// Returns true if the record at `next` has arrived. Requires can_serve(next).
-    bool has_record(Lsn next) const { return raw(next) < first_ + records_.size(); }
+    bool has_record(Lsn next) const { return next < end(); }
+    /// Returns the number of the next record to arrive.
+    Lsn end() const { return Lsn{first_ + records_.size()}; }
     /// Returns as many complete encoded records starting at `next` as fit in `bytes_max`, but at least one,
     /// and advances `next` past them. The view is valid until the next call to TailFanout::run(). Requires
     /// has_record(next).

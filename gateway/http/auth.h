@@ -8,8 +8,8 @@
 
 #include <span>
 
-#include "conf/tokens.h"
 #include "gateway/api/routes.h"
+#include "gateway/backend/auth_config.h"
 #include "io/http.h"
 
 namespace raftd::gateway {
@@ -24,13 +24,6 @@ std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, s
 bool is_allowed_origin(std::string_view origin, std::span<const std::string> hosts,
                        std::span<const std::string> origins);
 
-/// The identity and the tokens with which a gateway that uses TLS authorizes requests.
-struct AuthConfig {
-    /// The gateway's own identity. Members see only this identity, so its permissions limit every caller.
-    Principal self;
-    /// The valid bearer tokens. If this is an error, the file is unreadable and no token is accepted.
-    Result<conf::Tokens> tokens = conf::Tokens();
-};
 /// Authenticates the caller of a gateway that uses TLS, and checks that both the caller and the gateway have
 /// the permission that the route requires. Returns an error if the request is rejected. Otherwise returns
 /// std::nullopt and fills in parsed.permissions and parsed.caller. A public route needs no authentication and

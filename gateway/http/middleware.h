@@ -6,7 +6,7 @@
 #include <optional>
 
 #include "gateway/backend/quotas.h"
-#include "gateway/http/rejection_log.h"
+#include "gateway/backend/rejection_log.h"
 #include "gateway/http/request_handler.h"
 
 namespace raftd::gateway {

@@ -8,6 +8,7 @@
 #include "gateway/api/routes.h"
 #include "io/http.h"
 #include "view/json.h"
+#include "view/metrics.h"
 
 namespace raftd::gateway {
 
@@ -29,9 +30,10 @@ struct Context {
     LeaderProbe& probe;
     Quotas& quotas;
     const RejectionLog& rejections;
-    Duration timeout;                                      // how long a request waits for the cluster
-    std::map<const Route*, uint64_t> request_counts = {};  // since the gateway started
-    size_t open_requests = 0;                              // requests whose response is not complete
+    Duration timeout;                                                     // how long a request waits for the cluster
+    std::map<const Route*, uint64_t> request_counts = {};                 // since the gateway started
+    size_t open_requests = 0;                                             // requests whose response is not complete
+    std::function<std::vector<view::MetricFamily>()> kafka_metrics = {};  // set if there is a Kafka listener
 };
 
 /// Processes one HTTP request and sends its response, possibly over many turns of the event loop.

@@ -2,7 +2,7 @@
 // drives the dashboard.
 #include "gateway/backend/cluster_poller.h"
 #include "gateway/backend/quotas.h"
-#include "gateway/http/rejection_log.h"
+#include "gateway/backend/rejection_log.h"
 #include "gateway/http/request_handler.h"
 #include "view/metrics.h"
 
@@ -75,6 +75,7 @@ private:
     bool respond_metrics(const view::ClusterView& cluster) {
         auto families = view::collect_metrics(cluster, "");
         for (view::MetricFamily& family : gateway_metrics(context_)) families.push_back(std::move(family));
+        if (context_.kafka_metrics) std::ranges::move(context_.kafka_metrics(), std::back_inserter(families));
         context_.http.respond(id_, {200, {{"Content-Type", "text/plain; version=0.0.4; charset=utf-8"}}},
                               view::format_prometheus(families));
         return true;

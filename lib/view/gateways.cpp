@@ -14,20 +14,27 @@ void GatewayView::set_result(std::string result) {
     failure = std::move(result);
 }
 
+std::optional<ListenerAddress> locate_listener(const conf::MemberSpec& member, const std::string& configured,
+                                               const std::string& directory) {
+    std::optional<conf::HostPort> address = conf::parse_host_port(configured);
+    const std::optional<conf::HostPort> client = conf::parse_host_port(member.client);
+    if (!address || !client) return std::nullopt;
+    if (conf::is_wildcard_host(address->host)) address->host = client->host;
+    std::error_code ignored;
+    const bool is_local =
+        conf::is_loopback(member.peer) ||
+        (!member.data.empty() && is_directory(std::filesystem::path(directory) / member.data, ignored));
+    return ListenerAddress{*address, is_local || !conf::is_loopback(conf::format_host_port(*address))};
+}
+
 std::vector<GatewayView> list_gateways(const conf::ClusterSpec& spec, const std::string& directory, bool uses_tls) {
     std::vector<GatewayView> gateways;
     for (const conf::MemberSpec& member : spec.members) {
-        std::optional<conf::HostPort> http = conf::parse_host_port(member.http);
-        const std::optional<conf::HostPort> client = conf::parse_host_port(member.client);
-        if (!http || !client) continue;
-        if (conf::is_wildcard_host(http->host)) http->host = client->host;
-        const std::string address = conf::format_host_port(*http);
-        std::error_code ignored;
-        const bool is_local =
-            conf::is_loopback(member.peer) ||
-            (!member.data.empty() && is_directory(std::filesystem::path(directory) / member.data, ignored));
-        gateways.push_back({member.name, (uses_tls ? "https://" : "http://") + address,
-                            is_local || !conf::is_loopback(address) ? address : ""});
+        const std::optional<ListenerAddress> http = locate_listener(member, member.http, directory);
+        if (!http) continue;
+        const std::string address = conf::format_host_port(http->address);
+        gateways.push_back(
+            {member.name, (uses_tls ? "https://" : "http://") + address, http->is_reachable ? address : ""});
     }
     return gateways;
 }

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "conf/settings.h"
+#include "conf/units.h"
 #include "view/json.h"
 
 namespace raftd::view {
@@ -27,8 +28,18 @@ struct GatewayView {
     void set_result(std::string result);
 };
 
-/// Returns the configured gateways, in an unknown state. `directory` is the location of cluster.toml; a
-/// member is on this machine if its `data` directory exists there or its peer address is a loopback address.
+/// The address at which clients connect to one of a gateway's listeners.
+struct ListenerAddress {
+    conf::HostPort address;
+    bool is_reachable;  // false for the loopback address of another machine
+};
+/// Interprets `configured`, which is the `http` or `kafka` value of `member`. Returns std::nullopt unless that value is
+/// an address. `directory` is the location of cluster.toml; a member is on this machine if its `data` directory exists
+/// there or its peer address is a loopback address.
+std::optional<ListenerAddress> locate_listener(const conf::MemberSpec& member, const std::string& configured,
+                                               const std::string& directory);
+
+/// Returns the configured gateways, in an unknown state. `directory` is the location of cluster.toml.
 std::vector<GatewayView> list_gateways(const conf::ClusterSpec& spec, const std::string& directory, bool uses_tls);
 
 /// Adds the gateways of current members to `view`. A gateway that is down while its member is up makes a

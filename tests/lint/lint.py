@@ -40,7 +40,7 @@ LAYERS = {
 SUBDIRECTORIES = {
     "cli": ("framework files local cluster records membership commands", ""),
     "daemon": ("state peers log storage clients", "component context event_log log_clock"),
-    "gateway": ("api backend http", ""),
+    "gateway": ("api backend http kafka", ""),
     "sim": ("history world checks actors", ""),
     "snapshot": ("state datadir backup", "*"),
 }

@@ -1,0 +1,70 @@
+// The parts of the gateway that the Kafka listener shares with HTTP, and a request to the leader on top of them.
+#pragma once
+
+#include "gateway/backend/append_queue.h"
+#include "gateway/backend/auth_config.h"
+#include "gateway/backend/quotas.h"
+#include "gateway/backend/rejection_log.h"
+#include "gateway/backend/tail_fanout.h"
+#include "proto/control.pb.h"
+
+namespace raftd::gateway::kafka {
+
+/// References to components that outlive the listener.
+struct Backend {
+    io::Clock& clock;
+    client::Session& session;  // for all requests except appends
+    AppendQueue& append_queue;
+    TailFanout& fanout;
+    Quotas& quotas;
+    RejectionLog& rejections;
+    const std::optional<AuthConfig>& auth;  // set only with TLS
+    const conf::GatewaySettings& settings;
+
+    /// Returns true if unread responses have exceeded their memory. No new response should be produced meanwhile.
+    bool has_response_backlog() const {
+        return quotas.used(Resource::download_bytes) > quotas.limit(Resource::download_bytes);
+    }
+};
+
+/// The leader's response, or the reason why there is none.
+using QueryResult = Result<std::shared_ptr<const pb::Response>>;
+
+/// One request to the leader, which counts against a caller's quota. The destructor stops its retries.
+class Query {
+public:
+    Query(const Backend& backend, const std::string& caller, const pb::Request& request)
+        : backend_(backend),
+          usage_(backend.quotas, caller),
+          request_(request.SerializeAsString()),
+          deadline_(backend.clock.now() + backend.session.options().timeout) {}
+    ~Query() {
+        if (call_ != nullptr) backend_.session.close(*call_);
+    }
+    Query(const Query&) = delete;
+    Query& operator=(const Query&) = delete;
+
+    /// Advances the request. Returns std::nullopt until the leader has responded or deadline() has passed. Do not call
+    /// this again after it has returned a result.
+    std::optional<QueryResult> poll(Instant now) {
+        if (call_ == nullptr && usage_.acquire(Resource::queries, 1)) {
+            call_ = &backend_.session.open_leader_call();
+            call_->start(std::move(request_));
+        }
+        if (const auto response = call_ != nullptr ? call_->take_response() : std::nullopt)
+            return response->error ? QueryResult(*response->error) : QueryResult(response->message);
+        if (now < deadline_) return std::nullopt;
+        const bool has_cause = call_ != nullptr && call_->last_error();
+        return error(Errc::unavailable, has_cause ? call_->last_error()->message : "no leader responded in time");
+    }
+    Instant deadline() const { return deadline_; }
+
+private:
+    const Backend& backend_;
+    Quotas::Usage usage_;
+    std::string request_;
+    const Instant deadline_;
+    client::LeaderCall* call_ = nullptr;
+};
+
+}  // namespace raftd::gateway::kafka

@@ -1,0 +1,168 @@
+// Encodes and decodes the messages of the Kafka protocol (https://kafka.apache.org/protocol). A message lists its
+// fields once, in a member function describe(), and a Codec uses that list in either direction. Only the classic
+// encoding is supported, which has no tagged fields.
+#pragma once
+
+#include <concepts>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace raftd::gateway::kafka {
+
+/// The error codes that the listener sends, with Kafka's names and numbers.
+enum class ErrorCode : int16_t {
+    none = 0,
+    offset_out_of_range = 1,
+    corrupt_message = 2,
+    unknown_topic_or_partition = 3,
+    leader_not_available = 5,
+    not_leader_or_follower = 6,
+    request_timed_out = 7,
+    message_too_large = 10,
+    coordinator_not_available = 15,
+    not_coordinator = 16,
+    invalid_topic = 17,
+    not_enough_replicas = 19,
+    invalid_required_acks = 21,
+    illegal_generation = 22,
+    inconsistent_group_protocol = 23,
+    invalid_group_id = 24,
+    unknown_member_id = 25,
+    invalid_session_timeout = 26,
+    rebalance_in_progress = 27,
+    invalid_commit_offset_size = 28,
+    topic_authorization_failed = 29,
+    group_authorization_failed = 30,
+    cluster_authorization_failed = 31,
+    unsupported_sasl_mechanism = 33,
+    illegal_sasl_state = 34,
+    unsupported_version = 35,
+    topic_already_exists = 36,
+    invalid_partitions = 37,
+    invalid_config = 40,
+    invalid_request = 42,
+    unsupported_for_message_format = 43,
+    policy_violation = 44,
+    out_of_order_sequence_number = 45,
+    duplicate_sequence_number = 46,
+    transactional_id_authorization_failed = 53,
+    kafka_storage_error = 56,
+    sasl_authentication_failed = 58,
+    unknown_producer_id = 59,
+    non_empty_group = 68,
+    group_id_not_found = 69,
+    fetch_session_id_not_found = 70,
+    unsupported_compression_type = 76,
+    member_id_required = 79,
+    fenced_instance_id = 82,
+    invalid_record = 87,
+};
+
+/// An error code with an explanation, for the responses that can carry one.
+struct Failure {
+    ErrorCode code = ErrorCode::none;
+    std::optional<std::string> message = {};
+};
+
+/// A byte string with a 32-bit length. Null is decoded as empty.
+struct Bytes {
+    std::string data = {};
+    bool operator==(const Bytes&) const = default;
+};
+/// Like Bytes, but points into the decoded message instead of copying from it.
+struct BytesView {
+    std::string_view data = {};
+};
+
+/// Transfers fields between C++ values and one version of an encoded message.
+///
+/// std::string and std::vector stand for strings and arrays, and std::optional makes them nullable. After a decoding
+/// error, is_valid() stays false and further fields get empty values.
+class Codec {
+public:
+    /// The most array elements that a decoded message may have in total. This bounds the memory of the decoded form.
+    static constexpr uint64_t kElementsMax = 32'768;
+
+    /// Returns a codec that decodes `input`, which must outlive the codec and any decoded BytesView.
+    static Codec decoder(std::string_view input, int16_t version = 0) { return {input, nullptr, version}; }
+    /// Returns a codec that appends to `output`.
+    static Codec encoder(std::string& output, int16_t version = 0) { return {{}, &output, version}; }
+
+    /// Transfers fields that all supported versions have.
+    template <class... Fields>
+    void operator()(Fields&... fields) {
+        (transfer(fields), ...);
+    }
+    /// Transfers fields that exist from version `first` on.
+    template <class... Fields>
+    void since(int first, Fields&... fields) {
+        if (version_ >= first) (transfer(fields), ...);
+    }
+    /// Transfers fields that exist up to and including version `last`.
+    template <class... Fields>
+    void until(int last, Fields&... fields) {
+        if (version_ <= last) (transfer(fields), ...);
+    }
+    /// Encodes `value` from version `first` on. The decoder skips the field.
+    template <class Field>
+    void constant(int first, Field value) {
+        since(first, value);
+    }
+
+    bool is_valid() const { return is_valid_; }
+    /// Returns the input that has not been decoded yet.
+    std::string_view remaining() const { return input_; }
+    /// Returns the number of array elements decoded so far.
+    uint64_t element_count() const { return element_count_; }
+
+private:
+    Codec(std::string_view input, std::string* output, int16_t version)
+        : input_(input), output_(output), version_(version) {}
+
+    uint64_t transfer_integer(uint64_t value, size_t bytes);
+    std::string_view transfer_raw(std::string_view bytes, int32_t length);
+    /// Transfers the length of an array. `length` and the result are -1 for null.
+    int32_t transfer_length(int64_t length);
+
+    template <class Integer>
+    requires std::integral<Integer> || std::is_enum_v<Integer>
+    void transfer(Integer& value) {
+        value = static_cast<Integer>(transfer_integer(static_cast<uint64_t>(value), sizeof value));
+    }
+    void transfer(std::string& text);
+    void transfer(std::optional<std::string>& text);
+    void transfer(Bytes& bytes);
+    void transfer(BytesView& bytes);
+    template <class Element>
+    void transfer(std::vector<Element>& array) {
+        const int32_t length = transfer_length(std::ssize(array));
+        transfer_elements(array, length < 0 ? 0 : length);
+    }
+    template <class Element>
+    void transfer(std::optional<std::vector<Element>>& array) {
+        const int32_t length = transfer_length(array ? std::ssize(*array) : -1);
+        if (length >= 0) transfer_elements(array ? *array : array.emplace(), length);
+    }
+    template <class Element>
+    void transfer_elements(std::vector<Element>& array, int32_t length) {
+        array.resize(static_cast<size_t>(length));
+        for (Element& element : array) transfer(element);
+    }
+    template <class Message>
+    requires requires(Message& message, Codec& codec) { message.describe(codec); }
+    void transfer(Message& message) { message.describe(*this); }
+
+    std::string_view input_;
+    std::string* output_;  // null in a decoder
+    int16_t version_;
+    bool is_valid_ = true;
+    uint64_t element_count_ = 0;
+};
+
+/// Overwrites the four bytes at `offset` with `value` in network byte order.
+void patch_int32(std::string& bytes, size_t offset, uint64_t value);
+
+}  // namespace raftd::gateway::kafka

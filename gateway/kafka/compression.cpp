@@ -1,0 +1,93 @@
+#include "gateway/kafka/compression.h"
+
+#include <lz4frame.h>
+#include <snappy.h>
+#include <zlib.h>
+#include <zstd.h>
+#include <zstd_errors.h>
+
+namespace raftd::gateway::kafka {
+namespace {
+
+// Each function below fills the front of `space` and removes the filled part from `space`.
+
+ErrorCode decompress_gzip(std::string_view input, std::span<char>& space) {
+    constexpr int kGzipWindowBits = 16 + MAX_WBITS;
+    z_stream stream{};
+    if (inflateInit2(&stream, kGzipWindowBits) != Z_OK) return ErrorCode::corrupt_message;
+    stream.next_in = reinterpret_cast<Bytef*>(const_cast<char*>(input.data()));
+    stream.avail_in = static_cast<uInt>(input.size());
+    stream.next_out = reinterpret_cast<Bytef*>(space.data());
+    stream.avail_out = static_cast<uInt>(space.size());
+    int status = inflate(&stream, Z_FINISH);
+    while (status == Z_STREAM_END && stream.avail_in != 0 && inflateReset(&stream) == Z_OK)
+        status = inflate(&stream, Z_FINISH);  // a gzip file may have several members
+    space = space.last(stream.avail_out);
+    inflateEnd(&stream);
+    if (status == Z_STREAM_END) return ErrorCode::none;
+    return space.empty() ? ErrorCode::message_too_large : ErrorCode::corrupt_message;
+}
+
+ErrorCode decompress_snappy_block(std::string_view input, std::span<char>& space) {
+    size_t size = 0;
+    if (!snappy::GetUncompressedLength(input.data(), input.size(), &size)) return ErrorCode::corrupt_message;
+    if (size > space.size()) return ErrorCode::message_too_large;
+    if (!snappy::RawUncompress(input.data(), input.size(), space.data())) return ErrorCode::corrupt_message;
+    space = space.subspan(size);
+    return ErrorCode::none;
+}
+
+/// Accepts a single block, or the framing of snappy-java: a header followed by blocks with lengths.
+ErrorCode decompress_snappy(std::string_view input, std::span<char>& space) {
+    constexpr std::string_view kJavaMagic{"\x82SNAPPY\0", 8};
+    constexpr size_t kJavaHeaderBytes = 16;
+    if (!input.starts_with(kJavaMagic) || input.size() < kJavaHeaderBytes) return decompress_snappy_block(input, space);
+    ErrorCode result = ErrorCode::none;
+    for (Codec blocks = Codec::decoder(input.substr(kJavaHeaderBytes));
+         result == ErrorCode::none && !blocks.remaining().empty();) {
+        BytesView block;
+        blocks(block);
+        result = blocks.is_valid() ? decompress_snappy_block(block.data, space) : ErrorCode::corrupt_message;
+    }
+    return result;
+}
+
+ErrorCode decompress_lz4(std::string_view input, std::span<char>& space) {
+    LZ4F_dctx* context = nullptr;
+    if (LZ4F_isError(LZ4F_createDecompressionContext(&context, LZ4F_VERSION))) return ErrorCode::corrupt_message;
+    size_t status = 0;  // 0 at the end of a frame
+    for (size_t consumed = 1; consumed != 0 && !input.empty();) {
+        size_t produced = space.size();
+        consumed = input.size();
+        status = LZ4F_decompress(context, space.data(), &produced, input.data(), &consumed, nullptr);
+        if (LZ4F_isError(status)) break;
+        input.remove_prefix(consumed);
+        space = space.subspan(produced);
+    }
+    LZ4F_freeDecompressionContext(context);
+    if (status == 0 && input.empty()) return ErrorCode::none;
+    return space.empty() ? ErrorCode::message_too_large : ErrorCode::corrupt_message;
+}
+
+ErrorCode decompress_zstd(std::string_view input, std::span<char>& space) {
+    const size_t size = ZSTD_decompress(space.data(), space.size(), input.data(), input.size());
+    if (ZSTD_getErrorCode(size) == ZSTD_error_dstSize_tooSmall) return ErrorCode::message_too_large;
+    if (ZSTD_isError(size)) return ErrorCode::corrupt_message;
+    space = space.subspan(size);
+    return ErrorCode::none;
+}
+
+}  // namespace
+
+ErrorCode decompress(Compression compression, std::string_view input, std::span<char>& output) {
+    std::span<char> space = output;
+    const ErrorCode result = compression == Compression::gzip     ? decompress_gzip(input, space)
+                             : compression == Compression::snappy ? decompress_snappy(input, space)
+                             : compression == Compression::lz4    ? decompress_lz4(input, space)
+                             : compression == Compression::zstd   ? decompress_zstd(input, space)
+                                                                  : ErrorCode::unsupported_compression_type;
+    output = output.first(output.size() - space.size());
+    return result;
+}
+
+}  // namespace raftd::gateway::kafka

@@ -1,0 +1,18 @@
+// Decompresses the records of a Kafka record batch, with a limit on the size of the result.
+#pragma once
+
+#include <span>
+
+#include "gateway/kafka/codec.h"
+
+namespace raftd::gateway::kafka {
+
+/// The compression types, as numbered in the attributes of a record batch.
+enum class Compression : uint8_t { none, gzip, snappy, lz4, zstd };
+
+/// Decompresses `input` into `output` and shrinks `output` to the result. Returns ErrorCode::none on success,
+/// message_too_large as soon as `output` is full, corrupt_message for invalid input, and unsupported_compression_type
+/// unless `compression` is gzip, snappy, lz4 or zstd.
+ErrorCode decompress(Compression compression, std::string_view input, std::span<char>& output);
+
+}  // namespace raftd::gateway::kafka

@@ -1,0 +1,396 @@
+#include "gateway/kafka/connection.h"
+
+#include "base/format.h"
+#include "io/http.h"
+
+namespace raftd::gateway::kafka {
+namespace {
+
+constexpr int16_t kProduceKey = 0, kSaslHandshakeKey = 17, kApiVersionsKey = 18, kSaslAuthenticateKey = 36;
+constexpr int32_t kKafkaRequestBytesMax = 16 << 20, kUnauthenticatedRequestBytesMax = 64 << 10;
+/// Clients that have not authenticated share one quota, of which they may use this much.
+constexpr uint64_t kUnauthenticatedUploadBytes = 1u << 20;
+constexpr size_t kPrefixBytes = 14;  // the size, and a header with an empty client ID
+constexpr size_t kLargeReadBytes = 64u << 10, kPipelinedRequestsMax = 64;
+constexpr uint64_t kDecodedElementBytes = 256;  // estimated memory for an array element and its part of the response
+constexpr Duration kAuthenticationTimeout = seconds(10), kKafkaIdleTimeout = seconds(600);
+/// A transfer must advance by kTransferStepBytes within body_timeout, or kContendedStepTime while memory is scarce.
+constexpr uint64_t kTransferStepBytes = 128u << 10;
+constexpr Duration kContendedStepTime = seconds(5);
+/// An idle connection keeps its tail for kReadAheadTime, and its subscriptions for kSubscriptionTime.
+constexpr Duration kReadAheadTime = seconds(1), kSubscriptionTime = seconds(30);
+constexpr Duration kTimeoutCheckInterval = seconds(1);
+
+/// Decodes the request once there is memory for the decoded form, and passes it to `handler`.
+template <class Request>
+void decode_request(Exchange& exchange, std::function<void(Exchange&, Request)> handler) {
+    exchange.await([&exchange, handler, bytes = uint64_t{0}](Instant) mutable {
+        if (bytes != 0 && !exchange.usage.acquire(Resource::upload_bytes, bytes)) return false;
+        Request request;
+        Codec codec = Codec::decoder(exchange.body, exchange.header.version);
+        codec(request);
+        if (!codec.is_valid()) {
+            exchange.disconnect(
+                "kafka_malformed",
+                fmt::format("the request is truncated or has more than {} array elements", Codec::kElementsMax));
+            return true;
+        }
+        if (bytes == 0 && codec.element_count() * kDecodedElementBytes > io::kSmallWriteBytes &&
+            !exchange.usage.acquire(Resource::upload_bytes, bytes = codec.element_count() * kDecodedElementBytes))
+            return false;
+        handler(exchange, std::move(request));
+        return true;
+    });
+}
+
+template <class Request>
+std::function<void(Connection&, Exchange&)> with_request(void (*handler)(Exchange&, Request)) {
+    return [handler](Connection&, Exchange& exchange) { decode_request<Request>(exchange, handler); };
+}
+
+template <class Request>
+std::function<void(Connection&, Exchange&)> with_request(void (Connection::*handler)(Exchange&, const Request&)) {
+    return [handler](Connection& connection, Exchange& exchange) {
+        decode_request<Request>(exchange, std::bind_front(handler, &connection));
+    };
+}
+
+}  // namespace
+
+struct Connection::Api {
+    std::string_view name;
+    ApiVersionsResponse::Api versions;
+    std::function<void(Connection&, Exchange&)> start;
+};
+
+std::span<const Connection::Api> Connection::apis() {
+    static const Api kApis[] = {
+        // Produce 0 to 2 and SaslHandshake 0 are rejected, but librdkafka disables features unless they are listed.
+        {"Produce", {kProduceKey, 0, 8}, with_request(handle_produce)},
+        {"Fetch", {1, 4, 11}, with_request(handle_fetch)},
+        {"ListOffsets", {2, 1, 5}, with_request(handle_list_offsets)},
+        {"Metadata", {3, 0, 8}, with_request(handle_metadata)},
+        {"OffsetCommit", {8, 2, 7}, with_request(handle_offset_commit)},
+        {"OffsetFetch", {9, 1, 5}, with_request(handle_offset_fetch)},
+        {"FindCoordinator", {10, 0, 2}, with_request(handle_find_coordinator)},
+        {"JoinGroup", {11, 0, 5}, with_request(handle_join_group)},
+        {"Heartbeat", {12, 0, 3}, with_request(handle_heartbeat)},
+        {"LeaveGroup", {13, 0, 3}, with_request(handle_leave_group)},
+        {"SyncGroup", {14, 0, 3}, with_request(handle_sync_group)},
+        {"DescribeGroups", {15, 0, 4}, with_request(handle_describe_groups)},
+        {"ListGroups", {16, 0, 2}, with_request(handle_list_groups)},
+        {"SaslHandshake", {kSaslHandshakeKey, 0, 1}, with_request(&Connection::handle_sasl_handshake)},
+        {"ApiVersions", {kApiVersionsKey, 0, 2}, with_request(&Connection::handle_api_versions)},
+        {"CreateTopics", {19, 2, 4}, with_request(handle_create_topics)},
+        {"DeleteTopics", {20, 1, 3}, with_request(handle_delete_topics)},
+        {"InitProducerId", {22, 0, 1}, with_request(handle_init_producer_id)},
+        {"DescribeConfigs", {32, 1, 2}, with_request(handle_describe_configs)},
+        {"SaslAuthenticate", {kSaslAuthenticateKey, 0, 1}, with_request(&Connection::handle_sasl_authenticate)},
+        {"DeleteGroups", {42, 0, 1}, with_request(handle_delete_groups)},
+    };
+    return kApis;
+}
+
+const Connection::Api* Connection::find_api(int16_t key) {
+    const auto found = std::ranges::find(apis(), key, [](const Api& api) { return api.versions.key; });
+    return found == apis().end() ? nullptr : &*found;
+}
+
+Connection::Connection(Services& services, io::Stream& streams, const io::StreamEvent& opened,
+                       const std::string& http_address, RequestCounts& counts)
+    : services_(services),
+      backend_(services.backend),
+      streams_(streams),
+      id_(opened.id),
+      peer_(opened.peer),
+      http_address_(http_address),
+      counts_(counts),
+      client_(std::make_unique<Client>(backend_, "")),
+      opened_at_(backend_.clock.now()),
+      active_at_(opened_at_) {
+    if (!backend_.auth)
+        authenticate(peer_, Permissions::all());
+    else if (opened.principal)
+        authenticate(opened.principal->name, opened.principal->permissions);
+}
+
+/// Requires that no request is in progress.
+void Connection::authenticate(const std::string& caller, const Permissions& permissions) {
+    client_ = nullptr;
+    client_ = std::make_unique<Client>(backend_, caller);
+    client_->permissions = permissions;
+    if (!client_->usage.try_add(Resource::connections, 1))
+        return drop("kafka_connection_limit", "too many connections; see caller_connections_max and connections_max");
+    is_authenticated_ = true;
+    streams_.mark_authenticated(id_, caller);
+}
+
+void Connection::on_event(io::StreamEvent& event) {
+    has_event_ = true;
+    is_peer_gone_ |= event.kind == io::StreamEvent::Kind::closed;
+    if (event.kind != io::StreamEvent::Kind::data) return;
+    is_reading_ = false;
+    input_ += event.bytes;
+}
+
+void Connection::drain() { is_draining_ = has_event_ = true; }
+
+void Connection::close_if_revoked(const conf::Tokens& tokens) {
+    if (!token_.name.empty() && std::ranges::find(tokens, token_) == tokens.end())
+        drop("kafka_authentication", "the token was revoked");
+}
+
+void Connection::drop(std::string_view reason, const std::string& detail) {
+    if (!is_finished_)
+        backend_.rejections.add(backend_.clock.now(),
+                                {reason, peer_, backend_.auth ? client_->usage.caller() : "", "", detail});
+    close();
+}
+
+void Connection::close() {
+    is_finished_ = true;
+    streams_.close(id_);
+}
+
+bool Connection::can_skip(Instant now, std::span<const TopicId> woken) const {
+    if (has_event_ || now >= deadline_ || incoming_ || client_->has_download) return false;
+    if (exchanges_.empty()) return true;
+    const std::vector<TopicId>* awaited = exchanges_.front()->awaited_topics;
+    return awaited != nullptr &&
+           std::ranges::none_of(woken, [&](TopicId topic) { return std::ranges::binary_search(*awaited, topic); });
+}
+
+bool Connection::run(Instant now, std::span<const TopicId> woken) {
+    if (is_finished_ || can_skip(now, woken)) return false;
+    has_event_ = false;
+    deadline_ = now + (exchanges_.empty() && is_authenticated_ && !incoming_ && client_->readers.empty()
+                           ? kSubscriptionTime
+                           : kTimeoutCheckInterval);
+    bool has_progress = run_exchanges(now);
+    for (size_t count = 0; !is_finished_ && start_next_request(now); ++count) {
+        run_exchanges(now);
+        has_progress = true;
+        if (count < kPipelinedRequestsMax) continue;
+        deadline_ = now;  // lets other connections run
+        break;
+    }
+    if (has_progress) active_at_ = now;
+    if (!exchanges_.empty())
+        deadline_ = std::min({deadline_, exchanges_.front()->deadline(), exchanges_.back()->deadline()});
+    // A producer with acks=0 may disconnect right after its last request, which must still be appended.
+    const bool is_done = exchanges_.empty() ? is_draining_ || is_reading_ : exchanges_.front()->is_long_poll;
+    if ((is_peer_gone_ || is_draining_) && is_done) close();
+    if (!is_finished_) check_timeouts(now);
+    return has_progress;
+}
+
+/// Runs the oldest and the newest request, and sends the responses that are due. The other requests only wait for
+/// outcomes. Returns true if a request was finished.
+bool Connection::run_exchanges(Instant now) {
+    bool has_finished = false;
+    while (!exchanges_.empty() && !is_finished_) {
+        Exchange& oldest = *exchanges_.front();
+        oldest.is_oldest = true;
+        oldest.run(now);
+        if (!oldest.is_finished) break;
+        if (!oldest.response.empty()) streams_.write(id_, std::move(oldest.response));
+        if (oldest.closes_connection) close();
+        exchanges_.pop_front();
+        has_finished = true;
+    }
+    if (exchanges_.size() > 1 && !is_finished_) exchanges_.back()->run(now);
+    if (const auto identity =
+            exchanges_.empty() && !is_finished_ ? std::exchange(new_identity_, std::nullopt) : std::nullopt)
+        authenticate(identity->first, identity->second);
+    account_for_output(now);
+    return has_finished;
+}
+
+/// Counts unread responses against the download quota, and releases the memory for reading ahead when it is not needed.
+void Connection::account_for_output(Instant now) {
+    const uint64_t queued = streams_.queued_bytes(id_);
+    const bool is_contended = backend_.quotas.is_contended(Resource::download_bytes);
+    if (exchanges_.empty() && (!client_->tail || is_contended || now >= active_at_ + kReadAheadTime))
+        client_->release_download();
+    if (!client_->has_download)
+        client_->usage.set(Resource::download_bytes, queued > io::kSmallWriteBytes ? queued : 0);
+    if (queued <= io::kSmallWriteBytes || queued > output_step_bytes_ ||
+        queued + kTransferStepBytes <= output_step_bytes_) {
+        output_step_at_ = now;
+        output_step_bytes_ = queued;
+    }
+    if (queued > io::kSmallWriteBytes || client_->has_download)
+        deadline_ = std::min(deadline_, now + kTimeoutCheckInterval);
+}
+
+/// Starts the next request and returns true if the request has arrived and may run.
+bool Connection::start_next_request(Instant now) {
+    if (is_draining_ || streams_.queued_bytes(id_) > io::kSmallWriteBytes) return false;
+    if (!exchanges_.empty() && (!exchanges_.back()->is_pipelined || exchanges_.size() >= kPipelinedRequestsMax)) {
+        if (input_.empty()) request_data(io::kSmallReadBytes);  // detects a disconnect
+        return false;
+    }
+    if (!receive_request(now)) return false;
+    if (incoming_->header.api_key != kProduceKey && (!exchanges_.empty() || backend_.has_response_backlog()))
+        return false;
+    exchanges_.push_back(std::move(incoming_));
+    dispatch(*exchanges_.back());
+    return true;
+}
+
+void Connection::request_data(size_t bytes) {
+    if (!std::exchange(is_reading_, true)) streams_.read(id_, bytes);
+}
+
+/// Returns true once `incoming_` has all of its bytes.
+bool Connection::receive_request(Instant now) {
+    if (incoming_ && !incoming_->request.empty()) return true;
+    if (input_.size() < kPrefixBytes) {
+        request_data(io::kSmallReadBytes);
+        return false;
+    }
+    int32_t size = 0;
+    Codec::decoder(input_)(size);
+    if (!incoming_) {
+        incoming_ = std::make_unique<Exchange>(services_, *client_, peer_);
+        if (!check_prefix(*incoming_, size)) {
+            incoming_.reset();
+            drain();
+            return false;
+        }
+        input_step_bytes_ = 0;
+        input_step_at_ = now;
+    }
+    const size_t total = static_cast<size_t>(size) + 4;
+    if (total > io::kSmallReadBytes && incoming_->usage.held(Resource::upload_bytes) == 0) {
+        input_step_at_ = now;
+        if (!incoming_->usage.acquire(Resource::upload_bytes, total, false)) return false;
+        input_.reserve(total + io::kSmallWriteBytes);
+    }
+    if (input_.size() >= input_step_bytes_ + kTransferStepBytes) {
+        input_step_at_ = now;
+        input_step_bytes_ = input_.size();
+    }
+    if (input_.size() < total) {
+        request_data(std::clamp(total - input_.size(), io::kSmallReadBytes, kLargeReadBytes));
+        deadline_ = std::min(deadline_, now + kTimeoutCheckInterval);
+        return false;
+    }
+    if (total > io::kSmallReadBytes) {
+        incoming_->request = std::exchange(input_, input_.substr(total));
+        incoming_->request.resize(total);
+    } else {
+        incoming_->request = input_.substr(0, total);
+        input_.erase(0, total);
+    }
+    return true;
+}
+
+/// Checks the start of a request before any memory is allocated for the rest. Logs the reason if it returns false.
+bool Connection::check_prefix(Exchange& exchange, int32_t size) {
+    Codec::decoder(std::string_view(input_).substr(4))(exchange.header);
+    const int16_t key = exchange.header.api_key, version = exchange.header.version;
+    const Api* api = find_api(key);
+    const bool is_http = std::all_of(input_.begin(), input_.begin() + 3, [](char c) { return c >= 'A' && c <= 'Z'; });
+    const int32_t size_max = is_authenticated_ ? kKafkaRequestBytesMax : kUnauthenticatedRequestBytesMax;
+    if (is_http) {
+        exchange.disconnect("kafka_wrong_protocol",
+                            "this port speaks the Kafka protocol; send HTTP requests to " + http_address_);
+    } else if (input_.starts_with("\x16\x03")) {
+        exchange.disconnect("kafka_wrong_protocol", "the client uses TLS, but this gateway does not");
+    } else if (exchange.api_name = api != nullptr ? api->name : "unknown request";
+               size < int32_t{kPrefixBytes} - 4 || size > size_max) {
+        exchange.disconnect("kafka_too_large",
+                            fmt::format("the request has a size of {} bytes, but the limit is {}", size, size_max));
+    } else if (api == nullptr || version < api->versions.version_min ||
+               (version > api->versions.version_max && key != kApiVersionsKey)) {
+        exchange.disconnect("kafka_unsupported",
+                            fmt::format("version {} of API key {} is not supported", version, key));
+    } else if (!is_authenticated_ && key != kApiVersionsKey && key != kSaslHandshakeKey &&
+               key != kSaslAuthenticateKey) {
+        exchange.disconnect(
+            "kafka_authentication",
+            "authentication required: use a client certificate, or SASL/PLAIN with a token as the password");
+    } else if (!is_authenticated_ && size > int32_t{io::kSmallReadBytes} &&
+               exchange.usage.held_by_caller(Resource::upload_bytes) > kUnauthenticatedUploadBytes) {
+        exchange.disconnect("kafka_memory", "too many clients are sending large requests before authenticating");
+    }
+    return !exchange.closes_connection;
+}
+
+void Connection::dispatch(Exchange& exchange) {
+    Codec codec = Codec::decoder(std::string_view(exchange.request).substr(4));
+    codec(exchange.header);
+    if (!codec.is_valid()) return exchange.disconnect("kafka_malformed", "the request header is truncated");
+    exchange.body = codec.remaining();
+    const int16_t key = exchange.header.api_key;
+    may_use_sasl_ &= key == kApiVersionsKey || key == kSaslHandshakeKey || key == kSaslAuthenticateKey;
+    ++counts_[exchange.api_name];
+    find_api(key)->start(*this, exchange);
+}
+
+// A client starts with its newest version. It understands the list of versions in a response of version 0 (KIP-511).
+void Connection::handle_api_versions(Exchange& exchange, const EmptyRequest&) {
+    ApiVersionsResponse response;
+    for (const Api& api : apis()) response.apis.push_back(api.versions);
+    if (exchange.header.version > find_api(kApiVersionsKey)->versions.version_max) {
+        exchange.header.version = 0;
+        response.error = ErrorCode::unsupported_version;
+    }
+    exchange.respond(std::move(response));
+}
+
+void Connection::handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRequest& request) {
+    const ErrorCode error = exchange.header.version == 0            ? ErrorCode::unsupported_version
+                            : !may_use_sasl_ || has_sasl_handshake_ ? ErrorCode::illegal_sasl_state
+                            : request.mechanism != "PLAIN"          ? ErrorCode::unsupported_sasl_mechanism
+                                                                    : ErrorCode::none;
+    exchange.respond(SaslHandshakeResponse{error, {"PLAIN"}});
+    has_sasl_handshake_ = true;
+    if (error != ErrorCode::none)
+        exchange.disconnect("kafka_authentication", "expected one SaslHandshake of version 1 with the mechanism PLAIN");
+}
+
+// The message is an authorization ID, a user name and a password, separated by null bytes (RFC 4616). Only the password
+// matters. A gateway without TLS accepts any password, because it grants all permissions anyway.
+void Connection::handle_sasl_authenticate(Exchange& exchange, const SaslAuthenticateRequest& request) {
+    const std::string_view fields = request.message.data, password = fields.substr(fields.rfind('\0') + 1);
+    const conf::Token* token =
+        backend_.auth && backend_.auth->tokens ? conf::find_token(*backend_.auth->tokens, password) : nullptr;
+    Failure failure;
+    if (!has_sasl_handshake_ || !std::exchange(may_use_sasl_, false))
+        failure = {ErrorCode::illegal_sasl_state, "SaslAuthenticate must directly follow SaslHandshake"};
+    else if (backend_.auth && !backend_.auth->tokens)  // clients would not retry after an authentication error
+        return exchange.disconnect("kafka_authentication", "the gateway cannot read its token file");
+    else if (backend_.auth && token == nullptr)
+        failure = {ErrorCode::sasl_authentication_failed,
+                   "the token is unknown or was revoked; pass a token from `raftctl tls token` as the password"};
+    exchange.respond(SaslAuthenticateResponse{failure.code, failure.message});
+    if (failure.message) return exchange.disconnect("kafka_authentication", *failure.message);
+    if (token == nullptr) return;
+    token_ = *token;
+    new_identity_.emplace(token->name, token->permissions);
+}
+
+void Connection::check_timeouts(Instant now) {
+    const auto step_time = [this](bool is_scarce) {
+        return is_scarce ? std::min(kContendedStepTime, backend_.settings.body_timeout)
+                         : backend_.settings.body_timeout;
+    };
+    if (!is_authenticated_ && now >= opened_at_ + kAuthenticationTimeout)
+        return drop("kafka_authentication", "the client did not authenticate in time");
+    if (incoming_ && incoming_->request.empty() && is_reading_ &&
+        now >= input_step_at_ + step_time(backend_.quotas.is_contended(Resource::upload_bytes)))
+        return drop("kafka_timeout", "the request was sent too slowly");
+    if (now >= output_step_at_ +
+                   step_time(backend_.quotas.is_contended(Resource::download_bytes) || backend_.has_response_backlog()))
+        return drop("not_reading", "the client reads its responses too slowly");
+    if (!exchanges_.empty() || incoming_) return;
+    if (now >= active_at_ + kSubscriptionTime) {
+        client_->readers.clear();
+        client_->charge_state();
+    }
+    if (now >= active_at_ + kKafkaIdleTimeout) close();
+}
+
+}  // namespace raftd::gateway::kafka

@@ -1,0 +1,85 @@
+// One connection of a Kafka client: framing, authentication, backpressure and the order of responses.
+//
+// Requests are handled in order. Consecutive Produce requests overlap once their batches have been submitted; any other
+// request starts when all earlier ones are finished. Single-threaded.
+#pragma once
+
+#include <deque>
+
+#include "gateway/kafka/exchange.h"
+#include "io/stream.h"
+
+namespace raftd::gateway::kafka {
+
+/// The number of requests by name.
+using RequestCounts = std::map<std::string_view, uint64_t>;
+
+/// Reads the requests of one client, runs their handlers and sends the responses.
+class Connection {
+public:
+    /// `opened` is the stream's first event. `http_address` appears in the log if a client uses the wrong port.
+    Connection(Services& services, io::Stream& streams, const io::StreamEvent& opened, const std::string& http_address,
+               RequestCounts& counts);
+
+    /// Handles a later event of the connection's stream.
+    void on_event(io::StreamEvent& event);
+    /// Stops reading requests, and closes the connection once the requests in progress are finished.
+    void drain();
+    /// Closes the connection immediately if it was authenticated with a token that is not in `tokens`.
+    void close_if_revoked(const conf::Tokens& tokens);
+
+    /// Advances the requests. `woken` lists the topics with new records in the shared tail. Returns true if a request
+    /// was started or finished.
+    bool run(Instant now, std::span<const TopicId> woken);
+    /// Returns the time at which run() must be called even if no event arrives.
+    Instant deadline() const { return deadline_; }
+    /// Returns true if the connection has no work left and can be destroyed.
+    bool is_finished() const { return is_finished_; }
+
+private:
+    struct Api;
+    static std::span<const Api> apis();
+    static const Api* find_api(int16_t key);
+
+    bool can_skip(Instant now, std::span<const TopicId> woken) const;
+    bool run_exchanges(Instant now);
+    bool start_next_request(Instant now);
+    bool receive_request(Instant now);
+    bool check_prefix(Exchange& exchange, int32_t size);
+    void dispatch(Exchange& exchange);
+    void request_data(size_t bytes);
+    void authenticate(const std::string& caller, const Permissions& permissions);
+    void handle_api_versions(Exchange& exchange, const EmptyRequest& request);
+    void handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRequest& request);
+    void handle_sasl_authenticate(Exchange& exchange, const SaslAuthenticateRequest& request);
+    void check_timeouts(Instant now);
+    void account_for_output(Instant now);
+    void drop(std::string_view reason, const std::string& detail);
+    void close();
+
+    Services& services_;
+    const Backend& backend_;
+    io::Stream& streams_;
+    const io::StreamId id_;
+    const std::string peer_;
+    const std::string& http_address_;
+    RequestCounts& counts_;
+
+    std::unique_ptr<Client> client_;
+    bool is_authenticated_ = false, has_sasl_handshake_ = false, may_use_sasl_ = true;
+    conf::Token token_;  // has no name unless the client authenticated with a token
+    std::optional<std::pair<std::string, Permissions>> new_identity_;  // takes effect when no request is in progress
+
+    std::string input_;
+    std::unique_ptr<Exchange> incoming_;  // the request whose size is known but whose bytes are not complete
+    std::deque<std::unique_ptr<Exchange>> exchanges_;
+    bool is_reading_ = true;  // a read is outstanding
+    bool has_event_ = true, is_peer_gone_ = false, is_draining_ = false, is_finished_ = false;
+    const Instant opened_at_;
+    Instant active_at_;                           // when the last request was started or finished
+    Instant input_step_at_{}, output_step_at_{};  // when the client last completed a step of an upload or a download
+    uint64_t input_step_bytes_ = 0, output_step_bytes_ = 0;
+    Instant deadline_{};
+};
+
+}  // namespace raftd::gateway::kafka

@@ -1,0 +1,171 @@
+#include "gateway/kafka/exchange.h"
+
+#include <charconv>
+
+#include "base/format.h"
+
+namespace raftd::gateway::kafka {
+namespace {
+
+constexpr size_t kKafkaNameBytesMax = 249;
+/// Members accept a request of 4 KiB from any client.
+constexpr size_t kLookupBytesMax = 4000, kLookupBytesPerName = 3;
+/// Covers a tail's window, one entry beyond that window, and a fetch response.
+constexpr uint64_t kDownloadReservationBytes = 3u << 20;
+/// The estimated memory of a ProducerState or a PartitionReader with its key and its share of a channel.
+constexpr uint64_t kPartitionStateBytes = 512;
+constexpr Duration kBacklogPollInterval = milliseconds(100);
+
+}  // namespace
+
+bool is_valid_topic_name(std::string_view name) {
+    return name == kAllTopic ||
+           (name.size() <= kKafkaNameBytesMax && name.find_first_of(":/") == name.npos && check_topic_name(name));
+}
+
+std::optional<std::pair<std::string, int32_t>> split_partition_name(std::string_view name) {
+    const std::string_view topic = name.substr(0, name.find(':'));
+    uint16_t partition = 0;
+    if (topic.size() < name.size())
+        std::from_chars(name.data() + topic.size() + 1, name.data() + name.size(), partition);
+    if (!is_valid_topic_name(topic) || partition >= kTopicsPerCommandMax || partition_name(topic, partition) != name)
+        return std::nullopt;
+    return std::pair(std::string(topic), int32_t{partition});
+}
+
+const TopicListing::Partition* TopicListing::find(const std::string& topic, int32_t index) const {
+    const auto found = topics.find(topic);
+    if (found == topics.end() || index < 0 || index >= std::ssize(found->second)) return nullptr;
+    return &found->second[static_cast<size_t>(index)];
+}
+
+const client::Record* Lookahead::peek() {
+    if (next_ == count_) {
+        next_ = 0;
+        count_ = session_.tail(id_).next(records_);
+    }
+    return next_ < count_ ? &records_[next_] : nullptr;
+}
+
+bool Client::reserve_download() {
+    return has_download || (has_download = usage.acquire(Resource::download_bytes, kDownloadReservationBytes));
+}
+
+void Client::release_download() {
+    tail.reset();
+    usage.stop_waiting(Resource::download_bytes);
+    if (std::exchange(has_download, false)) usage.set(Resource::download_bytes, 0);
+}
+
+bool Client::charge_state() {
+    const uint64_t bytes = (producers.size() + readers.size()) * kPartitionStateBytes;
+    const uint64_t held = usage.held(Resource::kafka_state_bytes);
+    if (bytes > held) return usage.try_add(Resource::kafka_state_bytes, bytes - held);
+    usage.set(Resource::kafka_state_bytes, bytes);
+    return true;
+}
+
+bool Exchange::may(Permission permission) const {
+    return !backend.auth || (has_permission(client.permissions, permission) &&
+                             has_permission(backend.auth->self.permissions, permission));
+}
+
+void Exchange::run(Instant now) {
+    while (step_ && !is_finished) {
+        deadline_ = kNever;
+        is_long_poll = false;
+        awaited_topics = nullptr;
+        Step current = std::exchange(step_, nullptr);
+        if (current(now)) continue;
+        step_ = std::move(current);
+        return;
+    }
+}
+
+void Exchange::query(const pb::Request& message, std::function<void(const QueryResult&)> then) {
+    await([this, message, then = std::move(then), pending = std::shared_ptr<Query>()](Instant now) mutable {
+        if (!pending && backend.has_response_backlog()) {
+            wake_at(now + kBacklogPollInterval);
+            return false;
+        }
+        if (!pending) pending = std::make_shared<Query>(backend, caller(), message);
+        const std::optional<QueryResult> result = pending->poll(now);
+        wake_at(pending->deadline());
+        if (result) then(*result);
+        return result.has_value();
+    });
+}
+
+void Exchange::look_up(std::set<std::string> names, std::function<void(const Result<TopicListing>&)> then) {
+    std::erase_if(names, [](const std::string& name) { return !is_valid_topic_name(name); });
+    continue_look_up(std::move(names), {}, std::move(then));
+}
+
+/// Requests as many of `names` as fit in one request, and continues with the remaining names.
+void Exchange::continue_look_up(std::set<std::string> names, TopicListing listing,
+                                std::function<void(const Result<TopicListing>&)> then) {
+    if (names.empty()) return then(std::move(listing));
+    pb::Request message;
+    pb::GetTopics& params = *message.mutable_get_topics();
+    params.set_with_partitions(true);
+    size_t bytes = 0;
+    for (auto name = names.begin();
+         name != names.end() && (bytes += name->size() + kLookupBytesPerName) <= kLookupBytesMax; ++name)
+        params.add_names(*name);
+    std::string last = *params.names().rbegin();
+    query(message, [this, names = std::move(names), listing = std::move(listing), then = std::move(then),
+                    last = std::move(last)](const QueryResult& result) mutable {
+        if (!result) return then(result.error());
+        const pb::Topics& found = (*result)->topics();
+        const Lsn log_last{found.last_lsn()};
+        listing.first_lsn = Lsn{found.first_lsn()};
+        if (names.erase(std::string(kAllTopic)) != 0)
+            listing.topics[std::string(kAllTopic)] = {{0, raw(log_last) + 1, log_last}};
+        for (const pb::TopicInfo& info : found.topics()) {
+            const std::string topic = info.name().substr(0, info.name().find(':'));
+            listing.topics[topic].push_back({info.id(), info.next_position(), log_last});
+            backend.session.topics().remember(info.name(), info.id());
+            if (found.more()) last = topic;
+        }
+        names.erase(names.begin(), names.upper_bound(last));
+        continue_look_up(std::move(names), std::move(listing), std::move(then));
+    });
+}
+
+void Exchange::wait_to_list(std::function<void()> then) {
+    await([this, then = std::move(then)](Instant) {
+        is_long_poll = true;
+        if (!usage.acquire(Resource::lists, 1)) return false;
+        then();
+        return true;
+    });
+}
+
+Codec Exchange::start_response() {
+    is_finished = true;
+    Codec codec = Codec::encoder(response, header.version);
+    codec.constant(0, int32_t{0});  // the size
+    codec(header.correlation_id);
+    return codec;
+}
+
+void Exchange::log_rejection(std::string_view reason, const std::string& detail) {
+    const std::string description =
+        fmt::format("{} v{} from client `{:.100}`", api_name, header.version, header.client_id);
+    backend.rejections.add(backend.clock.now(),
+                           {reason, peer, backend.auth ? caller() : "", api_name.empty() ? "" : description, detail});
+}
+
+void Exchange::disconnect(std::string_view reason, const std::string& detail) {
+    log_rejection(reason, detail);
+    is_finished = closes_connection = true;
+}
+
+void Exchange::release_request() {
+    body = {};
+    request = std::string();
+    request.shrink_to_fit();
+    usage.set(Resource::upload_bytes, 0);
+}
+
+}  // namespace raftd::gateway::kafka

@@ -1,0 +1,241 @@
+// The state of one request until its response, and the state that a connection keeps between requests.
+//
+// A request handler is a function that either responds or tells its Exchange what to wait for, together with a callback
+// that continues the work. Callbacks never outlive their Exchange. Single-threaded.
+#pragma once
+
+#include <array>
+
+#include "base/random.h"
+#include "gateway/kafka/coordinator.h"
+
+namespace raftd::gateway::kafka {
+
+/// The Kafka topic that stands for the entire log.
+inline constexpr std::string_view kAllTopic = "__all";
+
+/// Returns true if both Kafka and raftd allow `name` for a topic, or if `name` is kAllTopic.
+bool is_valid_topic_name(std::string_view name);
+/// Splits the name of a raftd topic into a Kafka topic and a partition. Returns std::nullopt if Kafka cannot express
+/// the name.
+std::optional<std::pair<std::string, int32_t>> split_partition_name(std::string_view name);
+
+/// The state of some Kafka topics, from linearizable reads.
+struct TopicListing {
+    struct Partition {
+        TopicId id = 0;    // 0 for kAllTopic
+        uint64_t end = 0;  // the next position; for kAllTopic, the next LSN
+        Lsn log_last{};    // the last LSN of the log at the time of the read
+    };
+    std::map<std::string, std::vector<Partition>> topics;  // only those that exist
+    Lsn first_lsn{};                                       // of the log
+
+    /// Returns the partition, or nullptr if it does not exist.
+    const Partition* find(const std::string& topic, int32_t index) const;
+};
+
+/// A tail that a connection reads one record at a time.
+class Lookahead {
+public:
+    Lookahead(client::Session& session, client::TailOptions options)
+        : session_(session), id_(session.open_tail(std::move(options))) {}
+    ~Lookahead() { session_.close_tail(id_); }
+    Lookahead(const Lookahead&) = delete;
+    Lookahead& operator=(const Lookahead&) = delete;
+
+    /// Returns the next record without consuming it, or nullptr if no record is available.
+    const client::Record* peek();
+    /// Consumes the record that peek() has returned.
+    void pop() { ++next_; }
+    const client::TailStream& stream() const { return session_.tail(id_); }
+
+private:
+    client::Session& session_;
+    const client::TailId id_;
+    std::array<client::Record, 64> records_;
+    size_t next_ = 0, count_ = 0;
+};
+
+/// What a connection knows about the raftd producer of one Kafka producer, epoch and partition.
+struct ProducerState {
+    /// A committed batch.
+    struct Batch {
+        uint64_t records_before;
+        uint32_t count;
+        int64_t base_offset;
+    };
+    client::SequencedAppender::BatchId last = {};  // of the latest batch, even if it is in flight; all 0 if unknown
+    uint64_t records = 0;                          // the total up to and including that batch
+    std::vector<Batch> recent = {};                // filled in only to answer a retry
+};
+
+/// A connection's position in a partition that it fetches.
+struct PartitionReader {
+    std::optional<TopicId> topic = {};  // empty until the partition has been looked up
+    uint64_t next = 0;                  // the position that the next fetch is expected to request
+    uint64_t end = 0;                   // all earlier positions are committed
+    int64_t log_start_offset = -1;      // -1 if unknown
+    std::shared_ptr<TailFanout::Channel> channel = {};
+    uint64_t served_in = 0, requested_in = 0;  // numbers of the connection's fetches
+    Instant requested_at{};
+};
+
+/// The client at the other end of a connection.
+struct Client {
+    Client(const Backend& backend, std::string name) : usage(backend.quotas, name) {}
+
+    /// Returns true if the client holds the memory for a tail and a large response. Otherwise queues for that memory.
+    bool reserve_download();
+    /// Closes the tail and releases its memory.
+    void release_download();
+    /// Accounts for `producers` and `readers`. Returns false if there is no memory for them.
+    bool charge_state();
+
+    Quotas::Usage usage;
+    Permissions permissions{};
+
+    std::map<std::string, ProducerState> producers;  // by the name of the raftd producer
+    /// Keeps the batches of producers without idempotence in order.
+    std::shared_ptr<client::BatchSeries> series = std::make_shared<client::BatchSeries>();
+
+    std::map<std::string, PartitionReader> readers;  // by the name of the raftd topic
+    uint64_t fetch_count = 0;
+    bool has_download = false;
+    /// Reads records that the shared tail does not have. Stays open between fetches in order to read ahead.
+    std::unique_ptr<Lookahead> tail;
+    std::string tail_partition;  // the key in `readers` whose next record `tail` returns; empty for another use
+    uint64_t tail_opened_in = 0;
+};
+
+/// The components that all requests share.
+struct Services {
+    const Backend backend;
+    Brokers brokers;
+    Coordinator coordinator{backend, brokers};
+    Random random{backend.session.options().seed};
+};
+
+/// One request and the work that leads to its response.
+class Exchange {
+public:
+    /// Polled in each turn until it returns true. May call await() again before it returns true.
+    using Step = std::function<bool(Instant now)>;
+
+    Exchange(Services& services_in, Client& client_in, const std::string& peer_in)
+        : services(services_in),
+          backend(services.backend),
+          client(client_in),
+          peer(peer_in),
+          usage(backend.quotas, caller()) {}
+
+    // For request handlers
+
+    const std::string& caller() const { return client.usage.caller(); }
+    /// Returns true if both the client and the gateway have `permission`.
+    bool may(Permission permission) const;
+    void await(Step step) { step_ = std::move(step); }
+    /// Makes sure that the current step is polled again by `when`.
+    void wake_at(Instant when) { deadline_ = std::min(deadline_, when); }
+    /// Sends `request` to the leader, and then calls `then` with the result.
+    void query(const pb::Request& request, std::function<void(const QueryResult&)> then);
+    /// Looks up the Kafka topics `names`, and then calls `then` with the result. Invalid names count as missing.
+    void look_up(std::set<std::string> names, std::function<void(const Result<TopicListing>&)> then);
+    /// Calls `then` once no other request in the gateway is listing all topics or cursors.
+    void wait_to_list(std::function<void()> then);
+    /// Finishes the request with `message` as its response.
+    template <class Response>
+    void respond(Response message) {
+        Codec codec = start_response();
+        codec(message);
+        patch_int32(response, 0, response.size() - 4);
+    }
+    /// Finishes the request without a response.
+    void finish() { is_finished = true; }
+    /// Finishes the request, and closes the connection after the responses up to this one. `reason` becomes a metric
+    /// label, so it must be from a small fixed set.
+    void disconnect(std::string_view reason, const std::string& detail);
+    /// Counts and logs a refusal that the client may not be able to explain to its user.
+    void log_rejection(std::string_view reason, const std::string& detail);
+    /// Frees the request's bytes and their memory quota.
+    void release_request();
+
+    // For the connection
+
+    /// Polls the steps until one has to wait or the request is finished.
+    void run(Instant now);
+    /// Returns the time at which run() must be called even if no event arrives, or kNever.
+    Instant deadline() const { return deadline_; }
+
+    Services& services;
+    const Backend& backend;
+    Client& client;
+    const std::string& peer;
+    Quotas::Usage usage;
+    std::string_view api_name;
+    RequestHeader header;
+    std::string request;    // including its size and header
+    std::string_view body;  // the part of `request` after the header
+    std::string response;   // including its size and header; empty if there is no response
+
+    bool is_oldest = false;     // all earlier requests of the connection are finished
+    bool is_pipelined = false;  // the next Produce request may start
+    bool is_finished = false, closes_connection = false;
+    // The current step sets the following fields each time it is polled.
+    bool is_long_poll = false;  // the step may wait for a long time, and has no effect if the client is gone
+    /// If not null, the step needs to be polled only at deadline() or when one of these sorted topics has new records.
+    const std::vector<TopicId>* awaited_topics = nullptr;
+
+private:
+    Codec start_response();
+    void continue_look_up(std::set<std::string> names, TopicListing listing,
+                          std::function<void(const Result<TopicListing>&)> then);
+
+    Step step_;
+    Instant deadline_ = kNever;
+};
+
+/// Returns the names of the topics in a request.
+template <class Partition>
+std::set<std::string> topic_names(const std::vector<PerTopic<Partition>>& topics) {
+    std::set<std::string> names;
+    for (const PerTopic<Partition>& topic : topics) names.insert(topic.name);
+    return names;
+}
+
+/// Returns the topics of a response, with an entry that has only its index set for each partition in `requested`.
+template <class Response, class Partition>
+std::vector<PerTopic<typename Response::Partition>> mirror_topics(const std::vector<PerTopic<Partition>>& requested) {
+    std::vector<PerTopic<typename Response::Partition>> topics;
+    for (const PerTopic<Partition>& topic : requested) {
+        topics.push_back({topic.name});
+        for (const Partition& partition : topic.partitions) topics.back().partitions.push_back({partition.index});
+    }
+    return topics;
+}
+
+// The request handlers, by source file. Connection handles ApiVersions and SASL itself.
+
+// produce_requests.cpp
+void handle_init_producer_id(Exchange& exchange, InitProducerIdRequest request);
+void handle_produce(Exchange& exchange, ProduceRequest request);
+// fetch_requests.cpp
+void handle_fetch(Exchange& exchange, FetchRequest request);
+void handle_list_offsets(Exchange& exchange, ListOffsetsRequest request);
+// topic_requests.cpp
+void handle_metadata(Exchange& exchange, MetadataRequest request);
+void handle_create_topics(Exchange& exchange, CreateTopicsRequest request);
+void handle_delete_topics(Exchange& exchange, DeleteTopicsRequest request);
+void handle_describe_configs(Exchange& exchange, DescribeConfigsRequest request);
+// group_requests.cpp
+void handle_find_coordinator(Exchange& exchange, FindCoordinatorRequest request);
+void handle_join_group(Exchange& exchange, JoinGroupRequest request);
+void handle_sync_group(Exchange& exchange, SyncGroupRequest request);
+void handle_heartbeat(Exchange& exchange, HeartbeatRequest request);
+void handle_leave_group(Exchange& exchange, LeaveGroupRequest request);
+void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request);
+void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request);
+void handle_list_groups(Exchange& exchange, EmptyRequest request);
+void handle_describe_groups(Exchange& exchange, GroupsRequest request);
+void handle_delete_groups(Exchange& exchange, GroupsRequest request);
+
+}  // namespace raftd::gateway::kafka

@@ -1,0 +1,345 @@
+// Fetch and ListOffsets. An offset is a position minus one.
+//
+// A partition near its end is served from the gateway's shared tail. Other partitions take turns with the connection's
+// own tail. An offset or a topic is reported as missing only after a linearizable read, because such an error makes a
+// consumer reset its position.
+#include "gateway/kafka/exchange.h"
+#include "gateway/kafka/record_batch.h"
+#include "io/http.h"
+
+namespace raftd::gateway::kafka {
+namespace {
+
+/// A response has more record bytes than this only if its first record is larger.
+constexpr uint64_t kFetchBytesMax = 1u << 20;
+constexpr uint64_t kFetchWindowBytes = 1u << 20;
+/// A reader subscribes to the shared tail once it is at most this many records behind.
+constexpr uint64_t kSubscribeDistance = 10'000;
+/// The partition of the open tail has priority for this many fetches, so that little read-ahead is wasted.
+constexpr uint64_t kFetchesPerTail = 8;
+constexpr Duration kFetchWaitMax = seconds(30), kReaderLifetime = seconds(60);
+constexpr Duration kLookupInterval = milliseconds(20), kContentionCheckInterval = seconds(1);
+
+/// Returns the error for a failed lookup or tail. The Java client accepts only a few codes in these responses.
+ErrorCode read_error(const Error& cause) {
+    if (cause.reason == Reason::trimmed) return ErrorCode::offset_out_of_range;
+    if (cause.code == Errc::denied) return ErrorCode::topic_authorization_failed;
+    return cause.code == Errc::damaged ? ErrorCode::kafka_storage_error : ErrorCode::not_leader_or_follower;
+}
+
+ErrorCode check_read(const Exchange& exchange, const std::string& topic, int32_t index) {
+    if (!exchange.may(Permission::read)) return ErrorCode::topic_authorization_failed;
+    return is_valid_topic_name(topic) && index >= 0 ? ErrorCode::none : ErrorCode::unknown_topic_or_partition;
+}
+
+/// Returns the first offset of a partition, or -1 if only reading can tell.
+int64_t known_start_offset(const TopicListing& listing, TopicId topic) {
+    return topic == 0 || listing.first_lsn == Lsn{1} ? static_cast<int64_t>(raw(listing.first_lsn)) - 1 : -1;
+}
+
+uint64_t to_unsigned(int32_t value) { return static_cast<uint64_t>(std::max(value, 0)); }
+
+/// Collects the records for one Fetch request.
+class Fetch : public std::enable_shared_from_this<Fetch> {
+public:
+    Fetch(Exchange& exchange, const FetchRequest& request, Instant now)
+        : exchange_(exchange),
+          client_(exchange.client),
+          response_{.topics = mirror_topics<FetchResponse>(request.topics)},
+          bytes_max_(std::min(to_unsigned(request.max_bytes), kFetchBytesMax)),
+          bytes_min_(std::min(to_unsigned(request.min_bytes), kFetchBytesMax)),
+          deadline_(now + std::min(milliseconds(request.max_wait_ms), kFetchWaitMax)) {
+        ++client_.fetch_count;
+        std::erase_if(client_.readers,
+                      [&](const auto& entry) { return now > entry.second.requested_at + kReaderLifetime; });
+        for (size_t t = 0; t < request.topics.size(); ++t)
+            for (size_t p = 0; p < request.topics[t].partitions.size(); ++p)
+                add_item(response_.topics[t].name, request.topics[t].partitions[p], response_.topics[t].partitions[p],
+                         now);
+        const bool is_tail_first = client_.tail && client_.fetch_count < client_.tail_opened_in + kFetchesPerTail;
+        for (Item& item : items_) order_.push_back(&item);
+        std::ranges::stable_sort(order_, {}, [&](const Item* item) {
+            return is_tail_first && item->partition == client_.tail_partition ? 0 : item->reader.served_in + 1;
+        });
+    }
+
+    void start() {
+        exchange_.await([self = shared_from_this()](Instant now) { return self->run(now); });
+    }
+
+private:
+    struct Item {
+        const std::string& topic_name;
+        const std::string& partition;  // the key of `reader`
+        PartitionReader& reader;
+        FetchResponse::Partition& result;
+        uint64_t bytes_max;
+        RecordBatchWriter batch = {};
+        bool is_complete = false;   // the response has no room for the next record, or the partition has failed
+        bool is_looked_up = false;  // the lookup in progress is for this partition
+
+        bool is_shared() const { return reader.channel && reader.channel->can_serve(Lsn{reader.next}); }
+        bool is_behind() const { return reader.topic && reader.next < reader.end; }
+    };
+
+    void add_item(const std::string& topic, const FetchRequest::Partition& request, FetchResponse::Partition& result,
+                  Instant now) {
+        result.error = check_read(exchange_, topic, request.index);
+        if (result.error == ErrorCode::none) {
+            auto& [name, reader] =
+                *client_.readers.try_emplace(partition_name(topic, to_unsigned(request.index))).first;
+            if (std::exchange(reader.requested_in, client_.fetch_count) == client_.fetch_count) return;  // a duplicate
+            reader.requested_at = now;
+            const uint64_t position = request.offset < 0 ? 0 : static_cast<uint64_t>(request.offset) + 1;
+            if (std::exchange(reader.next, position) != position) forget(name, reader);
+            items_.push_back({topic, name, reader, result, to_unsigned(request.max_bytes)});
+        }
+        has_error_ |= result.error != ErrorCode::none;
+    }
+
+    /// Makes the reader start over with a lookup.
+    void forget(const std::string& partition, PartitionReader& reader) {
+        reader.topic.reset();
+        reader.channel.reset();
+        if (client_.tail_partition == partition) client_.tail.reset();
+    }
+
+    /// Records that were already collected are delivered without the error, which the next fetch finds again.
+    void fail(Item& item, ErrorCode error) {
+        if (item.batch.size() == 0) item.result.error = error;
+        item.is_complete = has_error_ = true;
+        forget(item.partition, item.reader);
+    }
+
+    bool run(Instant now) {
+        std::set<std::string> unknown;
+        for (Item& item : items_) {
+            item.is_looked_up =
+                bytes_ == 0 && now >= look_up_at_ && !item.is_complete && !item.is_behind() && !item.is_shared();
+            if (item.is_looked_up) unknown.insert(item.topic_name);
+        }
+        if (!unknown.empty()) {
+            client_.usage.stop_waiting(Resource::download_bytes);
+            exchange_.look_up(std::move(unknown), [self = shared_from_this()](const Result<TopicListing>& listing) {
+                self->on_lookup(listing);
+                self->start();
+            });
+            return true;
+        }
+        const bool is_reading = !std::ranges::all_of(order_, [this](Item* item) { return read(*item); });
+        const bool is_contended = exchange_.backend.quotas.is_contended(Resource::download_bytes);
+        // Records that exist are worth waiting for even after the deadline, because an empty response would be retried.
+        if (is_reading && (bytes_ == 0 || (client_.has_download && now < deadline_))) {
+            exchange_.is_long_poll = true;
+            exchange_.wake_at(bytes_ == 0 ? kNever : deadline_);
+            return false;
+        }
+        const bool holds_scarce_memory =
+            (client_.has_download && is_contended) || (exchange_.usage.held(Resource::upload_bytes) != 0 &&
+                                                       exchange_.backend.quotas.is_contended(Resource::upload_bytes));
+        if (is_reading || bytes_ >= bytes_min_ || is_full_ || has_error_ || now >= deadline_ || holds_scarce_memory) {
+            respond();
+            return true;
+        }
+        return wait_for_records(now);
+    }
+
+    /// Returns true if the request was finished instead.
+    bool wait_for_records(Instant now) {
+        awaited_.clear();
+        for (const Item& item : items_) {
+            if (item.is_shared()) {
+                awaited_.push_back(*item.reader.topic);
+            } else if (bytes_ != 0) {  // the next fetch looks the partition up
+                respond();
+                return true;
+            } else {
+                exchange_.wake_at(look_up_at_);
+            }
+        }
+        std::ranges::sort(awaited_);
+        if (bytes_ == 0) client_.release_download();
+        exchange_.is_long_poll = true;
+        exchange_.awaited_topics = &awaited_;
+        exchange_.wake_at(std::min(deadline_, now + kContentionCheckInterval));
+        return false;
+    }
+
+    void on_lookup(const Result<TopicListing>& listing) {
+        look_up_at_ = exchange_.backend.clock.now() + kLookupInterval;
+        for (Item& item : items_) {
+            if (!std::exchange(item.is_looked_up, false)) continue;
+            const TopicListing::Partition* found =
+                listing ? listing->find(item.topic_name, item.result.index) : nullptr;
+            PartitionReader& reader = item.reader;
+            if (found == nullptr) {
+                fail(item, listing ? ErrorCode::unknown_topic_or_partition : read_error(listing.error()));
+            } else if (reader.next == 0 || reader.next > found->end) {
+                fail(item, ErrorCode::offset_out_of_range);
+            } else {
+                forget(item.partition, reader);
+                reader.topic = found->id;
+                reader.end = found->end;
+                reader.log_start_offset = known_start_offset(*listing, found->id);
+                if (reader.end - reader.next > kSubscribeDistance) continue;
+                const RecordFormat format{
+                    .kind = RecordFormat::Kind::binary, .topic = found->id, .topic_name = item.partition};
+                reader.channel =
+                    exchange_.backend.fanout.subscribe(format, Lsn{reader.end}, Lsn{reader.end}, found->log_last);
+            }
+        }
+    }
+
+    /// Adds the available records of a partition. Returns false if more records exist but have to be waited for.
+    bool read(Item& item) {
+        if (item.reader.channel) item.reader.end = std::max(item.reader.end, raw(item.reader.channel->end()));
+        if (item.is_complete || !item.is_behind()) return true;
+        if (bytes_ != 0 && bytes_ + BatchHeader::kBytes >= bytes_max_) return is_full_ = true;
+        if (!item.is_shared() && !read_own_tail(item)) return false;
+        return item.is_complete || !item.is_shared() || read_shared_tail(item);
+    }
+
+    bool read_shared_tail(Item& item) {
+        const TailFanout::Channel& channel = *item.reader.channel;
+        if (client_.tail_partition == item.partition) client_.tail.reset();  // it would fall behind the reader
+        while (!item.is_complete && channel.has_record(Lsn{item.reader.next})) {
+            Lsn next{item.reader.next};
+            ByteReader records(as_bytes(channel.read(next, io::kSmallWriteBytes)));
+            if (bytes_ + records.remaining().size() > io::kSmallWriteBytes && !client_.reserve_download()) return false;
+            while (!records.is_at_end() && add(item, RecordFormat::decode_binary(records))) continue;
+        }
+        return true;
+    }
+
+    bool read_own_tail(Item& item) {
+        if (!client_.reserve_download()) return false;
+        if (client_.tail && client_.tail_partition != item.partition && is_full_) return true;  // keeps the read-ahead
+        if (!client_.tail || client_.tail_partition != item.partition) {
+            client_.tail = std::make_unique<Lookahead>(exchange_.backend.session,
+                                                       client::TailOptions{.from = client::StartPosition::lsn,
+                                                                           .value = item.reader.next,
+                                                                           .window_bytes = kFetchWindowBytes,
+                                                                           .topic_id = *item.reader.topic});
+            client_.tail_partition = item.partition;
+            client_.tail_opened_in = client_.fetch_count;
+        }
+        Lookahead& tail = *client_.tail;
+        for (const client::Record* record; (record = tail.peek()) != nullptr && add(item, *record);) tail.pop();
+        item.reader.end = std::max({item.reader.end, item.reader.next, tail.stream().commit_lsn() + 1});
+        if (item.is_complete) return true;
+        if (!tail.stream().has_ended()) return false;
+        const std::optional<Error> failure = tail.stream().failure();
+        client_.tail.reset();
+        if (failure) fail(item, read_error(*failure));
+        if (item.is_behind() && !item.is_shared()) item.is_complete = is_full_ = true;  // the partition has grown
+        return true;
+    }
+
+    /// Adds the item's next record if it fits. The first record of a response always fits.
+    bool add(Item& item, const client::Record& record) {
+        const uint64_t other_bytes = bytes_ - item.batch.size();
+        const uint64_t limit =
+            bytes_ == 0 ? UINT64_MAX : std::min(item.bytes_max, bytes_max_ - std::min(bytes_max_, other_bytes));
+        if (!item.batch.try_add(record, static_cast<int64_t>(item.reader.next) - 1, limit)) {
+            item.is_complete = is_full_ = true;
+            return false;
+        }
+        bytes_ = other_bytes + item.batch.size();
+        item.reader.served_in = client_.fetch_count;
+        ++item.reader.next;
+        return true;
+    }
+
+    void respond() {
+        for (Item& item : items_) {
+            if (item.result.error != ErrorCode::none) continue;
+            item.result.high_watermark = item.result.last_stable_offset =
+                static_cast<int64_t>(std::max(item.reader.end, item.reader.next)) - 1;
+            item.result.log_start_offset = item.reader.log_start_offset;
+            item.result.records.data = item.batch.finish();
+        }
+        exchange_.response.reserve(bytes_ + items_.size() * 64 + 1024);
+        exchange_.respond(std::move(response_));
+    }
+
+    Exchange& exchange_;
+    Client& client_;
+    FetchResponse response_;
+    std::vector<Item> items_;
+    std::vector<Item*> order_;  // least recently served first
+    std::vector<TopicId> awaited_;
+    const uint64_t bytes_max_, bytes_min_;
+    const Instant deadline_;
+    Instant look_up_at_{};
+    uint64_t bytes_ = 0;
+    bool is_full_ = false;  // records were left for the next fetch
+    bool has_error_ = false;
+};
+
+/// Answers one partition of a ListOffsets request. Returns false if it has to wait for the client's tail.
+bool find_offset(Exchange& exchange, const TopicListing& listing, const TopicListing::Partition& partition,
+                 int64_t timestamp, ListOffsetsResponse::Partition& result) {
+    const bool is_earliest = timestamp == ListOffsetsRequest::kEarliest;
+    if (timestamp == ListOffsetsRequest::kLatest) result.offset = static_cast<int64_t>(partition.end) - 1;
+    if (is_earliest) result.offset = known_start_offset(listing, partition.id);
+    if (timestamp < ListOffsetsRequest::kEarliest) result.error = ErrorCode::unsupported_version;
+    if (result.offset >= 0 || result.error != ErrorCode::none) return true;
+    Client& client = exchange.client;
+    if (!client.reserve_download()) return false;
+    if (!client.tail || !client.tail_partition.empty())
+        client.tail = std::make_unique<Lookahead>(
+            exchange.backend.session,
+            client::TailOptions{.from = is_earliest ? client::StartPosition::first : client::StartPosition::time_ms,
+                                .value = is_earliest ? 0 : static_cast<uint64_t>(timestamp),
+                                .window_bytes = 1,
+                                .topic_id = partition.id});
+    client.tail_partition.clear();
+    const client::TailStream& stream = client.tail->stream();
+    if (const client::Record* record = client.tail->peek()) {
+        result.offset = static_cast<int64_t>(partition.id != 0 ? record->position : raw(record->lsn)) - 1;
+        if (!is_earliest) result.timestamp = static_cast<int64_t>(record->timestamp_ms);
+    } else if (!stream.has_ended()) {
+        return false;
+    } else if (stream.failure()) {
+        result.error = ErrorCode::not_leader_or_follower;
+    } else if (is_earliest) {
+        result.offset = static_cast<int64_t>(partition.end) - 1;  // all records were trimmed
+    }
+    client.release_download();
+    return true;
+}
+
+}  // namespace
+
+void handle_fetch(Exchange& exchange, FetchRequest request) {
+    if (request.session_id != 0) return exchange.respond(FetchResponse{ErrorCode::fetch_session_id_not_found});
+    const auto fetch = std::make_shared<Fetch>(exchange, request, exchange.backend.clock.now());
+    if (exchange.client.charge_state()) return fetch->start();
+    exchange.disconnect("kafka_memory",
+                        "clients are fetching too many partitions; raise memory_bytes_max in gateway.toml");
+}
+
+void handle_list_offsets(Exchange& exchange, ListOffsetsRequest request) {
+    auto names = exchange.may(Permission::read) ? topic_names(request.topics) : std::set<std::string>();
+    exchange.look_up(std::move(names), [&exchange, request = std::move(request)](const Result<TopicListing>& listing) {
+        ListOffsetsResponse response{mirror_topics<ListOffsetsResponse>(request.topics)};
+        exchange.await([&exchange, request, listing, response, t = size_t{0}, p = size_t{0}](Instant) mutable {
+            exchange.is_long_poll = true;
+            for (; t < request.topics.size(); ++t, p = 0)
+                for (const auto& topic = request.topics[t]; p < topic.partitions.size(); ++p) {
+                    ListOffsetsResponse::Partition& result = response.topics[t].partitions[p];
+                    const TopicListing::Partition* found = listing ? listing->find(topic.name, result.index) : nullptr;
+                    if (found == nullptr) result.error = check_read(exchange, topic.name, result.index);
+                    if (found == nullptr && result.error == ErrorCode::none)
+                        result.error = listing ? ErrorCode::unknown_topic_or_partition : read_error(listing.error());
+                    if (found != nullptr &&
+                        !find_offset(exchange, *listing, *found, topic.partitions[p].timestamp, result))
+                        return false;
+                }
+            exchange.respond(std::move(response));
+            return true;
+        });
+    });
+}
+
+}  // namespace raftd::gateway::kafka

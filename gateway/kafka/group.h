@@ -1,0 +1,92 @@
+// The membership of one consumer group under Kafka's classic rebalance protocol, including static members (KIP-345).
+//
+// A rebalance has two phases. First, every member sends JoinGroup, and the responses start a new generation. Then the
+// group's leader, which is one of the clients, computes the assignments and distributes them through SyncGroup. The
+// group never interprets subscriptions or assignments. It performs no I/O and is not persisted. Single-threaded.
+#pragma once
+
+#include <functional>
+#include <list>
+#include <memory>
+
+#include "gateway/backend/quotas.h"
+#include "gateway/kafka/messages.h"
+
+namespace raftd::gateway::kafka {
+
+/// Holds a response once the group has decided it.
+template <class Response>
+using Reply = std::shared_ptr<std::optional<Response>>;
+
+/// One consumer group.
+class Group {
+public:
+    /// What the coordinator knows about the sender of a JoinGroup request.
+    struct Joiner {
+        std::string new_member_id;  // unique; used if the request has no member ID
+        bool can_retry_with_id;     // the client understands MEMBER_ID_REQUIRED
+        std::string client_id, host;
+        std::unique_ptr<Quotas::Usage> memory;  // accounts for the request while the group keeps it
+    };
+
+    /// Adds or updates a member, and starts a rebalance if necessary. The reply is filled in when all members have
+    /// joined or the rebalance has timed out.
+    Reply<JoinGroupResponse> join(JoinGroupRequest request, Joiner joiner, Instant now);
+    /// Returns the member's assignment, once the leader has sent it. `memory` accounts for the assignments.
+    Reply<SyncGroupResponse> sync(SyncGroupRequest request, std::unique_ptr<Quotas::Usage> memory, Instant now);
+    /// Extends the member's session. Returns rebalance_in_progress if the member has to join again.
+    ErrorCode heartbeat(const MemberIdentity& sender, Instant now);
+    /// Removes a member. A static member may be identified by its instance ID alone.
+    ErrorCode leave(const std::string& member_id, const std::optional<std::string>& instance_id, Instant now);
+    /// Returns ErrorCode::none if `sender` may commit offsets.
+    ErrorCode check_commit(const MemberIdentity& sender, Instant now);
+    /// Removes the members whose sessions have expired, and ends a phase that has timed out.
+    void expire(Instant now);
+    /// Completes all outstanding replies with `error`.
+    void fail_replies(ErrorCode error);
+
+    size_t member_count() const { return members_.size(); }
+    const std::string& protocol_type() const { return protocol_type_; }
+    /// Fills in everything except the name and the error.
+    void describe(DescribeGroupsResponse::Item& out) const;
+
+private:
+    enum class Phase : uint8_t { empty, joining, syncing, stable };
+    struct Member {
+        std::string id;
+        std::optional<std::string> instance_id = {};
+        std::string client_id = {}, host = {};
+        std::vector<NamedBytes> protocols = {};  // empty while the client has only been told its ID
+        Bytes assignment = {};
+        Duration session_timeout{}, rebalance_timeout{};
+        Instant expires_at{};
+        Reply<JoinGroupResponse> join_reply = {};  // set while the member waits for the response
+        Reply<SyncGroupResponse> sync_reply = {};
+        std::unique_ptr<Quotas::Usage> memory = {};
+
+        bool is_pending() const { return protocols.empty(); }
+        const NamedBytes* find_protocol(const std::string& name) const;
+        void fail_replies(ErrorCode error);
+    };
+
+    Member* find(const std::string& member_id, const std::optional<std::string>& instance_id);
+    ErrorCode check_member(const MemberIdentity& sender, Instant now, Member*& member);
+    bool is_supported_by_all(const std::string& protocol, const Member* except = nullptr) const;
+    bool is_compatible(const JoinGroupRequest& request, const Member* member) const;
+    JoinGroupResponse join_response(const Member& member) const;
+    void remove_members(const std::function<bool(const Member&)>& should_remove, Instant now);
+    void start_rebalance(Instant now);
+    void try_start_generation(Instant now);
+    void choose_protocol();
+    void start_phase(Phase phase, Instant now);
+
+    std::list<Member> members_;
+    Phase phase_ = Phase::empty;
+    int32_t generation_ = 0;
+    std::string protocol_type_, protocol_, leader_id_;
+    Instant phase_deadline_{};
+    Instant join_until_{};  // a new group waits until then for more members
+    std::unique_ptr<Quotas::Usage> assignment_memory_;
+};
+
+}  // namespace raftd::gateway::kafka

@@ -1,0 +1,345 @@
+// The requests of consumer groups. Group holds the membership. The committed offset of a partition is the cursor
+// kafka/GROUP of that partition's topic, so a group without members exists for as long as it has a cursor.
+#include "base/format.h"
+#include "gateway/kafka/exchange.h"
+
+namespace raftd::gateway::kafka {
+namespace {
+
+constexpr size_t kGroupNameBytesMax = 122;  // a cursor's name has at most 128 bytes
+constexpr int32_t kSessionTimeoutMaxMs = 3'600'000;
+constexpr size_t kGroupProtocolsMax = 16, kClientIdBytesMax = 100;
+constexpr uint64_t kGroupMemberBytes = 512;  // estimated, without the contents of the member's request
+constexpr size_t kCursorsPerCommit = 128;    // keeps a command below the limit of 4 KiB
+
+/// The new LSN or position of cursors, by topic. 0 removes the cursor.
+using CursorChanges = std::map<TopicId, uint64_t>;
+
+std::string cursor_name(const std::string& group) { return std::string(kGroupCursorPrefix) + group; }
+
+ErrorCode check_group(const Exchange& exchange, const std::string& group) {
+    if (!exchange.may(Permission::read)) return ErrorCode::group_authorization_failed;
+    return group.empty() || group.size() > kGroupNameBytesMax ? ErrorCode::invalid_group_id : ErrorCode::none;
+}
+
+/// Calls `then` with ErrorCode::none once this gateway is the coordinator, or with the reason why the request for
+/// `group` cannot be served.
+void as_coordinator(Exchange& exchange, const std::string& group, std::function<void(ErrorCode, Instant)> then) {
+    exchange.await([&exchange, denial = check_group(exchange, group), then = std::move(then)](Instant now) {
+        const std::optional<ErrorCode> error =
+            denial != ErrorCode::none ? denial : exchange.services.coordinator.check_role(now);
+        if (error) then(*error, now);
+        return error.has_value();
+    });
+}
+
+template <class Response>
+void respond_when_decided(Exchange& exchange, Reply<Response> reply) {
+    exchange.release_request();
+    exchange.await([&exchange, reply](Instant) {
+        exchange.is_long_poll = true;
+        if (*reply) exchange.respond(std::move(**reply));
+        return reply->has_value();
+    });
+}
+
+/// Returns the quota for keeping the contents of the request in a group, or nullptr if there is no memory.
+std::unique_ptr<Quotas::Usage> charge_request(Exchange& exchange) {
+    auto memory = std::make_unique<Quotas::Usage>(exchange.backend.quotas, exchange.caller());
+    const uint64_t bytes = kGroupMemberBytes + exchange.request.size();
+    if (bytes < exchange.backend.quotas.limit(Resource::kafka_state_bytes) &&
+        memory->try_add(Resource::kafka_state_bytes, bytes))
+        return memory;
+    exchange.log_rejection("kafka_memory", "consumer groups need more memory; raise memory_bytes_max in gateway.toml");
+    return nullptr;
+}
+
+ErrorCode commit_error(Exchange& exchange, const Coordinator::Lease& lease, const Error& cause) {
+    if (cause.reason == Reason::fenced) {
+        exchange.services.coordinator.on_fenced(lease);
+        return ErrorCode::not_coordinator;
+    }
+    const bool is_full = cause.reason == Reason::cursor_limit;
+    exchange.log_rejection("kafka_commit",
+                           cause.message + (is_full ? "; delete unused groups with a Kafka admin client, or with "
+                                                      "raftctl cursor delete kafka/GROUP --topic TOPIC"
+                                                    : ""));
+    if (is_full) return ErrorCode::invalid_commit_offset_size;
+    return cause.code == Errc::denied ? ErrorCode::group_authorization_failed : ErrorCode::coordinator_not_available;
+}
+
+/// Applies `changes` after the group's earlier commits, and then calls `then` with the first error.
+void commit_cursors(Exchange& exchange, const std::string& group, const Coordinator::CommitTicket& ticket,
+                    CursorChanges changes, std::function<void(ErrorCode)> then) {
+    if (changes.empty()) return then(ErrorCode::none);
+    const Instant deadline = exchange.backend.clock.now() + exchange.backend.session.options().timeout;
+    exchange.await([=, &exchange, changes = std::move(changes)](Instant now) mutable {
+        if (!exchange.services.coordinator.is_next(group, ticket)) {
+            exchange.wake_at(deadline);
+            if (now >= deadline) then(ErrorCode::coordinator_not_available);
+            return now >= deadline;
+        }
+        pb::Request request;
+        pb::CommitOffsets& commit = *request.mutable_commit_offsets();
+        commit.set_name(cursor_name(group));
+        commit.set_producer(ticket->producer);
+        commit.set_epoch(ticket->epoch);
+        for (size_t count = 0; count < kCursorsPerCommit && !changes.empty(); ++count, changes.erase(changes.begin())) {
+            pb::CommitOffsets::Cursor& cursor = *commit.add_cursors();
+            cursor.set_topic(changes.begin()->first);
+            cursor.set_lsn(changes.begin()->second);
+        }
+        exchange.query(request, [=, &exchange](const QueryResult& result) {
+            result ? commit_cursors(exchange, group, ticket, changes, then)
+                   : then(commit_error(exchange, *ticket, result.error()));
+        });
+        return true;
+    });
+}
+
+void query_cursors(Exchange& exchange, const std::string& group, std::function<void(const QueryResult&)> then) {
+    pb::Request request;
+    request.mutable_cursors()->set_name(cursor_name(group));
+    request.mutable_cursors()->set_in_all_topics(true);
+    exchange.query(request, std::move(then));
+}
+
+/// Responds to OffsetCommit with `error` for every partition that has no error of its own.
+void respond_to_commit(Exchange& exchange, OffsetCommitResponse response, ErrorCode error) {
+    for (auto& topic : response.topics)
+        for (OffsetCommitResponse::Partition& partition : topic.partitions)
+            if (partition.error == ErrorCode::none) partition.error = error;
+    exchange.respond(std::move(response));
+}
+
+void commit_offsets(Exchange& exchange, const OffsetCommitRequest& request, const Coordinator::CommitTicket& ticket,
+                    const Result<TopicListing>& listing) {
+    OffsetCommitResponse response{mirror_topics<OffsetCommitResponse>(request.topics)};
+    if (!listing) return respond_to_commit(exchange, response, commit_error(exchange, *ticket, listing.error()));
+    CursorChanges changes;
+    for (size_t t = 0; t < request.topics.size(); ++t)
+        for (size_t p = 0; p < request.topics[t].partitions.size(); ++p) {
+            const auto [index, offset] = request.topics[t].partitions[p];
+            if (const TopicListing::Partition* found = listing->find(request.topics[t].name, index))
+                changes[found->id] = offset < 0 ? 0 : static_cast<uint64_t>(offset) + 1;
+            else
+                response.topics[t].partitions[p].error = ErrorCode::unknown_topic_or_partition;
+        }
+    commit_cursors(exchange, request.sender.group, ticket, std::move(changes),
+                   [&exchange, response](ErrorCode error) { respond_to_commit(exchange, response, error); });
+}
+
+void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request, const pb::RetentionInfo& cursors,
+                          ErrorCode error) {
+    std::map<std::string, std::map<int32_t, int64_t>> offsets;
+    for (const pb::CursorInfo& cursor : cursors.cursors())
+        if (const auto partition = split_partition_name(cursor.topic() == 0 ? kAllTopic : cursor.topic_name()))
+            offsets[partition->first][partition->second] = static_cast<int64_t>(cursor.lsn() - 1);
+    OffsetFetchResponse response{.error = error};
+    if (!request.topics) {
+        for (const auto& [name, partitions] : offsets) {
+            response.topics.push_back({name});
+            for (const auto& [index, offset] : partitions) response.topics.back().partitions.push_back({index, offset});
+        }
+        return exchange.respond(std::move(response));
+    }
+    for (const PerTopic<int32_t>& topic : *request.topics) {
+        response.topics.push_back({topic.name});
+        for (const int32_t index : topic.partitions)
+            response.topics.back().partitions.push_back(
+                {index, offsets[topic.name].try_emplace(index, -1).first->second, error});
+    }
+    exchange.respond(std::move(response));
+}
+
+/// Describes the first group of `names`, and continues with the other groups.
+void describe_next_group(Exchange& exchange, std::set<std::string> names, DescribeGroupsResponse response) {
+    if (names.empty()) return exchange.respond(std::move(response));
+    const std::string name = std::move(names.extract(names.begin()).value());
+    as_coordinator(
+        exchange, name,
+        [&exchange, name, names = std::move(names), response = std::move(response)](ErrorCode error, Instant) mutable {
+            response.groups.push_back({error, name});
+            const Group* group = error == ErrorCode::none ? exchange.services.coordinator.find(name) : nullptr;
+            if (group != nullptr) group->describe(response.groups.back());
+            if (group != nullptr || error != ErrorCode::none)
+                return describe_next_group(exchange, std::move(names), std::move(response));
+            query_cursors(exchange, name,
+                          [&exchange, names = std::move(names),
+                           response = std::move(response)](const QueryResult& result) mutable {
+                              const bool exists = result && !(*result)->retained().cursors().empty();
+                              DescribeGroupsResponse::Item& item = response.groups.back();
+                              item.error = result ? ErrorCode::none : ErrorCode::coordinator_not_available;
+                              item.state = exists ? "Empty" : "Dead";
+                              item.protocol_type = exists ? "consumer" : "";
+                              describe_next_group(exchange, std::move(names), std::move(response));
+                          });
+        });
+}
+
+void delete_group(Exchange& exchange, const std::string& name, const std::function<void(ErrorCode)>& then) {
+    as_coordinator(exchange, name, [=, &exchange](ErrorCode error, Instant) {
+        Coordinator& coordinator = exchange.services.coordinator;
+        if (error != ErrorCode::none) return then(error);
+        if (coordinator.find(name) != nullptr) return then(ErrorCode::non_empty_group);
+        query_cursors(exchange, name,
+                      [=, &exchange, ticket = coordinator.queue_commit(name)](const QueryResult& result) {
+                          if (!result) return then(ErrorCode::coordinator_not_available);
+                          CursorChanges removals;
+                          for (const pb::CursorInfo& cursor : (*result)->retained().cursors())
+                              removals[cursor.topic()] = 0;
+                          removals.empty() ? then(ErrorCode::group_id_not_found)
+                                           : commit_cursors(exchange, name, ticket, removals, then);
+                      });
+    });
+}
+
+/// Deletes the first group of `response` that has no result yet, and continues with the other groups.
+void delete_next_group(Exchange& exchange, const std::shared_ptr<DeleteResponse>& response, size_t next) {
+    if (next == response->results.size()) return exchange.respond(std::move(*response));
+    delete_group(exchange, response->results[next].name, [=, &exchange](ErrorCode error) {
+        response->results[next].error = error;
+        delete_next_group(exchange, response, next + 1);
+    });
+}
+
+void list_groups(Exchange& exchange) {
+    pb::Request request;
+    request.mutable_cursors();
+    exchange.query(request, [&exchange](const QueryResult& result) {
+        if (!result) return exchange.respond(ListGroupsResponse{ErrorCode::coordinator_not_available});
+        std::map<std::string, std::string> types;
+        for (const pb::CursorInfo& cursor : (*result)->retained().cursors())
+            if (cursor.name().starts_with(kGroupCursorPrefix))
+                types[cursor.name().substr(kGroupCursorPrefix.size())] = "consumer";
+        for (const auto& [name, group] : exchange.services.coordinator.groups())
+            if (group.member_count() != 0) types[name] = group.protocol_type();
+        ListGroupsResponse response;
+        for (const auto& [name, type] : types) response.groups.push_back({name, type});
+        exchange.respond(std::move(response));
+    });
+}
+
+}  // namespace
+
+void handle_find_coordinator(Exchange& exchange, FindCoordinatorRequest request) {
+    if (request.is_for_transaction) {
+        exchange.log_rejection("kafka_unsupported", "transactions are not supported");
+        return exchange.respond(FindCoordinatorResponse{ErrorCode::transactional_id_authorization_failed,
+                                                        "transactions are not supported"});
+    }
+    if (!exchange.may(Permission::read))
+        return exchange.respond(
+            FindCoordinatorResponse{ErrorCode::group_authorization_failed, "the read permission is required"});
+    exchange.await([&exchange](Instant now) {
+        if (!exchange.services.brokers.refresh(now)) return false;
+        const Broker& broker = exchange.services.brokers.coordinator();
+        exchange.respond(FindCoordinatorResponse{ErrorCode::none, {}, broker.id, broker.host, broker.port});
+        return true;
+    });
+}
+
+void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
+    const std::string name = request.group;
+    as_coordinator(exchange, name, [&exchange, request = std::move(request)](ErrorCode error, Instant now) mutable {
+        const auto fail = [&](ErrorCode code) {
+            exchange.respond(JoinGroupResponse{.error = code, .member_id = request.member_id});
+        };
+        if (error != ErrorCode::none) return fail(error);
+        if (request.session_timeout_ms <= 0 || request.session_timeout_ms > kSessionTimeoutMaxMs)
+            return fail(ErrorCode::invalid_session_timeout);
+        if (request.protocols.size() > kGroupProtocolsMax) return fail(ErrorCode::inconsistent_group_protocol);
+        Group* group = exchange.services.coordinator.find_or_create(request.group, request.member_id.empty());
+        if (group == nullptr)
+            exchange.log_rejection("kafka_group_limit", "the limit is 1,000 groups with 10,000 members in total");
+        auto memory = group != nullptr ? charge_request(exchange) : nullptr;
+        if (!memory) return fail(ErrorCode::coordinator_not_available);
+        const std::string client_id = exchange.header.client_id.substr(0, kClientIdBytesMax);
+        const std::string member_id = fmt::format("{}-{:016x}", client_id, exchange.services.random.next());
+        respond_when_decided(
+            exchange,
+            group->join(std::move(request),
+                        {member_id, exchange.header.version >= 4, client_id, exchange.peer, std::move(memory)}, now));
+    });
+}
+
+void handle_sync_group(Exchange& exchange, SyncGroupRequest request) {
+    const std::string name = request.sender.group;
+    as_coordinator(exchange, name, [&exchange, request = std::move(request)](ErrorCode error, Instant now) mutable {
+        if (error != ErrorCode::none) return exchange.respond(SyncGroupResponse{error});
+        Group* group = exchange.services.coordinator.find(request.sender.group);
+        if (group == nullptr) return exchange.respond(SyncGroupResponse{ErrorCode::unknown_member_id});
+        auto memory = charge_request(exchange);
+        if (!memory) return exchange.respond(SyncGroupResponse{ErrorCode::coordinator_not_available});
+        respond_when_decided(exchange, group->sync(std::move(request), std::move(memory), now));
+    });
+}
+
+void handle_heartbeat(Exchange& exchange, HeartbeatRequest request) {
+    as_coordinator(exchange, request.sender.group, [&exchange, request](ErrorCode error, Instant now) {
+        Group* group = exchange.services.coordinator.find(request.sender.group);
+        if (error == ErrorCode::none)
+            error = group != nullptr ? group->heartbeat(request.sender, now) : ErrorCode::unknown_member_id;
+        exchange.respond(HeartbeatResponse{error});
+    });
+}
+
+void handle_leave_group(Exchange& exchange, LeaveGroupRequest request) {
+    as_coordinator(exchange, request.group, [&exchange, request](ErrorCode error, Instant now) {
+        if (error != ErrorCode::none) return exchange.respond(LeaveGroupResponse{error});
+        Group* group = exchange.services.coordinator.find(request.group);
+        const auto leave = [&](const std::string& id, const std::optional<std::string>& instance_id) {
+            return group != nullptr ? group->leave(id, instance_id, now) : ErrorCode::unknown_member_id;
+        };
+        LeaveGroupResponse response{exchange.header.version < 3 ? leave(request.member_id, {}) : ErrorCode::none};
+        for (const auto& [id, instance_id] : request.members)
+            response.members.push_back({id, instance_id, leave(id, instance_id)});
+        exchange.respond(std::move(response));
+    });
+}
+
+void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request) {
+    as_coordinator(exchange, request.sender.group, [&exchange, request](ErrorCode error, Instant now) {
+        Coordinator& coordinator = exchange.services.coordinator;
+        Group* group = coordinator.find(request.sender.group);
+        if (error == ErrorCode::none)
+            error =
+                group != nullptr ? group->check_commit(request.sender, now) : Group().check_commit(request.sender, now);
+        if (error != ErrorCode::none)
+            return respond_to_commit(exchange, {mirror_topics<OffsetCommitResponse>(request.topics)}, error);
+        exchange.look_up(
+            topic_names(request.topics),
+            [&exchange, request, ticket = coordinator.queue_commit(request.sender.group)](
+                const Result<TopicListing>& listing) { commit_offsets(exchange, request, ticket, listing); });
+    });
+}
+
+// The cursors are read linearizably, so any gateway can respond.
+void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request) {
+    if (const ErrorCode error = check_group(exchange, request.group); error != ErrorCode::none)
+        return respond_with_offsets(exchange, request, {}, error);
+    query_cursors(exchange, request.group, [&exchange, request](const QueryResult& result) {
+        if (result) return respond_with_offsets(exchange, request, (*result)->retained(), ErrorCode::none);
+        respond_with_offsets(exchange, request, {}, ErrorCode::not_coordinator);
+    });
+}
+
+// Clients send this request to every broker and merge the responses.
+void handle_list_groups(Exchange& exchange, EmptyRequest) {
+    as_coordinator(exchange, "any", [&exchange](ErrorCode error, Instant) {
+        if (error == ErrorCode::none) return exchange.wait_to_list([&exchange] { list_groups(exchange); });
+        exchange.respond(ListGroupsResponse{error == ErrorCode::coordinator_not_available ? error : ErrorCode::none});
+    });
+}
+
+void handle_describe_groups(Exchange& exchange, GroupsRequest request) {
+    describe_next_group(exchange, {request.groups.begin(), request.groups.end()}, {});
+}
+
+void handle_delete_groups(Exchange& exchange, GroupsRequest request) {
+    const auto response = std::make_shared<DeleteResponse>();
+    for (std::string& name : request.groups) response->results.push_back({std::move(name)});
+    delete_next_group(exchange, response, 0);
+}
+
+}  // namespace raftd::gateway::kafka

@@ -1,0 +1,47 @@
+// The gateway's Kafka listener (docs/kafka.md). It performs no I/O of its own, and shares the gateway's connections to
+// the cluster, its authentication, its quotas and its memory limit. Single-threaded.
+//
+// Read next: connection.cpp (the table of requests), produce_requests.cpp, fetch_requests.cpp and coordinator.h.
+#pragma once
+
+#include "gateway/kafka/backend.h"
+#include "gateway/kafka/brokers.h"
+#include "io/stream.h"
+#include "view/metrics.h"
+
+namespace raftd::gateway::kafka {
+
+/// The configuration of a Listener.
+struct ListenerOptions {
+    io::Stream* streams = nullptr;  // must outlive the listener
+    BrokerOptions brokers = {};
+    std::string http_address = {};  // is logged if a client sends HTTP to the Kafka port
+};
+
+/// Serves the connections of Kafka clients.
+class Listener {
+public:
+    Listener(const Backend& backend, const ListenerOptions& options);
+    ~Listener();
+
+    /// Handles the pending stream events and advances the requests. `woken` is the latest result of TailFanout::run().
+    /// Returns true if a request was started or finished, which may allow other work to proceed.
+    bool run(Instant now, std::span<const TopicId> woken);
+    /// Returns the time at which run() must be called even if no event arrives, or kNever.
+    Instant deadline() const;
+
+    /// Closes the connections that were authenticated with a token that is not in `tokens`.
+    void close_revoked(const conf::Tokens& tokens);
+    /// Closes each connection once its requests are finished. Does not wait for new records or for a rebalance.
+    void stop();
+    /// Returns true if no connection is open.
+    bool is_idle() const;
+    /// Returns the listener's metrics for /metrics.
+    std::vector<view::MetricFamily> metrics() const;
+
+private:
+    struct Impl;
+    std::unique_ptr<Impl> impl_;
+};
+
+}  // namespace raftd::gateway::kafka

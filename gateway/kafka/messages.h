@@ -1,0 +1,657 @@
+// The requests and responses of the Kafka protocol, in the versions that the table in connection.cpp lists. A field
+// that raftd ignores or never varies is described as a constant. Bytes after the last described field are ignored.
+#pragma once
+
+#include "gateway/kafka/codec.h"
+
+namespace raftd::gateway::kafka {
+
+inline constexpr int32_t kNoThrottling = 0, kEmptyArray = 0, kNoOperations = INT32_MIN;
+
+/// The part of a message that concerns the partitions of one topic.
+template <class Partition>
+struct PerTopic {
+    std::string name = {};
+    std::vector<Partition> partitions = {};
+    void describe(Codec& codec) { codec(name, partitions); }
+};
+
+/// Precedes every request, after its 32-bit size.
+struct RequestHeader {
+    int16_t api_key = 0;
+    int16_t version = 0;
+    int32_t correlation_id = 0;
+    std::string client_id = {};
+    void describe(Codec& codec) { codec(api_key, version, correlation_id, client_id); }
+};
+
+// Connections
+
+/// ApiVersions and ListGroups have no parameters.
+struct EmptyRequest {
+    void describe(Codec&) {}
+};
+
+struct ApiVersionsResponse {
+    struct Api {
+        int16_t key = 0;
+        int16_t version_min = 0;
+        int16_t version_max = 0;
+        void describe(Codec& codec) { codec(key, version_min, version_max); }
+    };
+    ErrorCode error = ErrorCode::none;
+    std::vector<Api> apis = {};
+    void describe(Codec& codec) {
+        codec(error, apis);
+        codec.constant(1, kNoThrottling);
+    }
+};
+
+struct SaslHandshakeRequest {
+    std::string mechanism = {};
+    void describe(Codec& codec) { codec(mechanism); }
+};
+
+struct SaslHandshakeResponse {
+    ErrorCode error = ErrorCode::none;
+    std::vector<std::string> mechanisms = {};
+    void describe(Codec& codec) { codec(error, mechanisms); }
+};
+
+struct SaslAuthenticateRequest {
+    Bytes message = {};
+    void describe(Codec& codec) { codec(message); }
+};
+
+struct SaslAuthenticateResponse {
+    ErrorCode error = ErrorCode::none;
+    std::optional<std::string> error_message = {};
+    void describe(Codec& codec) {
+        codec(error, error_message);
+        codec.constant(0, Bytes());     // message
+        codec.constant(1, int64_t{0});  // session lifetime
+    }
+};
+
+// Records
+
+struct InitProducerIdRequest {
+    std::optional<std::string> transactional_id = {};
+    void describe(Codec& codec) {
+        codec(transactional_id);
+        codec.constant(0, int32_t{0});  // transaction timeout
+    }
+};
+
+struct InitProducerIdResponse {
+    ErrorCode error = ErrorCode::none;
+    int64_t producer_id = -1;
+    int16_t producer_epoch = -1;
+    void describe(Codec& codec) {
+        codec.constant(0, kNoThrottling);
+        codec(error, producer_id, producer_epoch);
+    }
+};
+
+struct ProduceRequest {
+    struct Partition {
+        int32_t index = 0;
+        BytesView records = {};
+        void describe(Codec& codec) { codec(index, records); }
+    };
+    std::optional<std::string> transactional_id = {};
+    int16_t acks = -1;
+    std::vector<PerTopic<Partition>> topics = {};
+    void describe(Codec& codec) {
+        codec.since(3, transactional_id);
+        codec(acks);
+        codec.constant(0, int32_t{0});  // timeout
+        codec(topics);
+    }
+};
+
+struct ProduceResponse {
+    struct Partition {
+        int32_t index = 0;
+        ErrorCode error = ErrorCode::none;
+        int64_t base_offset = -1;
+        std::optional<std::string> error_message = {};
+        void describe(Codec& codec) {
+            codec(index, error, base_offset);
+            codec.constant(2, int64_t{-1});  // log append time
+            codec.constant(5, int64_t{0});  // log start offset; the Java client retries some errors forever if it is -1
+            codec.constant(8, kEmptyArray);  // record errors
+            codec.since(8, error_message);
+        }
+    };
+    std::vector<PerTopic<Partition>> topics = {};
+    void describe(Codec& codec) {
+        codec(topics);
+        codec.constant(1, kNoThrottling);
+    }
+};
+
+/// The forgotten topics and the rack ID that follow the topics are not decoded.
+struct FetchRequest {
+    struct Partition {
+        int32_t index = 0;
+        int64_t offset = 0;
+        int32_t max_bytes = INT32_MAX;
+        void describe(Codec& codec) {
+            codec(index);
+            codec.constant(9, int32_t{-1});  // leader epoch
+            codec(offset);
+            codec.constant(5, int64_t{-1});  // log start offset
+            codec(max_bytes);
+        }
+    };
+    int32_t max_wait_ms = 0;
+    int32_t min_bytes = 1;
+    int32_t max_bytes = INT32_MAX;
+    int32_t session_id = 0;
+    std::vector<PerTopic<Partition>> topics = {};
+    void describe(Codec& codec) {
+        codec.constant(0, int32_t{-1});  // replica ID
+        codec(max_wait_ms, min_bytes, max_bytes);
+        codec.constant(0, int8_t{0});  // isolation level
+        codec.since(7, session_id);
+        codec.constant(7, int32_t{-1});  // session epoch
+        codec(topics);
+    }
+};
+
+struct FetchResponse {
+    struct Partition {
+        int32_t index = 0;
+        ErrorCode error = ErrorCode::none;
+        int64_t high_watermark = -1;
+        int64_t last_stable_offset = -1;
+        int64_t log_start_offset = -1;
+        Bytes records = {};
+        void describe(Codec& codec) {
+            codec(index, error, high_watermark, last_stable_offset);
+            codec.since(5, log_start_offset);
+            codec.constant(0, kEmptyArray);   // aborted transactions
+            codec.constant(11, int32_t{-1});  // preferred read replica
+            codec(records);
+        }
+    };
+    ErrorCode error = ErrorCode::none;
+    std::vector<PerTopic<Partition>> topics = {};
+    void describe(Codec& codec) {
+        codec.constant(0, kNoThrottling);
+        codec.since(7, error);
+        codec.constant(7, int32_t{0});  // session ID
+        codec(topics);
+    }
+};
+
+struct ListOffsetsRequest {
+    static constexpr int64_t kLatest = -1, kEarliest = -2;  // special values of `timestamp`
+    struct Partition {
+        int32_t index = 0;
+        int64_t timestamp = kLatest;
+        void describe(Codec& codec) {
+            codec(index);
+            codec.constant(4, int32_t{-1});  // leader epoch
+            codec(timestamp);
+        }
+    };
+    std::vector<PerTopic<Partition>> topics = {};
+    void describe(Codec& codec) {
+        codec.constant(0, int32_t{-1});  // replica ID
+        codec.constant(2, int8_t{0});    // isolation level
+        codec(topics);
+    }
+};
+
+struct ListOffsetsResponse {
+    struct Partition {
+        int32_t index = 0;
+        ErrorCode error = ErrorCode::none;
+        int64_t timestamp = -1;
+        int64_t offset = -1;
+        void describe(Codec& codec) {
+            codec(index, error, timestamp, offset);
+            codec.constant(4, int32_t{-1});  // leader epoch
+        }
+    };
+    std::vector<PerTopic<Partition>> topics = {};
+    void describe(Codec& codec) {
+        codec.constant(2, kNoThrottling);
+        codec(topics);
+    }
+};
+
+// Topics
+
+/// The flags that request authorized operations from version 8 on are not decoded.
+struct MetadataRequest {
+    std::optional<std::vector<std::string>> topics = {};
+    bool allows_creation = true;
+    void describe(Codec& codec) {
+        codec(topics);
+        codec.since(4, allows_creation);
+    }
+};
+
+struct MetadataResponse {
+    struct Node {
+        int32_t id = 0;
+        std::string host = {};
+        int32_t port = 0;
+        void describe(Codec& codec) {
+            codec(id, host, port);
+            codec.constant(1, std::optional<std::string>());  // rack
+        }
+    };
+    struct Partition {
+        ErrorCode error = ErrorCode::none;
+        int32_t index = 0;
+        int32_t leader_id = -1;
+        std::vector<int32_t> replicas = {};  // sent twice, because all replicas are reported as in sync
+        void describe(Codec& codec) {
+            codec(error, index, leader_id);
+            codec.constant(7, int32_t{-1});  // leader epoch
+            codec(replicas, replicas);
+            codec.constant(5, kEmptyArray);  // offline replicas
+        }
+    };
+    struct Topic {
+        ErrorCode error = ErrorCode::none;
+        std::string name = {};
+        bool is_internal = false;
+        std::vector<Partition> partitions = {};
+        void describe(Codec& codec) {
+            codec(error, name);
+            codec.since(1, is_internal);
+            codec(partitions);
+            codec.constant(8, kNoOperations);  // authorized operations
+        }
+    };
+    std::vector<Node> brokers = {};
+    std::string cluster_id = {};
+    int32_t controller_id = -1;
+    std::vector<Topic> topics = {};
+    void describe(Codec& codec) {
+        codec.constant(3, kNoThrottling);
+        codec(brokers);
+        codec.since(2, cluster_id);
+        codec.since(1, controller_id);
+        codec(topics);
+        codec.constant(8, kNoOperations);  // authorized operations
+    }
+};
+
+struct CreateTopicsRequest {
+    struct Assignment {
+        int32_t partition = 0;
+        std::vector<int32_t> brokers = {};
+        void describe(Codec& codec) { codec(partition, brokers); }
+    };
+    struct Config {
+        std::string name = {};
+        std::optional<std::string> value = {};
+        void describe(Codec& codec) { codec(name, value); }
+    };
+    struct Topic {
+        std::string name = {};
+        int32_t partition_count = -1;
+        std::vector<Assignment> assignments = {};
+        std::vector<Config> configs = {};
+        void describe(Codec& codec) {
+            codec(name, partition_count);
+            codec.constant(0, int16_t{-1});  // replication factor
+            codec(assignments, configs);
+        }
+    };
+    std::vector<Topic> topics = {};
+    bool only_validates = false;
+    void describe(Codec& codec) {
+        codec(topics);
+        codec.constant(0, int32_t{0});  // timeout
+        codec(only_validates);
+    }
+};
+
+struct CreateTopicsResponse {
+    struct Topic {
+        std::string name = {};
+        ErrorCode error = ErrorCode::none;
+        std::optional<std::string> error_message = {};
+        void describe(Codec& codec) { codec(name, error, error_message); }
+    };
+    std::vector<Topic> topics = {};
+    void describe(Codec& codec) {
+        codec.constant(0, kNoThrottling);
+        codec(topics);
+    }
+};
+
+struct DeleteTopicsRequest {
+    std::vector<std::string> names = {};
+    void describe(Codec& codec) {
+        codec(names);
+        codec.constant(0, int32_t{0});  // timeout
+    }
+};
+
+/// The response to DeleteTopics and to DeleteGroups.
+struct DeleteResponse {
+    struct Item {
+        std::string name = {};
+        ErrorCode error = ErrorCode::none;
+        void describe(Codec& codec) { codec(name, error); }
+    };
+    std::vector<Item> results = {};
+    void describe(Codec& codec) {
+        codec.constant(0, kNoThrottling);
+        codec(results);
+    }
+};
+
+struct DescribeConfigsRequest {
+    static constexpr int8_t kTopic = 2, kBroker = 4;  // values of `type`
+    struct Item {
+        int8_t type = kTopic;
+        std::string name = {};
+        std::optional<std::vector<std::string>> keys = {};
+        void describe(Codec& codec) { codec(type, name, keys); }
+    };
+    std::vector<Item> resources = {};
+    void describe(Codec& codec) {
+        codec(resources);
+        codec.constant(0, false);  // include synonyms
+    }
+};
+
+struct DescribeConfigsResponse {
+    struct Config {
+        std::string name = {};
+        std::string value = {};
+        void describe(Codec& codec) {
+            codec(name, value);
+            codec.constant(0, true);         // read-only
+            codec.constant(0, int8_t{5});    // source; the default configuration
+            codec.constant(0, false);        // sensitive
+            codec.constant(0, kEmptyArray);  // synonyms
+        }
+    };
+    struct Item {
+        ErrorCode error = ErrorCode::none;
+        std::optional<std::string> error_message = {};
+        int8_t type = 0;
+        std::string name = {};
+        std::vector<Config> configs = {};
+        void describe(Codec& codec) { codec(error, error_message, type, name, configs); }
+    };
+    std::vector<Item> results = {};
+    void describe(Codec& codec) {
+        codec.constant(0, kNoThrottling);
+        codec(results);
+    }
+};
+
+// Consumer groups
+
+struct FindCoordinatorRequest {
+    std::string key = {};
+    bool is_for_transaction = false;
+    void describe(Codec& codec) {
+        codec(key);
+        codec.since(1, is_for_transaction);
+    }
+};
+
+struct FindCoordinatorResponse {
+    ErrorCode error = ErrorCode::none;
+    std::optional<std::string> error_message = {};
+    int32_t node_id = -1;
+    std::string host = {};
+    int32_t port = -1;
+    void describe(Codec& codec) {
+        codec.constant(1, kNoThrottling);
+        codec(error);
+        codec.since(1, error_message);
+        codec(node_id, host, port);
+    }
+};
+
+/// A name with opaque bytes: a protocol with its metadata, or a member ID with its assignment.
+struct NamedBytes {
+    std::string name = {};
+    Bytes bytes = {};
+    bool operator==(const NamedBytes&) const = default;
+    void describe(Codec& codec) { codec(name, bytes); }
+};
+
+struct JoinGroupRequest {
+    std::string group = {};
+    int32_t session_timeout_ms = 0;
+    int32_t rebalance_timeout_ms = -1;
+    std::string member_id = {};
+    std::optional<std::string> instance_id = {};
+    std::string protocol_type = {};
+    std::vector<NamedBytes> protocols = {};
+    void describe(Codec& codec) {
+        codec(group, session_timeout_ms);
+        codec.since(1, rebalance_timeout_ms);
+        codec(member_id);
+        codec.since(5, instance_id);
+        codec(protocol_type, protocols);
+    }
+};
+
+struct JoinGroupResponse {
+    struct Member {
+        std::string id = {};
+        std::optional<std::string> instance_id = {};
+        Bytes metadata = {};
+        void describe(Codec& codec) {
+            codec(id);
+            codec.since(5, instance_id);
+            codec(metadata);
+        }
+    };
+    ErrorCode error = ErrorCode::none;
+    int32_t generation = -1;
+    std::string protocol = {};
+    std::string leader_id = {};
+    std::string member_id = {};
+    std::vector<Member> members = {};
+    void describe(Codec& codec) {
+        codec.constant(2, kNoThrottling);
+        codec(error, generation, protocol, leader_id, member_id, members);
+    }
+};
+
+/// Identifies the sender of a request as a member of one generation of a group.
+struct MemberIdentity {
+    std::string group = {};
+    int32_t generation = -1;
+    std::string member_id = {};
+    std::optional<std::string> instance_id = {};
+    /// `instance_version` is the first version of the enclosing message that has the instance ID.
+    void describe(Codec& codec, int instance_version) {
+        codec(group, generation, member_id);
+        codec.since(instance_version, instance_id);
+    }
+};
+
+struct SyncGroupRequest {
+    MemberIdentity sender = {};
+    std::vector<NamedBytes> assignments = {};
+    void describe(Codec& codec) {
+        sender.describe(codec, 3);
+        codec(assignments);
+    }
+};
+
+struct SyncGroupResponse {
+    ErrorCode error = ErrorCode::none;
+    Bytes assignment = {};
+    void describe(Codec& codec) {
+        codec.constant(1, kNoThrottling);
+        codec(error, assignment);
+    }
+};
+
+struct HeartbeatRequest {
+    MemberIdentity sender = {};
+    void describe(Codec& codec) { sender.describe(codec, 3); }
+};
+
+struct HeartbeatResponse {
+    ErrorCode error = ErrorCode::none;
+    void describe(Codec& codec) {
+        codec.constant(1, kNoThrottling);
+        codec(error);
+    }
+};
+
+struct LeaveGroupRequest {
+    struct Member {
+        std::string id = {};
+        std::optional<std::string> instance_id = {};
+        void describe(Codec& codec) { codec(id, instance_id); }
+    };
+    std::string group = {};
+    std::string member_id = {};
+    std::vector<Member> members = {};
+    void describe(Codec& codec) {
+        codec(group);
+        codec.until(2, member_id);
+        codec.since(3, members);
+    }
+};
+
+struct LeaveGroupResponse {
+    struct Member {
+        std::string id = {};
+        std::optional<std::string> instance_id = {};
+        ErrorCode error = ErrorCode::none;
+        void describe(Codec& codec) { codec(id, instance_id, error); }
+    };
+    ErrorCode error = ErrorCode::none;
+    std::vector<Member> members = {};
+    void describe(Codec& codec) {
+        codec.constant(1, kNoThrottling);
+        codec(error);
+        codec.since(3, members);
+    }
+};
+
+struct OffsetCommitRequest {
+    struct Partition {
+        int32_t index = 0;
+        int64_t offset = 0;
+        void describe(Codec& codec) {
+            codec(index, offset);
+            codec.constant(6, int32_t{-1});                   // leader epoch
+            codec.constant(0, std::optional<std::string>());  // metadata
+        }
+    };
+    MemberIdentity sender = {};
+    int64_t retention_ms = -1;
+    std::vector<PerTopic<Partition>> topics = {};
+    void describe(Codec& codec) {
+        sender.describe(codec, 7);
+        codec.until(4, retention_ms);
+        codec(topics);
+    }
+};
+
+struct OffsetCommitResponse {
+    struct Partition {
+        int32_t index = 0;
+        ErrorCode error = ErrorCode::none;
+        void describe(Codec& codec) { codec(index, error); }
+    };
+    std::vector<PerTopic<Partition>> topics = {};
+    void describe(Codec& codec) {
+        codec.constant(3, kNoThrottling);
+        codec(topics);
+    }
+};
+
+struct OffsetFetchRequest {
+    std::string group = {};
+    std::optional<std::vector<PerTopic<int32_t>>> topics = {};
+    void describe(Codec& codec) { codec(group, topics); }
+};
+
+struct OffsetFetchResponse {
+    struct Partition {
+        int32_t index = 0;
+        int64_t offset = -1;
+        ErrorCode error = ErrorCode::none;
+        void describe(Codec& codec) {
+            codec(index, offset);
+            codec.constant(5, int32_t{-1});    // leader epoch
+            codec.constant(0, std::string());  // metadata
+            codec(error);
+        }
+    };
+    std::vector<PerTopic<Partition>> topics = {};
+    ErrorCode error = ErrorCode::none;
+    void describe(Codec& codec) {
+        codec.constant(3, kNoThrottling);
+        codec(topics);
+        codec.since(2, error);
+    }
+};
+
+/// The request of DescribeGroups and of DeleteGroups.
+struct GroupsRequest {
+    std::vector<std::string> groups = {};
+    void describe(Codec& codec) { codec(groups); }
+};
+
+struct DescribeGroupsResponse {
+    struct Member {
+        std::string id = {};
+        std::optional<std::string> instance_id = {};
+        std::string client_id = {};
+        std::string client_host = {};
+        Bytes metadata = {};
+        Bytes assignment = {};
+        void describe(Codec& codec) {
+            codec(id);
+            codec.since(4, instance_id);
+            codec(client_id, client_host, metadata, assignment);
+        }
+    };
+    struct Item {
+        ErrorCode error = ErrorCode::none;
+        std::string name = {};
+        std::string state = {};
+        std::string protocol_type = {};
+        std::string protocol = {};
+        std::vector<Member> members = {};
+        void describe(Codec& codec) {
+            codec(error, name, state, protocol_type, protocol, members);
+            codec.constant(3, kNoOperations);  // authorized operations
+        }
+    };
+    std::vector<Item> groups = {};
+    void describe(Codec& codec) {
+        codec.constant(1, kNoThrottling);
+        codec(groups);
+    }
+};
+
+struct ListGroupsResponse {
+    struct Item {
+        std::string name = {};
+        std::string protocol_type = {};
+        void describe(Codec& codec) { codec(name, protocol_type); }
+    };
+    ErrorCode error = ErrorCode::none;
+    std::vector<Item> groups = {};
+    void describe(Codec& codec) {
+        codec.constant(1, kNoThrottling);
+        codec(error, groups);
+    }
+};
+
+}  // namespace raftd::gateway::kafka

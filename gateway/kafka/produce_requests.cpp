@@ -1,0 +1,328 @@
+// Produce and InitProducerId. One Kafka record batch becomes one raftd batch.
+//
+// The gateway keeps no durable state for idempotent producers. Each (producer ID, epoch, partition) is a raftd
+// producer, whose record count equals the next Kafka sequence number. A connection opens that producer before its first
+// batch and whenever a sequence number is unexpected. Opening fences the batches that are in flight on other
+// connections, so the returned count is final. If an outcome is unknown, the connection closes, and the client's retry
+// opens the producer.
+#include "base/format.h"
+#include "gateway/kafka/exchange.h"
+#include "gateway/kafka/record_batch.h"
+
+namespace raftd::gateway::kafka {
+namespace {
+
+constexpr uint64_t kSequenceModulus = uint64_t{1} << 31;
+constexpr uint32_t kRememberedBatches = 5;  // as many as a Kafka producer may have in flight
+/// Limits the decoded batches of one request, which compression can make much larger than the request.
+constexpr uint64_t kRequestInFlightBytes = 2u << 20;
+/// A connection forgets its producers when it has this many.
+constexpr size_t kConnectionProducersMax = 4096;
+
+Failure query_failure(const Error& cause) {
+    if (cause.code == Errc::denied) return {ErrorCode::topic_authorization_failed, cause.message};
+    if (cause.reason == Reason::feature_level) return {ErrorCode::unsupported_version, cause.message};
+    return {ErrorCode::not_enough_replicas, cause.message};
+}
+
+/// Returns the error for a batch that was not committed.
+Failure append_failure(const client::AppendResult& result) {
+    const std::string& message = result.error->message;
+    if (result.outcome == client::Outcome::unknown) return {ErrorCode::request_timed_out, message};
+    if (result.refusal == client::Refusal::disk_full) return {ErrorCode::kafka_storage_error, message};
+    if (result.refusal == client::Refusal::too_large) return {ErrorCode::message_too_large, message};
+    if (result.refusal == client::Refusal::no_topic) return {ErrorCode::unknown_topic_or_partition, message};
+    return query_failure(*result.error);
+}
+
+/// Appends the batches of one Produce request in order, and collects their outcomes.
+class Produce {
+public:
+    Produce(Exchange& exchange, const ProduceRequest& request)
+        : exchange_(exchange),
+          client_(exchange.client),
+          queue_(exchange.backend.append_queue),
+          needs_response_(request.acks != 0),
+          response_{mirror_topics<ProduceResponse>(request.topics)},
+          request_bytes_(exchange.usage.held(Resource::upload_bytes)) {
+        for (size_t t = 0; t < request.topics.size(); ++t)
+            for (size_t p = 0; p < request.topics[t].partitions.size(); ++p) {
+                Item& item = items_.emplace_back(Item{response_.topics[t].name, response_.topics[t].partitions[p],
+                                                      request.topics[t].partitions[p].records.data});
+                item.fail(check_request(request, item));
+                if (item.topic_name == kAllTopic || item.has_failed()) continue;
+                item.topic = exchange.backend.session.topics().find_cached(item.partition());
+                if (item.topic == 0) missing_.insert(item.topic_name);
+            }
+    }
+    ~Produce() {
+        for (const Item* item : in_flight_) queue_.abandon(item->ticket);
+    }
+    Produce(const Produce&) = delete;
+    Produce& operator=(const Produce&) = delete;
+
+    static void start(const std::shared_ptr<Produce>& self) {
+        // Only a member can report the size limits, so the first request waits for a lookup in any case.
+        if (self->queue_.limits() == nullptr) self->missing_.emplace(kAllTopic);
+        self->exchange_.look_up(std::move(self->missing_), [self](const Result<TopicListing>& listing) {
+            self->resolve(listing);
+            self->exchange_.await([self](Instant now) { return self->run(now); });
+        });
+    }
+
+private:
+    struct Item {
+        const std::string& topic_name;
+        ProduceResponse::Partition& result;
+        std::string_view records;
+        TopicId topic = 0;
+        std::string producer = {};  // the key in Client::producers; empty without idempotence
+        uint64_t ticket = 0, bytes = 0;
+
+        std::string partition() const { return partition_name(topic_name, static_cast<uint64_t>(result.index)); }
+        bool has_failed() const { return result.error != ErrorCode::none; }
+        void fail(Failure failure) {
+            result.error = failure.code;
+            result.error_message = std::move(failure.message);
+        }
+    };
+
+    Failure check_request(const ProduceRequest& request, const Item& item) const {
+        if (exchange_.header.version < 3)
+            return {ErrorCode::unsupported_for_message_format, "message formats before Kafka 0.11 are not supported"};
+        if (request.transactional_id)
+            return {ErrorCode::transactional_id_authorization_failed, "transactions are not supported"};
+        if (request.acks < -1 || request.acks > 1) return {ErrorCode::invalid_required_acks};
+        if (!exchange_.may(Permission::append))
+            return {ErrorCode::topic_authorization_failed, "the append permission is required"};
+        if (!is_valid_topic_name(item.topic_name)) return {ErrorCode::invalid_topic};
+        if (item.result.index < 0 || (item.topic_name == kAllTopic && item.result.index != 0))
+            return {ErrorCode::unknown_topic_or_partition};
+        return {};
+    }
+
+    void resolve(const Result<TopicListing>& listing) {
+        for (Item& item : items_) {
+            if (item.has_failed()) continue;
+            const TopicListing::Partition* partition =
+                listing ? listing->find(item.topic_name, item.result.index) : nullptr;
+            if (partition != nullptr)
+                item.topic = partition->id;
+            else if (!listing)
+                item.fail(query_failure(listing.error()));
+            else if (item.topic == 0 && item.topic_name != kAllTopic)
+                item.fail({ErrorCode::unknown_topic_or_partition});
+        }
+    }
+
+    bool run(Instant now) {
+        collect_outcomes();
+        for (; next_ < items_.size() && !exchange_.is_finished; ++next_)
+            if (!items_[next_].has_failed() && !submit(items_[next_], now)) return false;
+        if (exchange_.is_finished) return true;
+        if (!std::exchange(exchange_.is_pipelined, true)) {
+            exchange_.release_request();
+            request_bytes_ = 0;
+            update_usage();
+        }
+        if (!in_flight_.empty()) return false;
+        const auto failed = std::ranges::find_if(items_, &Item::has_failed);
+        if (needs_response_)
+            exchange_.respond(std::move(response_));
+        else if (failed == items_.end())
+            exchange_.finish();
+        else  // like Kafka, because the client has no other way to notice the error
+            exchange_.disconnect("kafka_produce",
+                                 fmt::format("error {} with acks=0: {}", static_cast<int>(failed->result.error),
+                                             failed->result.error_message.value_or("no details")));
+        return true;
+    }
+
+    void update_usage() {
+        exchange_.usage.set(Resource::upload_bytes,
+                            request_bytes_ + in_flight_bytes_ + (decoded_ ? decoded_->batch.frame.size() : 0));
+    }
+
+    /// Returns true once the item has been submitted or has its result, and false if it has to wait.
+    bool submit(Item& item, Instant now) {
+        if (!decoded_ && !decode(item, now)) return false;
+        if (decoded_->header.producer_id < 0) {
+            if (client_.series->has_failed) client_.series = std::make_shared<client::BatchSeries>();
+            decoded_->batch.series = client_.series;
+            append(item, std::nullopt);
+        } else if (!submit_idempotent(item, now)) {
+            return false;
+        }
+        decoded_.reset();
+        has_opened_ = has_recent_batches_ = false;
+        update_usage();
+        return true;
+    }
+
+    /// Sets decoded_ and returns true, or returns false if the item has to wait or is invalid.
+    bool decode(Item& item, Instant now) {
+        const client::Limits& limits =
+            queue_.limits() != nullptr ? *queue_.limits() : exchange_.backend.session.pool().limits();
+        if (in_flight_bytes_ >= kRequestInFlightBytes ||
+            !exchange_.usage.acquire(Resource::upload_bytes, decoded_bytes_max(item.records, limits)))
+            return false;
+        DecodedBatch decoded = decode_batch(item.records, limits);
+        item.fail(std::move(decoded.failure));
+        if (!item.has_failed()) decoded_ = std::move(decoded);
+        update_usage();
+        // Invalid batches do not count as in flight, so ending the turn is what limits the time spent on them.
+        if (item.has_failed()) exchange_.wake_at(now);
+        return !item.has_failed();
+    }
+
+    void append(Item& item, const std::optional<client::SequencedAppender::BatchId>& id) {
+        decoded_->batch.topic_id = item.topic;
+        in_flight_bytes_ += item.bytes = decoded_->batch.frame.size();
+        item.ticket = queue_.submit(std::move(decoded_->batch), id, exchange_.caller());
+        in_flight_.push_back(&item);
+    }
+
+    bool submit_idempotent(Item& item, Instant now) {
+        const BatchHeader& header = decoded_->header;
+        // The caller's name keeps one authenticated client from using the producer ID of another.
+        if (item.producer.empty())
+            item.producer =
+                fmt::format("{}{}/{:x}/{}/{}", kKafkaProducerPrefix, exchange_.backend.auth ? exchange_.caller() : "",
+                            header.producer_id, header.producer_epoch, item.topic);
+        ProducerState& state = client_.producers[item.producer];
+        if (query_ && !complete_query(item, state, now)) return false;
+        if (item.has_failed()) return true;
+        const auto sequence = static_cast<uint64_t>(header.base_sequence);
+        const uint64_t behind = (state.records - sequence) % kSequenceModulus;
+        if (state.last.producer != 0 && behind == 0) {
+            ++state.last.sequence;
+            state.records += decoded_->batch.count;
+            append(item, state.last);
+            return true;
+        }
+        for (const ProducerState::Batch& batch : state.recent)
+            if (batch.records_before == state.records - behind && batch.count == decoded_->batch.count) {
+                item.result.base_offset = batch.base_offset;
+                return true;
+            }
+        const bool is_retry = behind <= std::min(state.records, kSequenceModulus / 2);
+        if (!has_opened_ || (is_retry && !has_recent_batches_)) {
+            start_query(item, state, now);
+            return false;
+        }
+        item.fail({is_retry             ? ErrorCode::duplicate_sequence_number
+                   : state.records == 0 ? ErrorCode::unknown_producer_id
+                                        : ErrorCode::out_of_order_sequence_number});
+        return true;
+    }
+
+    /// Opens the producer, or requests its recent batches once it is open. Does nothing while it has to wait.
+    void start_query(const Item& item, const ProducerState& state, Instant now) {
+        if (!exchange_.is_oldest || !in_flight_.empty()) return;  // opening would fence this connection's batches
+        pb::Request request;
+        if (has_opened_) {
+            request.mutable_query_producer()->set_id(state.last.producer);
+            request.mutable_query_producer()->set_sequence(state.last.sequence);
+            request.mutable_query_producer()->set_before(kRememberedBatches - 1);
+        } else {
+            request.mutable_open_producer()->set_name(item.producer);
+            request.set_caller(exchange_.caller());
+            if (client_.producers.size() > kConnectionProducersMax || !client_.charge_state())
+                client_.producers.clear();
+        }
+        query_.emplace(exchange_.backend, exchange_.caller(), request);
+        exchange_.wake_at(now);
+    }
+
+    /// Returns false while the query is in flight. Otherwise updates `state` or fails the item.
+    bool complete_query(Item& item, ProducerState& state, Instant now) {
+        const std::optional<QueryResult> result = query_->poll(now);
+        exchange_.wake_at(query_->deadline());
+        if (!result) return false;
+        query_.reset();
+        if (!*result) {
+            // An earlier attempt of this batch may have been committed, so the error must not claim otherwise.
+            state = {};
+            const Failure failure = query_failure(result->error());
+            item.fail(failure.code == ErrorCode::not_enough_replicas
+                          ? Failure{ErrorCode::request_timed_out, failure.message}
+                          : failure);
+            return true;
+        }
+        const pb::ProducerResponse& producer = (**result)->producer();
+        if (!std::exchange(has_opened_, true)) {
+            state = {{producer.id(), producer.epoch(), producer.last_sequence()}, producer.records()};
+            return true;
+        }
+        has_recent_batches_ = true;
+        uint64_t records = state.records;
+        const auto remember = [&](const pb::SequenceInfo& batch) {
+            const uint64_t first = item.topic != 0 ? batch.position() : batch.lsn_first();
+            state.recent.push_back(
+                {records -= batch.record_count(), batch.record_count(), static_cast<int64_t>(first) - 1});
+        };
+        if (producer.has_sequence()) remember(producer.sequence());
+        std::ranges::for_each(producer.before(), remember);
+        return true;
+    }
+
+    void collect_outcomes() {
+        for (; !in_flight_.empty() && !exchange_.is_finished; in_flight_.pop_front()) {
+            Item& item = *in_flight_.front();
+            const std::optional<client::AppendResult> result = queue_.take_result(item.ticket);
+            if (!result) return;
+            in_flight_bytes_ -= item.bytes;
+            update_usage();
+            if (result->outcome == client::Outcome::committed)
+                item.result.base_offset =
+                    static_cast<int64_t>(item.topic != 0 ? result->first_position : raw(result->first_lsn)) - 1;
+            else
+                on_failure(item, *result);
+        }
+    }
+
+    void on_failure(Item& item, const client::AppendResult& result) {
+        item.fail(append_failure(result));
+        if (result.refusal == client::Refusal::no_topic)
+            exchange_.backend.session.topics().forget(item.partition(), item.topic);
+        if (item.producer.empty()) return;
+        client_.producers.erase(item.producer);
+        if (result.outcome == client::Outcome::unknown || result.refusal == client::Refusal::fenced ||
+            result.refusal == client::Refusal::expired)
+            exchange_.disconnect("kafka_produce", result.error->message);
+    }
+
+    Exchange& exchange_;
+    Client& client_;
+    AppendQueue& queue_;
+    const bool needs_response_;
+    ProduceResponse response_;
+    std::vector<Item> items_;
+    std::set<std::string> missing_;  // the topics to look up
+    std::deque<Item*> in_flight_;
+    uint64_t request_bytes_, in_flight_bytes_ = 0;
+    // The following fields describe the item at `next_`.
+    size_t next_ = 0;
+    std::optional<DecodedBatch> decoded_;
+    std::optional<Query> query_;
+    bool has_opened_ = false, has_recent_batches_ = false;
+};
+
+}  // namespace
+
+void handle_produce(Exchange& exchange, ProduceRequest request) {
+    Produce::start(std::make_shared<Produce>(exchange, request));
+}
+
+void handle_init_producer_id(Exchange& exchange, InitProducerIdRequest request) {
+    if (request.transactional_id) {
+        exchange.log_rejection("kafka_unsupported", "transactions are not supported");
+        return exchange.respond(InitProducerIdResponse{ErrorCode::transactional_id_authorization_failed});
+    }
+    if (!exchange.may(Permission::append))
+        return exchange.respond(InitProducerIdResponse{ErrorCode::cluster_authorization_failed});
+    exchange.respond(
+        InitProducerIdResponse{ErrorCode::none, static_cast<int64_t>(exchange.services.random.next() >> 2), 0});
+}
+
+}  // namespace raftd::gateway::kafka

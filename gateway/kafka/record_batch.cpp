@@ -1,0 +1,175 @@
+#include "gateway/kafka/record_batch.h"
+
+#include <isa-l/crc.h>
+
+#include <bit>
+#include <memory>
+
+#include "base/format.h"
+#include "base/record_metadata.h"
+#include "gateway/kafka/compression.h"
+
+namespace raftd::gateway::kafka {
+namespace {
+
+constexpr int32_t kEncodedRecordBytesMin = 7;
+
+uint32_t batch_crc(std::string_view batch) {
+    const std::string_view covered = batch.substr(BatchHeader::kCrcEnd);
+    return ~crc32_iscsi(reinterpret_cast<unsigned char*>(const_cast<char*>(covered.data())),
+                        static_cast<int>(covered.size()), ~0u);
+}
+
+/// Returns the largest body that a batch with a single record may have.
+uint64_t body_bytes_max(const client::Limits& limits) {
+    return std::max(limits.batch_bytes_max, body_bytes_for(1, limits.record_bytes_max));
+}
+
+Failure too_large_failure(const client::Limits& limits) {
+    return {ErrorCode::message_too_large,
+            fmt::format("the uncompressed batch exceeds batch_bytes_max ({}) or record_bytes_max ({})",
+                        limits.batch_bytes_max, limits.record_bytes_max)};
+}
+
+Failure check_header(std::string_view encoded, const BatchHeader& header) {
+    if (encoded.size() > BatchHeader::kMagicOffset && header.magic < 2)
+        return {ErrorCode::unsupported_for_message_format, "message formats before Kafka 0.11 are not supported"};
+    const int64_t bytes = int64_t{header.length} + int64_t{BatchHeader::kLengthEnd};
+    if (bytes < int64_t{BatchHeader::kBytes} || bytes > std::ssize(encoded) || header.magic != 2)
+        return {ErrorCode::corrupt_message, "the record batch is truncated or has an invalid header"};
+    if (bytes < std::ssize(encoded))
+        return {ErrorCode::invalid_record, "a request may have only one record batch for each partition"};
+    if (header.crc != batch_crc(encoded)) return {ErrorCode::corrupt_message, "the record batch has a wrong checksum"};
+    if ((header.attributes & (BatchHeader::kTransactional | BatchHeader::kControl)) != 0)
+        return {ErrorCode::transactional_id_authorization_failed, "transactions are not supported"};
+    if (header.record_count <= 0 || header.last_offset_delta != header.record_count - 1)
+        return {ErrorCode::invalid_record, "the record count does not match the last offset"};
+    if (header.producer_id >= 0 && (header.producer_epoch < 0 || header.base_sequence < 0))
+        return {ErrorCode::invalid_record, "the batch has a producer ID, but no epoch or sequence number"};
+    return {};
+}
+
+/// Removes the record with `offset_delta` from `input`, appends its metadata to `items`, and returns its value. Returns
+/// std::nullopt if the record is malformed.
+std::optional<std::string_view> take_record(std::string_view& input, int32_t offset_delta, std::string& items) {
+    std::optional<std::string_view> record, value;
+    if (!take_nullable(input, record) || !record || record->empty()) return std::nullopt;
+    std::string_view rest = record->substr(1);  // skips the unused attributes
+    RecordMetadata metadata;
+    const std::optional<uint64_t> time = take_varint(rest);
+    if (!time || take_varint(rest) != to_zigzag(offset_delta) || !take_nullable(rest, metadata.key) ||
+        !take_nullable(rest, value))
+        return std::nullopt;
+    const std::optional<uint64_t> header_count = take_varint(rest);
+    for (metadata.headers = rest; !rest.empty(); ++metadata.header_count)
+        if (!take_header(rest)) return std::nullopt;
+    if (header_count != to_zigzag(metadata.header_count)) return std::nullopt;
+    metadata.time_delta_ms = from_zigzag(*time);
+    metadata.is_null = !value;
+    metadata.encode(items);
+    return value.value_or("");
+}
+
+std::optional<client::Batch> convert_records(const BatchHeader& header, std::string_view input) {
+    if (header.record_count > std::ssize(input) / kEncodedRecordBytesMin) return std::nullopt;
+    std::vector<ByteView> values, metadata;
+    values.reserve(static_cast<size_t>(header.record_count));
+    metadata.reserve(values.capacity());
+    std::string items;
+    items.reserve(input.size());  // an item is smaller than its record, so the views stay valid
+    for (int32_t i = 0; i < header.record_count; ++i) {
+        const size_t start = items.size();
+        const std::optional<std::string_view> value = take_record(input, i, items);
+        if (!value) return std::nullopt;
+        values.push_back(as_bytes(*value));
+        metadata.push_back(as_bytes(std::string_view(items).substr(start)));
+    }
+    if (!input.empty()) return std::nullopt;
+    return client::Batch::encode(values, metadata, header.base_time_ms);
+}
+
+uint64_t zigzag_bytes(int64_t value) { return (static_cast<uint64_t>(std::bit_width(to_zigzag(value) | 1)) + 6) / 7; }
+
+/// Timestamps come from clients, so their sums and differences may overflow.
+int64_t wrapping_add(int64_t a, uint64_t b) { return static_cast<int64_t>(static_cast<uint64_t>(a) + b); }
+
+}  // namespace
+
+uint64_t decoded_bytes_max(std::string_view encoded, const client::Limits& limits) {
+    BatchHeader header;
+    Codec::decoder(encoded)(header);
+    const bool is_compressed = (header.attributes & BatchHeader::kCompressionMask) != 0;
+    return client::Batch::kHeaderBytes + std::min(body_bytes_max(limits), is_compressed ? UINT64_MAX : encoded.size());
+}
+
+DecodedBatch decode_batch(std::string_view encoded, const client::Limits& limits) {
+    BatchHeader header;
+    Codec::decoder(encoded)(header);
+    if (Failure failure = check_header(encoded, header); failure.code != ErrorCode::none) return {std::move(failure)};
+    std::string_view records = encoded.substr(BatchHeader::kBytes);
+    std::unique_ptr<char[]> buffer;
+    if (const auto compression = static_cast<Compression>(header.attributes & BatchHeader::kCompressionMask);
+        compression != Compression::none) {
+        buffer = std::make_unique_for_overwrite<char[]>(body_bytes_max(limits));
+        std::span<char> output(buffer.get(), body_bytes_max(limits));
+        const ErrorCode code = decompress(compression, records, output);
+        if (code == ErrorCode::message_too_large) return {too_large_failure(limits)};
+        if (code != ErrorCode::none) return {{code, "cannot decompress the record batch"}};
+        records = {output.data(), output.size()};
+    }
+    if (records.size() > body_bytes_max(limits)) return {too_large_failure(limits)};
+    std::optional<client::Batch> batch = convert_records(header, records);
+    if (!batch)
+        return {{ErrorCode::invalid_record, "a record is malformed, or the counts or offsets are inconsistent"}};
+    if (batch->record_bytes_max > limits.record_bytes_max ||
+        batch->body_bytes() > (batch->count == 1 ? body_bytes_max(limits) : limits.batch_bytes_max))
+        return {too_large_failure(limits)};
+    return {{}, header, std::move(*batch)};
+}
+
+void seal_batch(BatchHeader header, std::string& batch) {
+    header.length = static_cast<int32_t>(batch.size() - BatchHeader::kLengthEnd);
+    std::string encoded;
+    Codec::encoder(encoded)(header);
+    batch.replace(0, encoded.size(), encoded);
+    patch_int32(batch, BatchHeader::kCrcEnd - 4, batch_crc(batch));
+}
+
+bool RecordBatchWriter::try_add(const client::Record& record, int64_t offset, uint64_t bytes_max) {
+    const std::optional<RecordMetadata> decoded = RecordMetadata::decode(record.metadata);
+    const RecordMetadata metadata = decoded.value_or(RecordMetadata());
+    const int64_t time_ms = decoded ? wrapping_add(record.base_time_ms, static_cast<uint64_t>(metadata.time_delta_ms))
+                                    : static_cast<int64_t>(record.timestamp_ms);
+    if (bytes_.empty()) header_ = {.base_offset = offset, .base_time_ms = time_ms};
+    const int64_t time_delta = wrapping_add(time_ms, 0 - static_cast<uint64_t>(header_.base_time_ms));
+    const std::string_view key = metadata.key.value_or(""), value = as_text(record.data);
+    const int64_t key_length = metadata.key ? std::ssize(key) : -1;
+    const int64_t value_length = metadata.is_null && value.empty() ? -1 : std::ssize(value);
+    const uint64_t length = 1 + zigzag_bytes(time_delta) + zigzag_bytes(header_.record_count) +
+                            zigzag_bytes(key_length) + key.size() + zigzag_bytes(value_length) + value.size() +
+                            zigzag_bytes(metadata.header_count) + metadata.headers.size();
+    const uint64_t start = std::max(bytes_.size(), BatchHeader::kBytes);
+    if (start + zigzag_bytes(static_cast<int64_t>(length)) + length > bytes_max) return false;
+    bytes_.resize(start);
+    const auto put = [this](int64_t number) { put_varint(bytes_, to_zigzag(number)); };
+    put(static_cast<int64_t>(length));
+    put(0);  // attributes
+    put(time_delta);
+    put(header_.record_count);
+    put(key_length);
+    bytes_ += key;
+    put(value_length);
+    bytes_ += value;
+    put(metadata.header_count);
+    bytes_ += metadata.headers;
+    header_.last_offset_delta = header_.record_count++;
+    header_.max_time_ms = std::max(header_.max_time_ms, time_ms);
+    return true;
+}
+
+std::string RecordBatchWriter::finish() {
+    if (!bytes_.empty()) seal_batch(header_, bytes_);
+    return std::move(bytes_);
+}
+
+}  // namespace raftd::gateway::kafka

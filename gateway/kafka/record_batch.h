@@ -1,0 +1,66 @@
+// Converts between Kafka record batches (message format version 2) and raftd batches. A Kafka record's value becomes
+// the record. Its key, headers, null marker and timestamp become the record's metadata (base/record_metadata.h).
+#pragma once
+
+#include "client/batch.h"
+#include "client/types.h"
+#include "gateway/kafka/codec.h"
+
+namespace raftd::gateway::kafka {
+
+/// The fixed-size start of a record batch.
+struct BatchHeader {
+    static constexpr size_t kBytes = 61;
+    static constexpr size_t kLengthEnd = 12, kMagicOffset = 16, kCrcEnd = 21;           // offsets of fields
+    static constexpr int16_t kCompressionMask = 7, kTransactional = 16, kControl = 32;  // in `attributes`
+
+    int64_t base_offset = 0;
+    int32_t length = 0;  // of the bytes after this field
+    int8_t magic = 2;
+    uint32_t crc = 0;  // CRC32C of the bytes after this field
+    int16_t attributes = 0;
+    int32_t last_offset_delta = 0;
+    int64_t base_time_ms = 0, max_time_ms = INT64_MIN;
+    int64_t producer_id = -1;  // negative unless the producer is idempotent
+    int16_t producer_epoch = -1;
+    int32_t base_sequence = -1, record_count = 0;
+
+    void describe(Codec& codec) {
+        codec(base_offset, length);
+        codec.constant(0, int32_t{-1});  // leader epoch
+        codec(magic, crc, attributes, last_offset_delta, base_time_ms, max_time_ms, producer_id, producer_epoch,
+              base_sequence, record_count);
+    }
+};
+
+/// A record batch from a producer, converted for appending.
+struct DecodedBatch {
+    Failure failure = {};  // if set, the other fields are meaningless
+    BatchHeader header = {};
+    client::Batch batch = {};
+};
+
+/// Returns an upper bound on the size of the batch that decode_batch() returns for `encoded`.
+uint64_t decoded_bytes_max(std::string_view encoded, const client::Limits& limits);
+/// Validates and converts `encoded`, which must hold exactly one record batch. Decompression stops at `limits`.
+DecodedBatch decode_batch(std::string_view encoded, const client::Limits& limits);
+/// Writes `header`, with the correct length and checksum, over the first BatchHeader::kBytes of `batch`. The rest of
+/// `batch` must already contain the records.
+void seal_batch(BatchHeader header, std::string& batch);
+
+/// Encodes consecutive records as one uncompressed record batch.
+class RecordBatchWriter {
+public:
+    /// Adds `record` at `offset` and returns true, unless the batch would then be larger than `bytes_max`.
+    bool try_add(const client::Record& record, int64_t offset, uint64_t bytes_max);
+    /// Returns the size of the batch, which is 0 without records.
+    uint64_t size() const { return bytes_.size(); }
+    /// Returns the encoded batch, or an empty string if no record was added. The builder must not be used afterward.
+    std::string finish();
+
+private:
+    BatchHeader header_;
+    std::string bytes_;
+};
+
+}  // namespace raftd::gateway::kafka

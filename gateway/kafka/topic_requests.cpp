@@ -1,0 +1,313 @@
+// Metadata, CreateTopics, DeleteTopics and DescribeConfigs. The partitions of the Kafka topic `t` are the raftd topics
+// t, t:1, t:2 and so on, up to the first name that does not exist.
+#include <charconv>
+
+#include "base/format.h"
+#include "gateway/kafka/exchange.h"
+
+namespace raftd::gateway::kafka {
+namespace {
+
+constexpr size_t kDescribedResourcesMax = 1024;
+
+Failure admin_failure(const Error& cause) {
+    const ErrorCode code = cause.code == Errc::denied              ? ErrorCode::topic_authorization_failed
+                           : cause.reason == Reason::topic_exists  ? ErrorCode::topic_already_exists
+                           : cause.reason == Reason::topic_limit   ? ErrorCode::policy_violation
+                           : cause.reason == Reason::feature_level ? ErrorCode::unsupported_version
+                                                                   : ErrorCode::request_timed_out;
+    return {code, cause.hint.empty() ? cause.message : cause.message + "; hint: " + cause.hint};
+}
+
+/// Returns the IDs of the members, which all store every partition.
+std::vector<int32_t> replica_ids(const Exchange& exchange) {
+    std::set<int32_t> ids;
+    for (const client::ConnectionPool::Link& link : exchange.backend.session.pool().links())
+        if (link.id != NodeId{}) ids.insert(static_cast<int32_t>(raw(link.id)));
+    return {ids.begin(), ids.end()};
+}
+
+/// What a Metadata response says about a topic.
+struct TopicSummary {
+    ErrorCode error = ErrorCode::none;
+    size_t partitions = 0;
+};
+using TopicSummaries = std::map<std::string, TopicSummary>;
+
+void send_metadata(Exchange& exchange, const TopicSummaries& topics) {
+    const Brokers& brokers = exchange.services.brokers;
+    const std::optional<ClusterId>& cluster = exchange.backend.session.pool().cluster();
+    MetadataResponse response{.cluster_id = to_hex(*cluster), .controller_id = brokers.self().id};
+    for (const Broker& broker : brokers.reachable()) response.brokers.push_back({broker.id, broker.host, broker.port});
+    const std::vector<int32_t> replicas = replica_ids(exchange);
+    for (const auto& [name, topic] : topics) {
+        response.topics.push_back({topic.error, name, name == kAllTopic});
+        for (size_t index = 0; index < topic.partitions; ++index)
+            response.topics.back().partitions.push_back(
+                {ErrorCode::none, static_cast<int32_t>(index), brokers.leader_of(name, index).id, replicas});
+    }
+    exchange.respond(std::move(response));
+}
+
+/// A gateway without a leader may be partitioned from the other gateways too. Its response would then replace the
+/// client's list of brokers with this gateway alone, so it closes the connection and lets the client try another.
+void fail_metadata(Exchange& exchange, TopicSummaries topics, const Error& cause) {
+    const Failure failure = admin_failure(cause);
+    if (failure.code == ErrorCode::request_timed_out) return exchange.disconnect("kafka_unavailable", cause.message);
+    exchange.log_rejection("kafka_topic", *failure.message);
+    for (auto& [name, topic] : topics)
+        if (topic.error == ErrorCode::none && topic.partitions == 0) topic.error = failure.code;
+    send_metadata(exchange, topics);
+}
+
+/// Adds the pages of the topic list that follow the name `after` to `partitions`, and then responds.
+void list_all_topics(Exchange& exchange, const std::string& after,
+                     std::set<std::pair<std::string, int32_t>> partitions) {
+    pb::Request request;
+    request.mutable_get_topics()->set_after(after);
+    exchange.query(request, [&exchange, partitions = std::move(partitions)](const QueryResult& result) mutable {
+        if (!result) return fail_metadata(exchange, {}, result.error());
+        const pb::Topics& page = (*result)->topics();
+        for (const pb::TopicInfo& info : page.topics())
+            if (auto partition = split_partition_name(info.name())) partitions.insert(std::move(*partition));
+        if (page.more()) return list_all_topics(exchange, page.topics().rbegin()->name(), std::move(partitions));
+        TopicSummaries topics{{std::string(kAllTopic), {.partitions = 1}}};
+        for (; !partitions.empty(); partitions.erase(partitions.begin())) {
+            const auto& [name, index] = *partitions.begin();
+            const auto topic = index == 0 ? topics.try_emplace(name).first : topics.find(name);
+            if (topic != topics.end() && topic->second.partitions == static_cast<size_t>(index))
+                ++topic->second.partitions;
+        }
+        send_metadata(exchange, topics);
+    });
+}
+
+void add_partition_names(pb::Request& request, const std::string& topic, uint64_t count) {
+    for (uint64_t index = 0; index < count; ++index)
+        request.mutable_create_topics()->add_names(partition_name(topic, index));
+}
+
+/// Looks up the topics that have no error yet, creates the missing ones if `may_create` is true, and then responds.
+void describe_topics(Exchange& exchange, TopicSummaries topics, bool may_create) {
+    std::set<std::string> names{std::string(kAllTopic)};  // so that only a gateway with a leader responds
+    for (const auto& [name, topic] : topics)
+        if (topic.error == ErrorCode::none) names.insert(name);
+    exchange.look_up(std::move(names), [&exchange, topics = std::move(topics),
+                                        may_create](const Result<TopicListing>& listing) mutable {
+        if (!listing) return fail_metadata(exchange, std::move(topics), listing.error());
+        const uint64_t count = exchange.backend.settings.kafka_partitions;
+        pb::Request creation;
+        for (auto& [name, topic] : topics) {
+            if (topic.error != ErrorCode::none) continue;
+            if (const auto found = listing->topics.find(name); found != listing->topics.end())
+                topic.partitions = found->second.size();
+            else if (!may_create)
+                topic.error = ErrorCode::unknown_topic_or_partition;
+            else if (static_cast<uint64_t>(creation.create_topics().names_size()) + count <= kTopicsPerCommandMax)
+                add_partition_names(creation, name, count);
+            else
+                topic.error = ErrorCode::leader_not_available;  // the client's retry creates the topic
+        }
+        if (!creation.has_create_topics()) return send_metadata(exchange, topics);
+        exchange.query(creation, [&exchange, topics = std::move(topics)](const QueryResult& created) {
+            created ? describe_topics(exchange, topics, false) : fail_metadata(exchange, topics, created.error());
+        });
+    });
+}
+
+/// Returns Kafka's notation for a retention limit, in which -1 means no limit.
+int64_t to_kafka_limit(uint64_t limit) { return limit == 0 ? -1 : static_cast<int64_t>(limit); }
+
+/// Rejects the settings that would promise something that the cluster does not do. Other settings are ignored.
+Failure check_config(const CreateTopicsRequest::Config& config, const QueryResult& retention) {
+    const std::string value = config.value.value_or("");
+    if (config.name == "cleanup.policy" && config.value && value != "delete")
+        return {ErrorCode::invalid_config, "log compaction is not supported; cleanup.policy must be delete"};
+    if (config.name == "message.timestamp.type" && config.value && value != "CreateTime")
+        return {ErrorCode::invalid_config, "message.timestamp.type must be CreateTime"};
+    if (!config.value || (config.name != "retention.ms" && config.name != "retention.bytes")) return {};
+    int64_t requested = 0;
+    const auto [end, problem] = std::from_chars(value.data(), value.data() + value.size(), requested);
+    if (problem != std::errc() || end != value.data() + value.size())
+        return {ErrorCode::invalid_config, config.name + " must be an integer"};
+    if (!retention) return admin_failure(retention.error());
+    const pb::RetentionInfo& policy = (*retention)->retained();
+    const int64_t kept = to_kafka_limit(config.name == "retention.ms" ? policy.age_ms() : policy.bytes());
+    if (kept < 0 || (requested >= 0 && requested <= kept)) return {};
+    return {ErrorCode::policy_violation,
+            fmt::format("{} may be at most {}, because retention applies to the entire log; see raftctl retention",
+                        config.name, kept)};
+}
+
+int64_t partition_count(const Exchange& exchange, const CreateTopicsRequest::Topic& topic) {
+    if (!topic.assignments.empty()) return std::ssize(topic.assignments);
+    return topic.partition_count == -1 ? static_cast<int64_t>(exchange.backend.settings.kafka_partitions)
+                                       : topic.partition_count;
+}
+
+Failure check_creation(const Exchange& exchange, const CreateTopicsRequest::Topic& topic,
+                       const QueryResult& retention) {
+    if (!exchange.may(Permission::append))
+        return {ErrorCode::topic_authorization_failed, "the append permission is required"};
+    if (topic.name == kAllTopic) return {ErrorCode::topic_already_exists};
+    if (!is_valid_topic_name(topic.name))
+        return {ErrorCode::invalid_topic, "a name has up to 249 letters, digits and . _ - and must not start with __"};
+    if (const int64_t count = partition_count(exchange, topic); count < 1 || count > int64_t{kTopicsPerCommandMax})
+        return {ErrorCode::invalid_partitions, fmt::format("a topic has 1 to {} partitions", kTopicsPerCommandMax)};
+    for (const CreateTopicsRequest::Config& config : topic.configs)
+        if (Failure failure = check_config(config, retention); failure.code != ErrorCode::none) return failure;
+    return {};
+}
+
+/// Handles the first topic of `request` that `response` lacks, and continues with the other topics.
+void create_next_topic(Exchange& exchange, CreateTopicsRequest request, QueryResult retention,
+                       CreateTopicsResponse response) {
+    while (response.topics.size() < request.topics.size()) {
+        const CreateTopicsRequest::Topic& topic = request.topics[response.topics.size()];
+        const Failure failure = check_creation(exchange, topic, retention);
+        response.topics.push_back({topic.name, failure.code, failure.message});
+        if (failure.code != ErrorCode::none) continue;
+        pb::Request message;
+        if (request.only_validates) {
+            message.mutable_get_topics()->add_names(topic.name);
+        } else {
+            add_partition_names(message, topic.name, static_cast<uint64_t>(partition_count(exchange, topic)));
+            message.mutable_create_topics()->set_is_exclusive(true);
+        }
+        return exchange.query(message, [&exchange, request = std::move(request), retention,
+                                        response = std::move(response)](const QueryResult& result) mutable {
+            const bool exists = result && request.only_validates && !(*result)->topics().topics().empty();
+            const Failure outcome = !result ? admin_failure(result.error())
+                                            : Failure{exists ? ErrorCode::topic_already_exists : ErrorCode::none};
+            response.topics.back().error = outcome.code;
+            response.topics.back().error_message = outcome.message;
+            create_next_topic(exchange, std::move(request), retention, std::move(response));
+        });
+    }
+    exchange.respond(std::move(response));
+}
+
+/// Handles the first topic of `request` that `response` lacks, and continues with the other topics.
+void delete_next_topic(Exchange& exchange, DeleteTopicsRequest request, TopicListing listing, DeleteResponse response) {
+    while (response.results.size() < request.names.size()) {
+        const std::string& name = request.names[response.results.size()];
+        const auto found = listing.topics.extract(name);
+        const ErrorCode error = !exchange.may(Permission::admin) || name == kAllTopic
+                                    ? ErrorCode::topic_authorization_failed
+                                : found ? ErrorCode::none
+                                        : ErrorCode::unknown_topic_or_partition;
+        response.results.push_back({name, error});
+        if (error != ErrorCode::none) continue;
+        pb::Request message;
+        for (uint64_t index = 0; const TopicListing::Partition& partition : found.mapped()) {
+            message.mutable_delete_topics()->add_topics()->set_id(partition.id);
+            exchange.backend.session.topics().forget(partition_name(name, index++), partition.id);
+        }
+        return exchange.query(message, [&exchange, request = std::move(request), listing = std::move(listing),
+                                        response = std::move(response)](const QueryResult& result) mutable {
+            if (!result) response.results.back().error = admin_failure(result.error()).code;
+            delete_next_topic(exchange, std::move(request), std::move(listing), std::move(response));
+        });
+    }
+    exchange.respond(std::move(response));
+}
+
+/// Returns the cluster's settings under their Kafka names.
+std::vector<DescribeConfigsResponse::Config> list_configs(const Exchange& exchange, bool is_topic,
+                                                          const pb::RetentionInfo& policy) {
+    const std::string age = std::to_string(to_kafka_limit(policy.age_ms())),
+                      bytes = std::to_string(to_kafka_limit(policy.bytes()));
+    const std::string batch_bytes = std::to_string(exchange.backend.session.pool().limits().batch_bytes_max);
+    if (is_topic)
+        return {{"cleanup.policy", "delete"},       {"compression.type", "uncompressed"},
+                {"max.message.bytes", batch_bytes}, {"message.timestamp.type", "CreateTime"},
+                {"retention.bytes", bytes},         {"retention.ms", age}};
+    return {{"auto.create.topics.enable", "true"},
+            {"log.cleanup.policy", "delete"},
+            {"log.retention.bytes", bytes},
+            {"log.retention.ms", age},
+            {"message.max.bytes", batch_bytes},
+            {"num.partitions", std::to_string(exchange.backend.settings.kafka_partitions)}};
+}
+
+DescribeConfigsResponse::Item describe_resource(const Exchange& exchange, const DescribeConfigsRequest::Item& resource,
+                                                const Result<TopicListing>& listing, const QueryResult& retention) {
+    const bool is_topic = resource.type == DescribeConfigsRequest::kTopic;
+    Failure failure;
+    if (!exchange.may(Permission::read))
+        failure = {is_topic ? ErrorCode::topic_authorization_failed : ErrorCode::cluster_authorization_failed};
+    else if (!is_topic && resource.type != DescribeConfigsRequest::kBroker)
+        failure = {ErrorCode::invalid_request, "only topics and brokers have settings"};
+    else if (!listing || !retention)
+        failure = admin_failure(!listing ? listing.error() : retention.error());
+    else if (is_topic && listing->find(resource.name, 0) == nullptr)
+        failure = {ErrorCode::unknown_topic_or_partition};
+    DescribeConfigsResponse::Item item{failure.code, failure.message, resource.type, resource.name};
+    if (failure.code == ErrorCode::none) item.configs = list_configs(exchange, is_topic, (*retention)->retained());
+    if (resource.keys && !resource.keys->empty())
+        std::erase_if(item.configs,
+                      [&](const auto& config) { return std::ranges::count(*resource.keys, config.name) == 0; });
+    return item;
+}
+
+pb::Request retention_request() {
+    pb::Request request;
+    request.mutable_retention();
+    return request;
+}
+
+}  // namespace
+
+void handle_metadata(Exchange& exchange, MetadataRequest request) {
+    exchange.await([&exchange, request = std::move(request)](Instant now) {
+        if (!exchange.services.brokers.refresh(now)) return false;
+        const bool may_read = exchange.may(Permission::read), may_append = exchange.may(Permission::append);
+        const bool is_list = !request.topics || (exchange.header.version == 0 && request.topics->empty());
+        TopicSummaries topics;
+        for (const std::string& name : request.topics.value_or(std::vector<std::string>()))
+            topics[name].error = !may_read && !may_append     ? ErrorCode::topic_authorization_failed
+                                 : !is_valid_topic_name(name) ? ErrorCode::invalid_topic
+                                                              : ErrorCode::none;
+        if (is_list && may_read)
+            exchange.wait_to_list([&exchange] { list_all_topics(exchange, "", {}); });
+        else
+            describe_topics(exchange, std::move(topics), request.allows_creation && may_append);
+        return true;
+    });
+}
+
+void handle_create_topics(Exchange& exchange, CreateTopicsRequest request) {
+    exchange.query(retention_request(),
+                   [&exchange, request = std::move(request)](const QueryResult& retention) mutable {
+                       create_next_topic(exchange, std::move(request), retention, {});
+                   });
+}
+
+void handle_delete_topics(Exchange& exchange, DeleteTopicsRequest request) {
+    std::set<std::string> names(request.names.begin(), request.names.end());
+    exchange.look_up(std::move(names), [&exchange, request = std::move(request)](const Result<TopicListing>& listing) {
+        if (listing) return delete_next_topic(exchange, request, *listing, {});
+        DeleteResponse response;
+        for (const std::string& name : request.names)
+            response.results.push_back({name, admin_failure(listing.error()).code});
+        exchange.respond(std::move(response));
+    });
+}
+
+void handle_describe_configs(Exchange& exchange, DescribeConfigsRequest request) {
+    if (request.resources.size() > kDescribedResourcesMax)
+        return exchange.disconnect("kafka_too_large",
+                                   fmt::format("the request names more than {} resources", kDescribedResourcesMax));
+    std::set<std::string> names;
+    for (const DescribeConfigsRequest::Item& resource : request.resources) names.insert(resource.name);
+    exchange.look_up(std::move(names), [&exchange, request = std::move(request)](const Result<TopicListing>& listing) {
+        exchange.query(retention_request(), [&exchange, request, listing](const QueryResult& retention) {
+            DescribeConfigsResponse response;
+            for (const DescribeConfigsRequest::Item& resource : request.resources)
+                response.results.push_back(describe_resource(exchange, resource, listing, retention));
+            exchange.respond(std::move(response));
+        });
+    });
+}
+
+}  // namespace raftd::gateway::kafka
