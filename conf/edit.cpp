@@ -6,6 +6,7 @@
 #include <set>
 
 #include "base/format.h"
+#include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
 
@@ -57,7 +58,8 @@ public:
         if (differs("role", before.learner != desired.learner)) set(block, "role", role);
         if (differs("priority", before.priority != desired.priority)) set(block, "priority", priority);
         if (before.data != desired.data) set(block, "data", toml_quote(desired.data));
-        if (before.http != desired.http) set(block, "http", toml_quote(desired.http));
+        for (const ListenerKey& key : kListenerKeys)
+            if (before.*key.address != desired.*key.address) set(block, key.name, toml_quote(desired.*key.address));
     }
 
     /// Removes the block and the blank lines before it. Keeps the comments that precede the next block.

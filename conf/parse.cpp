@@ -219,8 +219,8 @@ MemberSpec read_member(TableReader& reader) {
     member.priority = static_cast<uint8_t>(reader.read_number("priority", 0, 255, 0));
     member.data = reader.read_string("data", false);
     member.http = reader.read_address("http", false, kHttpOff);
-    member.kafka = reader.read_address("kafka", false);
-    if (!member.kafka.empty() && !has_gateway(member))
+    member.kafka = reader.read_address("kafka", false, kHttpOff);
+    if (has_kafka_listener(member) && !has_gateway(member))
         reader.report_error("kafka", "requires an `http` address, because the member's gateway serves Kafka clients");
     return member;
 }
@@ -274,8 +274,9 @@ void read_members(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
         if (has_gateway(member))
             uniqueness.check(reader, "http", gateway_scope(member, member.http), member.http,
                              "the http address" + owner_suffix);
-        uniqueness.check(reader, "kafka", gateway_scope(member, member.kafka), member.kafka,
-                         "the kafka address" + owner_suffix);
+        if (has_kafka_listener(member))
+            uniqueness.check(reader, "kafka", gateway_scope(member, member.kafka), member.kafka,
+                             "the kafka address" + owner_suffix);
         voters += !member.learner;
         spec.members.push_back(std::move(member));
     }

@@ -69,7 +69,7 @@ Result<Arguments> apply_member_config(Arguments arguments) {
                      fmt::format("member {} has no `http` address in {}", settings.name, arguments.cluster),
                      fmt::format("raftctl member set {} --http HOST:PORT", settings.name));
     arguments.listen = member->http;
-    if (arguments.kafka.empty()) arguments.kafka = member->kafka;
+    if (arguments.kafka.empty() && conf::has_kafka_listener(*member)) arguments.kafka = member->kafka;
     return arguments;
 }
 

@@ -14,7 +14,6 @@
 #include "cli/local/launch.h"
 #include "cli/local/preflight.h"
 #include "cli/local/stop_members.h"
-#include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "io/asio/health_probe.h"
@@ -43,6 +42,12 @@ std::string gateway_url(const LocalMember& member) {
     if (conf::is_wildcard_host(address->host) && holder && !holder->hosts.empty())
         address->host = holder->hosts.front();
     return "https://" + conf::format_host_port(*address);
+}
+
+void add_addresses(const LocatedCluster& cluster, const LocalMember& member, GatewayAddresses& addresses) {
+    addresses.urls.push_back(gateway_url(member));
+    if (const auto kafka = view::locate_listener(member.spec, member.spec.kafka, cluster.dir))
+        addresses.kafka_brokers.push_back(conf::format_host_port(kafka->address));
 }
 
 /// Runs the health checks in parallel and records their results. `timeout_of` returns the timeout for a
@@ -74,7 +79,11 @@ bool is_bound_to(pid_t pid, const std::string& address) {
            });
 }
 
-bool is_gateway_listening(const LocalMember& member) { return actual_http_address(member) == member.spec.http; }
+bool is_gateway_listening(const LocalMember& member) {
+    return std::ranges::all_of(conf::kListenerKeys, [&](const conf::ListenerKey& key) {
+        return actual_listener_address(member, key) == key.value_or_off(member.spec);
+    });
+}
 
 /// Waits for systemd, which starts the gateway of a service once the member is ready.
 bool wait_for_systemd_gateway(const LocatedCluster& cluster, const LocalMember& member) {
@@ -122,7 +131,7 @@ Result<std::vector<std::string>> prepare_gateway(const Context& context, const L
     const LocalMember gateway = gateway_process_of(member);
     TRY(program, find_program(gateway.program));
     // Keep the running gateway if its replacement would be unable to start.
-    if (running_pid(gateway) != 0) TRY_VOID(check_gateway_address(cluster, member.spec, member.spec.http));
+    if (running_pid(gateway) != 0) TRY_VOID(check_gateway_addresses(cluster, member.spec));
     TRY_VOID(provide_gateway_certificate(context, cluster, member));
     TRY_VOID(stop_members(context, {gateway}));
     wait_for_orphan(gateway);
@@ -171,9 +180,9 @@ std::vector<LocalMember> local_members_named(const LocatedCluster& cluster, cons
 
 }  // namespace
 
-GatewayUrls start_gateways(const Context& context, const LocatedCluster& cluster, const std::vector<std::string>& names,
-                           const std::vector<std::string>& running) {
-    GatewayUrls urls;
+GatewayAddresses start_gateways(const Context& context, const LocatedCluster& cluster,
+                                const std::vector<std::string>& names, const std::vector<std::string>& running) {
+    GatewayAddresses addresses;
     for (const LocalMember& member : local_members_named(cluster, names)) {
         if (!conf::has_gateway(member.spec)) continue;
         if (!is_gateway_serving(cluster, member) && !wait_for_systemd_gateway(cluster, member)) {
@@ -181,15 +190,15 @@ GatewayUrls start_gateways(const Context& context, const LocatedCluster& cluster
             if (std::ranges::find(running, member.spec.name) != running.end())
                 print_note(context, "started the gateway for " + member.spec.name);
         }
-        urls.push_back(gateway_url(member));
+        add_addresses(cluster, member, addresses);
     }
-    return urls;
+    return addresses;
 }
 
-void print_gateway_urls(const Context& context, const GatewayUrls& urls) {
-    std::string line;
-    for (const std::string& url : urls) line += " " + url;
-    if (!line.empty()) print_note(context, "also over HTTP:" + line);
+void print_gateway_addresses(const Context& context, const GatewayAddresses& addresses) {
+    if (!addresses.urls.empty()) print_note(context, fmt::format("also over HTTP: {}", fmt::join(addresses.urls, " ")));
+    if (!addresses.kafka_brokers.empty())
+        print_note(context, fmt::format("Kafka brokers: {}", fmt::join(addresses.kafka_brokers, ",")));
 }
 
 void supervise_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
@@ -205,19 +214,19 @@ void reconcile_gateways(const Context& context, LocatedCluster cluster, const st
     auto spec = conf::load_cluster_spec(cluster.file);
     if (!spec) return;
     cluster.spec = std::move(*spec);
-    GatewayUrls started;
+    GatewayAddresses started;
     for (const LocalMember& member : local_members_named(cluster, names)) {
         if (running_pid(member) == 0) continue;
         if (conf::has_gateway(member.spec)) {
             if (!is_gateway_serving(cluster, member) &&
                 warn_if_failed(context, member, start_gateway(context, cluster, member)))
-                started.push_back(gateway_url(member));
+                add_addresses(cluster, member, started);
         } else if (running_pid(gateway_process_of(member)) != 0 &&
                    warn_if_failed(context, member, stop_gateways(context, {member}))) {
             print_note(context, "stopped the gateway for " + member.spec.name);
         }
     }
-    print_gateway_urls(context, started);
+    print_gateway_addresses(context, started);
 }
 
 Result<std::vector<std::string>> stop_gateways(const Context& context, const std::vector<LocalMember>& members,
@@ -236,17 +245,20 @@ bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member
     return !gateways.empty() && gateways.front().state == GatewayView::State::up;
 }
 
-std::string actual_http_address(const LocalMember& member) {
+std::string actual_listener_address(const LocalMember& member, const conf::ListenerKey& key) {
+    const std::string configured = key.value_or_off(member.spec);
     const pid_t pid = running_pid(gateway_process_of(member));
     if (pid == 0) return conf::kHttpOff;
-    if (pid < 0) return conf::has_gateway(member.spec) ? member.spec.http : "unknown";
-    if (is_bound_to(pid, member.spec.http)) return member.spec.http;
-    const std::string address = listening_address(pid);
-    return address.empty() ? "starting" : address;
+    const bool is_http = key.address == &conf::MemberSpec::http;
+    if (pid < 0) return is_http && !conf::has_gateway(member.spec) ? "unknown" : configured;
+    if (is_bound_to(pid, configured)) return configured;
+    const std::vector<std::string> addresses = listening_addresses(pid);  // the HTTP listener is opened first
+    if (is_http) return addresses.empty() ? "starting" : addresses.front();
+    return addresses.size() < 2 ? conf::kHttpOff : addresses.back();
 }
 
 Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::MemberSpec& member,
-                                   const std::string& address) {
+                                   const conf::ListenerKey& key, const std::string& address) {
     const std::optional<LocalMember> local = find_local_member(cluster, member.name);
     if (!conf::is_loopback(address) && (local ? tls_directory(*local) : cluster.tls_dir).empty())
         return error(Errc::bad_input,
@@ -254,12 +266,15 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
                                  "callers, so it needs a loopback address",
                                  address),
                      fmt::format("raftctl tls init && raftctl tls gate {} --host HOST", member.name));
-    const std::string hint = fmt::format("raftctl member set {} --http HOST:PORT", member.name);
+    const std::string hint = fmt::format("raftctl member set {} --{} HOST:PORT", member.name, key.name);
     const bool is_per_machine =
         conf::is_loopback(address) || conf::is_wildcard_host(conf::parse_host_port(address)->host);
     for (const conf::MemberSpec& other : cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>()) {
         if (is_per_machine && !conf::is_loopback(other.peer)) continue;
-        if (other.peer == address || other.client == address || (other.http == address && other.name != member.name))
+        const auto is_assigned = [&](const conf::ListenerKey& other_key) {
+            return other.*other_key.address == address && (other.name != member.name || other_key.name != key.name);
+        };
+        if (other.peer == address || other.client == address || std::ranges::any_of(conf::kListenerKeys, is_assigned))
             return error(Errc::conflict, fmt::format("{} is already assigned to {}", address, other.name), hint);
     }
     if (member.data.empty() || (member.id != NodeId{} && !local)) return {};
@@ -267,6 +282,13 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
     const pid_t own_pid = local ? running_pid(gateway_process_of(*local)) : 0;
     if (err == 0 || own_pid < 0 || (err == EADDRINUSE && own_pid > 0 && bound_address(own_pid, address))) return {};
     return error(Errc::conflict, "the gateway cannot listen: " + describe_listen_error(address, err), hint);
+}
+
+Result<void> check_gateway_addresses(const LocatedCluster& cluster, const conf::MemberSpec& member) {
+    for (const conf::ListenerKey& key : conf::kListenerKeys)
+        if (key.value_or_off(member) != conf::kHttpOff)
+            TRY_VOID(check_gateway_address(cluster, member, key, member.*key.address));
+    return {};
 }
 
 std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, std::vector<conf::MemberSpec> members) {

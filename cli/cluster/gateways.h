@@ -5,23 +5,27 @@
 #include "cli/cluster/observe.h"
 #include "cli/framework/command.h"
 #include "cli/local/local_member.h"
+#include "conf/http_address.h"
 
 namespace raftd::cli {
 
-/// The URLs of gateways.
-using GatewayUrls = std::vector<std::string>;
+/// The addresses at which clients reach a set of gateways.
+struct GatewayAddresses {
+    std::vector<std::string> urls;
+    std::vector<std::string> kafka_brokers;  // HOST:PORT
+};
 
 /// The timeout of one gateway health check.
 inline constexpr Duration kGatewayCheckTimeout = seconds(2);
 
 /// Starts the gateways of the named local members (of all local members if `names` is empty), and restarts
-/// any gateway that is not serving as configured. Returns the URLs of the gateways that are serving. A
+/// any gateway that is not serving as configured. Returns the addresses of the gateways that are serving. A
 /// failure only prints a warning. Prints a note for each gateway that is started for a member listed in
 /// `running`.
-GatewayUrls start_gateways(const Context& context, const LocatedCluster& cluster, const std::vector<std::string>& names,
-                           const std::vector<std::string>& running);
-/// Prints the gateway URLs as a note. Prints nothing if `urls` is empty.
-void print_gateway_urls(const Context& context, const GatewayUrls& urls);
+GatewayAddresses start_gateways(const Context& context, const LocatedCluster& cluster,
+                                const std::vector<std::string>& names, const std::vector<std::string>& running);
+/// Prints one note with the URLs and one with the Kafka brokers, omitting a list that is empty.
+void print_gateway_addresses(const Context& context, const GatewayAddresses& addresses);
 /// Starts the member's gateway under a supervisor that keeps it running until this process exits, and returns
 /// immediately. Does nothing if the member has no gateway or the gateway has a systemd unit. A failure only
 /// prints a warning.
@@ -37,15 +41,17 @@ Result<std::vector<std::string>> stop_gateways(const Context& context, const std
 
 /// Returns true if the local member's gateway is running and passes a health check at its configured address.
 bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member);
-/// Returns the address on which the local member's gateway listens, spelled as in cluster.toml if the two
-/// match. Returns "off" if the gateway is not running, "starting" if it is not listening yet, and "unknown"
-/// if the address cannot be determined.
-std::string actual_http_address(const LocalMember& member);
-/// Checks that the gateway of `member` may listen on `address` and, if the member is local, that the address
-/// is available on this machine. Errors: bad_input for a non-loopback address without TLS; conflict if the
+/// Returns the address of one listener of the local member's gateway, spelled as in cluster.toml if the two
+/// match. Returns "off" if the gateway or the listener is not running, "starting" if the gateway is not listening yet,
+/// and "unknown" if the address cannot be determined.
+std::string actual_listener_address(const LocalMember& member, const conf::ListenerKey& key);
+/// Checks that the gateway of `member` may use `address` for the listener `key` and, if the member is local, that the
+/// address is available on this machine. Errors: bad_input for a non-loopback address without TLS; conflict if the
 /// address is unavailable or assigned to a member.
 Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::MemberSpec& member,
-                                   const std::string& address);
+                                   const conf::ListenerKey& key, const std::string& address);
+/// Calls check_gateway_address() for each listener that `member` has, and returns the first error.
+Result<void> check_gateway_addresses(const LocatedCluster& cluster, const conf::MemberSpec& member);
 
 /// Probes the default gateway address of each remote member in `members` that has no `http` in cluster.toml.
 /// Returns the members whose gateway responded, with `http` set to that address.

@@ -172,7 +172,7 @@ void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, D
     const std::string &name = member.spec.name, &address = member.spec.http;
     if (is_gateway_serving(cluster, member))
         return findings.push_back({Verdict::good, name, fmt::format("the gateway at {} is up", address)});
-    if (const auto checked = check_gateway_address(cluster, member.spec, address); !checked)
+    if (const auto checked = check_gateway_addresses(cluster, member.spec); !checked)
         return findings.push_back({Verdict::bad, name, checked.error().message + "; " + checked.error().hint});
     if (const auto program = find_program("raftgate"); !program)
         return findings.push_back({Verdict::bad, name, program.error().message});

@@ -61,6 +61,8 @@ Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& sp
     for (conf::MemberSpec& member : spec.members)
         member.http =
             options.has_no_gateways ? conf::kHttpOff : default_http_address(member, spec.members, options.tls, false);
+    for (conf::MemberSpec& member : spec.members)
+        if (options.local.has_kafka) member.kafka = default_kafka_address(member, spec.members, false);
     return {};
 }
 
@@ -215,6 +217,7 @@ void print_created_json(const conf::ClusterSpec& spec, const std::string& dir) {
                         .add("peer", member.peer)
                         .add("client", member.client)
                         .add("http", conf::has_gateway(member) ? std::optional(member.http) : std::nullopt)
+                        .add("kafka", conf::has_kafka_listener(member) ? std::optional(member.kafka) : std::nullopt)
                         .add("folder", member.data));
     print_json(Json::object()
                    .add("cluster", spec.name)

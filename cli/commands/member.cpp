@@ -25,7 +25,7 @@ struct MemberNamesOptions {
 };
 
 struct MemberAddOptions {
-    std::string name, peer, client, http;
+    std::string name, peer, client, http, kafka;
     bool learner = false;
     int priority = -1;        // -1 selects the replaced member's priority, or 0 for `add`
     bool local = false;       // create the member's directory next to cluster.toml and start the member
@@ -34,7 +34,7 @@ struct MemberAddOptions {
 };
 
 struct MemberSetOptions {
-    std::string name, peer, client, http;
+    std::string name, peer, client, http, kafka;
     int priority = -1;  // -1 leaves the priority unchanged
 };
 
@@ -98,33 +98,44 @@ Result<void> check_address_flag(const char* flag, const std::string& address) {
                  "use an address such as 10.0.0.4:7101");
 }
 
-/// Checks the value of --http for `member`, whose `data` is set if it runs on this machine.
-Result<void> check_http_flag(const LocatedCluster& cluster, const conf::MemberSpec& member, const std::string& http) {
-    if (http.empty() || http == conf::kHttpOff) return {};
-    TRY_VOID(check_address_flag("--http", http));
-    return check_gateway_address(cluster, member, http);
+/// Checks the values of --http and --kafka, which are in `flags`. `member.data` is set if the member runs on this
+/// machine. `has_gateway` tells whether the member has a gateway unless --http changes that.
+Result<void> check_listener_flags(const LocatedCluster& cluster, const conf::MemberSpec& member,
+                                  const conf::MemberSpec& flags, bool has_gateway = true) {
+    if (conf::has_kafka_listener(flags) && !(flags.http.empty() ? has_gateway : conf::has_gateway(flags)))
+        return error(Errc::bad_input, fmt::format("--kafka requires a gateway, but {} would have none", member.name),
+                     "add --http HOST:PORT");
+    if (conf::has_kafka_listener(flags) && flags.kafka == flags.http)
+        return error(Errc::bad_input, "--http and --kafka must be different addresses");
+    for (const conf::ListenerKey& key : conf::kListenerKeys) {
+        if (key.value_or_off(flags) == conf::kHttpOff) continue;
+        TRY_VOID(check_address_flag(fmt::format("--{}", key.name).c_str(), flags.*key.address));
+        TRY_VOID(check_gateway_address(cluster, member, key, flags.*key.address));
+    }
+    return {};
 }
 
 Result<ExitCode> member_set(const Context& context, const MemberSetOptions& options) {
     for (const auto& [flag, address] : {std::pair{"--peer", options.peer}, std::pair{"--client", options.client}})
         TRY_VOID(check_address_flag(flag, address));
-    if (options.peer.empty() && options.client.empty() && options.http.empty() && options.priority < 0)
-        return error(Errc::bad_input, "nothing to set: specify --peer, --client, --http or --priority",
+    const bool sets_listener = !options.http.empty() || !options.kafka.empty();
+    if (options.peer.empty() && options.client.empty() && !sets_listener && options.priority < 0)
+        return error(Errc::bad_input, "nothing to set: specify --peer, --client, --http, --kafka or --priority",
                      fmt::format("raftctl member set {} --priority 5", options.name));
     const EditFactory make_edit = [&](const LocatedCluster& cluster, const pb::MemberList& list) -> Result<MemberEdit> {
         const pb::MemberInfo* current = find_by_name(list, options.name);
         if (current == nullptr) return no_such_member_error(list, options.name);
         conf::MemberSpec member = to_member_spec(*current);
-        if (!options.http.empty()) {
+        if (sets_listener) {
             const conf::MemberSpec* listed = find_listed_member(cluster, options.name);
             if (listed == nullptr)
                 return error(Errc::bad_input,
-                             "the --http address is stored in cluster.toml, but no cluster.toml was found that "
-                             "lists " +
+                             "gateway addresses are stored in cluster.toml, but no cluster.toml was found that lists " +
                                  options.name,
                              "run the command in the cluster's directory after running raftctl member apply --rebase");
-            TRY_VOID(check_http_flag(cluster, *listed, options.http));
             member.http = options.http;
+            member.kafka = options.kafka;
+            TRY_VOID(check_listener_flags(cluster, *listed, member, conf::has_gateway(*listed)));
         }
         if (!options.peer.empty()) member.peer = options.peer;
         if (!options.client.empty()) member.client = options.client;
@@ -143,6 +154,7 @@ Result<conf::MemberSpec> member_from_flags(const MemberAddOptions& options) {
     member.peer = options.peer;
     member.client = options.client;
     member.http = options.http;
+    member.kafka = options.kafka;
     member.learner = options.learner;
     member.priority = static_cast<uint8_t>(std::max(options.priority, 0));
     if (options.local) member.data = options.name;
@@ -165,12 +177,13 @@ Result<ExitCode> member_add(const Context& context, const MemberAddOptions& opti
                      "use --local to run the member on this machine, or --peer HOST:PORT for another machine");
     const EditFactory make_edit = [&](const LocatedCluster& cluster, const pb::MemberList& list) -> Result<MemberEdit> {
         TRY(member, member_from_flags(options));
-        TRY_VOID(check_http_flag(cluster, member, options.http));
+        TRY_VOID(check_listener_flags(cluster, member, member));
         const pb::MemberInfo* existing = find_by_name(list, options.name);
         if (existing == nullptr) return MemberEdit{{member}, {}};
         if (existing->promote()) {  // resume an interrupted `member add`
             member = to_member_spec(*existing);
-            if (const conf::MemberSpec* listed = find_listed_member(cluster, member.name)) member.http = listed->http;
+            if (const conf::MemberSpec* listed = find_listed_member(cluster, member.name))
+                conf::copy_listeners(*listed, member);
             return MemberEdit{{member}, {}};
         }
         const bool promotable = !existing->voter() && !options.learner;
@@ -197,7 +210,7 @@ Result<ExitCode> member_replace(const Context& context, const MemberAddOptions& 
                 member.client = old->client();
             }
         }
-        TRY_VOID(check_http_flag(cluster, member, options.http));
+        TRY_VOID(check_listener_flags(cluster, member, member));
         if (options.priority < 0) member.priority = static_cast<uint8_t>(old->priority());
         member.learner |= std::ranges::none_of(list.members(), [&](const auto& other) {
             return other.name() == options.name && (other.voter() || other.promote());
@@ -217,6 +230,8 @@ void add_new_member_flags(Command& command, MemberAddOptions& options) {
     command.add_string("--client HOST:PORT", options.client,
                        "address for client connections; default: peer port + 100");
     command.add_string("--http HOST:PORT", options.http, "gateway address, or `off`; default: client port + 100");
+    command.add_string("--kafka HOST:PORT", options.kafka,
+                       "Kafka address, or `off`; default: HTTP port + 50 if other members have one");
     command.add_flag("--learner", options.learner, "replicate the log to the member, but do not let it vote");
     command.add_number("--priority N", options.priority, "leadership priority; higher values are preferred", {0, 255});
     command
@@ -274,6 +289,7 @@ void add_member(Command& raftctl) {
     set.add_string("--peer HOST:PORT", options.peer, "address for connections from other members");
     set.add_string("--client HOST:PORT", options.client, "address for client connections");
     set.add_string("--http HOST:PORT", options.http, "gateway address, or `off`");
+    set.add_string("--kafka HOST:PORT", options.kafka, "address at which the gateway accepts Kafka clients, or `off`");
     set.add_number("--priority N", options.priority, "leadership priority; higher values are preferred", {0, 255});
     add_member_apply(member);
 }

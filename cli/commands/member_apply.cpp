@@ -33,27 +33,27 @@ struct DesiredState {
     MemberEdit edit;
 };
 
-/// Compares the `http` of each current member in the file with the cluster's own cluster.toml and, if those
+/// Compares one listener address of each current member in the file with the cluster's own cluster.toml and, if those
 /// agree, with the gateway that runs on this machine.
-void add_gateway_changes(DesiredState& desired) {
-    const auto http_of = [](const conf::MemberSpec& spec) { return spec.http.empty() ? conf::kHttpOff : spec.http; };
+void add_gateway_changes(DesiredState& desired, const conf::ListenerKey& key) {
     for (const conf::MemberSpec& member : desired.spec.members) {
         const pb::MemberInfo* current = find_by_name(desired.list, member.name);
         const conf::MemberSpec* listed = conf::find_member(*desired.cluster.spec, member.name);
         if (current == nullptr || listed == nullptr) continue;
-        const std::string target = http_of(member);
-        std::string actual = http_of(*listed);
+        const std::string target = key.value_or_off(member);
+        std::string actual = key.value_or_off(*listed);
         if (actual != target) {
             auto edited = std::ranges::find(desired.edit.upserts, member.name, &conf::MemberSpec::name);
             if (edited == desired.edit.upserts.end())
                 edited = desired.edit.upserts.insert(edited, to_member_spec(*current));
-            edited->http = target;
+            (*edited).*key.address = target;
         } else if (const auto local = find_local_member(desired.cluster, member.name);
                    local && running_pid(*local) != 0) {
-            actual = actual_http_address(*local);
+            actual = actual_listener_address(*local, key);
         }
         if (actual != target)
-            desired.edit.gateway_changes.push_back("~ " + member.name + ": http " + actual + " -> " + target);
+            desired.edit.gateway_changes.push_back(
+                fmt::format("~ {}: {} {} -> {}", member.name, key.name, actual, target));
     }
 }
 
@@ -90,7 +90,7 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
                           "run raftctl member apply --rebase to update the file with the current members");
     TRY(diff, std::move(edit));
     desired.edit = std::move(diff);
-    add_gateway_changes(desired);
+    for (const conf::ListenerKey& key : conf::kListenerKeys) add_gateway_changes(desired, key);
     return desired;
 }
 

@@ -311,7 +311,7 @@ void print_started_note(const Context& context, const StartPlan& plan, const std
 }
 
 void print_started_json(const StartPlan& plan, const std::vector<LaunchedProcess>& launched, const ClusterView* view,
-                        const GatewayUrls& urls) {
+                        const GatewayAddresses& gateways) {
     Json members = Json::array();
     for (const auto& [member, pid] : plan.running)
         members.add(
@@ -324,7 +324,8 @@ void print_started_json(const StartPlan& plan, const std::vector<LaunchedProcess
     const bool has_leader = view != nullptr && view->leader != nullptr;
     print_json(Json::object()
                    .add("members", members)
-                   .add("http", Json::string_array(urls))
+                   .add("http", Json::string_array(gateways.urls))
+                   .add("kafka", Json::string_array(gateways.kafka_brokers))
                    .add("leader", has_leader ? std::optional(view->leader->name) : std::nullopt)
                    .add("state", view != nullptr ? std::optional(to_string(view->state)) : std::nullopt));
 }
@@ -341,8 +342,8 @@ Result<ExitCode> run_in_foreground(const Context& context, const StartPlan& plan
     return exec_daemon(plan.daemon, plan.stopped.front());
 }
 
-GatewayUrls start_planned_gateways(const Context& context, const StartPlan& plan,
-                                   const std::vector<std::string>& names) {
+GatewayAddresses start_planned_gateways(const Context& context, const StartPlan& plan,
+                                        const std::vector<std::string>& names) {
     std::vector<std::string> running;
     for (const auto& [member, process] : plan.running) running.push_back(member.spec.name);
     return start_gateways(context, plan.cluster, names, running);
@@ -355,7 +356,8 @@ ExitCode fail_start(const Context& context, const StartPlan& plan, const std::ve
     const bool is_any_running =
         !plan.running.empty() ||
         std::ranges::any_of(launched, [](const LaunchedProcess& daemon) { return !daemon.exit_code; });
-    if (is_any_running && !is_interrupted()) print_gateway_urls(context, start_planned_gateways(context, plan, names));
+    if (is_any_running && !is_interrupted())
+        print_gateway_addresses(context, start_planned_gateways(context, plan, names));
     return fail_interruptible(context, failure);
 }
 
@@ -373,18 +375,18 @@ Result<ExitCode> run_start(const Context& context, const StartOptions& options) 
     if (context.output == Output::text) print_started_note(context, plan, launched);
     if (!responded) return fail_start(context, plan, launched, options.nodes, responded.error());
     if (options.wait == StartWait::none) {
-        const GatewayUrls urls = start_planned_gateways(context, plan, options.nodes);
-        print_gateway_urls(context, urls);
-        if (context.output != Output::text) print_started_json(plan, launched, nullptr, urls);
+        const GatewayAddresses gateways = start_planned_gateways(context, plan, options.nodes);
+        print_gateway_addresses(context, gateways);
+        if (context.output != Output::text) print_started_json(plan, launched, nullptr, gateways);
         return finish_output(ExitCode::success);
     }
     auto view = wait_until_started(context, plan, launched, options.wait);
     if (!view) return fail_start(context, plan, launched, options.nodes, view.error());
-    const GatewayUrls urls = start_planned_gateways(context, plan, options.nodes);
+    const GatewayAddresses gateways = start_planned_gateways(context, plan, options.nodes);
     check_gateways(plan.cluster, *view, kGatewayCheckTimeout);
     if (context.output == Output::text) print_note(context, format_summary(*view));
-    print_gateway_urls(context, urls);
-    if (context.output != Output::text) print_started_json(plan, launched, &*view, urls);
+    print_gateway_addresses(context, gateways);
+    if (context.output != Output::text) print_started_json(plan, launched, &*view, gateways);
     return finish_output(ExitCode::success);
 }
 

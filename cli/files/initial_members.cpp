@@ -51,27 +51,46 @@ Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec&
     return {};
 }
 
-std::string default_http_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
-                                 bool uses_tls, bool is_local) {
+namespace {
+
+/// Returns the first address on `host`, from `first_port` upward, that neither `member` nor any of `others` on the same
+/// machine uses and, if `is_local`, that is free now. Returns "off" if there is none.
+std::string find_unused_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
+                                const std::string& host, uint32_t first_port, bool is_local) {
     const auto client = conf::parse_host_port(member.client);
-    if (!client) return conf::kHttpOff;
     std::set<uint32_t> used_ports;
     const auto reserve = [&](const conf::MemberSpec& other) {
         const auto other_client = conf::parse_host_port(other.client);
-        const bool shares_machine = (other_client && other_client->host == client->host) ||
+        const bool shares_machine = (client && other_client && other_client->host == client->host) ||
                                     (conf::is_loopback(other.client) && conf::is_loopback(member.client));
-        for (const std::string& text : {other.peer, other.client, other.http})
+        for (const std::string& text : {other.peer, other.client, other.http, other.kafka})
             if (const auto address = conf::parse_host_port(text); address && shares_machine)
                 used_ports.insert(address->port);
     };
     reserve(member);
     std::ranges::for_each(others, reserve);
-    const std::string host = uses_tls || conf::is_loopback(member.client) ? client->host : "127.0.0.1";
-    for (uint32_t port = uint32_t{client->port} + kClientPortOffset; port <= UINT16_MAX; ++port) {
+    for (uint32_t port = first_port; port <= UINT16_MAX; ++port) {
         const std::string address = conf::format_host_port(conf::HostPort{host, static_cast<uint16_t>(port)});
         if (!used_ports.contains(port) && (!is_local || can_listen(address))) return address;
     }
     return conf::kHttpOff;
+}
+
+}  // namespace
+
+std::string default_http_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
+                                 bool uses_tls, bool is_local) {
+    const auto client = conf::parse_host_port(member.client);
+    if (!client) return conf::kHttpOff;
+    const std::string host = uses_tls || conf::is_loopback(member.client) ? client->host : "127.0.0.1";
+    return find_unused_address(member, others, host, uint32_t{client->port} + kClientPortOffset, is_local);
+}
+
+std::string default_kafka_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
+                                  bool is_local) {
+    const auto http = conf::parse_host_port(member.http);
+    if (!http) return conf::kHttpOff;
+    return find_unused_address(member, others, http->host, uint32_t{http->port} + kKafkaPortOffset, is_local);
 }
 
 }  // namespace raftd::cli

@@ -33,5 +33,10 @@ Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec&
 /// invalid or no port is free.
 std::string default_http_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
                                  bool uses_tls, bool is_local);
+/// Returns the default `kafka` for a new member. The host is that of the member's `http` address, and the port is
+/// chosen as in default_http_address(), starting 50 above the HTTP port. Returns "off" if the member has no gateway or
+/// no port is free.
+std::string default_kafka_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
+                                  bool is_local);
 
 }  // namespace raftd::cli

@@ -64,13 +64,14 @@ std::map<std::string, io::asio::SocketAddress> list_listening_sockets(const std:
     return sockets;
 }
 
-std::optional<io::asio::SocketAddress> find_listening_socket(pid_t pid, uint16_t port) {
+std::vector<io::asio::SocketAddress> find_listening_sockets(pid_t pid, uint16_t port) {
+    std::vector<io::asio::SocketAddress> found;
     const auto sockets = list_listening_sockets(std::to_string(pid), port);
     std::error_code ec;
     for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(pid) + "/fd", ec))
         if (const auto match = sockets.find(fs::read_symlink(entry.path(), ec).string()); match != sockets.end())
-            return match->second;
-    return std::nullopt;
+            found.push_back(match->second);
+    return found;
 }
 
 }  // namespace
@@ -110,12 +111,15 @@ pid_t find_listener(std::span<const pid_t> processes, const std::string& address
 
 std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address) {
     const auto parsed = conf::parse_host_port(address);
-    return parsed ? find_listening_socket(pid, parsed->port) : std::nullopt;
+    if (!parsed) return std::nullopt;
+    const auto sockets = find_listening_sockets(pid, parsed->port);
+    return sockets.empty() ? std::nullopt : std::optional(sockets.front());
 }
 
-std::string listening_address(pid_t pid) {
-    const auto socket = find_listening_socket(pid, 0);
-    return socket ? io::asio::text_of(*socket) : std::string();
+std::vector<std::string> listening_addresses(pid_t pid) {
+    std::vector<std::string> addresses;
+    for (const auto& socket : find_listening_sockets(pid, 0)) addresses.push_back(io::asio::text_of(socket));
+    return addresses;
 }
 
 std::string lookup_error(const std::string& address, Duration timeout) {

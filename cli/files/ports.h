@@ -27,9 +27,9 @@ pid_t find_listener(std::span<const pid_t> processes, const std::string& address
 /// Returns the IP address to which `pid` has bound the port of `address`, or std::nullopt if the process
 /// does not listen on that port or cannot be inspected.
 std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address);
-/// Returns the address (HOST:PORT) on which `pid` listens, or an empty string if it does not listen or
-/// cannot be inspected.
-std::string listening_address(pid_t pid);
+/// Returns the addresses (HOST:PORT) on which `pid` listens, in the order of their file descriptors. The result is
+/// empty if the process cannot be inspected.
+std::vector<std::string> listening_addresses(pid_t pid);
 /// Returns why the host name of `address` does not resolve, or an empty string if it does. Blocks for up to
 /// `timeout`.
 std::string lookup_error(const std::string& address, Duration timeout);

@@ -14,6 +14,7 @@
 #include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
+#include "view/gateways.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
@@ -156,6 +157,9 @@ CertificateHolder gateway_holder(const fs::path& cluster_dir, const fs::path& di
         address && !conf::is_wildcard_host(address->host) && !(previous && conf::is_loopback(member.http));
     if (is_needed && std::ranges::find(gateway.hosts, address->host) == gateway.hosts.end())
         gateway.hosts.insert(previous ? gateway.hosts.end() : gateway.hosts.begin(), address->host);
+    if (const auto kafka = view::locate_listener(member, member.kafka, cluster_dir.string());
+        kafka && std::ranges::find(gateway.hosts, kafka->address.host) == gateway.hosts.end())
+        gateway.hosts.push_back(kafka->address.host);
     return gateway;
 }
 

@@ -379,7 +379,7 @@ private:
         // edit.
         std::vector<std::string> names;
         for (const conf::MemberSpec& member : edit_.upserts)
-            if (!member.http.empty()) names.push_back(member.name);
+            if (!member.http.empty() || !member.kafka.empty()) names.push_back(member.name);
         if (options_.show_plan || !names.empty())
             reconcile_gateways(context_, cluster_, options_.show_plan ? std::vector<std::string>() : names);
         return exit;

@@ -7,6 +7,7 @@
 #include "cli/files/files.h"
 #include "cli/local/local_member.h"
 #include "conf/edit.h"
+#include "conf/http_address.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -63,22 +64,27 @@ Result<ClusterFile> read_cluster_file(const std::string& path) {
     return ClusterFile{std::move(text), std::move(spec)};
 }
 
-/// Copies `http` from the previous file, because the cluster does not store it. A gateway that shared a
-/// non-loopback host with its member moves with that member.
-void preserve_http(const conf::ClusterSpec& before, conf::ClusterSpec& spec) {
+/// Copies `http` and `kafka` from the previous file, because the cluster does not store them. A listener that shared a
+/// non-loopback host with its member moves with that member. Turning off a gateway also turns off its Kafka listener.
+void preserve_listeners(const conf::ClusterSpec& before, conf::ClusterSpec& spec) {
     for (conf::MemberSpec& member : spec.members) {
         const conf::MemberSpec* old = conf::find_member(before, member.name);
-        if (old == nullptr || !member.http.empty()) continue;
-        member.http = old->http;
-        const auto http = conf::parse_host_port(old->http), from = conf::parse_host_port(old->client),
-                   to = conf::parse_host_port(member.client);
-        if (http && from && to && http->host == from->host && !conf::is_loopback(old->http))
-            member.http = conf::format_host_port(conf::HostPort{to->host, http->port});
+        if (old == nullptr) continue;
+        const auto from = conf::parse_host_port(old->client), to = conf::parse_host_port(member.client);
+        for (const conf::ListenerKey& key : conf::kListenerKeys) {
+            std::string& address = member.*key.address;
+            if (!address.empty()) continue;
+            address = old->*key.address;
+            const auto parsed = conf::parse_host_port(address);
+            if (parsed && from && to && parsed->host == from->host && !conf::is_loopback(address))
+                address = conf::format_host_port(conf::HostPort{to->host, parsed->port});
+        }
+        if (conf::has_kafka_listener(member) && !conf::has_gateway(member)) member.kafka = conf::kHttpOff;
     }
 }
 
 Result<std::string> render_edit(const ClusterFile& before, conf::ClusterSpec spec) {
-    preserve_http(before.spec, spec);
+    preserve_listeners(before.spec, spec);
     return conf::edit_cluster_toml(before.text, spec);
 }
 
@@ -117,9 +123,8 @@ conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile&
         spec.members.push_back(member);
     }
     for (conf::MemberSpec& member : spec.members)
-        if (const conf::MemberSpec* edited = find_spec(edited_members, member.id);
-            edited != nullptr && !edited->http.empty())
-            member.http = edited->http;
+        if (const conf::MemberSpec* edited = find_spec(edited_members, member.id))
+            conf::copy_listeners(*edited, member);
     // Keep the blocks of members that have not joined yet.
     for (const conf::MemberSpec& member : file.spec.members) {
         auto has_same_name = [&](const conf::MemberSpec& other) { return other.name == member.name; };
@@ -214,7 +219,7 @@ Result<std::string> render_cluster_file(const Context& context, const LocatedClu
     spec.members = to_member_specs(list);
     for (conf::MemberSpec& member : spec.members)
         member.data = cluster.spec ? find_member_dir(cluster, member, cluster.spec->members) : "";
-    if (cluster.spec) preserve_http(*cluster.spec, spec);
+    if (cluster.spec) preserve_listeners(*cluster.spec, spec);
     return conf::render_cluster_toml(spec);
 }
 

@@ -86,19 +86,35 @@ Result<void> choose_ports(const LocatedCluster& cluster, conf::MemberSpec& membe
     return {};
 }
 
+bool is_same_location(const conf::MemberSpec& old, const conf::MemberSpec& member) {
+    return old.peer == member.peer || (!old.data.empty() && !member.data.empty());
+}
+
 /// Returns `http` for a new member that specifies none. A replacement in the same place keeps the address of
 /// its predecessor, and a cluster in which all gateways are turned off stays that way.
 std::string choose_http(const LocatedCluster& cluster, const conf::MemberSpec& member, const MemberEdit& edit) {
     std::vector<conf::MemberSpec> others = cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>();
     if (const conf::MemberSpec* old = find_listed_member(cluster, member.name)) {
-        const bool is_same_location = old->peer == member.peer || (!old->data.empty() && !member.data.empty());
-        if (old->http == conf::kHttpOff || (is_same_location && !old->http.empty())) return old->http;
+        if (old->http == conf::kHttpOff || (is_same_location(*old, member) && !old->http.empty())) return old->http;
     }
     std::erase_if(others, [&](const conf::MemberSpec& other) { return other.id == NodeId{} && other.http.empty(); });
     const auto is_off = [](const conf::MemberSpec& other) { return other.http == conf::kHttpOff; };
     if (!others.empty() && std::ranges::all_of(others, is_off)) return conf::kHttpOff;
     others.insert(others.end(), edit.upserts.begin(), edit.upserts.end());
     return default_http_address(member, others, !cluster.tls_dir.empty(), !member.data.empty());
+}
+
+/// Returns `kafka` for a new member that specifies none. A replacement in the same place keeps the value of its
+/// predecessor. Otherwise the member gets a Kafka listener only if another member has one.
+std::string choose_kafka(const LocatedCluster& cluster, const conf::MemberSpec& member, const MemberEdit& edit) {
+    if (!cluster.spec || !conf::has_gateway(member)) return {};
+    if (const conf::MemberSpec* old = find_listed_member(cluster, member.name);
+        old != nullptr && (old->kafka == conf::kHttpOff || (is_same_location(*old, member) && !old->kafka.empty())))
+        return old->kafka;
+    std::vector<conf::MemberSpec> others = cluster.spec->members;
+    if (std::ranges::none_of(others, conf::has_kafka_listener)) return {};
+    others.insert(others.end(), edit.upserts.begin(), edit.upserts.end());
+    return default_kafka_address(member, others, !member.data.empty());
 }
 
 Result<snapshot::Genesis> query_genesis(const Context& context, const LocatedCluster& cluster) {
@@ -199,6 +215,7 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
         }
         if (member.peer.empty()) TRY_VOID(choose_ports(cluster, member));
         if (member.http.empty()) member.http = choose_http(cluster, member, edit);
+        if (member.kafka.empty()) member.kafka = choose_kafka(cluster, member, edit);
     }
     return is_resumed;
 }
@@ -285,7 +302,8 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
     for (const pb::MemberInfo& info : list.members())  // omit the member that is being replaced
         if (info.name() != member.name) spec.members.push_back(to_member_spec(info));
     for (conf::MemberSpec& other : spec.members)
-        if (const conf::MemberSpec* listed = find_listed_member(cluster, other.name)) other.http = listed->http;
+        if (const conf::MemberSpec* listed = find_listed_member(cluster, other.name))
+            conf::copy_listeners(*listed, other);
     spec.members.push_back(remote);
     TRY_VOID(builder.write_file(dir, "cluster.toml", conf::render_cluster_toml(spec)));
     builder.commit();
