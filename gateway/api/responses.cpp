@@ -207,7 +207,7 @@ const ObjectSchema kMemberSchema{
      {"unsynced_ms", kInteger, "0", "The age of the oldest write that has not been synced, or 0.", kNullable},
      {"disk_free_bytes", kInteger, "66793508864", "The free space on the data disk.", kNullable},
      {"uptime_s", kInteger, "60", "The time since the member started.", kNullable},
-     {"version", kString, R"("0.1.0")", "The version of raftd.", kNullable},
+     {"version", kString, R"("0.2.0")", "The version of raftd.", kNullable},
      {"install", kObject, "null", "The snapshot that the member is receiving.", kNullable, &kInstallSchema},
      {"scrub", kObject, "", "The counters of the background integrity check.", kNullable, &kScrubSchema},
      {"certificates_end_s", kInteger, "null", "When a certificate first expires, in Unix seconds.", kNullable},
