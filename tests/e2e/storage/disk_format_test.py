@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Tests that the current version reads the on-disk format of every release since 0.1.0. Each golden file is a cluster
-directory with archives, log segments, a cursor, a checkpoint and a producer.
+directory with archives, log segments, a cursor, a checkpoint and a producer. From version 0.2.0 on, it also has a topic
+with Kafka records and a consumer group.
 
 If RAFTD_FREEZE=VERSION is set in the environment, the script creates the golden file for that version instead."""
 
@@ -14,26 +15,36 @@ import sys
 import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from cluster import BASE_PORT, ROOT, Cluster, main
+from cluster import BASE_PORT, ROOT, main
+from kafka import KafkaCluster, requires_kcat
 
 FROZEN = ROOT / "tests/support/golden"
 EARLY = [f"early {number}" for number in range(1, 41)]
 LATE = [f"late {number}" for number in range(1, 11)]
 JOB = [f"job {number}" for number in range(1, 21)]
 STATE = "what 30 records came to"
+ARCHIVED_ORDERS, RECENT_ORDERS = ["order 1", "order 2"], ["order 3"]
+
+
+def produce_orders(cluster, values):
+    cluster.kcat("-P", "-t", "orders", "-k", "key", "-H", "name=value", "-X", "enable.idempotence=true",
+                 stdin="\n".join(values))
 
 
 def freeze(version):
     """Creates the golden file for `version`, with some records in archives and later ones in log segments."""
-    with Cluster(1, start=False) as cluster:
+    with KafkaCluster(1, start=False) as cluster:
         cluster.configure("n1", "log", segment_bytes="1MiB")
         cluster.run("start")
         cluster.run("append", stdin="\n".join(EARLY))
         cluster.run("cursor", "set", "audit", 5, "--hold-max", "1GiB")
         cluster.run("checkpoint", "put", "-", "--upto", 30, stdin=STATE)
         cluster.run("retention", "set", "--records", 1000)
+        produce_orders(cluster, ARCHIVED_ORDERS)
+        cluster.kcat("-G", "billing", "-X", "auto.offset.reset=earliest", "-e", "orders")
         cluster.run("snapshot", "take")
         cluster.run("append", "--producer", "job", "--batch", 7, stdin="\n".join(JOB))
+        produce_orders(cluster, RECENT_ORDERS)
         cluster.run("append", stdin="\n".join(LATE))
         cluster.run("stop")
         for log in cluster.dir.glob("n1/*.log*"):
@@ -43,11 +54,12 @@ def freeze(version):
 
 
 class DiskFormat(unittest.TestCase):
+    @requires_kcat
     def test_reads_the_data_of_every_released_version(self):
         directories = sorted(FROZEN.glob("cluster-*.tar.zst"))
         self.assertTrue(directories)
         for directory in directories:
-            with self.subTest(directory.name), Cluster(1, start=False) as cluster:
+            with self.subTest(directory.name), KafkaCluster(1, start=False) as cluster:
                 self.check_fixture(directory, cluster)
 
     def check_fixture(self, directory, cluster):
@@ -60,13 +72,19 @@ class DiskFormat(unittest.TestCase):
         toml.write_text(re.sub(r"(?<=127.0.0.1:)\d+", lambda _: str(next(ports)), toml.read_text()))
         cluster.run("start")
         cluster.run("member", "apply")
-        self.assertEqual(cluster.records("n1"), list(enumerate(EARLY + JOB + LATE, 1)))
+        has_topics = "0.1.0" not in directory.name
+        records = EARLY + ARCHIVED_ORDERS + JOB + RECENT_ORDERS + LATE if has_topics else EARLY + JOB + LATE
+        self.assertEqual(cluster.records("n1"), list(enumerate(records, 1)))
         self.assertEqual(cluster.run("cursor", "get", "audit").stdout, "5\n")
         self.assertEqual(cluster.run("checkpoint", "get", "-").stdout, STATE)
         kept = json.loads(cluster.run("retention", "show", "-o", "json").stdout)
         self.assertEqual(kept["records"], 1000, kept)
         cluster.run("append", "--producer", "job", "--resume", stdin="\n".join([*JOB, "job 21"]))
-        self.assertEqual(cluster.records("n1")[-2:], [(70, LATE[-1]), (71, "job 21")])
+        self.assertEqual(cluster.records("n1"), list(enumerate([*records, "job 21"], 1)))
+        if has_topics:
+            self.assertEqual(cluster.kcat("-C", "-t", "orders", "-c", 3, "-f", "%o %k %h %s\n").stdout.splitlines(),
+                             [f"{offset} key name=value order {offset + 1}" for offset in range(3)])
+            self.assertEqual(cluster.run("cursor", "get", "kafka/billing", "--topic", "orders").stdout, "3\n")
 
 
 if __name__ == "__main__":
