@@ -27,10 +27,10 @@ import raftd  # noqa: E402
 SPARE_ADDRESS = f"127.0.0.1:{BASE_PORT + 250}"
 
 
-def addresses(directory):
-    """Returns `http` for each member in the cluster.toml of `directory`."""
+def addresses(directory, key="http"):
+    """Returns the value of `key` for each member in the cluster.toml of `directory`."""
     members = tomllib.loads((directory / "cluster.toml").read_text())["member"]
-    return {member["name"]: member.get("http") for member in members}
+    return {member["name"]: member.get(key) for member in members}
 
 
 def request(url, method="GET", token=None, ca=None):
@@ -46,6 +46,12 @@ def request(url, method="GET", token=None, ca=None):
             return response.code, response.read().decode()
     except OSError as error:
         return 0, str(error)
+
+
+def is_listening(address):
+    host, port = address.split(":")
+    with socket.socket() as probe:
+        return probe.connect_ex((host, int(port))) == 0
 
 
 def states(cluster):
@@ -130,6 +136,34 @@ class Changes(unittest.TestCase):
                              f"~ n1: http {SPARE_ADDRESS} -> {original}\n")
             cluster.run("member", "apply", "--dry-run")
             self.assertEqual(request(f"http://{SPARE_ADDRESS}/healthz")[0], 200)
+
+    @long_tier
+    def test_member_commands_manage_kafka_addresses(self):
+        first, second, spare = (f"127.0.0.1:{BASE_PORT + offset}" for offset in (250, 251, 260))
+        with Cluster(1, start=False, flags=["--kafka"]) as cluster:
+            raftctl("init", "remote", "--member", "a=10.0.0.1:7101", "--kafka", "--tls", cwd=cluster.work)
+            self.assertEqual(addresses(cluster.work / "remote", "kafka"), {"a": "10.0.0.1:7351"})
+            self.assertEqual(json.loads(cluster.run("start", "-o", "json").stdout)["kafka"], [first])
+            self.assertIn(f"Kafka brokers: {second}\n", cluster.run("member", "add", "n2", "--local").stderr)
+            cluster.run("member", "set", "n2", "--priority", 3)
+            self.assertEqual(addresses(cluster.dir, "kafka"), {"n1": first, "n2": second})
+            self.assertIn(second, cluster.run("member", "list", "--toml").stdout)
+
+            for address, code, message in ((first, 7, "already assigned"), ("0.0.0.0:1", 2, "without TLS"),
+                                           (addresses(cluster.dir)["n2"], 7, "already assigned"),
+                                           ("9092", 2, "--kafka")):
+                self.assertIn(message, cluster.run("member", "set", "n2", "--kafka", address, check=code).stderr)
+            cluster.run("member", "set", "n2", "--kafka", spare)
+            self.assertEqual([is_listening(second), is_listening(spare)], [False, True])
+
+            replace_in_file(cluster.dir / "cluster.toml", f'kafka = "{spare}"\n', "")
+            self.assertEqual(cluster.run("member", "diff", check=8).stdout, f"~ n2: kafka {spare} -> off\n")
+            cluster.run("member", "apply")
+            self.assertFalse(is_listening(spare))
+
+            cluster.run("member", "set", "n1", "--http", "off")
+            self.assertEqual(addresses(cluster.dir, "kafka"), {"n1": "off", "n2": None})
+            self.assertIn("requires a gateway", cluster.run("member", "set", "n1", "--kafka", first, check=2).stderr)
 
     def test_the_gateway_follows_its_only_member_to_another_address(self):
         with Cluster(1) as cluster:
