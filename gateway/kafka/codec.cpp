@@ -40,7 +40,9 @@ void Codec::transfer(std::string& text) {
     auto length = static_cast<int16_t>(std::min<size_t>(text.size(), INT16_MAX));
     transfer(length);
     const std::string_view result = transfer_raw(std::string_view(text).substr(0, INT16_MAX), length);
-    if (output_ == nullptr) text = result;
+    if (output_ != nullptr) return;
+    is_valid_ &= (string_bytes_ += result.size()) <= kStringBytesMax;
+    text = result;
 }
 
 void Codec::transfer(std::optional<std::string>& text) {

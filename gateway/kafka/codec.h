@@ -83,8 +83,9 @@ struct BytesView {
 /// error, is_valid() stays false and further fields get empty values.
 class Codec {
 public:
-    /// The most array elements that a decoded message may have in total. This bounds the memory of the decoded form.
-    static constexpr uint64_t kElementsMax = 32'768;
+    /// The most array elements and bytes in strings that a decoded message may have in total. These limits bound the
+    /// memory of the decoded form.
+    static constexpr uint64_t kElementsMax = 32'768, kStringBytesMax = 2u << 20;
 
     /// Returns a codec that decodes `input`, which must outlive the codec and any decoded BytesView.
     static Codec decoder(std::string_view input, int16_t version = 0) { return {input, nullptr, version}; }
@@ -117,6 +118,8 @@ public:
     std::string_view remaining() const { return input_; }
     /// Returns the number of array elements decoded so far.
     uint64_t element_count() const { return element_count_; }
+    /// Returns the total size of the strings decoded so far.
+    uint64_t string_bytes() const { return string_bytes_; }
 
 private:
     Codec(std::string_view input, std::string* output, int16_t version)
@@ -159,7 +162,7 @@ private:
     std::string* output_;  // null in a decoder
     int16_t version_;
     bool is_valid_ = true;
-    uint64_t element_count_ = 0;
+    uint64_t element_count_ = 0, string_bytes_ = 0;
 };
 
 /// Overwrites the four bytes at `offset` with `value` in network byte order.

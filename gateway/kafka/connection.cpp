@@ -13,6 +13,7 @@ constexpr uint64_t kUnauthenticatedUploadBytes = 1u << 20;
 constexpr size_t kPrefixBytes = 14;  // the size, and a header with an empty client ID
 constexpr size_t kLargeReadBytes = 64u << 10, kPipelinedRequestsMax = 64;
 constexpr uint64_t kDecodedElementBytes = 256;  // estimated memory for an array element and its part of the response
+constexpr uint64_t kStringCopies = 4;           // of a name, in the decoded request, a lookup and the response
 constexpr Duration kAuthenticationTimeout = seconds(10), kKafkaIdleTimeout = seconds(600);
 /// A transfer must advance by kTransferStepBytes within body_timeout, or kContendedStepTime while memory is scarce.
 constexpr uint64_t kTransferStepBytes = 128u << 10;
@@ -32,11 +33,13 @@ void decode_request(Exchange& exchange, std::function<void(Exchange&, Request)> 
         if (!codec.is_valid()) {
             exchange.disconnect(
                 "kafka_malformed",
-                fmt::format("the request is truncated or has more than {} array elements", Codec::kElementsMax));
+                fmt::format("the request is truncated, or exceeds {} array elements or {} bytes of names",
+                            Codec::kElementsMax, Codec::kStringBytesMax));
             return true;
         }
-        if (bytes == 0 && codec.element_count() * kDecodedElementBytes > io::kSmallWriteBytes &&
-            !exchange.usage.acquire(Resource::upload_bytes, bytes = codec.element_count() * kDecodedElementBytes))
+        const uint64_t needed = codec.element_count() * kDecodedElementBytes + codec.string_bytes() * kStringCopies;
+        if (bytes == 0 && needed > io::kSmallWriteBytes &&
+            !exchange.usage.acquire(Resource::upload_bytes, bytes = needed))
             return false;
         handler(exchange, std::move(request));
         return true;
