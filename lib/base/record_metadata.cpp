@@ -31,8 +31,10 @@ std::optional<uint64_t> take_varint(std::string_view& input) {
 }
 
 bool take_nullable(std::string_view& input, std::optional<std::string_view>& bytes) {
+    constexpr size_t kLengthBytesMax = 5;  // Kafka's Java client cannot read a longer encoding
+    const size_t size_before = input.size();
     const std::optional<uint64_t> length = take_varint(input);
-    if (!length) return false;
+    if (!length || size_before - input.size() > kLengthBytesMax) return false;
     bytes = take_prefix(input, static_cast<uint64_t>(from_zigzag(*length)));
     return bytes || from_zigzag(*length) == -1;
 }
