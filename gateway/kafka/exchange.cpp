@@ -82,12 +82,15 @@ void Exchange::run(Instant now) {
     }
 }
 
+bool Exchange::wait_for_backlog(Instant now) {
+    if (!backend.has_response_backlog()) return false;
+    wake_at(now + kBacklogPollInterval);
+    return true;
+}
+
 void Exchange::query(const pb::Request& message, std::function<void(const QueryResult&)> then) {
     await([this, message, then = std::move(then), pending = std::shared_ptr<Query>()](Instant now) mutable {
-        if (!pending && backend.has_response_backlog()) {
-            wake_at(now + kBacklogPollInterval);
-            return false;
-        }
+        if (!pending && wait_for_backlog(now)) return false;
         if (!pending) pending = std::make_shared<Query>(backend, caller(), message);
         const std::optional<QueryResult> result = pending->poll(now);
         wake_at(pending->deadline());

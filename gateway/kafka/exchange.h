@@ -136,6 +136,8 @@ public:
     void await(Step step) { step_ = std::move(step); }
     /// Makes sure that the current step is polled again by `when`.
     void wake_at(Instant when) { deadline_ = std::min(deadline_, when); }
+    /// Returns true if the current step must wait because unread responses have exceeded their memory.
+    bool wait_for_backlog(Instant now);
     /// Sends `request` to the leader, and then calls `then` with the result.
     void query(const pb::Request& request, std::function<void(const QueryResult&)> then);
     /// Looks up the Kafka topics `names`, and then calls `then` with the result. Invalid names count as missing.

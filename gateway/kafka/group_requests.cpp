@@ -152,17 +152,29 @@ void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request,
     exchange.respond(std::move(response));
 }
 
+/// Adds the members of the groups, and responds. Their subscriptions and assignments can take megabytes, so a request
+/// must not hold copies of them while it waits.
+void respond_with_members(Exchange& exchange, DescribeGroupsResponse response) {
+    exchange.await([&exchange, response = std::move(response)](Instant now) mutable {
+        if (exchange.wait_for_backlog(now)) return false;
+        for (DescribeGroupsResponse::Item& item : response.groups)
+            if (const Group* group = exchange.services.coordinator.find(item.name);
+                group && item.error == ErrorCode::none)
+                group->describe(item);
+        exchange.respond(std::move(response));
+        return true;
+    });
+}
+
 /// Describes the first group of `names`, and continues with the other groups.
 void describe_next_group(Exchange& exchange, std::set<std::string> names, DescribeGroupsResponse response) {
-    if (names.empty()) return exchange.respond(std::move(response));
+    if (names.empty()) return respond_with_members(exchange, std::move(response));
     const std::string name = std::move(names.extract(names.begin()).value());
     as_coordinator(
         exchange, name,
         [&exchange, name, names = std::move(names), response = std::move(response)](ErrorCode error, Instant) mutable {
-            response.groups.push_back({error, name});
-            const Group* group = error == ErrorCode::none ? exchange.services.coordinator.find(name) : nullptr;
-            if (group != nullptr) group->describe(response.groups.back());
-            if (group != nullptr || error != ErrorCode::none)
+            response.groups.push_back({error, name, error == ErrorCode::none ? "Empty" : ""});
+            if (error != ErrorCode::none || exchange.services.coordinator.find(name) != nullptr)
                 return describe_next_group(exchange, std::move(names), std::move(response));
             query_cursors(exchange, name,
                           [&exchange, names = std::move(names),
