@@ -14,6 +14,8 @@ constexpr size_t kLookupBytesMax = 4000, kLookupBytesPerName = 3;
 constexpr uint64_t kDownloadReservationBytes = 3u << 20;
 /// The estimated memory of a ProducerState or a PartitionReader with its key and its share of a channel.
 constexpr uint64_t kPartitionStateBytes = 512;
+/// A TopicListing counts against the quota once it has more than kFreeListedPartitions.
+constexpr uint64_t kListedPartitionBytes = 64, kFreeListedPartitions = 2048;
 constexpr Duration kBacklogPollInterval = milliseconds(100);
 
 }  // namespace
@@ -130,6 +132,12 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
             backend.session.topics().remember(info.name(), info.id());
             if (found.more()) last = topic;
         }
+        listing.partition_count += static_cast<uint64_t>(found.topics_size());
+        if (listing.partition_count > kFreeListedPartitions &&
+            !usage.try_add(Resource::kafka_state_bytes,
+                           static_cast<uint64_t>(found.topics_size()) * kListedPartitionBytes))
+            return then(error(Errc::unavailable,
+                              "too many partitions are being looked up; raise memory_bytes_max in gateway.toml"));
         names.erase(names.begin(), names.upper_bound(last));
         continue_look_up(std::move(names), std::move(listing), std::move(then));
     });

@@ -29,6 +29,7 @@ struct TopicListing {
     };
     std::map<std::string, std::vector<Partition>> topics;  // only those that exist
     Lsn first_lsn{};                                       // of the log
+    uint64_t partition_count = 0;
 
     /// Returns the partition, or nullptr if it does not exist.
     const Partition* find(const std::string& topic, int32_t index) const;
@@ -141,6 +142,7 @@ public:
     /// Sends `request` to the leader, and then calls `then` with the result.
     void query(const pb::Request& request, std::function<void(const QueryResult&)> then);
     /// Looks up the Kafka topics `names`, and then calls `then` with the result. Invalid names count as missing.
+    /// A large result is charged to `usage` as Resource::kafka_state_bytes, and the lookup fails if it does not fit.
     void look_up(std::set<std::string> names, std::function<void(const Result<TopicListing>&)> then);
     /// Calls `then` once no other request in the gateway is listing all topics or cursors.
     void wait_to_list(std::function<void()> then);

@@ -167,6 +167,7 @@ private:
 
     void on_lookup(const Result<TopicListing>& listing) {
         look_up_at_ = exchange_.backend.clock.now() + kLookupInterval;
+        exchange_.usage.set(Resource::kafka_state_bytes, 0);  // the listing is not kept
         for (Item& item : items_) {
             if (!std::exchange(item.is_looked_up, false)) continue;
             const TopicListing::Partition* found =
