@@ -78,6 +78,8 @@ public:
     bool is_stopped(Instant now) const {
         return stop_requests_ > 1 || (stop_requests_ > 0 && (is_idle() || now >= stop_deadline_));
     }
+    /// Returns the current use of connections and memory. Intended for tests.
+    const Quotas& quotas() const { return quotas_; }
 
 private:
     void dispatch_http_events();

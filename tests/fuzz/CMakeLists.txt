@@ -1,7 +1,7 @@
 # Every decoder of untrusted input has a fuzz target, NAME_fuzz.cpp. With RAFTD_FUZZ, each target becomes a libFuzzer
-# program for scripts/fuzz. Otherwise, the single program fuzz_replay replays each corpus with every byte corrupted.
-set(replay_includes "")
-set(replay_names "")
+# program for scripts/fuzz. Otherwise, the program fuzz_replay replays each corpus with every byte corrupted. The
+# following targets are in fuzz_replay_long instead, which only the long tier compiles and runs.
+set(long_targets kafka save)
 
 # Defines the fuzz target `name`, which links the libraries that follow `name`.
 function(raftd_add_fuzz_test name)
@@ -13,16 +13,17 @@ function(raftd_add_fuzz_test name)
         target_link_options(fuzz_${name} PRIVATE -fsanitize=fuzzer)
         return()
     endif()
-    string(APPEND replay_includes "#undef LLVMFuzzerTestOneInput\n#define LLVMFuzzerTestOneInput fuzz_${name}\n"
-                                  "#include \"${source}\"\n")
-    string(APPEND replay_names " X(${name})")
+    set(program fuzz_replay)
     set(labels unit)
-    if(name STREQUAL "save")
+    if(name IN_LIST long_targets)
+        set(program fuzz_replay_long)
         list(APPEND labels long)
     endif()
-    raftd_add_cpu_test(fuzz.${name} "${labels}" fuzz_replay ${name} ${CMAKE_CURRENT_SOURCE_DIR}/corpus/${name})
-    set(replay_includes "${replay_includes}" PARENT_SCOPE)
-    set(replay_names "${replay_names}" PARENT_SCOPE)
+    string(APPEND ${program}_includes "#undef LLVMFuzzerTestOneInput\n#define LLVMFuzzerTestOneInput fuzz_${name}\n"
+                                      "#include \"${source}\"\n")
+    raftd_add_cpu_test(fuzz.${name} "${labels}" ${program} ${name} ${CMAKE_CURRENT_SOURCE_DIR}/corpus/${name})
+    set(${program}_includes "${${program}_includes}" PARENT_SCOPE)
+    set(${program}_names "${${program}_names} X(${name})" PARENT_SCOPE)
 endfunction()
 
 # A fuzz build compiles only the decoders of the daemon and of the HTTP server, which keeps the long tier short.
@@ -49,12 +50,16 @@ raftd_add_fuzz_test(snapshot raftd_snapshot)
 raftd_add_fuzz_test(save raftd_snapshot)
 raftd_add_fuzz_test(restore raftd_snapshot)
 raftd_add_fuzz_test(http raftd_gateway raftd_http_parser)
+raftd_add_fuzz_test(kafka raftd_gateway)
 
 if(NOT RAFTD_FUZZ)
-    file(GENERATE OUTPUT ${RAFTD_GENERATED_DIR}/fuzz_targets.inc
-         CONTENT "${replay_includes}#define FUZZ_TARGETS(X)${replay_names}\n")
-    add_executable(fuzz_replay replay_main.cpp)
-    target_link_libraries(fuzz_replay PRIVATE raftd_daemon raftd_conf raftd_gateway raftd_asio)
-    target_precompile_headers(fuzz_replay REUSE_FROM raftd_daemon_pch)
-    target_compile_options(fuzz_replay PRIVATE -fPIC)  # The flags must match those of the precompiled header.
+    foreach(program fuzz_replay fuzz_replay_long)
+        file(GENERATE OUTPUT ${RAFTD_GENERATED_DIR}/${program}/fuzz_targets.inc
+             CONTENT "${${program}_includes}#define FUZZ_TARGETS(X)${${program}_names}\n")
+        add_executable(${program} replay_main.cpp)
+        target_include_directories(${program} BEFORE PRIVATE ${RAFTD_GENERATED_DIR}/${program})
+        target_link_libraries(${program} PRIVATE raftd_daemon raftd_conf raftd_gateway raftd_asio)
+        target_precompile_headers(${program} REUSE_FROM raftd_daemon_pch)
+        target_compile_options(${program} PRIVATE -fPIC)  # The flags must match those of the precompiled header.
+    endforeach()
 endif()

@@ -3,6 +3,7 @@
 
 The inputs are encoded independently of the code under test. Most checksums are left at 0."""
 
+import gzip
 import json
 import pathlib
 import struct
@@ -194,6 +195,57 @@ def saved_state():
     return b"".join(struct.pack("<II", len(key), len(value)) + key + value for key, value in keys)
 
 
+def kafka(layout, *values):
+    """Encodes Kafka fields. In `layout`, S is a string, Y is a byte string, and other letters are those of struct."""
+    return b"".join(struct.pack(">h" if kind == "S" else ">i", len(value)) + value if kind in "SY"
+                    else struct.pack(">" + kind, value) for kind, value in zip(layout, values, strict=True))
+
+
+def kafka_request(key, version, layout, *values, client=b"a", delay_ms=0):
+    return kafka("Y", kafka("hhiS", key, version, delay_ms, client) + kafka(layout, *values))
+
+
+def kafka_inputs():
+    """Returns a Produce request for each compression type, two rebalances, and the remaining requests."""
+    def sized(data):
+        return varint(2 * len(data)) + data
+
+    def produce(compression, data):
+        record_batch = kafka("qiibIhiqqqhii", 0, 0, -1, 2, 0, compression, 1, 1700000000000, 0, 7, 0, 0, 2) + data
+        return kafka_request(0, 8, "hhiiSiiY", -1, -1, 1000, 1, b"t", 1, 0, record_batch)
+
+    def join(client, member=b""):
+        return kafka_request(11, 5, "SiiShSiSY", b"g", 900, 500, member, -1, b"c", 1, b"r", b"m", client=client)
+
+    headers = b"\4" + sized(b"h") + sized(b"1") + sized(b"null") + b"\1"
+    records = sized(b"\0\0\0" + sized(b"key") + sized(b"value") + headers) + sized(b"\0\x0a\2\1\1\0")
+    size = len(records)
+    snappy = bytes([size, size - 1 << 2]) + records  # The snappy, LZ4 and zstd inputs consist of one literal.
+    lz4 = bytes.fromhex("04224d18604082") + struct.pack("<I", 1 << 31 | size) + records + bytes(4)
+    static_join = kafka_request(11, 5, "SiiSSSiSYSY", b"g", 900, 500, b"", b"i", b"c", 2, b"s", b"", b"r", b"",
+                                client=b"b")
+    return {
+        "kafka/uncompressed": produce(0, records),
+        "kafka/gzip": produce(1, gzip.compress(records, mtime=0)),
+        "kafka/snappy": produce(2, snappy) + produce(2, b"\x82SNAPPY\0" + kafka("iiY", 1, 1, snappy)),
+        "kafka/lz4": produce(3, lz4),
+        "kafka/zstd": produce(4, bytes.fromhex("28b52ffd20") + struct.pack("<BHB", size, size << 3 | 1, 0) + records),
+        "kafka/group": join(b"a") + join(b"a", b"a") + static_join
+                       + kafka_request(14, 3, "SiShiSY", b"g", 1, b"a", -1, 1, b"b", b"0", delay_ms=300) + static_join
+                       + kafka_request(8, 7, "SiShiSiiqiS", b"g", 1, b"a", -1, 1, b"t", 1, 0, 5, -1, b"")
+                       + kafka_request(13, 3, "SiSh", b"g", 1, b"a", -1)
+                       + kafka_request(12, 3, "SiSS", b"g", 1, b"b", b"i", delay_ms=600),
+        "kafka/requests": kafka_request(1, 11, "iiiibiiiSiiiqqi", -1, 50, 1, 99, 0, 0, -1, 1, b"t", 1, 0, -1, 5, 0, 9)
+                          + kafka_request(2, 5, "ibiSiiiq", -1, 0, 1, b"t", 1, 0, -1, -2)
+                          + kafka_request(3, 8, "iSb", 1, b"t", 1) + kafka_request(9, 5, "SiSii", b"g", 1, b"t", 1, 0)
+                          + kafka_request(10, 2, "Sb", b"g", 0) + kafka_request(15, 4, "iS", 1, b"g")
+                          + kafka_request(17, 1, "S", b"PLAIN") + kafka_request(36, 1, "Y", b"\0user\0token")
+                          + kafka_request(19, 4, "iSihiiiiiSSib", 1, b"t", -1, -1, 1, 0, 1, 1, 1, b"k", b"v", 1000, 0)
+                          + kafka_request(20, 3, "iSi", 1, b"t", 1000) + kafka_request(22, 1, "hi", -1, 0)
+                          + kafka_request(32, 2, "ibSiSb", 1, 2, b"t", 1, b"k", 0),
+    }
+
+
 def main():
     body, count = batch(b"hello", b"", b"world")
     draft = entry(1, body, count, 0)
@@ -260,7 +312,7 @@ def main():
         "http/query": b"GET /v1/records?from=@2026-11-20T10:00%2B01:00&to=-2h&follow&data=base64 HTTP/1.0\r\n"
                       b"Host: x\r\nConnection: keep-alive\r\nLast-Event-ID: 6f1c0000-17\r\n\r\n",
     }
-    for name, data in files.items():
+    for name, data in (files | kafka_inputs()).items():
         file = CORPUS / name
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_bytes(data)

@@ -117,6 +117,8 @@ TEST_F(TopicRequests, WritesNothingAtFeatureLevelOne) {
     EXPECT_TRUE(is_error(rpc("get_topics { names: 'orders' }"), Errc::conflict, Reason::feature_level));
     EXPECT_EQ(names_from(deletion_of(1024)), "");
     EXPECT_TRUE(change_cursor(1024, "lsn: 1").has_error());
+    EXPECT_TRUE(
+        is_error(rpc("commit_offsets { name: 'kafka/g' cursors { lsn: 1 } }"), Errc::unavailable, "feature level"));
     EXPECT_EQ(send(batch(1024)), Appended(Code::no_topic, 0, 0));
     AppendDraft with_metadata = AppendDraft::of({"a"});
     with_metadata.body.resize(with_metadata.body.size() + 4);

@@ -1,0 +1,113 @@
+// Fuzzes the decoders of Kafka requests, record batches and compressed records, and the state of a consumer group. The
+// input is a sequence of requests, as a client sends them.
+#include "base/record_metadata.h"
+#include "gateway/kafka/group.h"
+#include "gateway/kafka/record_batch.h"
+#include "tests/fuzz/require.h"
+
+namespace raftd::gateway::kafka {
+namespace {
+
+/// Returns the decoded request, which is empty if `body` is invalid. Encoding a request must not lose anything.
+template <class Request>
+Request decode_checked(std::string_view body, int16_t version) {
+    Request request, copy;
+    Codec codec = Codec::decoder(body, version);
+    codec(request);
+    if (!codec.is_valid()) return {};
+    std::string encoded, copy_encoded;
+    Codec::encoder(encoded, version)(request);
+    Codec::decoder(encoded, version)(copy);
+    Codec::encoder(copy_encoded, version)(copy);
+    require(encoded == copy_encoded && encoded.size() == body.size() - codec.remaining().size());
+    return request;
+}
+
+/// Returns the record batch that a consumer receives for `batch`.
+std::string encode_for_consumer(const client::Batch& batch) {
+    const ByteView body = batch.frame.view().subspan(client::Batch::kHeaderBytes);
+    EntryHeader header = make_batch_header(batch.count, body);
+    header.flags = kEntryHasMetadata;
+    require(check_body(header, body) == EntryError::none);
+    RecordReader records(header, body);
+    MetadataReader metadata = MetadataReader::open(header, body).value();
+    RecordBatchWriter writer;
+    while (const auto record = records.next()) {
+        const ByteView item = metadata.next().value();
+        require(RecordMetadata::decode(item).has_value());
+        writer.try_add({.data = *record, .metadata = item, .base_time_ms = metadata.base_time_ms()}, 0, UINT64_MAX);
+    }
+    return writer.finish();
+}
+
+void check_batch(std::string encoded) {
+    constexpr client::Limits kLimits{.record_bytes_max = 2048, .batch_bytes_max = 4096};
+    if (decode_batch(encoded, kLimits).failure.code != ErrorCode::none && encoded.size() >= BatchHeader::kBytes) {
+        BatchHeader header;
+        Codec::decoder(encoded)(header);
+        seal_batch(header, encoded);  // corrects the length and the checksum, so that the records are reached
+    }
+    const DecodedBatch decoded = decode_batch(encoded, kLimits);
+    if (decoded.failure.code != ErrorCode::none) return;
+    require(decoded.batch.frame.size() <= decoded_bytes_max(encoded, kLimits));
+    const std::string fetched = encode_for_consumer(decoded.batch);
+    const DecodedBatch copy = decode_batch(fetched, {});
+    require(copy.failure.code == ErrorCode::none && encode_for_consumer(copy.batch) == fetched);
+}
+
+void run_request(const RequestHeader& header, std::string_view body, Group& group, Instant now) {
+    const int16_t version = header.version;
+    switch (header.api_key) {
+        case 0:
+            for (const auto& topic : decode_checked<ProduceRequest>(body, version).topics)
+                for (const auto& partition : topic.partitions) check_batch(std::string(partition.records.data));
+            break;
+        case 1: decode_checked<FetchRequest>(body, version); break;
+        case 2: decode_checked<ListOffsetsRequest>(body, version); break;
+        case 3: decode_checked<MetadataRequest>(body, version); break;
+        case 8: group.check_commit(decode_checked<OffsetCommitRequest>(body, version).sender, now); break;
+        case 9: decode_checked<OffsetFetchRequest>(body, version); break;
+        case 10: decode_checked<FindCoordinatorRequest>(body, version); break;
+        case 11:  // A new member's ID is the client ID, which is easier to guess than a random number.
+            group.join(decode_checked<JoinGroupRequest>(body, version), {header.client_id, version >= 4, {}, {}, {}},
+                       now);
+            break;
+        case 12: group.heartbeat(decode_checked<HeartbeatRequest>(body, version).sender, now); break;
+        case 13:
+            for (const auto& member : decode_checked<LeaveGroupRequest>(body, version).members)
+                group.leave(member.id, member.instance_id, now);
+            break;
+        case 14: group.sync(decode_checked<SyncGroupRequest>(body, version), nullptr, now); break;
+        case 15: decode_checked<GroupsRequest>(body, version); break;
+        case 17: decode_checked<SaslHandshakeRequest>(body, version); break;
+        case 19: decode_checked<CreateTopicsRequest>(body, version); break;
+        case 20: decode_checked<DeleteTopicsRequest>(body, version); break;
+        case 22: decode_checked<InitProducerIdRequest>(body, version); break;
+        case 32: decode_checked<DescribeConfigsRequest>(body, version); break;
+        case 36: decode_checked<SaslAuthenticateRequest>(body, version); break;
+        default: break;
+    }
+}
+
+}  // namespace
+}  // namespace raftd::gateway::kafka
+
+extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+    using namespace raftd::gateway::kafka;
+    Group group;
+    raftd::Instant now{};
+    for (Codec stream = Codec::decoder({reinterpret_cast<const char*>(data), size}); !stream.remaining().empty();) {
+        BytesView request;
+        stream(request);
+        Codec codec = Codec::decoder(request.data);
+        RequestHeader header;
+        codec(header);
+        if (!codec.is_valid()) return 0;
+        now = now + raftd::milliseconds(header.correlation_id & 0xffff);  // lets the input cause timeouts
+        group.expire(now);
+        run_request(header, codec.remaining(), group, now);
+        DescribeGroupsResponse::Item description;
+        group.describe(description);
+    }
+    return 0;
+}
