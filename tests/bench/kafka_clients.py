@@ -1,0 +1,212 @@
+"""Compares librdkafka with the native client, and prints a Markdown table with the goals.
+
+Each ratio is the median of the ratios of interleaved runs with records of 256 bytes. docs/performance.md describes the
+measurements. A run takes up to three minutes, and needs a C compiler, librdkafka-dev and 20 GiB of disk space.
+
+Exits with code 1 if a topic does not have exactly the acknowledged records, or if a consumer misses a record.
+"""
+
+import itertools
+import json
+import re
+import shutil
+import statistics
+import subprocess
+import sys
+import time
+import urllib.request
+from functools import partial
+from pathlib import Path
+
+from appends import Cluster, describe
+from common import ROOT, fail, run, run_json
+from disk import wait_for_idle
+from readers import positive
+from topics import GIB, interleave, make_row, ratio_row, report  # scripts/bench calls report()
+
+PROGRAMS = ["raftd", "raftctl", "raftgate"]
+NATIVE_BATCHES_IN_FLIGHT = 8
+IDLE_CONSUMERS = 100
+
+
+def add_arguments(add):
+    add("--seconds", type=positive(float), default=1,
+        help="duration of each run, and millions of records to consume (default: %(default)s)")
+    add("--rounds", type=positive(int), default=5, help="number of rounds (default: %(default)s)")
+    add("--part", action="append", choices=list(PARTS), help="run only this part; may be repeated")
+
+
+def cpu_seconds(processes):
+    return sum(time.clock_gettime(~process << 3 | 2) for process in processes)  # as clock_getcpuclockid(3) does
+
+
+class KafkaCluster(Cluster):
+    """Three members whose gateways accept Kafka clients. `generator` is the path of kafka_load."""
+
+    def __init__(self, programs, work, generator):
+        super().__init__(programs, work, "kafka", ("--nodes", 3, "--kafka"))
+        text = (self.directory / "cluster.toml").read_text()
+        brokers, gateways = (re.findall(rf'^{key}\s*=\s*"(.*?)"', text, re.MULTILINE) for key in ("kafka", "http"))
+        self.generator, self.brokers, self.gateways = generator, ",".join(brokers), dict(zip(self.names, gateways))
+        self.topic_names = (f"bench{number}" for number in itertools.count())
+
+    def gateway_process(self, name):
+        return int((self.directory / name / "raftgate.pid").read_text())
+
+    def count_requests(self, name, request):
+        """Returns how many Kafka requests of one type the gateway of a member has received."""
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(f"http://{self.gateways[name]}/metrics", timeout=30) as response:
+            found = re.search(rf'^raftgate_kafka_requests_total{{.*request="{request}".*}} (\S+)',
+                              response.read().decode(), re.MULTILINE)
+        return float(found[1]) if found else 0
+
+    def count_records(self, topic):
+        rows = map(json.loads, self.ctl("topic", "list", topic, "-o", "jsonl").splitlines())
+        return next(row["next_position"] for row in rows if row["name"] == topic) - 1
+
+    def produce(self, mode, topic, *arguments):
+        """Runs a producing mode of kafka_load, and checks that the topic grew by the acknowledged records."""
+        before = self.count_records(topic)
+        result = run_json(self.generator, mode, self.brokers, topic, *arguments, explain=self.leader_events)
+        if (stored := self.count_records(topic) - before) != result["acknowledged"]:
+            fail(f"{result['acknowledged']} records were acknowledged, but {topic} grew by {stored}")
+        return result
+
+    def create_topic(self, name):
+        """Returns a new topic with one record. Clients send the topic's requests to the gateway of member `name`."""
+        for topic in itertools.islice(self.topic_names, 100):
+            self.ctl("topic", "create", topic)
+            before = self.count_requests(name, "Produce")
+            self.produce("bulk", topic, 1, 1)
+            if self.count_requests(name, "Produce") > before:
+                return topic
+        return fail(f"the gateway of {name} leads none of 100 topics; see its raftgate.log")
+
+    def append(self, seconds, *flags):
+        """Appends through the native client for as long as kafka_load would."""
+        return json.loads(self.ctl("bench", "append", "--yes", "-o", "json", "--duration", f"{seconds * 1000:.0f}ms",
+                                   "--warm-up", f"{seconds * 250:.0f}ms", *flags))
+
+
+def measure_rate(cluster, options):
+    name = cluster.names[0]
+    topic, gateway, batches = cluster.create_topic(name), [cluster.gateway_process(name)], []
+
+    def read_counters():
+        return cpu_seconds(gateway), cpu_seconds(cluster.processes.values()), cluster.count_requests(name, "Produce")
+
+    def run_kafka():
+        before = read_counters()
+        result = cluster.produce("bulk", topic, options.seconds, sys.maxsize)
+        gateway_s, members_s, requests = (new - old for new, old in zip(read_counters(), before))
+        batches.append(round(result["acknowledged"] / requests))
+        cluster.wait_for_background_writes()
+        return result, *({"us": cpu / result["acknowledged"] * 1e6} for cpu in (gateway_s, members_s, result["cpu_s"]))
+
+    def run_native():
+        result = cluster.append(options.seconds, "--no-batching", "--batch", batches[-1],
+                                "--in-flight", NATIVE_BATCHES_IN_FLIGHT)
+        cluster.wait_for_background_writes()
+        # raftctl counts only the appends that start and finish within the period, so it misses one round trip.
+        return {"records_per_s": result["appends"] * batches[-1] / (result["seconds"] - result["p50_ms"] / 1000)}
+
+    run_kafka()  # Segments are recycled after this warm-up, as in a long-running cluster.
+    found = interleave({"kafka": run_kafka, "native": run_native}, options.rounds,
+                       partial(wait_for_idle, cluster.directory))
+    results, gateways, members, clients = zip(*found["kafka"])
+    yield ratio_row(f"Producing batches of about {statistics.median(batches):,.0f} records, against native: rate",
+                    results, found["native"], "records_per_s", "records/s", at_least=0.5)
+    yield ratio_row("CPU time of the gateway, against all members", gateways, members, "us", "us/record", at_most=1)
+    yield ratio_row("CPU time of librdkafka, against all members", clients, members, "us", "us/record")
+
+
+def measure_latency(cluster, options):
+    topic = cluster.create_topic(cluster.names[0])
+    found = interleave({"kafka": partial(cluster.produce, "single", topic, options.seconds),
+                        "native": partial(cluster.append, options.seconds)}, options.rounds)
+    yield ratio_row("One record at a time, against native: p50", found["kafka"], found["native"], "p50_ms", "ms",
+                    at_most=1.35)
+
+
+def measure_consuming(cluster, options):
+    topic = cluster.create_topic(cluster.names[0])
+    count = 1 + cluster.produce("bulk", topic, 600, max(int(options.seconds * 1e6), 1))["acknowledged"]
+    cluster.wait_for_background_writes()
+
+    def read(*command):
+        start = time.monotonic()
+        if subprocess.run(list(map(str, command)), stdout=subprocess.DEVNULL, check=False).returncode != 0:
+            fail(f"{command[0].name} failed to read {topic}")
+        return {"rate": count / (time.monotonic() - start)}
+
+    runs = {"kafka": partial(read, cluster.generator, "consume", cluster.brokers, topic, count),
+            "native": partial(read, cluster.programs / "raftctl", "--cluster", cluster.directory, "tail",
+                              "--topic", topic, "-n", "all", "--format", "length")}
+    runs["native"]()  # warms the cache
+    found = interleave(runs, options.rounds)
+    yield ratio_row("Consuming, against `raftctl tail`: rate", found["kafka"], found["native"], "rate", "records/s",
+                    at_least=0.5)
+
+
+def measure_stalls(cluster, options):
+    name = cluster.names[0]
+    topic = cluster.create_topic(name)
+
+    def kill(member, process):
+        stall = cluster.produce("stall", topic, 2 * options.seconds, process)["max_s"]
+        cluster.restart(member)
+        return stall
+
+    found = interleave({"leader": lambda: kill(leader := cluster.leader(), cluster.processes[leader]),
+                        "gateway": lambda: kill(name, cluster.gateway_process(name))}, options.rounds)
+    for victim, goal in ("leader", 0.5), ("gateway", 3):
+        stalls = found[victim]
+        yield make_row(f"Longest producer stall after a {victim} kill", max(stalls),
+                       f"median {statistics.median(stalls):.2f} s in {len(stalls)} kills", "s", at_most=goal)
+
+
+def measure_idle(cluster, options):
+    name = cluster.names[0]  # This gateway is also the coordinator, so it receives all fetches and heartbeats.
+    topic, gateway = cluster.create_topic(name), cluster.gateway_process(name)
+    with subprocess.Popen([cluster.generator, "idle", cluster.brokers, topic, str(IDLE_CONSUMERS)],
+                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as consumers:
+        if not consumers.stdout.readline():
+            fail("the idle consumers did not start")
+        time.sleep(2)  # The consumers look up their offsets.
+        fetches, start, used = cluster.count_requests(name, "Fetch"), time.monotonic(), cpu_seconds([gateway])
+        time.sleep(3 * options.seconds * options.rounds)
+        used, seconds = cpu_seconds([gateway]) - used, time.monotonic() - start
+        fetches = cluster.count_requests(name, "Fetch") - fetches
+        status = Path(f"/proc/{gateway}/status").read_text()
+    if fetches < IDLE_CONSUMERS * (seconds - 0.5):  # Each consumer fetches twice per second.
+        fail(f"the idle consumers sent only {fetches:.0f} fetches in {seconds:.1f} s")
+    memory, peak = (int(re.search(rf"{key}:\s+(\d+)", status)[1]) / 1024 for key in ("VmRSS", "VmHWM"))
+    title = f"Gateway with {IDLE_CONSUMERS} idle consumers"
+    yield make_row(f"{title}: memory", memory, f"peak {peak:.1f} MiB", "MiB", at_most=32)
+    yield make_row(f"{title}: share of a core", 100 * used / seconds, f"{fetches / seconds:.0f} fetches/s", "%",
+                   at_most=2)
+
+
+PARTS = {"latency": measure_latency, "stalls": measure_stalls, "idle": measure_idle, "consuming": measure_consuming,
+         "rate": measure_rate}
+
+
+def measure(options, programs, work):
+    if (free := shutil.disk_usage(work).free / GIB) < (needed := 4 * options.seconds * options.rounds):
+        fail(f"not enough space in {work}: {free:.1f} GiB free, up to {needed:.1f} GiB needed")
+    generator = work / "kafka_load"
+    run("cc", "-O2", "-o", generator, ROOT / "tests/bench/kafka_load.c", "-lrdkafka",
+        explain=lambda: "\nbench: this benchmark needs the package librdkafka-dev")
+    facts, rows = describe(options, programs, work), []
+    for part in dict.fromkeys(options.part or PARTS):
+        start, cluster = time.monotonic(), KafkaCluster(programs, work, generator)
+        try:
+            for row in PARTS[part](cluster, options):
+                rows.append(row)
+                print("bench:", *row, sep="  ", file=sys.stderr)
+        finally:
+            cluster.stop()
+        shutil.rmtree(cluster.directory)
+        facts[f"duration of the part `{part}`"] = f"{time.monotonic() - start:.0f} s"
+    return {"facts": facts, "rows": rows}

@@ -1,0 +1,159 @@
+// Generates load through librdkafka for `scripts/bench kafka`, which compiles this file on demand. Records have 256
+// random bytes. Only partition 0 of the topic is used, and librdkafka keeps its defaults unless a mode says otherwise.
+//
+// usage: kafka_load bulk BROKERS TOPIC SECONDS COUNT   produce at full speed until either limit is reached
+//        kafka_load single BROKERS TOPIC SECONDS       produce one record at a time, with linger.ms=0
+//        kafka_load stall BROKERS TOPIC SECONDS PID    produce idempotently every 5 ms; kill PID after the warm-up
+//        kafka_load consume BROKERS TOPIC COUNT        write the first COUNT records to standard output
+//        kafka_load idle BROKERS TOPIC COUNT           run COUNT groups of one consumer until standard input ends
+#include <librdkafka/rdkafka.h>
+#include <poll.h>
+#include <signal.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+enum { kRecordBytes = 256, kRandomBytes = 16 << 20, kSamplesMax = 1 << 20, kTimeoutMs = 60000 };
+
+static const char *brokers, *topic_name;
+static char random_bytes[kRandomBytes];
+static long sent, acknowledged, counted;         // `counted` excludes the warm-up
+static double count_from, last_acknowledged_at;  // in seconds
+static double latencies[kSamplesMax];            // of the first records after the warm-up
+
+static void fail(const char* action, const char* cause) {
+    fprintf(stderr, "kafka_load: cannot %s: %s\n", action, cause);
+    exit(1);
+}
+
+static double read_clock(clockid_t clock) {
+    struct timespec time;
+    clock_gettime(clock, &time);
+    return time.tv_sec + time.tv_nsec / 1e9;
+}
+
+static double now(void) { return read_clock(CLOCK_MONOTONIC); }
+
+static void on_delivery(rd_kafka_t* producer, const rd_kafka_message_t* message, void* unused) {
+    if (message->err) fail("produce", rd_kafka_err2str(message->err));
+    ++acknowledged;
+    if ((last_acknowledged_at = now()) < count_from) return;
+    if (counted < kSamplesMax) latencies[counted] = rd_kafka_message_latency(message) / 1e6;
+    ++counted;
+}
+
+/// Creates a client. Sets the property `name` unless it is NULL.
+static rd_kafka_t* open_client(rd_kafka_type_t type, const char* name, const char* value) {
+    char cause[256];
+    rd_kafka_conf_t* conf = rd_kafka_conf_new();
+    if (rd_kafka_conf_set(conf, "bootstrap.servers", brokers, cause, sizeof cause) ||
+        (name && rd_kafka_conf_set(conf, name, value, cause, sizeof cause)))
+        fail("configure the client", cause);
+    if (type == RD_KAFKA_PRODUCER) rd_kafka_conf_set_dr_msg_cb(conf, on_delivery);
+    rd_kafka_t* client = rd_kafka_new(type, conf, cause, sizeof cause);
+    if (!client) fail("create the client", cause);
+    return client;
+}
+
+static void send_record(rd_kafka_t* producer, rd_kafka_topic_t* topic) {
+    char* record = random_bytes + sent++ * kRecordBytes % kRandomBytes;
+    while (rd_kafka_produce(topic, 0, 0, record, kRecordBytes, NULL, 0, NULL) != 0) {
+        if (rd_kafka_last_error() != RD_KAFKA_RESP_ERR__QUEUE_FULL)
+            fail("produce", rd_kafka_err2str(rd_kafka_last_error()));
+        rd_kafka_poll(producer, 1);
+    }
+}
+
+/// Waits for all acknowledgments. Unlike rd_kafka_flush(), this does not override linger.ms.
+static void wait_for_acknowledgments(rd_kafka_t* producer) {
+    for (const double start = now(); acknowledged < sent; rd_kafka_poll(producer, 1))
+        if (now() > start + kTimeoutMs / 1000) fail("produce", "timed out");
+}
+
+static int compare(const void* a, const void* b) {
+    return (*(const double*)a > *(const double*)b) - (*(const double*)a < *(const double*)b);
+}
+
+/// Runs one of the producing modes, and prints the result as JSON. `argument` is the mode's COUNT or PID.
+static void produce(const char* mode, double seconds, long argument) {
+    const bool is_single = strcmp(mode, "single") == 0, is_stall = strcmp(mode, "stall") == 0;
+    FILE* source = fopen("/dev/urandom", "r");
+    if (!source || fread(random_bytes, kRandomBytes, 1, source) != 1) fail("read", "/dev/urandom");
+    rd_kafka_t* producer = is_single ? open_client(RD_KAFKA_PRODUCER, "linger.ms", "0")
+                                     : open_client(RD_KAFKA_PRODUCER, is_stall ? "enable.idempotence" : NULL, "true");
+    rd_kafka_topic_t* topic = rd_kafka_topic_new(producer, topic_name, NULL);
+    send_record(producer, topic);  // connects
+    wait_for_acknowledgments(producer);
+    counted = 0;
+    count_from = now() + seconds / 4;
+    bool has_killed = false;
+    while (now() < count_from + seconds && (is_single || is_stall || sent < argument)) {
+        if (is_stall && !has_killed && now() >= count_from) {
+            if (argument <= 0 || kill((pid_t)argument, SIGKILL) != 0) fail("kill", "no such process");
+            has_killed = true;
+        }
+        send_record(producer, topic);
+        if (is_single) wait_for_acknowledgments(producer);
+        if (is_stall) poll(NULL, 0, 5);
+        if (is_stall || sent % 1024 == 0) rd_kafka_poll(producer, 0);
+    }
+    wait_for_acknowledgments(producer);
+    const long samples = counted < kSamplesMax ? counted : kSamplesMax;
+    qsort(latencies, samples, sizeof *latencies, compare);
+    printf("{\"acknowledged\":%ld,\"records_per_s\":%.1f,\"p50_ms\":%.4f,\"max_s\":%.4f,\"cpu_s\":%.3f}\n",
+           acknowledged, counted / (last_acknowledged_at - count_from), latencies[samples / 2] * 1000,
+           latencies[samples ? samples - 1 : 0], read_clock(CLOCK_PROCESS_CPUTIME_ID));
+}
+
+static void consume(long count) {
+    // librdkafka 2.0 stops fetching for up to a second whenever its queue reaches queued.min.messages.
+    rd_kafka_t* consumer = open_client(RD_KAFKA_CONSUMER, "queued.min.messages", "10000000");
+    rd_kafka_topic_t* topic = rd_kafka_topic_new(consumer, topic_name, NULL);
+    if (rd_kafka_consume_start(topic, 0, 0) != 0) fail("consume", rd_kafka_err2str(rd_kafka_last_error()));
+    for (long offset = 0; offset < count; ++offset) {
+        rd_kafka_message_t* message = rd_kafka_consume(topic, 0, kTimeoutMs);
+        if (!message || message->err) fail("consume", message ? rd_kafka_message_errstr(message) : "timed out");
+        if (message->offset != offset || message->len != kRecordBytes) fail("consume", "received the wrong record");
+        fwrite(message->payload, kRecordBytes, 1, stdout);
+        rd_kafka_message_destroy(message);
+    }
+}
+
+/// Prints a line once every consumer has its assignment.
+static void idle(long count) {
+    rd_kafka_topic_partition_list_t* topics = rd_kafka_topic_partition_list_new(1);
+    rd_kafka_topic_partition_list_add(topics, topic_name, RD_KAFKA_PARTITION_UA);
+    rd_kafka_t** consumers = calloc(count, sizeof *consumers);
+    for (long i = 0; i < count; ++i) {
+        char group[32];
+        snprintf(group, sizeof group, "idle%ld", i);
+        consumers[i] = open_client(RD_KAFKA_CONSUMER, "group.id", group);
+        rd_kafka_subscribe(consumers[i], topics);
+    }
+    const double start = now();
+    for (long i = 0; i < count; poll(NULL, 0, 5)) {
+        rd_kafka_topic_partition_list_t* assigned;
+        if (now() > start + kTimeoutMs / 1000 || rd_kafka_assignment(consumers[i], &assigned) != 0)
+            fail("join a group", "timed out");
+        i += assigned->cnt;
+        rd_kafka_topic_partition_list_destroy(assigned);
+    }
+    puts("ready");
+    fflush(stdout);
+    getchar();  // librdkafka's threads fetch and send heartbeats in the meantime
+}
+
+int main(int argc, char** argv) {
+    if (argc < 5) fail("parse the arguments", "see the top of tests/bench/kafka_load.c");
+    brokers = argv[2];
+    topic_name = argv[3];
+    if (strcmp(argv[1], "consume") == 0)
+        consume(atol(argv[4]));
+    else if (strcmp(argv[1], "idle") == 0)
+        idle(atol(argv[4]));
+    else
+        produce(argv[1], atof(argv[4]), argc > 5 ? atol(argv[5]) : 0);
+    return 0;
+}
