@@ -1,0 +1,192 @@
+#!/usr/bin/env python3
+"""Tests the Kafka listener with kcat: the first steps of a new user, records that cross between Kafka, raftctl and
+HTTP, the lag of groups, and authentication over TLS."""
+
+import base64
+import json
+import pathlib
+import subprocess
+import sys
+import tempfile
+import unittest
+import urllib.request
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from browser import PROGRAM, Browser
+from cluster import TIMEOUT, long_tier, main, until
+from kafka import KafkaCluster, requires_kcat
+
+FROM_START = ["-X", "auto.offset.reset=earliest"]
+# A consumer learns that it has reached the end from a fetch that stays empty for this long.
+TO_END = ["-e", "-X", "fetch.wait.max.ms=10"]
+CURSOR_ROWS = "[...document.querySelectorAll('#cursors tbody tr')].map((r) => [...r.cells].map((c) => c.textContent))"
+
+
+def list_cursors(cluster, topic):
+    """Returns (name, position, lag) for each cursor of the topic."""
+    cursors = json.loads(cluster.run("cursor", "list", "--topic", topic, "-o", "json").stdout)["cursors"]
+    return [(cursor["name"], cursor["position"], cursor["lag_records"]) for cursor in cursors]
+
+
+@requires_kcat
+class FirstSteps(unittest.TestCase):
+    def test_produce_consume_and_join_a_group(self):
+        with KafkaCluster(1) as cluster:
+            cluster.kcat("-P", "-t", "orders", stdin="one\ntwo\nthree\n")
+            self.assertEqual(cluster.kcat("-C", "-t", "orders", "-c", 3).stdout, "one\ntwo\nthree\n")
+            self.assertEqual(cluster.kcat("-G", "billing", *FROM_START, "-c", 2, "orders").stdout, "one\ntwo\n")
+            self.assertEqual(list_cursors(cluster, "orders"), [("kafka/billing", 3, 1)])
+            self.assertEqual(cluster.kcat("-G", "billing", "-c", 1, "orders").stdout, "three\n")
+
+
+@long_tier
+@requires_kcat
+class Interfaces(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(KafkaCluster(3))
+
+    def http(self, path, body=None):
+        with urllib.request.urlopen(self.cluster.url() + path, body, timeout=TIMEOUT) as response:
+            return response.read()
+
+    def consume(self, topic, fields, *flags):
+        return self.cluster.kcat("-C", "-t", topic, *TO_END, "-f", fields, *flags, stdin=b"").stdout
+
+    def tail(self, *flags):
+        lines = self.cluster.run("tail", "-n", "all", "-o", "jsonl", "--data", "base64", *flags).stdout.splitlines()
+        return [json.loads(line) for line in lines]
+
+    def test_records_are_identical_through_every_interface(self):
+        file = self.cluster.work / "record"
+        values = [b"text", bytes(range(256)), "Größe\r\n".encode(), bytes(range(251)) * 3000]
+        for value in values:
+            file.write_bytes(value)
+            self.cluster.kcat("-P", "-t", "mixed", "-k", "key", "-H", "name=value", file)
+            self.cluster.run("append", "--topic", "mixed", "--format", "raw", "--file", file)
+            self.http("/v1/records?topic=mixed", value)
+        expected = [value for value in values for _ in range(3)]
+        records = self.tail("--topic", "mixed")
+        # assertEqual would take very long to describe a difference between large values.
+        self.assertTrue([base64.b64decode(record["data_base64"]) for record in records] == expected)
+        self.assertTrue([self.http(f"/v1/records/{i}?topic=mixed") for i in range(1, 13)] == expected)
+        self.assertTrue(self.consume("mixed", "%o %S %s") ==
+                        b"".join(b"%d %d %s" % (offset, len(value), value) for offset, value in enumerate(expected)))
+
+        # Records from other interfaces have a null key, no headers, and the log's timestamp.
+        self.assertEqual(self.consume("mixed", "%K %k %h;"), b"3 key name=value;-1  ;-1  ;" * 4)
+        times = [int(time) for time in self.consume("mixed", "%T ").split()]
+        for start in (1, 2):
+            self.assertEqual(times[start::3], [record["timestamp_ms"] for record in records[start::3]])
+
+    def test_partitions_are_topics_and_offsets_start_at_zero(self):
+        self.cluster.run("topic", "create", "split", "split:1", "split:2", "split:4", "other/name")
+        topics = json.loads(self.cluster.kcat("-L", "-J").stdout)["topics"]
+        self.assertEqual({topic["topic"]: len(topic["partitions"]) for topic in topics
+                          if topic["topic"].startswith(("split", "other"))}, {"split": 3})
+        self.cluster.kcat("-P", "-t", "split", "-p", 2, stdin="a\nb\nc\n")
+        self.assertEqual(self.cluster.run("get", "--topic", "split:2", 2).stdout, "b")
+        for start, expected in ((0, b"0a1b2c"), (2, b"2c"), (-2, b"1b2c"), (-5, b"0a1b2c"), ("end", b"")):
+            self.assertEqual(self.consume("split", "%o%s", "-p", 2, "-o", start), expected, start)
+
+    def test_the_topic_named_all_is_the_entire_log(self):
+        self.cluster.run("append", "--topic", "some", "in a topic")
+        self.cluster.kcat("-P", "-t", "__all", stdin="without a topic\n")
+        last = json.loads(self.cluster.run("tail", "-n", 1, "-o", "jsonl").stdout)
+        self.assertEqual((last["data"], last.get("topic")), ("without a topic", None))
+        self.assertEqual(self.consume("__all", "%o %s;", "-o", -2),
+                         b"%d in a topic;%d without a topic;" % (last["lsn"] - 2, last["lsn"] - 1))
+
+    def test_lag_appears_in_cursor_list_metrics_and_dashboard(self):
+        self.cluster.kcat("-P", "-t", "mail", stdin="".join(f"{i}\n" for i in range(10)))
+        self.cluster.kcat("-G", "sender", *FROM_START, "-c", 3, "mail")
+        self.assertEqual(list_cursors(self.cluster, "mail"), [("kafka/sender", 4, 7)])
+        self.assertRegex(self.cluster.run("cursor", "list").stdout, r"\nkafka/sender +mail +4 +7 ")
+        until(lambda: any(line.startswith(b"raftd_cursor_lag_records{")
+                          and line.endswith(b'cursor="kafka/sender",topic="mail"} 7')
+                          for line in self.http("/metrics").splitlines()), "the group's lag in /metrics")
+        with subprocess.Popen(["kcat", "-b", self.cluster.bootstrap(), "-q", "-G", "idle", "mail"]) as member:
+            try:
+                until(lambda: b'\nraftgate_kafka_group_members{group="idle"} 1\n' in self.http("/metrics"),
+                      "the group's member in /metrics")
+            finally:
+                member.kill()
+        if not PROGRAM:
+            self.skipTest("NOT TESTED: Kafka groups in the dashboard (chromium-headless-shell is not installed)")
+        with Browser() as browser:
+            browser.open(self.cluster.url() + "/")
+            row = browser.wait(f"{CURSOR_ROWS}.find((cells) => cells[0].includes('sender'))", "the group on the page")
+        self.assertEqual(row[:3], ["kafka/sender in mail", "4", "7"])
+
+
+@long_tier
+@requires_kcat
+class Authentication(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(KafkaCluster(3, flags=["--tls"]))
+        cls.trust = ["-X", f"ssl.ca.location={cls.cluster.dir}/n1/tls/clients-ca.pem"]
+        cls.cluster.run("append", "--topic", "secrets", "first")
+
+    def with_password(self, password):
+        return [*self.trust, "-X", "security.protocol=SASL_SSL", "-X", "sasl.mechanism=PLAIN",
+                "-X", "sasl.username=ignored", "-X", f"sasl.password={password}"]
+
+    def with_token(self, name, permissions):
+        return self.with_password(self.cluster.run("tls", "token", name, "--rights", permissions).stdout.strip())
+
+    def assert_fails(self, message, *arguments):
+        self.assertIn(message, self.cluster.kcat(*arguments, stdin="forbidden\n", check=1).stderr)
+        self.assertNotIn("forbidden", self.cluster.run("tail", "-n", "all").stdout)
+
+    def start_consumer(self, flags):
+        """Starts a kcat that consumes the topic secrets despite errors. Returns a function that returns its output."""
+        output = self.enterContext(tempfile.NamedTemporaryFile())
+        words = ["kcat", "-b", self.cluster.bootstrap(), *flags, "-m", str(TIMEOUT), "-u", "-E", "-C", "-t", "secrets"]
+        self.addCleanup(self.enterContext(subprocess.Popen(words, stdout=output, stderr=output)).kill)
+        return pathlib.Path(output.name).read_text
+
+    def test_a_token_can_produce_and_consume(self):
+        flags = self.with_token("app", "append+read")
+        self.cluster.kcat(*flags, "-P", "-t", "app", "-X", "enable.idempotence=true", stdin="one\ntwo\n")
+        self.assertEqual(self.cluster.kcat(*flags, "-G", "app", *FROM_START, "-c", 2, "app").stdout, "one\ntwo\n")
+        self.assertEqual(list_cursors(self.cluster, "app"), [("kafka/app", 3, 0)])
+
+    def test_a_read_token_cannot_produce_or_create_topics(self):
+        flags = self.with_token("reader", "read")
+        self.assertEqual(self.cluster.kcat(*flags, "-G", "reader", *FROM_START, "-c", 1, "secrets").stdout, "first\n")
+        self.assertEqual(list_cursors(self.cluster, "secrets"), [("kafka/reader", 2, 0)])
+        self.assert_fails("Topic authorization failed", *flags, "-P", "-t", "secrets")
+        self.assertIn("Unknown topic", self.cluster.kcat(*flags, "-L", "-t", "unwanted").stdout)
+        self.assertNotIn("unwanted", self.cluster.run("topic", "list").stdout)
+
+    def test_an_append_token_cannot_consume(self):
+        flags = self.with_token("writer", "append")
+        self.cluster.kcat(*flags, "-P", "-t", "inbox", stdin="hello\n")
+        self.assertEqual(self.cluster.run("get", "--topic", "inbox", 1).stdout, "hello")
+        self.assert_fails("Topic authorization failed", *flags, "-C", "-t", "secrets", "-o", 0, "-c", 1)
+        self.assert_fails("the read permission is required", *flags, "-G", "writer", "-c", 1, "secrets")
+        self.assertNotIn("secrets", self.cluster.kcat(*flags, "-L").stdout)
+
+    def test_a_client_certificate_determines_permissions(self):
+        self.cluster.run("tls", "client", "auditor", "--rights", "read")
+        directory = self.cluster.dir / "auditor-tls"
+        flags = [*self.trust, "-X", "security.protocol=SSL", "-X", f"ssl.certificate.location={directory}/client.pem",
+                 "-X", f"ssl.key.location={directory}/client.key"]
+        self.assertEqual(self.cluster.kcat(*flags, "-C", "-t", "secrets", "-c", 1).stdout, "first\n")
+        self.assert_fails("Topic authorization failed", *flags, "-P", "-t", "secrets")
+
+    def test_a_wrong_token_is_rejected(self):
+        output = self.start_consumer(self.with_password("raftd_wrong"))
+        until(lambda: "SASL authentication error: the token is unknown or was revoked" in output(), "the error")
+        self.assertNotIn("first", output())
+
+    def test_revoking_a_token_disconnects_its_consumer(self):
+        output = self.start_consumer(self.with_token("former", "read"))
+        until(lambda: "first\n" in output(), "the record")
+        self.cluster.run("tls", "token", "former", "--revoke")
+        until(lambda: "SASL authentication error" in output(), "the consumer fails to reconnect")
+
+
+if __name__ == "__main__":
+    main()
