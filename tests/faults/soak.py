@@ -158,6 +158,32 @@ def soak_upgrade(options):
         sys.exit(f"upgrade: {error}")
 
 
+def soak_kafka(options):
+    """Runs 47 integration tests of librdkafka against three members, and prints the result of each test.
+
+    The first run downloads Debian's source package and libraries, and builds the tests in build-librdkafka. It installs
+    nothing and does not change the configuration of apt. The version is that of the Debian release: 2.0.2 on Debian 12.
+    The logs of the tests and of the cluster are kept in build-librdkafka/logs.
+
+    Exits with code 1 if a test fails or is skipped.
+    """
+    import librdkafka_suite
+    numbers = list(dict.fromkeys(number.zfill(4) for number in options.tests)) or librdkafka_suite.REQUIRED
+    if unknown := [number for number in numbers if number not in librdkafka_suite.REQUIRED]:
+        options.usage_error(f"unknown test {unknown[0]}; the tests are {' '.join(librdkafka_suite.REQUIRED)}")
+    if options.jobs < 1:
+        options.usage_error("--jobs must be at least 1")
+    if not (options.build / "raftgate").exists():
+        sys.exit(f"kafka: {options.build} has no raftgate; run scripts/build, or pass --build")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    try:
+        librdkafka_suite.run(ROOT / "build-librdkafka", numbers, options.jobs)
+    except AssertionError as error:
+        sys.exit(f"kafka: {error}")
+    except KeyboardInterrupt:
+        sys.exit(130)
+
+
 def main():
     parser = argparse.ArgumentParser(prog="scripts/soak")
     subcommands = parser.add_subparsers(required=True)
@@ -165,7 +191,7 @@ def main():
     def add_subcommand(name, run, default_minutes=None):
         command = subcommands.add_parser(name, description=inspect.getdoc(run),
                                          formatter_class=argparse.RawDescriptionHelpFormatter)
-        command.set_defaults(run=run)
+        command.set_defaults(run=run, usage_error=command.error)
         if default_minutes:
             command.add_argument("--minutes", type=float, help=f"time limit (default: {default_minutes})")
         command.add_argument("--build", type=Path, default=ROOT / "build-dev",
@@ -185,6 +211,9 @@ def main():
     add = add_subcommand("upgrade", soak_upgrade)
     add("--old", type=Path, metavar="DIR",
         help="a directory with raftd, raftctl and raftgate of version 0.1.0 (default: build them in build-0.1.0)")
+    add = add_subcommand("kafka", soak_kafka)
+    add("tests", nargs="*", metavar="TEST", help="the number of a test, such as 0030 (default: all 47)")
+    add("--jobs", type=int, default=6, help="tests to run at the same time (default: %(default)s)")
     options = parser.parse_args()
     os.environ["RAFTD_BUILD"] = str(options.build.resolve())  # The test libraries read this variable on import.
     sys.path.insert(0, str(ROOT / "tests" / "e2e" / "lib"))
