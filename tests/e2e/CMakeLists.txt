@@ -2,8 +2,8 @@
 # processes. If a program marks cases with @long_tier, those cases become the separate test e2e.NAME.long.
 
 # All cases of these programs belong to the long tier.
-set(long_programs bounded catch_up chaos churn confluent_kafka dashboard disk_fault full_disk kafka_clients kafka_limits
-    kv net power_loss proxy python_topics running timeline topic_counters)
+set(long_programs bounded catch_up chaos churn confluent_kafka dashboard disk_fault full_disk kafka kafka_clients
+    kafka_limits kv net power_loss proxy python_topics running timeline topic_counters)
 
 function(raftd_e2e_test name script labels)
     raftd_add_test(e2e.${name} LABELS ${labels} COMMAND ${Python3_EXECUTABLE} -B ${script})
@@ -55,5 +55,5 @@ raftd_e2e_programs(e2e/kafka confluent_kafka kafka_clients kafka_limits kcat)
 raftd_e2e_programs(e2e/security malformed_input ownership tls tls_files)
 raftd_e2e_programs(e2e/gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api
     python_sharing python_topics examples openapi)
-raftd_e2e_programs(faults chaos disk_fault failover fault_command full_disk hung_disk kill net pause power_loss
+raftd_e2e_programs(faults chaos disk_fault failover fault_command full_disk hung_disk kafka kill net pause power_loss
     topic_counters)
