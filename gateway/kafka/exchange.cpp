@@ -72,6 +72,12 @@ bool Exchange::may(Permission permission) const {
                              has_permission(backend.auth->self.permissions, permission));
 }
 
+int32_t Exchange::authorized(int32_t operations) const {
+    return operations & ((may(Permission::read) ? kMayRead | kMayDescribe | kMayDescribeConfigs : 0) |
+                         (may(Permission::append) ? kMayWrite | kMayWriteIdempotently | kMayCreate | kMayDescribe : 0) |
+                         (may(Permission::admin) ? kMayDelete : 0));
+}
+
 void Exchange::run(Instant now) {
     while (step_ && !is_finished) {
         deadline_ = kNever;

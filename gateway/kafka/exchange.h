@@ -134,6 +134,8 @@ public:
     const std::string& caller() const { return client.usage.caller(); }
     /// Returns true if both the client and the gateway have `permission`.
     bool may(Permission permission) const;
+    /// Returns the bits of `operations` that the client may perform, as an "authorized operations" field.
+    int32_t authorized(int32_t operations) const;
     void await(Step step) { step_ = std::move(step); }
     /// Makes sure that the current step is polled again by `when`.
     void wake_at(Instant when) { deadline_ = std::min(deadline_, when); }
@@ -180,6 +182,9 @@ public:
     std::string request;    // including its size and header
     std::string_view body;  // the part of `request` after the header
     std::string response;   // including its size and header; empty if there is no response
+
+    /// The response must list the authorized operations for each topic or group, or for the cluster.
+    bool wants_operations = false, wants_cluster_operations = false;
 
     bool is_oldest = false;     // all earlier requests of the connection are finished
     bool is_pipelined = false;  // the next Produce request may start

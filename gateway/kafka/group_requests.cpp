@@ -174,6 +174,8 @@ void describe_next_group(Exchange& exchange, std::set<std::string> names, Descri
         exchange, name,
         [&exchange, name, names = std::move(names), response = std::move(response)](ErrorCode error, Instant) mutable {
             response.groups.push_back({error, name, error == ErrorCode::none ? "Empty" : ""});
+            if (exchange.wants_operations && error == ErrorCode::none)  // the read permission covers all three
+                response.groups.back().operations = kMayRead | kMayDescribe | kMayDelete;
             if (error != ErrorCode::none || exchange.services.coordinator.find(name) != nullptr)
                 return describe_next_group(exchange, std::move(names), std::move(response));
             query_cursors(exchange, name,
@@ -345,6 +347,7 @@ void handle_list_groups(Exchange& exchange, EmptyRequest) {
 }
 
 void handle_describe_groups(Exchange& exchange, GroupsRequest request) {
+    exchange.wants_operations = request.wants_operations;
     describe_next_group(exchange, {request.groups.begin(), request.groups.end()}, {});
 }
 

@@ -6,7 +6,12 @@
 
 namespace raftd::gateway::kafka {
 
-inline constexpr int32_t kNoThrottling = 0, kEmptyArray = 0, kNoOperations = INT32_MIN;
+inline constexpr int32_t kNoThrottling = 0, kEmptyArray = 0;
+
+/// The bits of an "authorized operations" field (KIP-430), and the field's value if the client did not request it.
+inline constexpr int32_t kMayRead = 1 << 3, kMayWrite = 1 << 4, kMayCreate = 1 << 5, kMayDelete = 1 << 6,
+                         kMayDescribe = 1 << 8, kMayDescribeConfigs = 1 << 10, kMayWriteIdempotently = 1 << 12,
+                         kOperationsOmitted = INT32_MIN;
 
 /// The part of a message that concerns the partitions of one topic.
 template <class Partition>
@@ -229,9 +234,11 @@ struct ListOffsetsResponse {
 struct MetadataRequest {
     std::optional<std::vector<std::string>> topics = {};
     bool allows_creation = true;
+    bool wants_cluster_operations = false, wants_topic_operations = false;
     void describe(Codec& codec) {
         codec(topics);
         codec.since(4, allows_creation);
+        codec.since(8, wants_cluster_operations, wants_topic_operations);
     }
 };
 
@@ -262,24 +269,26 @@ struct MetadataResponse {
         std::string name = {};
         bool is_internal = false;
         std::vector<Partition> partitions = {};
+        int32_t operations = kOperationsOmitted;
         void describe(Codec& codec) {
             codec(error, name);
             codec.since(1, is_internal);
             codec(partitions);
-            codec.constant(8, kNoOperations);  // authorized operations
+            codec.since(8, operations);
         }
     };
     std::vector<Node> brokers = {};
     std::string cluster_id = {};
     int32_t controller_id = -1;
     std::vector<Topic> topics = {};
+    int32_t cluster_operations = kOperationsOmitted;
     void describe(Codec& codec) {
         codec.constant(3, kNoThrottling);
         codec(brokers);
         codec.since(2, cluster_id);
         codec.since(1, controller_id);
         codec(topics);
-        codec.constant(8, kNoOperations);  // authorized operations
+        codec.since(8, cluster_operations);
     }
 };
 
@@ -604,7 +613,11 @@ struct OffsetFetchResponse {
 /// The request of DescribeGroups and of DeleteGroups.
 struct GroupsRequest {
     std::vector<std::string> groups = {};
-    void describe(Codec& codec) { codec(groups); }
+    bool wants_operations = false;  // only DescribeGroups has a version with this field
+    void describe(Codec& codec) {
+        codec(groups);
+        codec.since(3, wants_operations);
+    }
 };
 
 struct DescribeGroupsResponse {
@@ -628,9 +641,10 @@ struct DescribeGroupsResponse {
         std::string protocol_type = {};
         std::string protocol = {};
         std::vector<Member> members = {};
+        int32_t operations = kOperationsOmitted;
         void describe(Codec& codec) {
             codec(error, name, state, protocol_type, protocol, members);
-            codec.constant(3, kNoOperations);  // authorized operations
+            codec.since(3, operations);
         }
     };
     std::vector<Item> groups = {};

@@ -39,9 +39,13 @@ void send_metadata(Exchange& exchange, const TopicSummaries& topics) {
     const std::optional<ClusterId>& cluster = exchange.backend.session.pool().cluster();
     MetadataResponse response{.cluster_id = to_hex(*cluster), .controller_id = brokers.self().id};
     for (const Broker& broker : brokers.reachable()) response.brokers.push_back({broker.id, broker.host, broker.port});
+    if (exchange.wants_cluster_operations)
+        response.cluster_operations =
+            exchange.authorized(kMayCreate | kMayDescribe | kMayDescribeConfigs | kMayWriteIdempotently);
     const std::vector<int32_t> replicas = replica_ids(exchange);
     for (const auto& [name, topic] : topics) {
         response.topics.push_back({topic.error, name, name == kAllTopic});
+        if (exchange.wants_operations) response.topics.back().operations = exchange.authorized(~kMayWriteIdempotently);
         for (size_t index = 0; index < topic.partitions; ++index)
             response.topics.back().partitions.push_back(
                 {ErrorCode::none, static_cast<int32_t>(index), brokers.leader_of(name, index).id, replicas});
@@ -259,6 +263,8 @@ pb::Request retention_request() {
 }  // namespace
 
 void handle_metadata(Exchange& exchange, MetadataRequest request) {
+    exchange.wants_operations = request.wants_topic_operations;
+    exchange.wants_cluster_operations = request.wants_cluster_operations;
     exchange.await([&exchange, request = std::move(request)](Instant now) {
         if (!exchange.services.brokers.refresh(now)) return false;
         const bool may_read = exchange.may(Permission::read), may_append = exchange.may(Permission::append);
