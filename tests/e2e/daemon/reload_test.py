@@ -92,6 +92,7 @@ class Reload(unittest.TestCase):
                                   stderr=writer) as member:
                 os.close(writer)
                 try:
+                    cluster.wait_leader()
                     self.assertEqual(cluster.run("append", "one").stdout, "1\n")
                     seen = []
                     def lost():
