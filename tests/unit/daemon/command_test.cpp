@@ -66,6 +66,10 @@ std::vector<pb::Command> sample_commands() {
     pb::TopicInfo& deleted = *add().mutable_delete_topics()->add_topics();
     deleted.set_id(2048), deleted.set_name("orders"), deleted.set_next_position(8);
     add().mutable_change_cursor()->set_topic(2048);
+    pb::CommitOffsets& commit = *add().mutable_commit_offsets();
+    commit.set_name("kafka/g"), commit.set_producer(7), commit.set_epoch(3);
+    pb::CommitOffsets::Cursor& offset = *commit.add_cursors();
+    offset.set_topic(2048), offset.set_lsn(8);
     return commands;
 }
 
