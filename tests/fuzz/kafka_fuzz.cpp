@@ -102,7 +102,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
         Codec codec = Codec::decoder(request.data);
         RequestHeader header;
         codec(header);
-        if (!codec.is_valid()) return 0;
+        if (!codec.is_valid() || header.version < 0) return 0;  // Connection rejects such requests
         now = now + raftd::milliseconds(header.correlation_id & 0xffff);  // lets the input cause timeouts
         group.expire(now);
         run_request(header, codec.remaining(), group, now);
