@@ -35,7 +35,6 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         kafka/listener.cpp
         kafka/produce_requests.cpp
         kafka/record_batch.cpp
-       
         kafka/topic_requests.cpp
         member_files.cpp
     LINK raftd_client raftd_view raftd_conf fmt::fmt OpenSSL::Crypto PkgConfig::KAFKA_CODECS)
