@@ -1,8 +1,10 @@
-"""A pool of workers that share jobs through a Kafka consumer group. Requires the package confluent-kafka.
+"""A pool of workers that share jobs through a Kafka consumer group.
+
+Requires the package confluent-kafka (on Debian, python3-confluent-kafka) and a cluster from `raftctl init --kafka`.
 
 Start up to six workers. The group divides the topic's partitions among them, and divides the partitions again when a
 worker joins, exits or crashes. Each job runs at least once: the jobs that a crashed worker finished after its last
-commit run again. `raftctl cursor list` shows how many jobs are waiting.
+commit run again. `raftctl cursor list` shows how many jobs are waiting in each partition that has a commit.
 
 usage: python3 worker_pool.py BROKERS submit JOB...     BROKERS is HOST:PORT[,HOST:PORT...]
        python3 worker_pool.py BROKERS work              runs jobs until Ctrl-C
