@@ -67,7 +67,7 @@ public:
     /// Starts a graceful shutdown: aborts the unbounded streams and gives other requests five seconds to
     /// finish. After a second call, is_stopped() returns true immediately.
     void stop();
-    /// Returns true if no request or append is in progress.
+    /// Returns true if no HTTP request or append is in progress and no Kafka connection is open.
     bool is_idle() const {
         return handlers_.empty() && parked_.empty() && append_queue_.is_idle() && (!kafka_ || kafka_->is_idle());
     }

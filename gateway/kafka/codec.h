@@ -107,7 +107,7 @@ public:
     void until(int last, Fields&... fields) {
         if (version_ <= last) (transfer(fields), ...);
     }
-    /// Encodes `value` from version `first` on. The decoder skips the field.
+    /// Encodes `value` from version `first` on. The decoder reads the field and discards it.
     template <class Field>
     void constant(int first, Field value) {
         since(first, value);

@@ -226,7 +226,7 @@ void Connection::account_for_output(Instant now) {
         deadline_ = std::min(deadline_, now + kTimeoutCheckInterval);
 }
 
-/// Starts the next request and returns true if the request has arrived and may run.
+/// Starts the next request if it has arrived and may run. Returns true if a request was started.
 bool Connection::start_next_request(Instant now) {
     if (is_draining_ || streams_.queued_bytes(id_) > io::kSmallWriteBytes) return false;
     if (!exchanges_.empty() && (!exchanges_.back()->is_pipelined || exchanges_.size() >= kPipelinedRequestsMax)) {

@@ -277,7 +277,8 @@ private:
     bool has_error_ = false;
 };
 
-/// Answers one partition of a ListOffsets request. Returns false if it has to wait for the client's tail.
+/// Fills in `result` for one partition of a ListOffsets request. Returns false if the request has to wait for memory or
+/// for the client's tail. In that case, call this again with the same arguments.
 bool find_offset(Exchange& exchange, const TopicListing& listing, const TopicListing::Partition& partition,
                  int64_t timestamp, ListOffsetsResponse::Partition& result) {
     const bool is_earliest = timestamp == ListOffsetsRequest::kEarliest;

@@ -208,7 +208,7 @@ void delete_group(Exchange& exchange, const std::string& name, const std::functi
     });
 }
 
-/// Deletes the first group of `response` that has no result yet, and continues with the other groups.
+/// Deletes the group at index `next` of `response`, and continues with the following groups.
 void delete_next_group(Exchange& exchange, const std::shared_ptr<DeleteResponse>& response, size_t next) {
     if (next == response->results.size()) return exchange.respond(std::move(*response));
     delete_group(exchange, response->results[next].name, [=, &exchange](ErrorCode error) {

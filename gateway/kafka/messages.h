@@ -230,7 +230,6 @@ struct ListOffsetsResponse {
 
 // Topics
 
-/// The flags that request authorized operations from version 8 on are not decoded.
 struct MetadataRequest {
     std::optional<std::vector<std::string>> topics = {};
     bool allows_creation = true;

@@ -16,7 +16,7 @@ constexpr uint64_t kSequenceModulus = uint64_t{1} << 31;
 constexpr uint32_t kRememberedBatches = 5;  // as many as a Kafka producer may have in flight
 /// Limits the decoded batches of one request, which compression can make much larger than the request.
 constexpr uint64_t kRequestInFlightBytes = 2u << 20;
-/// A connection forgets its producers when it has this many.
+/// A connection discards the state of its producers when it has more than this many.
 constexpr size_t kConnectionProducersMax = 4096;
 
 Failure query_failure(const Error& cause) {
@@ -159,7 +159,7 @@ private:
         return true;
     }
 
-    /// Sets decoded_ and returns true, or returns false if the item has to wait or is invalid.
+    /// Sets decoded_ and returns true. Returns false if the item has to wait, or after failing an invalid item.
     bool decode(Item& item, Instant now) {
         const client::Limits& limits =
             queue_.limits() != nullptr ? *queue_.limits() : exchange_.backend.session.pool().limits();

@@ -55,7 +55,7 @@ public:
     bool try_add(const client::Record& record, int64_t offset, uint64_t bytes_max);
     /// Returns the size of the batch, which is 0 without records.
     uint64_t size() const { return bytes_.size(); }
-    /// Returns the encoded batch, or an empty string if no record was added. The builder must not be used afterward.
+    /// Returns the encoded batch, or an empty string if no record was added. The writer must not be used afterward.
     std::string finish();
 
 private:
