@@ -1,4 +1,4 @@
-// The parts of the gateway that the Kafka listener shares with HTTP, and a request to the leader on top of them.
+// The parts of the gateway that the Kafka listener shares with HTTP, and Query, which sends a request to the leader.
 #pragma once
 
 #include "gateway/backend/append_queue.h"
@@ -21,7 +21,8 @@ struct Backend {
     const std::optional<AuthConfig>& auth;  // set only with TLS
     const conf::GatewaySettings& settings;
 
-    /// Returns true if unread responses have exceeded their memory. No new response should be produced meanwhile.
+    /// Returns true if the responses that clients have not read yet exceed the download quota. Until they fit again,
+    /// handlers should not produce new responses.
     bool has_response_backlog() const {
         return quotas.used(Resource::download_bytes) > quotas.limit(Resource::download_bytes);
     }

@@ -41,7 +41,7 @@ Instant Brokers::run(Instant now) {
         if (!entry.check) continue;
         const Duration age = now - entry.check_started_at;
         if (const std::optional<std::string> failure = entry.check(); failure || age >= kBrokerCheckTimeout) {
-            entry.is_up = failure == "";
+            entry.is_up = failure == "";  // an empty string means success, and std::nullopt a timeout
             entry.check = nullptr;
             has_result = true;
         } else {

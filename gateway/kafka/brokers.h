@@ -29,7 +29,7 @@ struct BrokerOptions {
     std::function<HealthCheck(const Broker&)> start_check = {};
 };
 
-/// Maintains the list of reachable brokers, and derives the leaders and the coordinator from that list.
+/// Maintains the list of reachable brokers, and derives the partition leaders and the coordinator from that list.
 class Brokers {
 public:
     explicit Brokers(BrokerOptions options) : options_(std::move(options)), reachable_{options_.self} {}
@@ -45,7 +45,8 @@ public:
     const std::vector<Broker>& reachable() const { return reachable_; }
     /// Returns the broker that coordinates all consumer groups.
     const Broker& coordinator() const { return reachable_.front(); }
-    /// Returns the leader of a partition. When a broker fails, only the partitions of that broker move.
+    /// Returns the broker to which clients should send the requests for a partition. Kafka calls that broker the
+    /// partition's leader; it is unrelated to the Raft leader. When a broker fails, only its own partitions move.
     const Broker& leader_of(std::string_view topic, uint64_t partition) const;
 
     /// Advances the checks. Call this in each turn. Returns the time of the next required call, or kNever.

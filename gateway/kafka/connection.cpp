@@ -117,7 +117,8 @@ Connection::Connection(Services& services, io::Stream& streams, const io::Stream
         authenticate(opened.principal->name, opened.principal->permissions);
 }
 
-/// Requires that no request is in progress.
+/// Replaces `client_` with a Client for `caller`. Requires that no request is in progress, because each Exchange refers
+/// to `client_`.
 void Connection::authenticate(const std::string& caller, const Permissions& permissions) {
     client_ = nullptr;
     client_ = std::make_unique<Client>(backend_, caller);
@@ -155,6 +156,7 @@ void Connection::close() {
     streams_.close(id_);
 }
 
+/// Returns true if nothing has happened since the last call to run() that could let the connection make progress.
 bool Connection::can_skip(Instant now, std::span<const TopicId> woken) const {
     if (has_event_ || now >= deadline_ || incoming_ || client_->has_download) return false;
     if (exchanges_.empty()) return true;
@@ -332,7 +334,8 @@ void Connection::dispatch(Exchange& exchange) {
     find_api(key)->start(*this, exchange);
 }
 
-// A client starts with its newest version. It understands the list of versions in a response of version 0 (KIP-511).
+// A client first sends its newest version. If that version is too new, the response uses version 0, from which the
+// client can still read the list of supported versions (KIP-511).
 void Connection::handle_api_versions(Exchange& exchange, const EmptyRequest&) {
     ApiVersionsResponse response;
     for (const Api& api : apis()) response.apis.push_back(api.versions);

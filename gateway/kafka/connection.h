@@ -76,8 +76,10 @@ private:
     bool is_reading_ = true;  // a read is outstanding
     bool has_event_ = true, is_peer_gone_ = false, is_draining_ = false, is_finished_ = false;
     const Instant opened_at_;
-    Instant active_at_;                           // when the last request was started or finished
-    Instant input_step_at_{}, output_step_at_{};  // when the client last completed a step of an upload or a download
+    Instant active_at_;  // when the last request was started or finished
+    // A transfer must advance in steps of kTransferStepBytes. These fields hold the time of the last step, and the size
+    // of `input_` or of the send queue at that time.
+    Instant input_step_at_{}, output_step_at_{};
     uint64_t input_step_bytes_ = 0, output_step_bytes_ = 0;
     Instant deadline_{};
 };

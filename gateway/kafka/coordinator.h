@@ -1,8 +1,9 @@
 // The coordinator of all consumer groups, which runs in the first reachable gateway of cluster.toml.
 //
-// Gateways can disagree about who that is. A gateway that takes over therefore opens the producer kCoordinatorProducer,
-// and every commit carries the resulting epoch, so the cluster refuses the commits of the previous coordinator. Group
-// membership exists only in memory: after a takeover, consumers join again. Single-threaded.
+// Gateways can disagree about which of them is the coordinator. A gateway that takes over therefore opens the producer
+// kCoordinatorProducer, and every commit carries the resulting epoch, so the cluster refuses the commits of the
+// previous coordinator. Group membership exists only in memory, so consumers join again after a takeover.
+// Single-threaded.
 #pragma once
 
 #include <deque>
@@ -16,13 +17,13 @@ namespace raftd::gateway::kafka {
 /// Decides whether this gateway is the coordinator, and holds the groups while it is.
 class Coordinator {
 public:
-    /// The producer and epoch under which this gateway commits.
+    /// The producer and epoch under which this gateway commits. A lease ends by being fenced, and has no timeout.
     struct Lease {
         uint64_t producer = 0;
         uint32_t epoch = 0;
         bool operator==(const Lease&) const = default;
     };
-    /// A place in the queue of a group's commits. Destroying the last copy gives up the place.
+    /// A slot in the queue of a group's commits. Destroying the last copy releases the slot.
     using CommitTicket = std::shared_ptr<const Lease>;
 
     Coordinator(const Backend& backend, Brokers& brokers) : backend_(backend), brokers_(brokers) {}

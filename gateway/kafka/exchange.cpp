@@ -8,7 +8,7 @@ namespace raftd::gateway::kafka {
 namespace {
 
 constexpr size_t kKafkaNameBytesMax = 249;
-/// Members accept a request of 4 KiB from any client.
+/// Members accept a request of 4 KiB from any client. Protobuf adds up to kLookupBytesPerName to each name.
 constexpr size_t kLookupBytesMax = 4000, kLookupBytesPerName = 3;
 /// Covers a tail's window, one entry beyond that window, and a fetch response.
 constexpr uint64_t kDownloadReservationBytes = 3u << 20;

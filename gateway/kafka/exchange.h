@@ -67,7 +67,7 @@ struct ProducerState {
     };
     client::SequencedAppender::BatchId last = {};  // of the latest batch, even if it is in flight; all 0 if unknown
     uint64_t records = 0;                          // the total up to and including that batch
-    std::vector<Batch> recent = {};                // filled in only to answer a retry
+    std::vector<Batch> recent = {};                // filled in only to respond to a retry
 };
 
 /// A connection's position in a partition that it fetches.
@@ -77,7 +77,8 @@ struct PartitionReader {
     uint64_t end = 0;                   // all earlier positions are committed
     int64_t log_start_offset = -1;      // -1 if unknown
     std::shared_ptr<TailFanout::Channel> channel = {};
-    uint64_t served_in = 0, requested_in = 0;  // numbers of the connection's fetches
+    /// The value of Client::fetch_count in the last fetch that returned records, and in the last that requested them.
+    uint64_t served_in = 0, requested_in = 0;
     Instant requested_at{};
 };
 
@@ -89,7 +90,7 @@ struct Client {
     bool reserve_download();
     /// Closes the tail and releases its memory.
     void release_download();
-    /// Accounts for `producers` and `readers`. Returns false if there is no memory for them.
+    /// Charges the memory of `producers` and `readers` to `usage`. Returns false if the quota is exhausted.
     bool charge_state();
 
     Quotas::Usage usage;
@@ -101,11 +102,11 @@ struct Client {
 
     std::map<std::string, PartitionReader> readers;  // by the name of the raftd topic
     uint64_t fetch_count = 0;
-    bool has_download = false;
+    bool has_download = false;  // reserve_download() has succeeded
     /// Reads records that the shared tail does not have. Stays open between fetches in order to read ahead.
     std::unique_ptr<Lookahead> tail;
-    std::string tail_partition;  // the key in `readers` whose next record `tail` returns; empty for another use
-    uint64_t tail_opened_in = 0;
+    std::string tail_partition;   // the key in `readers` whose next record `tail` returns; empty for ListOffsets
+    uint64_t tail_opened_in = 0;  // the value of `fetch_count` when a fetch opened `tail`
 };
 
 /// The components that all requests share.
@@ -136,10 +137,11 @@ public:
     bool may(Permission permission) const;
     /// Returns the bits of `operations` that the client may perform, as an "authorized operations" field.
     int32_t authorized(int32_t operations) const;
+    /// Makes `step` the next step. A request has one step at a time.
     void await(Step step) { step_ = std::move(step); }
     /// Makes sure that the current step is polled again by `when`.
     void wake_at(Instant when) { deadline_ = std::min(deadline_, when); }
-    /// Returns true if the current step must wait because unread responses have exceeded their memory.
+    /// Returns true if the current step must wait because of Backend::has_response_backlog().
     bool wait_for_backlog(Instant now);
     /// Sends `request` to the leader, and then calls `then` with the result.
     void query(const pb::Request& request, std::function<void(const QueryResult&)> then);
@@ -160,7 +162,7 @@ public:
     /// Finishes the request, and closes the connection after the responses up to this one. `reason` becomes a metric
     /// label, so it must be from a small fixed set.
     void disconnect(std::string_view reason, const std::string& detail);
-    /// Counts and logs a refusal that the client may not be able to explain to its user.
+    /// Counts and logs a rejection. Use this if the error code alone would not tell the user what is wrong.
     void log_rejection(std::string_view reason, const std::string& detail);
     /// Frees the request's bytes and their memory quota.
     void release_request();
@@ -183,7 +185,7 @@ public:
     std::string_view body;  // the part of `request` after the header
     std::string response;   // including its size and header; empty if there is no response
 
-    /// The response must list the authorized operations for each topic or group, or for the cluster.
+    /// If set, the response must list the authorized operations for each topic or group, or for the cluster.
     bool wants_operations = false, wants_cluster_operations = false;
 
     bool is_oldest = false;     // all earlier requests of the connection are finished

@@ -32,7 +32,7 @@ ErrorCode check_read(const Exchange& exchange, const std::string& topic, int32_t
     return is_valid_topic_name(topic) && index >= 0 ? ErrorCode::none : ErrorCode::unknown_topic_or_partition;
 }
 
-/// Returns the first offset of a partition, or -1 if only reading can tell.
+/// Returns the first offset of a partition, or -1 if that offset can be found only by reading the partition.
 int64_t known_start_offset(const TopicListing& listing, TopicId topic) {
     return topic == 0 || listing.first_lsn == Lsn{1} ? static_cast<int64_t>(raw(listing.first_lsn)) - 1 : -1;
 }
@@ -75,10 +75,12 @@ private:
         FetchResponse::Partition& result;
         uint64_t bytes_max;
         RecordBatchWriter batch = {};
-        bool is_complete = false;   // the response has no room for the next record, or the partition has failed
-        bool is_looked_up = false;  // the lookup in progress is for this partition
+        bool is_complete = false;   // the next record does not fit in the response, or the partition has failed
+        bool is_in_lookup = false;  // the lookup in progress is for this partition
 
+        /// Returns true if the shared tail can serve the reader's next record.
         bool is_shared() const { return reader.channel && reader.channel->can_serve(Lsn{reader.next}); }
+        /// Returns true if the reader's next record is known to be committed.
         bool is_behind() const { return reader.topic && reader.next < reader.end; }
     };
 
@@ -91,45 +93,46 @@ private:
             if (std::exchange(reader.requested_in, client_.fetch_count) == client_.fetch_count) return;  // a duplicate
             reader.requested_at = now;
             const uint64_t position = request.offset < 0 ? 0 : static_cast<uint64_t>(request.offset) + 1;
-            if (std::exchange(reader.next, position) != position) forget(name, reader);
+            if (std::exchange(reader.next, position) != position) reset_reader(name, reader);
             items_.push_back({topic, name, reader, result, to_unsigned(request.max_bytes)});
         }
         has_error_ |= result.error != ErrorCode::none;
     }
 
     /// Makes the reader start over with a lookup.
-    void forget(const std::string& partition, PartitionReader& reader) {
+    void reset_reader(const std::string& partition, PartitionReader& reader) {
         reader.topic.reset();
         reader.channel.reset();
         if (client_.tail_partition == partition) client_.tail.reset();
     }
 
-    /// Records that were already collected are delivered without the error, which the next fetch finds again.
+    /// Stops reading the item's partition. If records were already collected, the response has them instead of `error`,
+    /// which the next fetch encounters again.
     void fail(Item& item, ErrorCode error) {
         if (item.batch.size() == 0) item.result.error = error;
         item.is_complete = has_error_ = true;
-        forget(item.partition, item.reader);
+        reset_reader(item.partition, item.reader);
     }
 
     bool run(Instant now) {
-        std::set<std::string> unknown;
+        std::set<std::string> names;
         for (Item& item : items_) {
-            item.is_looked_up =
+            item.is_in_lookup =
                 bytes_ == 0 && now >= look_up_at_ && !item.is_complete && !item.is_behind() && !item.is_shared();
-            if (item.is_looked_up) unknown.insert(item.topic_name);
+            if (item.is_in_lookup) names.insert(item.topic_name);
         }
-        if (!unknown.empty()) {
+        if (!names.empty()) {
             client_.usage.stop_waiting(Resource::download_bytes);
-            exchange_.look_up(std::move(unknown), [self = shared_from_this()](const Result<TopicListing>& listing) {
+            exchange_.look_up(std::move(names), [self = shared_from_this()](const Result<TopicListing>& listing) {
                 self->on_lookup(listing);
                 self->start();
             });
             return true;
         }
-        const bool is_reading = !std::ranges::all_of(order_, [this](Item* item) { return read(*item); });
+        const bool has_pending_records = !std::ranges::all_of(order_, [this](Item* item) { return read(*item); });
         const bool is_contended = exchange_.backend.quotas.is_contended(Resource::download_bytes);
         // Records that exist are worth waiting for even after the deadline, because an empty response would be retried.
-        if (is_reading && (bytes_ == 0 || (client_.has_download && now < deadline_))) {
+        if (has_pending_records && (bytes_ == 0 || (client_.has_download && now < deadline_))) {
             exchange_.is_long_poll = true;
             exchange_.wake_at(bytes_ == 0 ? kNever : deadline_);
             return false;
@@ -137,14 +140,16 @@ private:
         const bool holds_scarce_memory =
             (client_.has_download && is_contended) || (exchange_.usage.held(Resource::upload_bytes) != 0 &&
                                                        exchange_.backend.quotas.is_contended(Resource::upload_bytes));
-        if (is_reading || bytes_ >= bytes_min_ || is_full_ || has_error_ || now >= deadline_ || holds_scarce_memory) {
+        if (has_pending_records || bytes_ >= bytes_min_ || is_full_ || has_error_ || now >= deadline_ ||
+            holds_scarce_memory) {
             respond();
             return true;
         }
         return wait_for_records(now);
     }
 
-    /// Returns true if the request was finished instead.
+    /// Starts a long poll and returns false. Responds and returns true instead if the response already has records and
+    /// a partition is not subscribed to the shared tail.
     bool wait_for_records(Instant now) {
         awaited_.clear();
         for (const Item& item : items_) {
@@ -169,7 +174,7 @@ private:
         look_up_at_ = exchange_.backend.clock.now() + kLookupInterval;
         exchange_.usage.set(Resource::kafka_state_bytes, 0);  // the listing is not kept
         for (Item& item : items_) {
-            if (!std::exchange(item.is_looked_up, false)) continue;
+            if (!std::exchange(item.is_in_lookup, false)) continue;
             const TopicListing::Partition* found =
                 listing ? listing->find(item.topic_name, item.result.index) : nullptr;
             PartitionReader& reader = item.reader;
@@ -178,7 +183,7 @@ private:
             } else if (reader.next == 0 || reader.next > found->end) {
                 fail(item, ErrorCode::offset_out_of_range);
             } else {
-                forget(item.partition, reader);
+                reset_reader(item.partition, reader);
                 reader.topic = found->id;
                 reader.end = found->end;
                 reader.log_start_offset = known_start_offset(*listing, found->id);

@@ -174,7 +174,7 @@ void describe_next_group(Exchange& exchange, std::set<std::string> names, Descri
         exchange, name,
         [&exchange, name, names = std::move(names), response = std::move(response)](ErrorCode error, Instant) mutable {
             response.groups.push_back({error, name, error == ErrorCode::none ? "Empty" : ""});
-            if (exchange.wants_operations && error == ErrorCode::none)  // the read permission covers all three
+            if (exchange.wants_operations && error == ErrorCode::none)  // the read permission allows these operations
                 response.groups.back().operations = kMayRead | kMayDescribe | kMayDelete;
             if (error != ErrorCode::none || exchange.services.coordinator.find(name) != nullptr)
                 return describe_next_group(exchange, std::move(names), std::move(response));
@@ -316,6 +316,7 @@ void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request) {
     as_coordinator(exchange, request.sender.group, [&exchange, request](ErrorCode error, Instant now) {
         Coordinator& coordinator = exchange.services.coordinator;
         Group* group = coordinator.find(request.sender.group);
+        // A group without members is checked like a new group, which accepts only commits without a generation.
         if (error == ErrorCode::none)
             error =
                 group != nullptr ? group->check_commit(request.sender, now) : Group().check_commit(request.sender, now);
@@ -338,7 +339,8 @@ void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request) {
     });
 }
 
-// Clients send this request to every broker and merge the responses.
+// Clients send this request to every broker and merge the responses, so only the coordinator lists any groups. The
+// request names no group; "any" is a placeholder that passes check_group().
 void handle_list_groups(Exchange& exchange, EmptyRequest) {
     as_coordinator(exchange, "any", [&exchange](ErrorCode error, Instant) {
         if (error == ErrorCode::none) return exchange.wait_to_list([&exchange] { list_groups(exchange); });

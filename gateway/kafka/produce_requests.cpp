@@ -101,6 +101,7 @@ private:
         return {};
     }
 
+    /// Sets the topic ID of each item from `listing`, or fails the item.
     void resolve(const Result<TopicListing>& listing) {
         for (Item& item : items_) {
             if (item.has_failed()) continue;
@@ -182,6 +183,8 @@ private:
         in_flight_.push_back(&item);
     }
 
+    /// Appends the decoded batch of an idempotent producer if it has the expected sequence number. Otherwise sets the
+    /// item's result, which for a recent duplicate is the original offset. Returns false if the item has to wait.
     bool submit_idempotent(Item& item, Instant now) {
         const BatchHeader& header = decoded_->header;
         // The caller's name keeps one authenticated client from using the producer ID of another.
@@ -193,6 +196,7 @@ private:
         if (query_ && !complete_query(item, state, now)) return false;
         if (item.has_failed()) return true;
         const auto sequence = static_cast<uint64_t>(header.base_sequence);
+        // The number of records by which the batch precedes the expected sequence number; 0 for the expected batch.
         const uint64_t behind = (state.records - sequence) % kSequenceModulus;
         if (state.last.producer != 0 && behind == 0) {
             ++state.last.sequence;

@@ -53,8 +53,9 @@ void send_metadata(Exchange& exchange, const TopicSummaries& topics) {
     exchange.respond(std::move(response));
 }
 
-/// A gateway without a leader may be partitioned from the other gateways too. Its response would then replace the
-/// client's list of brokers with this gateway alone, so it closes the connection and lets the client try another.
+/// Ends a Metadata request after a failed query. A gateway that cannot reach the leader may be partitioned from the
+/// other gateways too, and its response would then replace the client's list of brokers with this gateway alone. In
+/// that case the gateway closes the connection instead of responding, so that the client tries another broker.
 void fail_metadata(Exchange& exchange, TopicSummaries topics, const Error& cause) {
     const Failure failure = admin_failure(cause);
     if (failure.code == ErrorCode::request_timed_out) return exchange.disconnect("kafka_unavailable", cause.message);
