@@ -99,7 +99,7 @@ Result<void> check_address_flag(const char* flag, const std::string& address) {
 }
 
 /// Checks the values of --http and --kafka, which are in `flags`. `member.data` is set if the member runs on this
-/// machine. `has_gateway` tells whether the member has a gateway unless --http changes that.
+/// machine. `has_gateway` is true if the member will have a gateway when --http is not given.
 Result<void> check_listener_flags(const LocatedCluster& cluster, const conf::MemberSpec& member,
                                   const conf::MemberSpec& flags, bool has_gateway = true) {
     if (conf::has_kafka_listener(flags) && !(flags.http.empty() ? has_gateway : conf::has_gateway(flags)))

@@ -86,6 +86,7 @@ Result<void> choose_ports(const LocatedCluster& cluster, conf::MemberSpec& membe
     return {};
 }
 
+/// Returns true if `member` has the peer address of `old`, or if both are on this machine.
 bool is_same_location(const conf::MemberSpec& old, const conf::MemberSpec& member) {
     return old.peer == member.peer || (!old.data.empty() && !member.data.empty());
 }

@@ -101,6 +101,7 @@ bool is_topic_creation(ByteView bytes) {
          count < kTopicsPerCommandMax && input.ExpectTag(tag_of(pb::CreateTopics::kNamesFieldNumber)); ++count)
         if (!input.ReadVarint32(&length) || length > kTopicNameBytesMax || !input.Skip(static_cast<int>(length)))
             return false;
+    // `is_exclusive` has wire type 0, and its value is a varint of one byte.
     if (input.ExpectTag(pb::CreateTopics::kIsExclusiveFieldNumber << 3) && !input.Skip(1)) return false;
     return input.ExpectAtEnd();
 }

@@ -209,7 +209,7 @@ Rejection RetentionState::apply_change(const EntryHeader& header, const pb::Curs
     return Rejection::none;
 }
 
-/// Applies all of the commit or none of it.
+/// Applies `commit` atomically. If the commit is rejected, no cursor changes.
 Rejection RetentionState::apply_commit(const EntryHeader& header, const pb::CommitOffsets& commit,
                                        const TopicTable& topics) {
     const std::string& name = commit.name();
@@ -381,6 +381,7 @@ bool RetentionState::is_consistent(const LogPoint& applied, uint64_t bytes_total
     for (const auto& [id, named] : cursors_) {
         const TopicRecord* topic = topics.find(id);
         const Lsn end = id == 0 ? applied.lsn_next : Lsn{topic != nullptr ? topic->next_position : 0};
+        // A consumer group may commit an offset beyond the end, but only in a topic that exists.
         for (const auto& [name, cursor] : named)
             if (cursor.lsn > end && (end == Lsn{} || !name.starts_with(kGroupCursorPrefix))) return false;
     }
