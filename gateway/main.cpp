@@ -161,7 +161,7 @@ Result<void> check_listen(const Arguments& arguments, std::string_view flag, con
     const bool any_port = colon != std::string::npos && address.substr(colon) == ":0";
     if (!any_port && !conf::parse_host_port(address))
         return error(Errc::bad_input, fmt::format("{}: `{}` is not a valid HOST:PORT address", flag, address),
-                     fmt::format("{} 127.0.0.1:7301", flag));
+                     fmt::format("{} 127.0.0.1:{}", flag, flag == "--kafka" ? 7351 : 7301));
     if (requires_auth || conf::is_loopback(any_port ? address.substr(0, colon) + ":1" : address)) return {};
     return error(Errc::denied,
                  fmt::format("cannot listen on {}: it is reachable from other machines, and the gateway "

@@ -306,7 +306,8 @@ bool Connection::check_prefix(Exchange& exchange, int32_t size) {
     } else if (exchange.api_name = api != nullptr ? api->name : "unknown request";
                size < int32_t{kPrefixBytes} - 4 || size > size_max) {
         exchange.disconnect("kafka_too_large",
-                            fmt::format("the request has a size of {} bytes, but the limit is {}", size, size_max));
+                            fmt::format("the request has a size of {} bytes, but the limit is {} and the minimum is {}",
+                                        size, size_max, kPrefixBytes - 4));
     } else if (api == nullptr || version < api->versions.version_min ||
                (version > api->versions.version_max && key != kApiVersionsKey)) {
         exchange.disconnect("kafka_unsupported",

@@ -265,7 +265,9 @@ void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
         if (request.protocols.size() > kGroupProtocolsMax) return fail(ErrorCode::inconsistent_group_protocol);
         Group* group = exchange.services.coordinator.find_or_create(request.group, request.member_id.empty());
         if (group == nullptr)
-            exchange.log_rejection("kafka_group_limit", "the limit is 1,000 groups with 10,000 members in total");
+            exchange.log_rejection(
+                "kafka_group_limit",
+                "cannot join the group: the limit of 1,000 groups or of 10,000 members in total was reached");
         auto memory = group != nullptr ? charge_request(exchange) : nullptr;
         if (!memory) return fail(ErrorCode::coordinator_not_available);
         const std::string client_id = exchange.header.client_id.substr(0, kClientIdBytesMax);

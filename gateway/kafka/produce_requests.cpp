@@ -134,7 +134,8 @@ private:
             exchange_.finish();
         else  // like Kafka, because the client has no other way to notice the error
             exchange_.disconnect("kafka_produce",
-                                 fmt::format("error {} with acks=0: {}", static_cast<int>(failed->result.error),
+                                 fmt::format("an append with acks=0 failed with Kafka error code {}: {}",
+                                             static_cast<int>(failed->result.error),
                                              failed->result.error_message.value_or("no details")));
         return true;
     }
