@@ -53,7 +53,7 @@ public:
     Stream& streams();
     /// Uses TLS with these keys for new connections; client certificates are optional. Existing connections
     /// were authenticated with the old keys, so they close after their next response, or immediately if no
-    /// longer trusted.
+    /// longer trusted. A plain stream stays open for as long as it is trusted.
     void set_tls_keys(std::shared_ptr<const TlsKeys> tls);
     /// Presents `certificate` to new TLS connections instead of the certificate that was given to
     /// set_tls_keys().
