@@ -193,6 +193,9 @@ Result<ExitCode> cursor_delete(const Context& context, const CursorOptions& opti
     auto loss = scope->is_topic() ? std::string() : preview_hold_release(connection.client, options.name, {});
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     auto result = connection.client.delete_cursor(options.name, scope->id);
+    if (!result && result.error().code == Errc::not_found && !scope->is_topic())
+        result = wrap_error(result.error(), Errc::not_found, result.error().message,
+                            "raftctl cursor list; add --topic TOPIC if the cursor belongs to a topic");
     if (!result) return fail_with_cluster(context, connection, result.error());
     Json json = Json::object().add("name", options.name);
     if (scope->is_topic()) json.add("topic", scope->name);

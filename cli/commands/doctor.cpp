@@ -142,7 +142,7 @@ void examine_fd_limit(const LocalMember& member, const conf::NodeSettings& setti
         // lint: allow message-text. The kernel defines this label.
         if (line.starts_with("Max open files")) allowed = std::strtoull(line.c_str() + 14, nullptr, 10);
     const uint64_t needed = settings.limits.connections_max + 256u;
-    const std::string text = fmt::format("the open file limit is {}, but limits.connections_max requires {}",
+    const std::string text = fmt::format("the open file limit is {}; limits.connections_max requires {}",
                                          allowed == RLIM_INFINITY ? "unlimited" : std::to_string(allowed), needed);
     findings.push_back({allowed < needed ? Verdict::warning : Verdict::good, member.spec.name, text});
 }

@@ -95,7 +95,7 @@ Result<ExitCode> member_demote(const Context& context, const MemberNamesOptions&
 Result<void> check_address_flag(const char* flag, const std::string& address) {
     if (address.empty() || conf::parse_host_port(address)) return {};
     return error(Errc::bad_input, fmt::format("invalid value `{}` for {}: expected HOST:PORT", address, flag),
-                 "use an address such as 10.0.0.4:7101");
+                 "specify both parts, as in the addresses of cluster.toml");
 }
 
 /// Checks the values of --http and --kafka, which are in `flags`. `member.data` is set if the member runs on this

@@ -89,10 +89,22 @@ Result<std::string> preview_topic_deletion(client::Client& client, const std::ve
                        cursor_count == 0 ? "" : " and " + format_count(cursor_count, "cursor"));
 }
 
+/// Warns if deleting `names` would remove a Kafka topic's first partition and keep its second one.
+void warn_of_remaining_partitions(const Context& context, client::Client& client,
+                                  const std::vector<std::string>& names) {
+    for (const std::string& name : names)
+        if (const std::string next = partition_name(name, 1);
+            std::ranges::count(names, next) == 0 && client.topic(next))
+            print_note(context, fmt::format("warning: {1} is not deleted, and Kafka clients will see its records again "
+                                            "if {0} is recreated; list all partitions with raftctl topic list {0}:",
+                                            name, next));
+}
+
 Result<ExitCode> topic_delete(const Context& context, const TopicOptions& options) {
     TRY(names, distinct_topic_names(options.names));
     TRY(connection, connect(context));
     const auto loss = preview_topic_deletion(connection.client, names);
+    if (loss) warn_of_remaining_partitions(context, connection.client, names);
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     const auto topics = connection.client.delete_topics(names);
     if (!topics) return fail_with_cluster(context, connection, topics.error());

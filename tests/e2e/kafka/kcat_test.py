@@ -88,6 +88,9 @@ class Interfaces(unittest.TestCase):
         self.assertEqual(self.cluster.run("get", "--topic", "split:2", 2).stdout, "b")
         for start, expected in ((0, b"0a1b2c"), (2, b"2c"), (-2, b"1b2c"), (-5, b"0a1b2c"), ("end", b"")):
             self.assertEqual(self.consume("split", "%o%s", "-p", 2, "-o", start), expected, start)
+        self.assertIn("split:1 is not deleted", self.cluster.run("topic", "delete", "split", "--dry-run").stderr)
+        self.assertNotIn("not deleted", self.cluster.run("topic", "delete", "split", "split:1", "--dry-run").stderr)
+        self.assertIn("add --topic", self.cluster.run("cursor", "delete", "kafka/none", check=6).stderr)
 
     def test_the_topic_named_all_is_the_entire_log(self):
         self.cluster.run("append", "--topic", "some", "in a topic")
