@@ -236,6 +236,9 @@ private:
             return bad_request("invalid combination of parameters",
                                "pass `name` with an optional `precondition`; or `id`, `key` and `epoch`; "
                                "or no parameters");
+        if (const std::string name(request_.text("name"));
+            name == kCoordinatorProducer || name.starts_with(kKafkaProducerPrefix))
+            return bad_request("this producer name is reserved for Kafka clients");
         if (reopen_params != 0)
             if (auto http_error = signer_->check_key(request_.number("id"), request_.text("key"))) return http_error;
         pb::Request request;

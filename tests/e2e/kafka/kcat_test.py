@@ -92,6 +92,12 @@ class Interfaces(unittest.TestCase):
         self.assertNotIn("not deleted", self.cluster.run("topic", "delete", "split", "split:1", "--dry-run").stderr)
         self.assertIn("add --topic", self.cluster.run("cursor", "delete", "kafka/none", check=6).stderr)
 
+    def test_http_clients_cannot_open_the_producers_of_kafka_clients(self):
+        for name in ("kafka-groups", "__kafka/shop/1/0/1024"):
+            with self.assertRaises(urllib.error.HTTPError) as raised:
+                self.http(f"/v1/producers?name={name}", b"")
+            self.assertIn(b"reserved for Kafka clients", raised.exception.read())
+
     def test_the_topic_named_all_is_the_entire_log(self):
         self.cluster.run("append", "--topic", "some", "in a topic")
         self.cluster.kcat("-P", "-t", "__all", stdin="without a topic\n")
