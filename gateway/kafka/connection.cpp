@@ -6,7 +6,8 @@
 namespace raftd::gateway::kafka {
 namespace {
 
-constexpr int16_t kProduceKey = 0, kSaslHandshakeKey = 17, kApiVersionsKey = 18, kSaslAuthenticateKey = 36;
+constexpr int16_t kProduceKey = 0, kFetchKey = 1, kListOffsetsKey = 2;
+constexpr int16_t kSaslHandshakeKey = 17, kApiVersionsKey = 18, kSaslAuthenticateKey = 36;
 constexpr int32_t kKafkaRequestBytesMax = 16 << 20, kUnauthenticatedRequestBytesMax = 64 << 10;
 /// Clients that have not authenticated share one quota, of which they may use this much.
 constexpr uint64_t kUnauthenticatedUploadBytes = 1u << 20;
@@ -70,8 +71,8 @@ std::span<const Connection::Api> Connection::apis() {
     static const Api kApis[] = {
         // Produce 0 to 2 and SaslHandshake 0 are rejected, but librdkafka disables features unless they are listed.
         {"Produce", {kProduceKey, 0, 8}, with_request(handle_produce)},
-        {"Fetch", {1, 4, 11}, with_request(handle_fetch)},
-        {"ListOffsets", {2, 1, 5}, with_request(handle_list_offsets)},
+        {"Fetch", {kFetchKey, 4, 11}, with_request(handle_fetch)},
+        {"ListOffsets", {kListOffsetsKey, 1, 5}, with_request(handle_list_offsets)},
         {"Metadata", {3, 0, 8}, with_request(handle_metadata)},
         {"OffsetCommit", {8, 2, 7}, with_request(handle_offset_commit)},
         {"OffsetFetch", {9, 1, 5}, with_request(handle_offset_fetch)},
@@ -215,7 +216,9 @@ bool Connection::run_exchanges(Instant now) {
 void Connection::account_for_output(Instant now) {
     const uint64_t queued = streams_.queued_bytes(id_);
     const bool is_contended = backend_.quotas.is_contended(Resource::download_bytes);
-    if (exchanges_.empty() && (!client_->tail || is_contended || now >= active_at_ + kReadAheadTime))
+    const int16_t key = exchanges_.empty() ? int16_t{-1} : exchanges_.front()->header.api_key;
+    if (key != kFetchKey && key != kListOffsetsKey &&
+        (!client_->tail || is_contended || now >= active_at_ + kReadAheadTime))
         client_->release_download();
     if (!client_->has_download)
         client_->usage.set(Resource::download_bytes, queued > io::kSmallWriteBytes ? queued : 0);
