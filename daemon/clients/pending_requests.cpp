@@ -30,13 +30,15 @@ std::optional<Error> PendingRequests::check_capacity(const Requester& from, cons
         request.has_put_checkpoint() || request.has_create_topics() || request.has_delete_topics();
     const uint64_t bytes_max = may_be_large ? context_.options.settings.raft.batch_bytes_max : kSmallChangeBytes;
     if (bytes > bytes_max) return error(Errc::bad_input, fmt::format("the request is longer than {} bytes", bytes_max));
-    // Requests that can free disk space are accepted even when the disk is almost full.
-    const bool frees_space = request.has_trim() || request.has_change_retention() || request.has_change_cursor() ||
-                             request.has_commit_offsets();
-    if (!frees_space && append_capacity(context_, wal_) == 0)
-        return error(Errc::unavailable, context_.dir.identity.name + (context_.world.disk.has_free_inodes()
-                                                                          ? " is low on disk space"
-                                                                          : " cannot create files: no free inodes"));
+    // Requests that can free disk space, and those that consumers depend on, are accepted even when the disk is almost
+    // full.
+    const bool is_essential = request.has_trim() || request.has_change_retention() || request.has_change_cursor() ||
+                              request.has_commit_offsets() || request.open_producer().name() == kCoordinatorProducer;
+    if (!is_essential && append_capacity(context_, wal_) == 0)
+        return error(Errc::unavailable, Reason::disk_full,
+                     context_.dir.identity.name + (context_.world.disk.has_free_inodes()
+                                                       ? " is low on disk space"
+                                                       : " cannot create files: no free inodes"));
     const bool large = bytes > kSmallChangeBytes && bytes_ != 0 && bytes_ + bytes > kChangeBytesMax;
     if (large || !has_capacity({0, changes_.size(), kChangesMax}, clients_.find(from.conn)->can_administer()))
         return error(Errc::unavailable, "busy: too many requests are in progress");

@@ -54,8 +54,10 @@ public:
         }
         if (const auto response = call_ != nullptr ? call_->take_response() : std::nullopt)
             return response->error ? QueryResult(*response->error) : QueryResult(response->message);
-        if (now < deadline_) return std::nullopt;
         const bool has_cause = call_ != nullptr && call_->last_error();
+        // A full disk lasts long, and retries would occupy the quota that the caller's consumers need.
+        if (has_cause && call_->last_error()->reason == Reason::disk_full) return *call_->last_error();
+        if (now < deadline_) return std::nullopt;
         return error(Errc::unavailable, has_cause ? call_->last_error()->message : "no leader responded in time");
     }
     Instant deadline() const { return deadline_; }

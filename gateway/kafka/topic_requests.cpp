@@ -14,6 +14,7 @@ Failure admin_failure(const Error& cause) {
     const ErrorCode code = cause.code == Errc::denied              ? ErrorCode::topic_authorization_failed
                            : cause.reason == Reason::topic_exists  ? ErrorCode::topic_already_exists
                            : cause.reason == Reason::topic_limit   ? ErrorCode::policy_violation
+                           : cause.reason == Reason::disk_full     ? ErrorCode::kafka_storage_error
                            : cause.reason == Reason::feature_level ? ErrorCode::unsupported_version
                                                                    : ErrorCode::request_timed_out;
     return {code, cause.hint.empty() ? cause.message : cause.message + "; hint: " + cause.hint};
