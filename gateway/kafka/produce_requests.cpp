@@ -22,6 +22,7 @@ constexpr size_t kConnectionProducersMax = 4096;
 Failure query_failure(const Error& cause) {
     if (cause.code == Errc::denied) return {ErrorCode::topic_authorization_failed, cause.message};
     if (cause.reason == Reason::feature_level) return {ErrorCode::unsupported_version, cause.message};
+    if (cause.reason == Reason::disk_full) return {ErrorCode::kafka_storage_error, cause.message};
     return {ErrorCode::not_enough_replicas, cause.message};
 }
 
@@ -32,7 +33,16 @@ Failure append_failure(const client::AppendResult& result) {
     if (result.refusal == client::Refusal::disk_full) return {ErrorCode::kafka_storage_error, message};
     if (result.refusal == client::Refusal::too_large) return {ErrorCode::message_too_large, message};
     if (result.refusal == client::Refusal::no_topic) return {ErrorCode::unknown_topic_or_partition, message};
+    if (result.refusal == client::Refusal::expired) return {ErrorCode::unknown_producer_id, message};
     return query_failure(*result.error);
+}
+
+/// Returns the sequence number of the first record in the encoded batch, or -1 if the batch is not idempotent.
+int32_t base_sequence_of(std::string_view encoded) {
+    BatchHeader header;
+    Codec codec = Codec::decoder(encoded);
+    codec(header);
+    return codec.is_valid() && header.producer_id >= 0 ? header.base_sequence : -1;
 }
 
 /// Appends the batches of one Produce request in order, and collects their outcomes.
@@ -75,14 +85,24 @@ private:
         const std::string& topic_name;
         ProduceResponse::Partition& result;
         std::string_view records;
+        int32_t sequence = base_sequence_of(records);
         TopicId topic = 0;
         std::string producer = {};  // the key in Client::producers; empty without idempotence
         uint64_t ticket = 0, bytes = 0;
 
         std::string partition() const { return partition_name(topic_name, static_cast<uint64_t>(result.index)); }
         bool has_failed() const { return result.error != ErrorCode::none; }
+        /// Returns true if the batch is idempotent and has failed with an error after which the client retries it.
+        bool blocks_later_batches() const {
+            return sequence >= 0 &&
+                   (result.error == ErrorCode::not_enough_replicas || result.error == ErrorCode::request_timed_out ||
+                    result.error == ErrorCode::kafka_storage_error);
+        }
         void fail(Failure failure) {
-            result.error = failure.code;
+            // A producer's state is deleted with its topic. librdkafka recovers from that by starting a new epoch, but
+            // only if the first attempt of a batch reports the loss.
+            const bool has_lost_state = failure.code == ErrorCode::unknown_topic_or_partition && sequence > 0;
+            result.error = has_lost_state ? ErrorCode::unknown_producer_id : failure.code;
             result.error_message = std::move(failure.message);
         }
     };
@@ -127,6 +147,9 @@ private:
             update_usage();
         }
         if (!in_flight_.empty()) return false;
+        // The requests that the client has already sent would get OUT_OF_ORDER_SEQUENCE_NUMBER, which can be fatal.
+        if (const auto blocking = std::ranges::find_if(items_, &Item::blocks_later_batches); blocking != items_.end())
+            exchange_.disconnect("kafka_produce", blocking->result.error_message.value_or(""));
         const auto failed = std::ranges::find_if(items_, &Item::has_failed);
         if (needs_response_)
             exchange_.respond(std::move(response_));
@@ -210,7 +233,9 @@ private:
                 item.result.base_offset = batch.base_offset;
                 return true;
             }
-        const bool is_retry = behind <= std::min(state.records, kSequenceModulus / 2);
+        // Clients treat a duplicate as a success, so all records of the batch must be stored already.
+        const bool is_retry =
+            decoded_->batch.count <= behind && behind <= std::min(state.records, kSequenceModulus / 2);
         if (!has_opened_ || (is_retry && !has_recent_batches_)) {
             start_query(item, state, now);
             return false;
@@ -292,8 +317,7 @@ private:
             exchange_.backend.session.topics().forget(item.partition(), item.topic);
         if (item.producer.empty()) return;
         client_.producers.erase(item.producer);
-        if (result.outcome == client::Outcome::unknown || result.refusal == client::Refusal::fenced ||
-            result.refusal == client::Refusal::expired)
+        if (result.outcome == client::Outcome::unknown || result.refusal == client::Refusal::fenced)
             exchange_.disconnect("kafka_produce", result.error->message);
     }
 

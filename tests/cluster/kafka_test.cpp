@@ -155,10 +155,10 @@ TEST_F(SimKafka, SequenceNumbersDecideWhetherABatchIsAppended) {
         EXPECT_EQ(outcome(client.produce("t", make_batch({"a", "b"}, sequence))), Appended(none, sequence + 1));
     const std::pair<std::string, Appended> kCases[] = {
         {make_batch({"a", "b"}, 10), {none, 11}},
-        {make_batch({"a", "b"}, 2), {none, 3}},                        // the oldest of the last five
-        {make_batch({"a", "b"}, 0), {duplicate_sequence_number, -1}},  // too old
-        {make_batch({"a"}, 10), {duplicate_sequence_number, -1}},      // another count
-        {make_batch({"b", "c"}, 11), {duplicate_sequence_number, -1}},
+        {make_batch({"a", "b"}, 2), {none, 3}},                            // the oldest of the last five
+        {make_batch({"a", "b"}, 0), {duplicate_sequence_number, -1}},      // too old
+        {make_batch({"a"}, 10), {duplicate_sequence_number, -1}},          // another count
+        {make_batch({"b", "c"}, 11), {out_of_order_sequence_number, -1}},  // only its first record is stored
         {make_batch({"x"}, 13), {out_of_order_sequence_number, -1}},
         {make_batch({"x"}, INT32_MAX), {out_of_order_sequence_number, -1}},
         {make_batch({"x"}, 12, 1), {unknown_producer_id, -1}},  // a new epoch starts at 0
@@ -173,6 +173,21 @@ TEST_F(SimKafka, SequenceNumbersDecideWhetherABatchIsAppended) {
     client.send(kProduce, {.topics = {{"t", {{0, {make_batch({"c"}, 12)}}}}}});
     EXPECT_FALSE(client.wait());
     EXPECT_EQ(other.read("t", 11), (Values{"a", "b", "c", "d"}));
+}
+
+// librdkafka starts a new epoch only if UNKNOWN_PRODUCER_ID is the response to a batch's first attempt.
+TEST_F(SimKafka, LostProducerStateIsReportedAtTheFirstAttempt) {
+    EXPECT_EQ(client.produce("t", make_batch({"a"}, 0)).error, none);
+    pb::Request eviction;
+    eviction.mutable_close_producer()->set_id(raw(state(leader()).applied()) - 1);  // the index before the batch
+    eviction.mutable_close_producer()->set_epoch(1);
+    administer(eviction);
+    EXPECT_EQ(client.produce("t", make_batch({"b"}, 1)).error, unknown_producer_id);
+    EXPECT_EQ(client.produce("t", make_batch({"b"}, 0, 1)).error, none);
+    EXPECT_EQ(connect(1).call(kDeleteTopics, {{"t"}}).results.at(0).error, none);
+    for (int attempt = 0; attempt < 2; ++attempt)  // with and without the cached topic ID
+        EXPECT_EQ(client.produce("t", make_batch({"c"}, 1, 1)).error, unknown_producer_id);
+    EXPECT_EQ(client.produce("t", make_batch({"c"}, 0, 2)).error, unknown_topic_or_partition);
 }
 
 TEST_F(SimKafka, ResponsesLeaveInRequestOrder) {
@@ -557,7 +572,19 @@ TEST_F(SimKafka, FailedAppendsReportWhetherTheyMayBeCommitted) {
     for (uint32_t member : {1u, 2u, 3u}) cluster.storage(member).set_free_bytes(0);
     run_for(seconds(5));
     EXPECT_EQ(client.produce("t", batch).error, kafka_storage_error);
+    EXPECT_FALSE(client.is_closed());
+    // The batches that follow a failed idempotent batch would be out of order, so its connection closes.
     EXPECT_EQ(client.produce("t", make_batch({"a"}, 1)).error, kafka_storage_error);
+    EXPECT_TRUE(client.is_closed());
+    EXPECT_EQ(connect().produce("t", make_batch({"a"}, 1)).error, kafka_storage_error);
+}
+
+TEST_F(SimKafka, GroupsWorkWhileDisksAreAlmostFull) {
+    client.produce("t", make_batch({"a"}));
+    for (uint32_t member : {1u, 2u, 3u}) cluster.storage(member).set_free_bytes(0);
+    run_for(seconds(5));
+    EXPECT_EQ(client.produce("t", make_batch({"b"})).error, kafka_storage_error);
+    EXPECT_EQ(client.commit(join_alone(client, "g"), "t", 1), none);
 }
 
 TEST_F(SimKafka, GroupsAndMembersAreLimited) {
@@ -655,6 +682,18 @@ TEST_F(SimKafka, SaslAcceptsOnlyCurrentTokens) {
 }
 
 // Each client disconnects or stops reading while its request holds some resource.
+TEST_F(SimKafka, WaitingForARebalanceReleasesTheMemoryForReadingAhead) {
+    for (int count = 0; count < 3; ++count) client.produce("t", make_batch({std::string(30'000, 'x')}));
+    TestClient first = connect();
+    join_alone(first, "g");
+    client.call(kFetch, {.max_bytes = 1, .topics = {{"t", {{0, 0}}}}});
+    client.send(kJoinGroup, join_request("g"));
+    EXPECT_NE(gateways[0]->used(Resource::download_bytes), 0u);
+    run_for(seconds(3));
+    EXPECT_FALSE(client.has_response());
+    EXPECT_EQ(gateways[0]->used(Resource::download_bytes), 0u);
+}
+
 TEST_F(SimKafka, QuotasAreReleasedWhenConnectionsClose) {
     const std::string batch = make_batch({std::string(30'000, 'x')}), idempotent = make_batch({"a"}, 0);
     for (int count = 0; count < 3; ++count) client.produce("t", batch);
