@@ -14,22 +14,6 @@ std::optional<std::string_view> take_prefix(std::string_view& input, uint64_t si
 
 }  // namespace
 
-void put_varint(std::string& out, uint64_t value) {
-    for (; value >= 0x80; value >>= 7) out.push_back(static_cast<char>(value | 0x80));
-    out.push_back(static_cast<char>(value));
-}
-
-std::optional<uint64_t> take_varint(std::string_view& input) {
-    uint64_t value = 0;
-    for (int shift = 0; shift < 64 && !input.empty(); shift += 7) {
-        const auto byte = static_cast<uint8_t>(input.front());
-        input.remove_prefix(1);
-        value |= uint64_t{byte & 0x7fu} << shift;
-        if (byte < 0x80) return value;
-    }
-    return std::nullopt;
-}
-
 bool take_nullable(std::string_view& input, std::optional<std::string_view>& bytes) {
     constexpr size_t kLengthBytesMax = 5;  // Kafka's Java client cannot read a longer encoding
     const size_t size_before = input.size();

@@ -14,9 +14,21 @@
 namespace raftd {
 
 /// Appends `value` in 7-bit groups, least significant first.
-void put_varint(std::string& out, uint64_t value);
+inline void put_varint(std::string& out, uint64_t value) {
+    for (; value >= 0x80; value >>= 7) out.push_back(static_cast<char>(value | 0x80));
+    out.push_back(static_cast<char>(value));
+}
 /// Removes a varint from the front of `input`. Returns std::nullopt if the varint is truncated or too long.
-std::optional<uint64_t> take_varint(std::string_view& input);
+inline std::optional<uint64_t> take_varint(std::string_view& input) {
+    uint64_t value = 0;
+    for (int shift = 0; shift < 64 && !input.empty(); shift += 7) {
+        const auto byte = static_cast<uint8_t>(input.front());
+        input.remove_prefix(1);
+        value |= uint64_t{byte & 0x7fu} << shift;
+        if (byte < 0x80) return value;
+    }
+    return std::nullopt;
+}
 /// Maps signed values to unsigned ones so that small magnitudes make short varints.
 constexpr uint64_t to_zigzag(int64_t value) {
     return static_cast<uint64_t>(value) << 1 ^ static_cast<uint64_t>(value >> 63);
