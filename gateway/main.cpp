@@ -27,7 +27,7 @@
 namespace raftd::gateway {
 namespace {
 
-constexpr Duration kDrainTimeout = seconds(1);
+constexpr Duration kDrainTimeout = seconds(1), kLockCheckInterval = milliseconds(100);
 
 int report_fatal(const Error& cause) {
     std::fprintf(stderr, "raftgate: %s\n", cause.message.c_str());
@@ -309,6 +309,7 @@ void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, C
     credentials.end_turn(clock.now());
     loop.turn(credentials, Instant{});  // starts connecting to the members
     bool is_listening = true;
+    Instant check_lock_at{};
     while (!gateway.is_stopped(clock.now())) {
         if (!http.has_events()) loop.turn(credentials, clock.now() + kFilePollInterval);
         credentials.poll(clock.now());
@@ -319,7 +320,10 @@ void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, C
             loop.turn(credentials, Instant{});  // sends the output that end_turn() queued
         }
         if (gateway.is_cluster_replaced() && !gateway.is_stopping()) gateway.stop();
-        if (lock && lock->is_lost() && !gateway.is_stopping()) gateway.stop();
+        if (lock && clock.now() >= check_lock_at) {
+            check_lock_at = clock.now() + kLockCheckInterval;
+            if (lock->is_lost() && !gateway.is_stopping()) gateway.stop();
+        }
         if (gateway.is_stopping() && std::exchange(is_listening, false)) http.stop_listening();
     }
     gateway.close_producers();

@@ -131,14 +131,13 @@ void Connection::authenticate(const std::string& caller, const Permissions& perm
 }
 
 void Connection::on_event(io::StreamEvent& event) {
-    has_event_ = true;
     is_peer_gone_ |= event.kind == io::StreamEvent::Kind::closed;
     if (event.kind != io::StreamEvent::Kind::data) return;
     is_reading_ = false;
     input_ += event.bytes;
 }
 
-void Connection::drain() { is_draining_ = has_event_ = true; }
+void Connection::drain() { is_draining_ = true; }
 
 void Connection::close_if_revoked(const conf::Tokens& tokens) {
     if (!token_.name.empty() && std::ranges::find(tokens, token_) == tokens.end())
@@ -157,18 +156,19 @@ void Connection::close() {
     streams_.close(id_);
 }
 
-/// Returns true if nothing has happened since the last call to run() that could let the connection make progress.
-bool Connection::can_skip(Instant now, std::span<const TopicId> woken) const {
-    if (has_event_ || now >= deadline_ || incoming_ || client_->has_download) return false;
-    if (exchanges_.empty()) return true;
-    const std::vector<TopicId>* awaited = exchanges_.front()->awaited_topics;
-    return awaited != nullptr &&
-           std::ranges::none_of(woken, [&](TopicId topic) { return std::ranges::binary_search(*awaited, topic); });
+bool Connection::can_park() const {
+    return !incoming_ && !client_->has_download &&
+           (exchanges_.empty() || exchanges_.front()->awaited_topics != nullptr);
 }
 
-bool Connection::run(Instant now, std::span<const TopicId> woken) {
-    if (is_finished_ || can_skip(now, woken)) return false;
-    has_event_ = false;
+bool Connection::awaits_any(std::span<const TopicId> topics) const {
+    const std::vector<TopicId>* awaited = exchanges_.empty() ? nullptr : exchanges_.front()->awaited_topics;
+    return awaited != nullptr &&
+           std::ranges::any_of(topics, [&](TopicId topic) { return std::ranges::binary_search(*awaited, topic); });
+}
+
+bool Connection::run(Instant now) {
+    if (is_finished_) return false;
     deadline_ = now + (exchanges_.empty() && is_authenticated_ && !incoming_ && client_->readers.empty()
                            ? kSubscriptionTime
                            : kTimeoutCheckInterval);

@@ -28,9 +28,13 @@ public:
     /// Closes the connection immediately if it was authenticated with a token that is not in `tokens`.
     void close_if_revoked(const conf::Tokens& tokens);
 
-    /// Advances the requests. `woken` lists the topics with new records in the shared tail. Returns true if a request
-    /// was started or finished.
-    bool run(Instant now, std::span<const TopicId> woken);
+    /// Advances the requests. Returns true if a request was started or finished.
+    bool run(Instant now);
+    /// Returns true if run() need not be called until deadline(), an event, drain(), or new records that the connection
+    /// awaits.
+    bool can_park() const;
+    /// Returns true if a fetch is waiting for new records in one of `topics`.
+    bool awaits_any(std::span<const TopicId> topics) const;
     /// Returns the time at which run() must be called even if no event arrives.
     Instant deadline() const { return deadline_; }
     /// Returns true if the connection has no work left and can be destroyed.
@@ -41,7 +45,6 @@ private:
     static std::span<const Api> apis();
     static const Api* find_api(int16_t key);
 
-    bool can_skip(Instant now, std::span<const TopicId> woken) const;
     bool run_exchanges(Instant now);
     bool start_next_request(Instant now);
     bool receive_request(Instant now);
@@ -74,7 +77,7 @@ private:
     std::unique_ptr<Exchange> incoming_;  // the request whose size is known but whose bytes are not complete
     std::deque<std::unique_ptr<Exchange>> exchanges_;
     bool is_reading_ = true;  // a read is outstanding
-    bool has_event_ = true, is_peer_gone_ = false, is_draining_ = false, is_finished_ = false;
+    bool is_peer_gone_ = false, is_draining_ = false, is_finished_ = false;
     const Instant opened_at_;
     Instant active_at_;  // when the last request was started or finished
     // A transfer must advance in steps of kTransferStepBytes. These fields hold the time of the last step, and the size

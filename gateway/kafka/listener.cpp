@@ -9,10 +9,19 @@ struct Listener::Impl {
     Impl(const Backend& backend, const ListenerOptions& options_in)
         : options(options_in), services{backend, Brokers(options.brokers)} {}
 
+    /// Makes the connection run in each turn until it can be parked again.
+    void activate(io::StreamId id, const Connection& connection) {
+        parked.erase({connection.deadline(), id});
+        active.insert(id);
+    }
+
     const ListenerOptions options;
     Services services;
     RequestCounts request_counts;
     std::map<io::StreamId, Connection> connections;
+    // Each connection is in one of the following sets, so that idle connections do not slow down every turn.
+    std::set<io::StreamId> active;
+    std::set<std::pair<Instant, io::StreamId>> parked;  // by deadline
     bool is_stopping = false;
     Instant deadline = kNever;
 };
@@ -32,15 +41,22 @@ bool Listener::run(Instant now, std::span<const TopicId> woken) {
         if (found == impl.connections.end()) continue;
         found->second.on_event(event);
         if (impl.is_stopping) found->second.drain();
+        impl.activate(event.id, found->second);
     }
+    if (!woken.empty())
+        for (const auto& [id, connection] : impl.connections)
+            if (connection.awaits_any(woken)) impl.activate(id, connection);
+    for (; !impl.parked.empty() && impl.parked.begin()->first <= now; impl.parked.erase(impl.parked.begin()))
+        impl.active.insert(impl.parked.begin()->second);
     bool has_progress = false;
-    impl.deadline = kNever;
-    for (auto entry = impl.connections.begin(); entry != impl.connections.end();) {
-        Connection& connection = entry->second;
-        has_progress |= connection.run(now, woken) || connection.is_finished();
+    impl.deadline = impl.parked.empty() ? kNever : impl.parked.begin()->first;
+    std::erase_if(impl.active, [&](io::StreamId id) {
+        Connection& connection = impl.connections.at(id);
+        has_progress |= connection.run(now) || connection.is_finished();
         impl.deadline = std::min(impl.deadline, connection.deadline());
-        entry = connection.is_finished() ? impl.connections.erase(entry) : std::next(entry);
-    }
+        if (connection.is_finished()) return impl.connections.erase(id) != 0;
+        return connection.can_park() && impl.parked.emplace(connection.deadline(), id).second;
+    });
     impl.deadline = std::min(
         {has_progress ? now : impl.deadline, impl.services.brokers.run(now), impl.services.coordinator.run(now)});
     return has_progress;
@@ -50,12 +66,21 @@ Instant Listener::deadline() const { return impl_->deadline; }
 
 void Listener::close_revoked(const conf::Tokens& tokens) {
     for (auto& [id, connection] : impl_->connections) connection.close_if_revoked(tokens);
-    std::erase_if(impl_->connections, [](const auto& entry) { return entry.second.is_finished(); });
+    std::erase_if(impl_->connections, [this](const auto& entry) {
+        const auto& [id, connection] = entry;
+        if (!connection.is_finished()) return false;
+        impl_->parked.erase({connection.deadline(), id});
+        impl_->active.erase(id);
+        return true;
+    });
 }
 
 void Listener::stop() {
     impl_->is_stopping = true;
-    for (auto& [id, connection] : impl_->connections) connection.drain();
+    for (auto& [id, connection] : impl_->connections) {
+        connection.drain();
+        impl_->activate(id, connection);
+    }
 }
 
 bool Listener::is_idle() const { return impl_->connections.empty(); }
