@@ -33,8 +33,8 @@ public:
         bytes_.erase(bytes_.begin(), bytes_.begin() + static_cast<std::ptrdiff_t>(consumed_));
         consumed_ = 0;
     }
-    void release_if_empty() {
-        if (bytes_.empty() && bytes_.capacity() > kKeptBufferBytes) bytes_.shrink_to_fit();
+    void release_if_empty(size_t kept_bytes) {
+        if (bytes_.empty() && bytes_.capacity() > kept_bytes) bytes_.shrink_to_fit();
     }
 
 private:
@@ -196,7 +196,7 @@ void TlsSession::Impl::continue_handshake() {
         is_established = true;
     else
         handle_ssl_error(result);
-    in.release_if_empty();  // OpenSSL has its own copy of a partial record, and the peer may never send the rest
+    in.release_if_empty(0);  // OpenSSL has its own copy of a partial record, and the peer may never send the rest
 }
 
 /// Records the failure of an OpenSSL call, unless the call only needs more network I/O.
@@ -257,8 +257,10 @@ ByteView TlsSession::pending_output() const { return impl_->out.view(); }
 void TlsSession::consume_output(size_t bytes) { impl_->out.consume(bytes); }
 size_t TlsSession::buffer_bytes() const { return impl_->in.capacity() + impl_->out.capacity(); }
 void TlsSession::release_empty_buffers() {
-    impl_->in.release_if_empty();
-    impl_->out.release_if_empty();
+    // During a handshake, OpenSSL's own buffers take nearly all of the memory that a connection may use.
+    const size_t kept_bytes = impl_->is_established ? kKeptBufferBytes : 0;
+    impl_->in.release_if_empty(kept_bytes);
+    impl_->out.release_if_empty(kept_bytes);
 }
 bool TlsSession::is_established() const { return impl_->is_established; }
 bool TlsSession::is_trusted_by(const TlsKeys& keys) const {
