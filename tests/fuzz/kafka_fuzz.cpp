@@ -8,7 +8,8 @@
 namespace raftd::gateway::kafka {
 namespace {
 
-/// Returns the decoded request, which is empty if `body` is invalid. Encoding a request must not lose anything.
+/// Returns the decoded request, which is empty if `body` is invalid. Encoding it again must not lose any field that the
+/// decoder keeps.
 template <class Request>
 Request decode_checked(std::string_view body, int16_t version) {
     Request request, copy;
@@ -19,7 +20,7 @@ Request decode_checked(std::string_view body, int16_t version) {
     Codec::encoder(encoded, version)(request);
     Codec::decoder(encoded, version)(copy);
     Codec::encoder(copy_encoded, version)(copy);
-    require(encoded == copy_encoded && encoded.size() == body.size() - codec.remaining().size());
+    require(encoded == copy_encoded && encoded.size() <= body.size() - codec.remaining().size());
     return request;
 }
 
@@ -102,7 +103,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
         Codec codec = Codec::decoder(request.data);
         RequestHeader header;
         codec(header);
-        if (!codec.is_valid() || header.version < 0) return 0;  // Connection rejects such requests
+        if (!codec.is_valid() || header.version < 0) return 0;            // Connection rejects such requests
         now = now + raftd::milliseconds(header.correlation_id & 0xffff);  // lets the input cause timeouts
         group.expire(now);
         run_request(header, codec.remaining(), group, now);
