@@ -194,6 +194,8 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     if (response.has_member_list() && NodeId{response.member_list().leader()} != link.id)
         return redirect(link, NodeId{response.member_list().leader()}, error(Errc::unavailable, "no leader responded"),
                         now);
+    // Only the leader sends these responses. The other members may be unable to name it, for example after a removal.
+    if (response.has_producer() || response.has_retained() || response.has_topics()) pool_.suggest_leader(link.id);
     response_.emplace().error = std::move(failure);
     response_->message = parsed_response;
     response_->responder = link.id;

@@ -149,6 +149,24 @@ TEST_F(ClientAppend, FindsLeaderWithoutRedirect) {
     EXPECT_LT(cluster.member(1).appends, 10u);
 }
 
+// Otherwise, every request would try all members again, with a backoff after each.
+TEST_F(ClientAppend, RemembersALeaderThatARequestFoundWithoutRedirect) {
+    cluster.set_leader(0);
+    start();
+    client::LeaderCall& call = session->open_leader_call();
+    call.start(client::open_producer_request("job", 0, 0));
+    session->end_turn(cluster.now());
+    cluster.run_for(seconds(1));  // connects to all members, so that no handshake reports the new leader
+    cluster.member(3).leader = 3;
+    cluster.run_for(seconds(2));
+    ASSERT_TRUE(call.has_response());
+    call.start(client::open_producer_request("job", 0, 0));
+    session->end_turn(cluster.now());
+    cluster.run_for(milliseconds(5));
+    EXPECT_TRUE(call.has_response());
+    EXPECT_EQ(call.last_error(), nullptr);  // no other member was tried
+}
+
 // H10: a batch that the leader had when the connection broke may be committed, so it is never resent.
 TEST_F(ClientAppend, InFlightBatchesAreUnknownAndNotResentAfterDisconnect) {
     start();
