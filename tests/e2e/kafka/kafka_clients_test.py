@@ -49,6 +49,7 @@ class Clients(unittest.TestCase):
         print(self.run_client(DEBIAN_PYTHON, "-I", "-B", HERE / "kafka_python_client.py"), end="")
 
     @unittest.skipUnless(shutil.which("npm"), "NOT TESTED: Kafka with kafkajs (requires nodejs and npm)")
+    @unittest.skipUnless(shutil.which("npm"), "NOT TESTED: Kafka with kafkajs (npm is not installed)")
     def test_kafkajs(self):
         directory = self.cluster.work / "npm"
         done = subprocess.run(["npm", "install", "--prefix", directory, "--prefer-offline", "--ignore-scripts",
