@@ -173,9 +173,14 @@ def measure_idle(cluster, options):
                           stdin=subprocess.PIPE, stdout=subprocess.PIPE) as consumers:
         if not consumers.stdout.readline():
             fail("the idle consumers did not start")
-        time.sleep(2)  # The consumers look up their offsets.
+        # Each consumer looks up its offset and then fetches. Two fetches each show that the long polls have begun.
+        deadline = time.monotonic() + 30
+        while (cluster.count_requests(name, "ListOffsets") < IDLE_CONSUMERS
+               or cluster.count_requests(name, "Fetch") < 2 * IDLE_CONSUMERS):
+            if time.monotonic() > deadline:
+                fail("the idle consumers did not start fetching")
         fetches, start, used = cluster.count_requests(name, "Fetch"), time.monotonic(), cpu_seconds([gateway])
-        time.sleep(3 * options.seconds * options.rounds)
+        time.sleep(3 * options.seconds * options.rounds)  # the interval over which CPU time is measured
         used, seconds = cpu_seconds([gateway]) - used, time.monotonic() - start
         fetches = cluster.count_requests(name, "Fetch") - fetches
         status = Path(f"/proc/{gateway}/status").read_text()
