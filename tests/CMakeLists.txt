@@ -39,10 +39,10 @@ raftd_add_sim_test(bounded --profile bounded FAST --seeds 2 LONG --seeds 40)
 raftd_add_sim_test(restored --profile restored FAST --seeds 3 LONG --seeds 30)
 raftd_add_sim_test(quiet --profile quiet FAST --seeds 5)
 
-# The upgrade tests run newer/raftd and newer/raftctl, which imitate a future version with feature level 3. They differ
+# The upgrade tests run newer/raftd and newer/raftctl, which imitate a future version with feature level 4. They differ
 # from the real programs in one object file.
 add_library(raftd_newer_features OBJECT ${PROJECT_SOURCE_DIR}/lib/base/features.cpp)
-target_compile_definitions(raftd_newer_features PRIVATE RAFTD_FEATURE_LEVEL=3)
+target_compile_definitions(raftd_newer_features PRIVATE RAFTD_FEATURE_LEVEL=4)
 target_link_libraries(raftd_newer_features PRIVATE raftd_base)
 foreach(program raftd raftctl)
     add_executable(${program}_newer $<TARGET_OBJECTS:${program}> $<TARGET_OBJECTS:raftd_newer_features>)

@@ -1,7 +1,7 @@
 #include "base/features.h"
 
 #ifndef RAFTD_FEATURE_LEVEL
-#define RAFTD_FEATURE_LEVEL 2
+#define RAFTD_FEATURE_LEVEL 3
 #endif
 
 namespace raftd {

@@ -10,6 +10,7 @@ namespace raftd {
 // Level 1: version 0.1.0.
 // Level 2: topics and record metadata, which clients of version 0.1.0 cannot read. Once a trim passes a cursor whose
 //          hold exceeded its limit, that hold is released permanently. Kafka producers and committed offsets.
+// Level 3: version 0.3.0. docs/formats.md lists the changes.
 
 /// Returns the highest feature level that this build supports. Tests simulate other versions by compiling
 /// features.cpp with a different RAFTD_FEATURE_LEVEL.

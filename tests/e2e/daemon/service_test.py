@@ -218,7 +218,7 @@ class Upgrade(unittest.TestCase):
             load.finish()
         self.assertEqual(load.unknown(), 0)
         verify(self.cluster, load.writers)
-        self.assertIn("feature level 3", self.raftctl("feature", "raise").stdout)
+        self.assertIn("feature level 4", self.raftctl("feature", "raise").stdout)
 
         self.install(OLDER)  # downgrade
         units[2].starts = []
