@@ -59,43 +59,55 @@ std::optional<EntryHeader> PendingRequests::propose(
     return entry;
 }
 
-bool PendingRequests::check_precondition(const Requester& from, const pb::Request& request,
-                                         const std::string& subject) {
+ChangeId precondition_of(const pb::Request& request) {
+    return {request.precondition().term(), request.precondition().serial()};
+}
+
+bool PendingRequests::check_precondition(const Requester& from, const pb::Request& request, const std::string& subject,
+                                         std::optional<ChangeId> applied) {
     const Term term = replica_.core().term();
     if (precondition_term_ != term || last_changes_.size() > kSubjectsMax) {
         precondition_term_ = term;
         baseline_serial_ = last_serial_;
+        baseline_index_ = replica_.buffer().last();
         last_changes_.clear();
     }
-    const pb::Precondition& precondition = request.precondition();
-    const uint64_t serial =
-        precondition.term() == raw(term) && precondition.serial() <= last_serial_ ? precondition.serial() : 0;
+    const ChangeId presented = precondition_of(request);
+    const uint64_t serial = presented.term == raw(term) && presented.serial <= last_serial_ ? presented.serial : 0;
     const auto last = last_changes_.find(subject);
     const bool was_changed = last != last_changes_.end();
     if (!request.has_precondition() || serial > (was_changed ? last->second.serial : baseline_serial_)) {
-        last_changes_[subject] = {last_serial_, serial};
+        last_changes_[subject] = {last_serial_, presented};
         return true;
     }
+    const bool is_retry = presented.term != 0;
+    if (is_retry && applied && !was_changed && state_.applied() < baseline_index_) {
+        send_error(clients_, from,
+                   error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"));
+        return false;
+    }
+    const bool is_latest = was_changed ? last->second.precondition == presented : applied == presented;
+    // The client will repeat its own change. Expire the preconditions of other clients, so that a change in between has
+    // a greater ID than the precondition in this response.
+    if (is_retry && is_latest) last_changes_[subject] = {last_serial_, presented};
     pb::Response response;
     pb::Error& refusal = *response.mutable_error();
     refusal.set_code(static_cast<uint32_t>(Errc::conflict));
     refusal.set_message("the precondition is not valid");
     refusal.mutable_precondition()->set_term(raw(term));
     refusal.mutable_precondition()->set_serial(++last_serial_);
-    refusal.set_superseded(was_changed && precondition.term() != 0 &&
-                           (serial == 0 || last->second.precondition != serial));
+    refusal.set_superseded(is_retry && !is_latest && (was_changed || applied > presented));
     send_response(clients_, from, response);
     return false;
 }
 
-bool PendingRequests::may_have_changed(const pb::Request& request, const std::string& subject) const {
-    const pb::Precondition& precondition = request.precondition();
-    if (precondition.serial() == 0) return false;
+std::optional<bool> PendingRequests::is_latest_change(const pb::Request& request, const std::string& subject) const {
+    const ChangeId presented = precondition_of(request);
     const Term term = replica_.core().term();
-    const bool is_current_term = precondition.term() == raw(term);
     const auto last = precondition_term_ == term ? last_changes_.find(subject) : last_changes_.end();
-    if (last != last_changes_.end()) return is_current_term && last->second.precondition == precondition.serial();
-    return !is_current_term || precondition.serial() <= baseline_serial_;
+    if (last != last_changes_.end()) return last->second.precondition == presented;
+    if (presented > ChangeId{raw(term), baseline_serial_}) return false;
+    return std::nullopt;
 }
 
 void PendingRequests::read(const Requester& from, std::function<void(const Requester&, Index)> callback) {

@@ -14,6 +14,9 @@
 
 namespace raftd::daemon {
 
+/// Returns the precondition of `request`, which is 0 if the request has none or an empty one.
+ChangeId precondition_of(const pb::Request& request);
+
 /// Tracks control requests that are waiting for their log entry to be applied or for a linearizable read.
 class PendingRequests final : public Component, public LogListener {
 public:
@@ -30,11 +33,15 @@ public:
     /// precondition is a single-use token from the leader that keeps a delayed request from overwriting a
     /// later change. If the precondition is valid or absent, invalidates all preconditions for `subject` and
     /// returns true. Otherwise responds with Errc::conflict and a new precondition, and returns false.
-    bool check_precondition(const Requester& from, const pb::Request& request, const std::string& subject);
-    /// Returns true if an earlier attempt of `request` may be the latest request for `subject` that passed its
-    /// precondition. The result is exact if this leader remembers that request. Otherwise it is true for any
-    /// precondition that has expired.
-    bool may_have_changed(const pb::Request& request, const std::string& subject) const;
+    ///
+    /// If the state stores the ID of the subject's last change, pass it as `applied`. The response then says whether
+    /// the request was superseded even if an earlier leader made that change. Until this leader has applied the changes
+    /// that it does not remember, the response is Errc::unavailable.
+    bool check_precondition(const Requester& from, const pb::Request& request, const std::string& subject,
+                            std::optional<ChangeId> applied = std::nullopt);
+    /// Returns whether `request` has the precondition of the latest request for `subject` that this leader accepted.
+    /// Returns std::nullopt if the precondition is older than everything that this leader remembers.
+    std::optional<bool> is_latest_change(const pb::Request& request, const std::string& subject) const;
     /// Starts a linearizable read. Once the read index is applied, `callback` is called with that index and
     /// must send the response. If the read fails, the client gets Errc::unavailable instead.
     void read(const Requester& from, std::function<void(const Requester&, Index)> callback);
@@ -62,8 +69,8 @@ private:
         Index upto{};
     };
     struct LastChange {
-        uint64_t serial = 0;        // the last precondition that had been issued at the time
-        uint64_t precondition = 0;  // the serial that the change presented, or 0
+        uint64_t serial = 0;    // the last precondition that had been issued at the time
+        ChangeId precondition;  // 0 if the change presented none
     };
     bool check_accepting(const Requester& from);
     void refuse_unknown(const PendingChange& change);
@@ -82,6 +89,7 @@ private:
     Term precondition_term_{};
     uint64_t last_serial_ = 0;
     uint64_t baseline_serial_ = 0;  // applies to subjects that are not in last_changes_
+    Index baseline_index_{};        // no later entry changes those subjects
     std::map<std::string, LastChange> last_changes_;
 };
 

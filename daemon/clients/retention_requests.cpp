@@ -68,6 +68,14 @@ bool is_result_of(const pb::CursorChange& change, const Cursor& cursor) {
     return raw(cursor.lsn) == change.lsn() && (change.op() == pb::CursorChange::ADVANCE || has_same_hold);
 }
 
+/// Returns the command for `request`, including its ChangeId if the feature level allows that.
+pb::Command identified_command_of(const State& state, const pb::Request& request) {
+    pb::Command command = command_of(request);
+    if (state.feature_level() >= kChangeIdFeatureLevel)
+        command.set_precondition_serial(request.precondition().serial());
+    return command;
+}
+
 }  // namespace
 
 /// Converts the rejection of a retention command into an error for the client.
@@ -140,8 +148,8 @@ void RetentionRequests::handle_get_policy(const Requester& from, const pb::Reque
 }
 
 void RetentionRequests::handle_set_policy(const Requester& from, const pb::Request& request) {
-    if (!pending_.check_precondition(from, request, "policy")) return;
-    pending_.propose(from, command_of(request),
+    if (!pending_.check_precondition(from, request, "policy", state_.retention().policy_changed_by())) return;
+    pending_.propose(from, identified_command_of(state_, request),
                      [this](const Requester& to, const ApplyResult&) { send_policy(to, {}); });
 }
 
@@ -211,6 +219,17 @@ bool RetentionRequests::check_expected_lsn(const Requester& from, const pb::Requ
     return false;
 }
 
+/// Returns true if an earlier attempt of `request` made the last change of its cursor.
+bool RetentionRequests::has_made_last_change(const pb::Request& request) const {
+    const pb::CursorChange& params = cursor_change_of(request);
+    if (precondition_of(request).serial == 0) return false;
+    const ChangeId last = state_.retention().cursor_changed_by(params.topic(), params.name());
+    if (last != ChangeId{}) return last == precondition_of(request);
+    // The change was made below kChangeIdFeatureLevel. If this leader does not remember it, only an advance gets the
+    // benefit of the doubt, because a consumer loop would otherwise stop at a leader change.
+    return pending_.is_latest_change(request, subject_of(params)).value_or(params.op() == pb::CursorChange::ADVANCE);
+}
+
 /// Responds to a compare-and-set that did not match. A retry of a request that took effect succeeds.
 void RetentionRequests::send_mismatch(const Requester& to, const pb::Request& request) const {
     const pb::CursorChange& params = cursor_change_of(request);
@@ -218,8 +237,7 @@ void RetentionRequests::send_mismatch(const Requester& to, const pb::Request& re
     const Lsn expected{params.expected_lsn()};
     if (cursor.lsn == expected)
         return send_error(clients_, to, error(Errc::unavailable, "the cursor changed during the comparison"));
-    if (is_result_of(params, cursor) && pending_.may_have_changed(request, subject_of(params)))
-        return send_cursors(to, id_of_cursor(params));
+    if (is_result_of(params, cursor) && has_made_last_change(request)) return send_cursors(to, id_of_cursor(params));
     if (params.topic() != 0 && state_.topics().find(params.topic()) == nullptr)
         return send_error(clients_, to, error_of(Rejection::no_topic));
     const char* unit = params.topic() != 0 ? "position" : "LSN";
@@ -278,14 +296,15 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
             error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"));
     // Compare first, because a request that changes nothing must not invalidate other clients' preconditions.
     if (!check_expected_lsn(from, request)) return;
-    if (!pending_.check_precondition(from, request, subject_of(params))) return;
+    const ChangeId last_change = state_.retention().cursor_changed_by(params.topic(), params.name());
+    if (!pending_.check_precondition(from, request, subject_of(params), last_change)) return;
     auto on_applied = [this, id = id_of_cursor(params)](const Requester& to, const ApplyResult& effects) {
         unmark_if_applied(id);
         if (effects.retention->rejection != Rejection::none)
             return send_error(clients_, to, error_of(effects.retention->rejection, id));
         send_cursors(to, id);
     };
-    const auto entry = pending_.propose(from, command_of(request), on_applied);
+    const auto entry = pending_.propose(from, identified_command_of(state_, request), on_applied);
     if (entry && params.hold()) last_hold_ = {Term{entry->term}, Index{entry->index}};
     if (entry) mark_changing(id_of_cursor(params), *entry);
 }

@@ -26,7 +26,7 @@ auto archive_after(const std::deque<ArchiveMark>& marks, Lsn lsn) {
 using namespace snapshot;
 
 CursorRecord record_of(const Cursor& cursor) {
-    return {raw(cursor.lsn), cursor.hold_bytes_max, cursor.updated_ms, cursor.hold, 0};
+    return {raw(cursor.lsn), cursor.hold_bytes_max, cursor.updated_ms, cursor.hold, 0, cursor.changed_by};
 }
 
 CheckpointRecord record_of(const Checkpoint& checkpoint) {
@@ -66,10 +66,11 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
         effects = this->trim(trim, archives, end.lsn_next);
     } else if (request.has_change_retention()) {
         apply_change(request.change_retention());
+        policy_changed_by_ = change_id_of(header, command);
     } else if (request.has_change_cursor()) {
-        effects.rejection = apply_change(header, request.change_cursor(), topics);
+        effects.rejection = apply_change(header, change_id_of(header, command), request.change_cursor(), topics);
     } else if (request.has_commit_offsets()) {
-        effects.rejection = apply_commit(header, request.commit_offsets(), topics);
+        effects.rejection = apply_commit(header, change_id_of(header, command), request.commit_offsets(), topics);
     } else if (request.has_put_checkpoint()) {
         effects = put_chunk(header, request.put_checkpoint(), bytes_total);
     }
@@ -77,9 +78,14 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
     return effects;
 }
 
+ChangeId RetentionState::change_id_of(const EntryHeader& header, const pb::Command& command) const {
+    if (feature_level_ < kChangeIdFeatureLevel) return {};
+    return {header.term, command.precondition_serial() != 0 ? command.precondition_serial() : UINT64_MAX};
+}
+
 bool RetentionState::is_hold_exceeded(const Cursor& cursor, const ArchiveBounds& archives) const {
     if (!cursor.hold || cursor.hold_bytes_max == 0) return false;
-    if (hold_expiry_is_final_ && cursor.lsn < first_lsn_) return true;  // already trimmed past the cursor
+    if (feature_level_ >= 2 && cursor.lsn < first_lsn_) return true;  // already trimmed past the cursor
     // Count from the start of the next archive, so that the hold retains at least hold_bytes_max.
     auto after = archive_after(archives.marks(), std::max(cursor.lsn, first_lsn_));
     return after != archives.marks().end() &&
@@ -156,6 +162,11 @@ const Cursor* RetentionState::find_cursor(TopicId topic, std::string_view name) 
     return found == candidates.end() ? nullptr : &found->second;
 }
 
+ChangeId RetentionState::cursor_changed_by(TopicId topic, std::string_view name) const {
+    const Cursor* cursor = find_cursor(topic, name);
+    return cursor != nullptr ? cursor->changed_by : cursor_removed_by_;
+}
+
 /// Returns the cursor, and creates it if it does not exist.
 Cursor& RetentionState::add_cursor(TopicId topic, std::string_view name) {
     const auto [cursor, is_new] = cursors_[topic].try_emplace(std::string(name));
@@ -164,7 +175,8 @@ Cursor& RetentionState::add_cursor(TopicId topic, std::string_view name) {
     return cursor->second;
 }
 
-void RetentionState::remove_cursor(TopicId topic, const std::string& name) {
+void RetentionState::remove_cursor(TopicId topic, const std::string& name, ChangeId id) {
+    cursor_removed_by_ = std::max(cursor_removed_by_, id);
     --cursor_count_;
     name_bytes_ -= name.size();
     CursorMap& owner = cursors_.at(topic);
@@ -173,11 +185,11 @@ void RetentionState::remove_cursor(TopicId topic, const std::string& name) {
 }
 
 void RetentionState::remove_cursors_of(TopicId topic) {
-    while (cursors_.contains(topic)) remove_cursor(topic, cursors(topic).begin()->first);
+    while (cursors_.contains(topic)) remove_cursor(topic, cursors(topic).begin()->first, {});
 }
 
 /// The state does not know which positions of a topic were trimmed, so a topic's cursor may be set to any of them.
-Rejection RetentionState::apply_change(const EntryHeader& header, const pb::CursorChange& change,
+Rejection RetentionState::apply_change(const EntryHeader& header, ChangeId id, const pb::CursorChange& change,
                                        const TopicTable& topics) {
     const std::string& name = change.name();
     const Lsn lsn{change.lsn()};
@@ -187,7 +199,7 @@ Rejection RetentionState::apply_change(const EntryHeader& header, const pb::Curs
     const Cursor* existing = find_cursor(change.topic(), name);
     if (change.op() == pb::CursorChange::REMOVE) {
         if (existing == nullptr) return Rejection::not_found;
-        remove_cursor(change.topic(), name);
+        remove_cursor(change.topic(), name, id);
         return Rejection::none;
     }
     const bool is_set = change.op() == pb::CursorChange::SET;
@@ -206,11 +218,12 @@ Rejection RetentionState::apply_change(const EntryHeader& header, const pb::Curs
         cursor.lsn = std::max(cursor.lsn, lsn);
         cursor.updated_ms = header.timestamp_ms;
     }
+    cursor.changed_by = id;
     return Rejection::none;
 }
 
 /// Applies `commit` atomically. If the commit is rejected, no cursor changes.
-Rejection RetentionState::apply_commit(const EntryHeader& header, const pb::CommitOffsets& commit,
+Rejection RetentionState::apply_commit(const EntryHeader& header, ChangeId id, const pb::CommitOffsets& commit,
                                        const TopicTable& topics) {
     const std::string& name = commit.name();
     if (!name.starts_with(kGroupCursorPrefix) || name.size() > kCursorNameBytesMax) return Rejection::malformed;
@@ -226,9 +239,9 @@ Rejection RetentionState::apply_commit(const EntryHeader& header, const pb::Comm
     if (added != 0 && cursor_count_ + added > limits_.consumer_cursors_max()) return Rejection::full;
     for (const auto& [topic, lsn] : changes) {
         if (lsn != Lsn{})
-            add_cursor(topic, name) = {lsn, false, 0, header.timestamp_ms};
+            add_cursor(topic, name) = {lsn, false, 0, header.timestamp_ms, id};
         else if (find_cursor(topic, name) != nullptr)
-            remove_cursor(topic, name);
+            remove_cursor(topic, name, id);
     }
     return Rejection::none;
 }
@@ -333,8 +346,8 @@ uint64_t RetentionState::memory_bytes_max(const RetentionLimits& limits) {
 // is then rebuilt.
 
 void RetentionState::encode_into(StoreBatch& content) const {
-    content.keys[std::string(kRetentionKey)] =
-        encode_retention_record({raw(first_lsn_), policy_.bytes, policy_.age_ms, policy_.records});
+    content.keys[std::string(kRetentionKey)] = encode_retention_record(
+        {raw(first_lsn_), policy_.bytes, policy_.age_ms, policy_.records, policy_changed_by_, cursor_removed_by_});
     for (const auto& [topic, named] : cursors_)
         for (const auto& [name, cursor] : named)
             content.keys[cursor_key(name, topic)] = encode_cursor_record(record_of(cursor));
@@ -352,6 +365,8 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
         if (!record) return false;
         first_lsn_ = Lsn{record->first_lsn};
         policy_ = {record->bytes, record->age_ms, record->records};
+        policy_changed_by_ = record->policy_changed_by;
+        cursor_removed_by_ = record->cursor_removed_by;
         return true;
     }
     if (auto parsed = parse_cursor_key(key)) {
@@ -359,7 +374,8 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
         const auto [name, topic] = *parsed;
         if (!record || name.empty() || name.size() > kCursorNameBytesMax || find_cursor(topic, name) != nullptr)
             return false;
-        add_cursor(topic, name) = {Lsn{record->lsn}, record->hold != 0, record->hold_bytes_max, record->set_ms};
+        add_cursor(topic, name) = {Lsn{record->lsn}, record->hold != 0, record->hold_bytes_max, record->set_ms,
+                                   record->changed_by};
         return topic == 0 || record->hold == 0;
     }
     if (auto id = parse_state_key(key, kCheckpointKeys)) {

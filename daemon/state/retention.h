@@ -21,7 +21,11 @@ class RetentionChange;
 
 namespace raftd::daemon {
 
+using snapshot::ChangeId;
+
 inline constexpr size_t kCursorNameBytesMax = 128;
+/// From this level on, the state stores the ChangeId of the last change of each cursor and of the policy.
+inline constexpr uint32_t kChangeIdFeatureLevel = 3;
 
 /// The cause of a trim: an explicit request (`asked`) or a limit of the retention policy. The values match
 /// those in pb::Command.
@@ -62,6 +66,7 @@ struct Cursor {
     bool hold = false;            // if true, records from `lsn` on are protected from trimming
     uint64_t hold_bytes_max = 0;  // the most that the hold may retain; 0 for no limit
     uint64_t updated_ms = 0;      // the log time of the last update
+    ChangeId changed_by{};        // the request that made the last update
     bool operator==(const Cursor&) const = default;
 };
 
@@ -115,12 +120,10 @@ struct RetentionResult {
 class RetentionState {
 public:
     RetentionState(const RetentionLimits& limits, Lsn first_lsn, uint32_t feature_level)
-        : limits_(limits), first_lsn_(first_lsn) {
-        set_feature_level(feature_level);
-    }
+        : limits_(limits), first_lsn_(first_lsn), feature_level_(feature_level) {}
     /// Sets the feature level. From level 2 on, a hold that exceeded its hold_bytes_max stays inactive once a
     /// trim has passed its cursor (lib/base/features.h).
-    void set_feature_level(uint32_t feature_level) { hold_expiry_is_final_ = feature_level >= 2; }
+    void set_feature_level(uint32_t feature_level) { feature_level_ = feature_level; }
 
     /// Applies the next log entry and returns its effect. `command` is empty if the entry is not a command.
     /// `archives`, `end` and `topics` describe the log before the entry.
@@ -135,6 +138,11 @@ public:
     /// first_lsn(), or the start of the oldest checkpoint if that is earlier.
     Index first_index(const ArchiveBounds& archives) const;
     const RetentionPolicy& policy() const { return policy_; }
+    /// Returns the ID of the last change of the policy.
+    ChangeId policy_changed_by() const { return policy_changed_by_; }
+    /// Returns the ID of the last change of a cursor. If the cursor does not exist, returns the greatest ID among all
+    /// removals of cursors, which is at least the ID of this cursor's removal.
+    ChangeId cursor_changed_by(TopicId topic, std::string_view name) const;
     /// Returns the cursors of `topic`, or those of the entire log if `topic` is 0.
     const CursorMap& cursors(TopicId topic = 0) const;
     /// Returns the cursor `name` of `topic`, or nullptr if the cursor does not exist.
@@ -181,12 +189,13 @@ public:
 private:
     RetentionResult trim(const TrimTarget& target, const ArchiveBounds& archives, Lsn lsn_next);
     void apply_change(const pb::RetentionChange& change);
-    RetentionResult::Rejection apply_change(const EntryHeader& header, const pb::CursorChange& change,
+    RetentionResult::Rejection apply_change(const EntryHeader& header, ChangeId id, const pb::CursorChange& change,
                                             const snapshot::TopicTable& topics);
-    RetentionResult::Rejection apply_commit(const EntryHeader& header, const pb::CommitOffsets& commit,
+    RetentionResult::Rejection apply_commit(const EntryHeader& header, ChangeId id, const pb::CommitOffsets& commit,
                                             const snapshot::TopicTable& topics);
+    ChangeId change_id_of(const EntryHeader& header, const pb::Command& command) const;
     Cursor& add_cursor(TopicId topic, std::string_view name);
-    void remove_cursor(TopicId topic, const std::string& name);
+    void remove_cursor(TopicId topic, const std::string& name, ChangeId id);
     RetentionResult put_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk, uint64_t bytes_total);
     void begin_upload(uint64_t id, const pb::CheckpointChunk& chunk, std::vector<uint64_t>& dropped);
     void drop_stale_uploads(uint64_t bytes_total, std::vector<uint64_t>& dropped);
@@ -195,11 +204,12 @@ private:
 
     RetentionLimits limits_;
     Lsn first_lsn_;
+    uint32_t feature_level_;
     RetentionPolicy policy_;
+    ChangeId policy_changed_by_, cursor_removed_by_;
     std::map<TopicId, CursorMap> cursors_;
     std::map<uint64_t, Checkpoint> checkpoints_;
     uint64_t uploads_ = 0, cursor_count_ = 0, name_bytes_ = 0;
-    bool hold_expiry_is_final_ = true;
 };
 
 }  // namespace raftd::daemon

@@ -174,6 +174,9 @@ cursor back or fence a producer's newer user. The `precondition` parameter preve
 3. If you get another 412, it contains a new value. If its code is `precondition_expired`, continue with that value. If
    its code is `superseded`, another client has made a change in the meantime, and continuing would overwrite it.
 
+A compare-and-set that is repeated with the same value succeeds again if it made the cursor's latest change. If an
+earlier attempt got no response, `condition_failed` can also mean that the attempt succeeded and the cursor has moved on.
+
 The Python and C++ clients do this automatically.
 
 ## Streams

@@ -12,6 +12,24 @@ std::string encode_struct(const T& value) {
     return {reinterpret_cast<const char*>(&value), sizeof(T)};
 }
 
+/// The size of a RetentionRecord or CursorRecord without its change IDs, which version 0.2.0 cannot read.
+constexpr size_t kBytesBeforeChangeIds = 32;
+
+template <class T>
+std::string encode_with_change_ids(const T& record) {
+    std::string value = encode_struct(record);
+    if (value.find_first_not_of('\0', kBytesBeforeChangeIds) == std::string::npos) value.resize(kBytesBeforeChangeIds);
+    return value;
+}
+
+template <class T>
+std::optional<T> decode_with_change_ids(std::string_view value) {
+    if (value.size() != kBytesBeforeChangeIds && value.size() != sizeof(T)) return std::nullopt;
+    T record{};
+    std::memcpy(static_cast<void*>(&record), value.data(), value.size());
+    return record;
+}
+
 }  // namespace
 
 std::string state_key(char kind, uint64_t number) {
@@ -59,22 +77,20 @@ std::optional<CursorKey> parse_cursor_key(std::string_view key) {
     return CursorKey{key.substr(kKeyBytes), topic};
 }
 
-std::string encode_retention_record(const RetentionRecord& record) { return encode_struct(record); }
+std::string encode_retention_record(const RetentionRecord& record) { return encode_with_change_ids(record); }
 
 std::optional<RetentionRecord> decode_retention_record(std::string_view value) {
-    ByteReader reader(as_bytes(value));
-    auto record = reader.get<RetentionRecord>();
-    if (!reader.is_at_end() || record.first_lsn == 0) return std::nullopt;
+    const auto record = decode_with_change_ids<RetentionRecord>(value);
+    if (!record || record->first_lsn == 0) return std::nullopt;
     return record;
 }
 
-std::string encode_cursor_record(const CursorRecord& record) { return encode_struct(record); }
+std::string encode_cursor_record(const CursorRecord& record) { return encode_with_change_ids(record); }
 
 std::optional<CursorRecord> decode_cursor_record(std::string_view value) {
-    ByteReader reader(as_bytes(value));
-    auto record = reader.get<CursorRecord>();
-    if (!reader.is_at_end() || record.lsn == 0 || record.hold > 1 || record.reserved != 0 ||
-        (record.hold == 0 && record.hold_bytes_max != 0))
+    const auto record = decode_with_change_ids<CursorRecord>(value);
+    if (!record || record->lsn == 0 || record->hold > 1 || record->reserved != 0 ||
+        (record->hold == 0 && record->hold_bytes_max != 0))
         return std::nullopt;
     return record;
 }

@@ -97,19 +97,30 @@ struct ArchiveMarkRecord {
 };
 static_assert(sizeof(ArchiveMarkRecord) == 32);
 
+/// Identifies a change of a cursor or of the policy by the precondition of its request. The serial is UINT64_MAX if
+/// there was none. Both fields are 0 for a change below feature level 3. Each precondition is issued once, and a change
+/// invalidates all earlier ones, so every later change of the same subject has a greater or equal ID.
+struct ChangeId {
+    uint64_t term = 0, serial = 0;
+    auto operator<=>(const ChangeId&) const = default;
+};
+
 /// The stored retention policy and the oldest LSN that has not been trimmed.
 struct RetentionRecord {
     uint64_t first_lsn;
     uint64_t bytes, age_ms, records;  // 0 means no limit
+    ChangeId policy_changed_by{};     // omitted from the encoding if both IDs are 0
+    ChangeId cursor_removed_by{};     // the greatest ID among all removals of cursors
 };
-static_assert(sizeof(RetentionRecord) == 32);
+static_assert(sizeof(RetentionRecord) == 64);
 
 /// The stored position and hold of a cursor.
 struct CursorRecord {
     uint64_t lsn, hold_bytes_max, set_ms;
     uint32_t hold, reserved;
+    ChangeId changed_by{};  // omitted from the encoding if it is 0
 };
-static_assert(sizeof(CursorRecord) == 32);
+static_assert(sizeof(CursorRecord) == 48);
 
 /// The stored metadata of a checkpoint or of an upload in progress.
 struct CheckpointRecord {

@@ -21,6 +21,12 @@ struct CursorRequestsTest : RequestFixture, testing::Test {
         *request.mutable_precondition() = harness.rpc(request).error().precondition();
         return request;
     }
+    /// Restarts the leader, which forgets everything that is not in the replicated state.
+    void change_term() {
+        harness.start();
+        ASSERT_TRUE(harness.wait_for_leadership());
+        cursor();
+    }
     pb::CursorInfo cursor() {
         const pb::RetentionInfo info = rpc("cursors { name: 'c' }").retained();
         return info.cursors().empty() ? pb::CursorInfo() : info.cursors(0);
@@ -84,13 +90,81 @@ TEST_F(CursorRequestsTest, RetrySucceedsButIdenticalRequestOfAnotherClientFails)
     ASSERT_TRUE(harness.rpc(winner).has_retained());
     EXPECT_TRUE(is_mismatch(harness.rpc(loser)));
     EXPECT_TRUE(harness.rpc(winner).has_retained());
-    harness.start();
-    ASSERT_TRUE(harness.wait_for_leadership());
-    ASSERT_EQ(cursor().lsn(), 2u);
+    for (int i = 0; i < 4200; ++i) post(set_request(1, "other" + std::to_string(i)));
+    ASSERT_TRUE(wait_for_response(post(set_request(1, "last"))).has_retained());
+    EXPECT_TRUE(is_mismatch(harness.rpc(loser))) << "after the leader has forgotten the change";
+    EXPECT_TRUE(harness.rpc(winner).has_retained());
+    take_snapshot();
+    change_term();
+    EXPECT_TRUE(is_mismatch(harness.rpc(loser))) << "in a later term";
     EXPECT_TRUE(harness.rpc(winner).has_retained()) << "a retry in a later term";
     EXPECT_TRUE(is_mismatch(rpc(swap_request(0, 2) + " precondition {}"))) << "a first attempt";
     rpc(set_request(3));
     EXPECT_TRUE(is_mismatch(harness.rpc(winner)));
+}
+
+// Members of version 0.2.0 must be able to read the state, so it cannot identify the winner.
+TEST_F(CursorRequestsTest, LoserFailsInLaterTermAtFeatureLevelTwo) {
+    harness.genesis.feature_level = 2;
+    start_as_leader();
+    append(5);
+    const pb::Request winner = with_precondition(swap_request(0, 2)), loser = with_precondition(swap_request(0, 2));
+    ASSERT_TRUE(harness.rpc(winner).has_retained());
+    EXPECT_TRUE(harness.rpc(winner).has_retained());
+    change_term();
+    EXPECT_TRUE(is_mismatch(harness.rpc(loser)));
+    const pb::Request advance = with_precondition("change_cursor_if { op: ADVANCE name: 'c' lsn: 3 expected_lsn: 2 }");
+    ASSERT_TRUE(harness.rpc(advance).has_retained());
+    ASSERT_TRUE(rpc("change_retention { records: 100 }").has_retained());
+    change_term();
+    EXPECT_TRUE(harness.rpc(advance).has_retained()) << "a consumer loop must survive a leader change";
+    const auto keys = harness.node().state().encode().keys;
+    EXPECT_EQ(keys.at("n/c")->size(), 32u);
+    EXPECT_EQ(keys.at("t")->size(), 32u);
+}
+
+// A client whose response was lost repeats its change unless it is superseded, which would undo the newer change.
+TEST_F(CursorRequestsTest, NewLeaderReportsThatARetryWasSuperseded) {
+    start_as_leader();
+    append(5);
+    const std::pair<std::string, std::string> changes[] = {
+        {set_request(2), "change_cursor { op: REMOVE name: 'c' }"},
+        {swap_request(0, 2), "change_cursor { op: REMOVE name: 'c' }"},
+        {set_request(2), set_request(3)},
+        {"change_retention { records: 100 }", "change_retention { records: 200 }"}};
+    for (const auto& [older_text, newer_text] : changes) {
+        const pb::Request older = with_precondition(older_text);
+        ASSERT_TRUE(harness.rpc(older).has_retained());
+        const pb::Request newer = with_precondition(newer_text);
+        ASSERT_TRUE(harness.rpc(newer).has_retained());
+        const pb::Request undelivered = with_precondition(older_text);
+        change_term();
+        const pb::Error refusal = harness.rpc(undelivered).error();
+        EXPECT_TRUE(refusal.has_precondition() && !refusal.superseded()) << older_text;
+        EXPECT_TRUE(harness.rpc(older).error().superseded()) << older_text;
+        EXPECT_FALSE(harness.rpc(newer).error().superseded()) << newer_text;
+    }
+}
+
+// Otherwise the other change would have the lower ID, and a later leader would let the client undo it.
+TEST_F(CursorRequestsTest, RenewalForARetryExpiresOtherPreconditions) {
+    start_as_leader();
+    append(5);
+    const pb::Request retried = with_precondition(set_request(2));
+    ASSERT_TRUE(harness.rpc(retried).has_retained());
+    const pb::Request other = with_precondition(set_request(3));
+    ASSERT_TRUE(harness.rpc(retried).error().has_precondition());
+    EXPECT_TRUE(harness.rpc(other).error().has_precondition());
+}
+
+// The previous leader's unapplied entries may have superseded the request.
+TEST_F(CursorRequestsTest, NewLeaderDoesNotRenewPreconditionUntilFirstCommit) {
+    start_as_leader();
+    const pb::Request request = with_precondition(set_request(1));
+    hold_acks(true);
+    harness.start();
+    ASSERT_TRUE(harness.run_until([&] { return harness.node().core().accepts_proposals(); }));
+    EXPECT_TRUE(is_error(harness.rpc(request), Errc::unavailable, "has not applied earlier requests"));
 }
 
 TEST_F(CursorRequestsTest, LagIsMeasuredFromTheRecordAtTheCursor) {

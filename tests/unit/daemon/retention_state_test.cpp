@@ -71,9 +71,10 @@ TEST(RetentionState, CursorSetMovesBothWaysButAdvanceOnlyForward) {
     fixture(fixture.log.advance_cursor("a", 3));
     EXPECT_EQ(fixture.state.retention().cursors().at("a").lsn, Lsn{5});
     fixture(fixture.log.advance_cursor("a", 6));
-    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Lsn{6}, true, 777, 1000}));
+    const ChangeId id{raw(fixture.log.end.term), UINT64_MAX};
+    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Lsn{6}, true, 777, 1000, id}));
     fixture(fixture.log.set_cursor("a", 2));
-    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Lsn{2}, false, 0, 1000}));
+    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Lsn{2}, false, 0, 1000, id}));
     fixture(fixture.log.trim(4));
     EXPECT_EQ(fixture(fixture.log.set_cursor("a", 3)).rejection, Refused::trimmed);
     EXPECT_EQ(fixture(fixture.log.advance_cursor("a", 3)).rejection, Refused::trimmed);
