@@ -7,6 +7,7 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         actors/cluster.cpp
         actors/control_client.cpp
         actors/corruption_injector.cpp
+        actors/cursor_workers.cpp
         actors/fault_injector.cpp
         actors/knobs.cpp
         actors/log_operator.cpp

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "sim/actors/cursor_workers.h"
 #include "sim/actors/log_operator.h"
 #include "sim/actors/membership_churn.h"
 #include "sim/actors/progress_checker.h"
@@ -75,6 +76,7 @@ private:
     std::unique_ptr<MembershipChurn> churn_;
     std::unique_ptr<LogOperator> log_operator_;
     std::optional<TopicOperator> topic_operator_;
+    std::optional<CursorWorkers> cursor_workers_;
     std::unique_ptr<ProgressChecker> progress_;
 };
 
@@ -113,6 +115,7 @@ void Simulation::set_up() {
     cluster_->disk(1).archive_delay = knobs_.slow_archives;
     churn_ = std::make_unique<MembershipChurn>(context_, *cluster_, clients_, *faults_, knobs_);
     log_operator_ = std::make_unique<LogOperator>(context_, *cluster_, 198);
+    if (knobs_.cursor_workers != 0) cursor_workers_.emplace(context_, *cluster_, 180, knobs_.cursor_workers);
     progress_ = std::make_unique<ProgressChecker>(context_, *cluster_, clients_, knobs_.rate_spread);
     for (uint32_t i = 1; i <= cluster_->count(); ++i)
         cluster_->start_in(i, random_below(kernel_.random, milliseconds(500)));
@@ -367,6 +370,7 @@ void Simulation::run() {
     churn_->stop();
     log_operator_->stop();
     topic_operator_.reset();
+    cursor_workers_.reset();
     for (auto& client : clients_) client->set_appending(false);
     cluster_->auto_restart = false;
     std::set<uint32_t> healed = faults_->heal_majority();

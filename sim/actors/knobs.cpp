@@ -135,6 +135,7 @@ void randomize_log_operator(Knobs& knobs, Profile profile, uint64_t seed) {
     knobs.log_operator_every = random_time(random, milliseconds(300), seconds(4));
     if (knobs.log_operator && random.chance(0.5))
         knobs.slow_archives = random_time(random, milliseconds(200), seconds(2));
+    if (knobs.log_operator && random.chance(0.7)) knobs.cursor_workers = 3;
 }
 
 /// A restore is never combined with corruption. CorruptionInjector affects a minority of all machines, and
@@ -333,6 +334,7 @@ std::string Knobs::text() const {
     flag("certified", cluster.use_tls);
     flag("[keeping]", log_operator);
     if (log_operator) number("every_s", static_cast<double>(log_operator_every.ns) / 1e9);
+    number("cursor_workers", cursor_workers);
     if (slow_archives > Duration{}) number("slow_archives_s", static_cast<double>(slow_archives.ns) / 1e9);
     describe_topics(*this, number);
     flag("[damage]", corruption);

@@ -108,6 +108,7 @@ constexpr PointInfo kPoints[] = {
     {"trimmed", kSwarm},
     {"trim_held", kSwarm},
     {"hold_kept", kSwarm},
+    {"cursor_swapped", kSwarm},
     {"checkpoint_put", kSwarm},
     {"saved", kSwarm},
     {"read_trimmed", kSwarm},

@@ -108,6 +108,7 @@ enum class CoveragePoint : uint8_t {
     trimmed,             // an operator's trim request removed records
     trim_held,           // a cursor or a checkpoint limited a trim
     hold_kept,           // a cursor's hold was acknowledged
+    cursor_swapped,      // a worker won a compare-and-set of a cursor
     checkpoint_put,      // a checkpoint was uploaded completely
     saved,               // a backup was downloaded
     read_trimmed,        // a reader requested a trimmed record
