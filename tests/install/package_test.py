@@ -119,6 +119,32 @@ def check_members(members):
     until(lambda: " reloaded " in system.run("cat", f"{HOME}/n3/raftd.log").stdout, "n3 has reloaded its settings")
 
 
+def check_start_limit(members):
+    system, unit = members.system, members.unit(3)
+
+    def crash():
+        """Kills n3, and returns True if systemd has restarted it."""
+        pid = members.show(3, "MainPID")
+        system.run("kill", "-KILL", pid)
+        until(lambda: members.show(3, "ActiveState") == "failed"
+              or members.show(3, "MainPID") not in (pid, "0") and members.show(3, "ActiveState") == "active",
+              "systemd reacts to the crash")
+        return members.show(3, "ActiveState") == "active"
+
+    step("manual starts do not count toward the start limit, even if they fail")
+    for _ in range(7):
+        system.run("systemctl", "restart", unit)
+        assert system.run("systemctl", "start", members.unit(2), check=False).returncode != 0
+    system.run("sed", "-i", "/^nonsense/d", f"{HOME}/n2/raftd.toml")
+    system.run("systemctl", "start", members.unit(2))
+
+    step("a member that has crashed can be restarted manually, and one that keeps crashing stays down")
+    assert all(crash() for _ in range(5))
+    system.run("systemctl", "restart", unit)
+    assert [crash() for _ in range(6)] == [True] * 5 + [False]
+    members.raftctl("start", "n3")
+
+
 def check_library(system):
     """Builds and runs an application with the installed shared library."""
     examples, program = "/usr/share/doc/libraftd-dev/examples", "/run/append"
@@ -147,11 +173,17 @@ def check_sandbox(system):
 
 
 def check_removal(members):
-    running = members.show(3, "MainPID")
-    output = members.system.run("dpkg", "--purge", "raftd").stdout
-    assert f"{HOME}/n1" in output and f"{HOME}/n3" in output, output
-    members.system.run("kill", "-0", running)
-    members.system.run("test", "-e", f"{HOME}/n1/data/identity.toml")
+    step("purging stops the units, names the other processes and keeps the data")
+    system = members.system
+    system.run("rm", "-f", "/usr/sbin/policy-rc.d")  # Container images use this file to prevent all actions on units.
+    system.run("systemctl", "enable", "--now", "raftd-backup@demo.timer")
+    system.run("sh", "-c", "raftctl init /root/manual --nodes 1 --base-port 8101 && cd /root/manual && raftctl start")
+    output = system.run("dpkg", "--purge", "raftd").stdout
+    assert f"{HOME}/n1" in output and f"{HOME}/n3" in output and f"stopping {members.unit(3)}" in output, output
+    running = system.run("pgrep", "-x", "raftd|raftgate").stdout.split()
+    assert len(running) == 2 and sorted(re.findall(r"kill (\d+)", output)) == sorted(running), (running, output)
+    assert system.run("find", "/etc/systemd/system", "-name", "raft*").stdout == ""
+    system.run("test", "-e", f"{HOME}/n1/data/identity.toml")
 
 
 def check_image(packages):
@@ -214,6 +246,7 @@ def main():
                 assert all(f"_{version}-1~deb" in path.name for path in packages), f"{version} in {packages}"
                 members = Members(system)
                 check_members(members)
+                check_start_limit(members)
                 step("an application with the shared library")
                 check_library(system)
                 check_sandbox(system)
