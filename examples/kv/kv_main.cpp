@@ -38,8 +38,8 @@ int run_stream(const std::string& servers) {
 int main(int argc, char** argv) {
     CLI::App app(
         "Send a command to a kvd server. Without a command, send JSON lines from standard input.\n"
-        "  kv --server 127.0.0.1:7300 set colour green\n"
-        "  kv --server 127.0.0.1:7300,127.0.0.1:7301 cas colour green blue\n"
+        "  kv --server 127.0.0.1:7401 set colour green\n"
+        "  kv --server 127.0.0.1:7401,127.0.0.1:7402 cas colour green blue\n"
         "Exit codes: 0 success, 1 value mismatch or no such key, 2 usage error, 4 unavailable (the\n"
         "command had no effect), 5 outcome unknown.");
     std::string servers, key;

@@ -50,8 +50,8 @@ int serve(const std::string& listen, kv::ReplicaOptions options) {
 int main(int argc, char** argv) {
     CLI::App app(
         "A replicated key-value server on a raftd cluster.\n"
-        "  kvd --cluster demo --listen 127.0.0.1:7300\n"
-        "  kvd --cluster demo --listen 127.0.0.1:7301 --checkpoint-every 1000");
+        "  kvd --cluster demo --listen 127.0.0.1:7401\n"
+        "  kvd --cluster demo --listen 127.0.0.1:7402 --checkpoint-every 1000");
     std::string cluster, listen;
     double timeout = 5;
     kv::ReplicaOptions options;

@@ -7,14 +7,16 @@ import json
 import os
 import pathlib
 import random
+import re
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from cluster import Cluster, main, until
+from cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, stop_processes_in, until
 from kv_cluster import EXAMPLES, Client, Kvd, Link, kv, merged
 from linearizable import NEVER, Op, first_contradiction, linearizable
 
@@ -181,6 +183,19 @@ class Linearizable(unittest.TestCase):
               f"checkpoint at LSN {checkpoints[-1]['upto'] if checkpoints else 0}")
         self.assertTrue(any(item["whole"] for item in checkpoints))
         self.assertGreater(max(server.start_lsn for server in servers), 1, "no kvd started from a checkpoint")
+
+
+class Readme(unittest.TestCase):
+    def test_commands_work_as_written(self):
+        [script] = re.findall(r"^```sh\n(.*?)^```", (ROOT / "examples/kv/README.md").read_text(), re.M | re.S)
+        work = self.enterContext(tempfile.TemporaryDirectory(prefix="raftd-e2e-"))
+        self.addCleanup(stop_processes_in, work)
+        # The commands could succeed although one server has failed to start, so also read from each server.
+        script += "".join(f"kv --server {address} get colour\n" for address in re.findall(r"--listen (\S+)", script))
+        script = "trap 'kill -KILL $(jobs -p) || true' EXIT\n" + script
+        done = subprocess.run(["bash", "-ec", script], cwd=work, text=True, capture_output=True, timeout=TIMEOUT,
+                              env=dict(ENVIRONMENT, PATH=f"{EXAMPLES}:{ENVIRONMENT['PATH']}"), check=False)
+        self.assertEqual((done.returncode, done.stdout.splitlines().count("green")), (0, 4), done.stdout + done.stderr)
 
 
 class Server(unittest.TestCase):
