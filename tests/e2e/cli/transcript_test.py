@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the examples in README.md and docs/concepts.md verbatim, on raftctl's default ports.
+"""Runs the examples in README.md and the introductory pages of docs/ verbatim, on raftctl's default ports.
 
 The output of each README command is compared with the quoted output. Values that vary between runs, such as process
 IDs, terms, hashes and the choice of leader, are masked first.
@@ -17,15 +17,16 @@ import time
 import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
-from cluster import BUILD, ENVIRONMENT, ROOT, TIMEOUT, main, raftctl, stop_processes_in, until
+from cluster import BUILD, ENVIRONMENT, ROOT, TIMEOUT, long_tier, main, raftctl, stop_processes_in, until
+from kafka import requires_kcat
 
-DEFAULT_PORTS = [*range(7101, 7105), *range(7201, 7205), *range(7301, 7305)]
+DEFAULT_PORTS = [*range(7101, 7105), *range(7201, 7205), *range(7301, 7305), *range(7351, 7354)]
 MASKS = [
     (r"^n\d(?= +(leader|follower|-) )|(?<=leader )n\d(?= \(term )|(?<=from )n\d$", "nX"),
     (r"(leader|follower) +up +\d+", r"\1 up TERM"),
     (r"(follower up TERM) +\d+", r"\1 COMMIT"),  # A follower learns of a commit from the leader's next message.
     (r"127\.0\.0\.1:720\d", "ADDRESS"),
-    (r'\b(pid |term |index |term":|timestamp_ms":)\d+', r"\1N"),
+    (r'\b(pid |term |index |term":|timestamp_ms":|topic_id":)\d+', r"\1N"),
     (r"\b[\d.]+ [KM]?i?B\b", "SIZE"),
     (r"\b[0-9a-f]{32,}\b", "HASH"),
     (r"/.*(?=/demo/)", "DIRECTORY"),
@@ -40,10 +41,11 @@ def code_blocks(document, language):
     return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / document).read_text(encoding="utf-8"), re.M | re.S)
 
 
-def read_transcript():
-    """Returns a (command, quoted output lines) pair for each command in the README's console blocks."""
+def read_transcript(document, blocks=slice(None)):
+    """Returns a (command, quoted output lines) pair for each command in the document's console blocks."""
     steps = []
-    for line in "".join(code_blocks("README.md", "console")).splitlines():
+    # A long line of JSON continues on an indented line.
+    for line in "".join(code_blocks(document, "console")[blocks]).replace(',\n "', ',"').splitlines():
         if line.startswith("$ "):
             steps.append((line[2:], []))
         else:
@@ -120,11 +122,33 @@ class Examples(unittest.TestCase):
                 self.assertEqual(line, expected, command)
 
     def test_readme(self):
-        for command, quoted in read_transcript():
+        for command, quoted in read_transcript("README.md"):
             self.check_step(command, quoted)
         [program] = code_blocks("README.md", "python")
         self.assertEqual(self.shell(f"'{sys.executable}' -", stdin=program),
                          (0, ["5", "1 hello", "2 replicated", "3 world", "4 from curl", "5 from Python"]))
+
+    @long_tier
+    def test_topics(self):
+        self.variables["PATH"] = ENVIRONMENT["PATH"]
+        self.assertEqual(self.shell("raftctl init demo && cd demo && raftctl start")[0], 0)
+        for command, quoted in read_transcript("docs/topics.md"):
+            self.check_step(command, quoted)
+
+    @long_tier
+    @requires_kcat
+    def test_kafka(self):
+        self.variables["PATH"] = ENVIRONMENT["PATH"]
+        for command, quoted in read_transcript("docs/kafka.md", slice(3)):  # The last block shows a failure.
+            self.check_step(command, quoted)
+
+    @long_tier
+    @requires_kcat
+    def test_kafka_in_readme(self):
+        self.variables["PATH"] = ENVIRONMENT["PATH"]
+        [script] = [block for block in code_blocks("README.md", "sh") if "kcat" in block]
+        code, lines = self.shell("set -e\n" + script)
+        self.assertEqual((code, lines.count("hello")), (0, 3))
 
     def test_concepts(self):
         self.variables["PATH"] = ENVIRONMENT["PATH"]
