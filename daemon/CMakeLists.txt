@@ -9,6 +9,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         clients/deferred_refusals.cpp
         clients/fault_requests.cpp
         clients/feature_requests.cpp
+        clients/limit_monitor.cpp
         clients/member_requests.cpp
         clients/membership_plan.cpp
         clients/pending_requests.cpp

@@ -56,9 +56,10 @@ struct Node::Impl {
     SnapshotRequests snapshot_requests{context, replica, clients, pending, reader, applier, compaction};
     BackupRequests backup_requests{context, clients, applier.state(), compaction, reader};
     FaultRequests fault_requests{context, replica, peers, clients};
-    StatusRequests status_requests{context,   replica,    *wal,      peers, clients, reader,
-                                   applier,   compaction, installer, disk,  appends, follower_latencies,
-                                   cursor_lag};
+    LimitMonitor limits{context, replica, applier.state(), clients};
+    StatusRequests status_requests{context,    replica,    *wal,           peers, clients, reader,
+                                   applier,    compaction, installer,      disk,  appends, follower_latencies,
+                                   cursor_lag, limits,     backup_requests};
     RequestRouter router{context,
                          replica,
                          clients,

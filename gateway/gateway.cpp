@@ -42,6 +42,14 @@ bool is_health_check(const io::HttpRequest& request) {
     return path == "/healthz" || path == "/readyz";
 }
 
+/// Returns the headers for /healthz, which is how raftctl and the other gateways learn of this gateway's alarms. That
+/// request is exempt from quotas, so it also succeeds while a limit is reached.
+io::HttpHeaders health_headers(const std::vector<std::string>& alarms) {
+    io::HttpHeaders headers{{"Content-Type", "text/plain"}};
+    for (const std::string& alarm : alarms) headers.emplace_back("Raftd-Alarm", alarm);
+    return headers;
+}
+
 io::HttpHeaders preflight_headers(const io::HttpRequest& request) {
     return {{"Access-Control-Allow-Methods", "GET, POST, PUT, DELETE"},
             {"Access-Control-Allow-Headers", std::string(request.header("access-control-request-headers"))},
@@ -70,17 +78,32 @@ Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const G
       http_(http, clock, quotas_, rejections_),
       session_(network, clock, query_options(options)),
       append_queue_(network, clock, append_options(options)),
-      poller_(session_, clock, options.session.endpoints, options.spec, options.monitor, options.has_background_polls),
+      poller_(session_, clock, options.session.endpoints, options.spec,
+              {options.monitor.list, options.monitor.start_check, [this] { return alarms(); }},
+              options.has_background_polls),
       fanout_(session_, MemoryBudget(settings_).broadcast_bytes),
       probe_(session_),
       context_{http_,   clock,  session_, append_queue_, poller_,
                fanout_, probe_, quotas_,  rejections_,   options.session.timeout} {
     if (options.principal) auth_ = AuthConfig{*options.principal};
     session_.require_connection(true);
+    context_.limits = [this] { return limits(); };
     if (!options.kafka) return;
     kafka_.emplace(kafka::Backend{clock, session_, append_queue_, fanout_, quotas_, rejections_, auth_, settings_},
                    *options.kafka);
     context_.kafka_metrics = [this] { return kafka_->metrics(); };
+}
+
+std::vector<LimitUsage> Gateway::limits() const {
+    std::vector<LimitUsage> all = quotas_.limits();
+    if (kafka_) kafka_->add_limits(all);
+    return all;
+}
+
+std::vector<std::string> Gateway::alarms() const {
+    std::vector<std::string> all;
+    add_limit_alarms(limits(), all);
+    return all;
 }
 
 void Gateway::handle(io::Event& event) {
@@ -162,7 +185,7 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request) {
     if (parsed.route->operation == Operation::dashboard)
         return http_.respond(id, {200, dashboard_headers()}, kPageHtml);
     if (parsed.route->operation == Operation::healthz)
-        return http_.respond(id, {200, {{"Content-Type", "text/plain"}}}, "ok\n");
+        return http_.respond(id, {200, health_headers(alarms())}, "ok\n");
     if (parsed.route->operation == Operation::openapi)
         return http_.respond(id, {200, {{"Content-Type", "application/json"}}}, openapi_document());
     HandlerPtr handler = make_handler(id, parsed, request, caller);

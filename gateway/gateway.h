@@ -89,6 +89,8 @@ private:
     HandlerPtr make_handler(io::HttpId id, const ParsedRequest& parsed, const io::HttpRequest& request,
                             const std::string& caller);
     bool run_handlers(Instant now);
+    std::vector<LimitUsage> limits() const;
+    std::vector<std::string> alarms() const;
 
     io::Clock& clock_;
     const conf::GatewaySettings settings_;

@@ -180,12 +180,13 @@ MonitorOptions monitor_options(const Arguments& arguments, const std::string& fi
         for (view::GatewayView& gateway : gateways)
             if (gateway.member == arguments.member_name &&
                 conf::find_member(*spec, gateway.member)->http == arguments.listen)
-                gateway.set_result("");
+                gateway.set_result({});
         return gateways;
     };
-    return {list, [uses_tls](const view::GatewayView& gateway) -> HealthCheck {
+    return {list, [uses_tls](const view::GatewayView& gateway) -> GatewayCheck {
                 return [probe = std::make_shared<io::asio::HealthProbe>(gateway.address, uses_tls)] {
-                    return probe->poll();
+                    const std::optional<std::string> failure = probe->poll();
+                    return failure ? std::optional(view::GatewayHealth{*failure, probe->alarms()}) : std::nullopt;
                 };
             }};
 }

@@ -61,7 +61,7 @@ void probe_gateways(std::vector<GatewayView>& gateways, const std::function<Dura
             const Duration timeout = timeout_of(*entry->first);
             std::optional<std::string> result = entry->second.poll();
             if (!result && clock.elapsed() >= timeout) result = "no response within " + format_duration(timeout);
-            if (result) entry->first->set_result(*result);
+            if (result) entry->first->set_result({*result, entry->second.alarms()});
             entry = result ? probes.erase(entry) : std::next(entry);
         }
         if (!probes.empty() && !sleep_interruptibly(kProbeInterval)) return;

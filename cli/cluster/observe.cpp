@@ -20,7 +20,9 @@ constexpr Duration kVoterTimeout = milliseconds(500);
 
 bool has_alarms(const ClusterView& view) {
     return std::ranges::any_of(
-        view.members, [](const MemberView& member) { return member.status && member.status->alarms_size() != 0; });
+               view.members,
+               [](const MemberView& member) { return member.status && member.status->alarms_size() != 0; }) ||
+           std::ranges::any_of(view.gateways, [](const GatewayView& gateway) { return !gateway.alarms.empty(); });
 }
 
 }  // namespace

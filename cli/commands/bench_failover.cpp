@@ -132,7 +132,7 @@ private:
         ClusterView view;
         auto healthy = [&] {
             view = observe(cluster_, kFailoverQueryTimeout);
-            return view.state == ClusterState::healthy;
+            return view.is_intact;
         };
         if (!load_.run_until(context_.timeout, healthy))
             return error(Errc::degraded, "all members must be up and connected: " + format_summary(view),

@@ -42,7 +42,8 @@ void add_debug_metrics(Command& debug) {
         debug.add_subcommand({.name = "metrics",
                               .summary = "print the members' metrics in Prometheus format",
                               .examples = "raftctl debug metrics\nraftctl debug metrics n1 --cluster demo"});
-    command.add_string("NODE", command.set_handler(debug_metrics).node, "member name; default: all");
+    command.add_string("NODE", command.set_handler(debug_metrics).node,
+                       "report only the availability of the other members");
 }
 
 }  // namespace raftd::cli

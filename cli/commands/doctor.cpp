@@ -13,6 +13,7 @@
 
 #include "base/format.h"
 #include "cli/cluster/gateways.h"
+#include "cli/cluster/observe.h"
 #include "cli/files/disk_probe.h"
 #include "cli/files/ports.h"
 #include "cli/files/tls_files.h"
@@ -23,6 +24,7 @@
 #include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
+#include "view/limits.h"
 
 namespace raftd::cli {
 namespace {
@@ -40,7 +42,7 @@ using DoctorFindings = std::vector<DoctorFinding>;
 
 constexpr size_t kSyncsMax = 1000;
 constexpr Duration kSyncTimeMax = seconds(2), kSyncHangTimeout = seconds(10);
-constexpr Duration kDoctorLookupTimeout = seconds(2);
+constexpr Duration kDoctorLookupTimeout = seconds(2), kDoctorQueryTimeout = seconds(2);
 constexpr Duration kPlausibleSyncMin = microseconds(5);  // even a battery-backed cache is slower
 
 std::string read_proc_file(const std::string& path) {
@@ -254,6 +256,13 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
              fmt::format("{} certificates; the earliest expires on {}", certificates.size(), first_expiry)});
 }
 
+void examine_limits(const LocatedCluster& cluster, DoctorFindings& findings) {
+    for (const view::LimitProblem& limit :
+         view::find_limit_problems(observe_with_gateways(cluster, kDoctorQueryTimeout)))
+        findings.push_back(
+            {limit.degrades_cluster ? Verdict::bad : Verdict::warning, "limits", limit.message + "; " + limit.hint});
+}
+
 void print_doctor_findings(const Context& context, const DoctorFindings& findings) {
     Json list = Json::array();
     std::vector<std::vector<Cell>> rows;
@@ -283,6 +292,7 @@ Result<ExitCode> run_doctor(const Context& context) {
         examine_member(member, findings);
         examine_gateway(cluster, member, findings);
     }
+    examine_limits(cluster, findings);
     if (is_interrupted()) return ExitCode::interrupted;
     print_doctor_findings(context, findings);
     const bool has_bad = std::ranges::count(findings, Verdict::bad, &DoctorFinding::verdict) != 0;

@@ -76,7 +76,7 @@ Result<void> wait_until_safe_to_stop(const Context& context, const LocatedCluste
 /// single document for all members.
 ExitCode restart_member(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
     const ClusterView before = observe(cluster, kHealthCheckTimeout);
-    if (before.state != ClusterState::healthy) {
+    if (!before.is_intact) {
         const NextStep step = choose_next_step(before, cluster);
         return fail(context, error(Errc::degraded,
                                    fmt::format("not restarting {}: {}", member.spec.name, format_summary(before)),
@@ -102,7 +102,7 @@ ExitCode restart_member(const Context& context, const LocatedCluster& cluster, c
         const ClusterView after = observe(cluster, kRestartQueryTimeout);
         // A gateway that does not come back must stop the restart before all gateways are down.
         const bool has_lost_gateway = had_gateway && !is_gateway_serving(cluster, member);
-        if (after.state == ClusterState::healthy && !has_lost_gateway) return ExitCode::success;
+        if (after.is_intact && !has_lost_gateway) return ExitCode::success;
         if (deadline.wait_to_poll(kRestartPollInterval)) continue;
         if (is_interrupted()) return ExitCode::interrupted;
         const std::string problem = has_lost_gateway ? "its gateway is down" : format_summary(after);

@@ -135,6 +135,14 @@ Result<void> download_backup(const Context& context, MemberConnection& connectio
     return {};
 }
 
+/// Tells the member that the backup is verified and stored, which the member reports to the monitoring system.
+void report_backup_stored(BackupSession& session) {
+    pb::Request request;
+    request.mutable_end_backup()->set_id(session.info.id());
+    request.mutable_end_backup()->set_is_stored(true);
+    (void)query_member(session.connection, request);  // a failure does not affect the backup
+}
+
 uint64_t count_backup_archives(const pb::BackupStarted& info) {
     return std::max(info.files(), 3u) - 3;  // excludes the manifest, genesis and state
 }
@@ -218,6 +226,7 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
     client::BackupFetcher fetcher(session.info, writer);
     TRY_VOID(download_backup(context, session.connection, fetcher));
     TRY_VOID(writer.finish());
+    report_backup_stored(session);
     print_backup_dir_result(context, options.dir, session.info, writer);
     return {};
 }
@@ -275,6 +284,7 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
         file->discard();
         return fail_interruptible(context, result.error());
     }
+    report_backup_stored(*session);
     print_backup_result(context, options.file, info, *file);
     return finish_output(ExitCode::success);
 }

@@ -10,6 +10,7 @@
 #include "cli/framework/flags.h"
 #include "cli/framework/terminal.h"
 #include "cli/membership/cluster_file.h"
+#include "view/diagnosis.h"
 #include "view/top.h"
 
 namespace raftd::cli {
@@ -78,6 +79,14 @@ ExitCode status_exit_code(const ClusterView& view, bool check) {
     return check || !view.refusal_name.empty() ? to_exit_code(cluster_error_code(view)) : ExitCode::success;
 }
 
+/// Prints the alarms that leave the cluster healthy, such as a limit that is near, even with -q.
+void print_alarm_warnings(Context context, const ClusterView& view) {
+    context.quiet = false;
+    for (const Finding& finding : diagnose(view, {}, 0))
+        if (find_alarm(finding.cause) != nullptr)
+            print_note(context, "warning: " + finding.message + "; " + finding.hint);
+}
+
 ExitCode print_status(const Context& context, const LocatedCluster& cluster, const StatusOptions& options) {
     ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kStatusQueryTimeout));
     if (is_interrupted()) return ExitCode::interrupted;
@@ -94,9 +103,10 @@ ExitCode print_status(const Context& context, const LocatedCluster& cluster, con
     }
     if (options.check && context.quiet && !options.watch) {  // for cron jobs: print only problems
         const Errc code = cluster_error_code(view);
-        return code == Errc::ok ? ExitCode::success
-                                : fail(context, error(code, error_reason(view), format_summary(view),
-                                                      next_step_hint(view, cluster)));
+        if (code != Errc::ok)
+            return fail(context, error(code, error_reason(view), format_summary(view), next_step_hint(view, cluster)));
+        print_alarm_warnings(context, view);
+        return ExitCode::success;
     }
     const size_t width = terminal_columns();
     write_stdout(format_status(view, is_color_enabled(context, STDOUT_FILENO), width == 0 ? SIZE_MAX : width));
@@ -129,7 +139,7 @@ void add_status(Command& raftctl) {
     StatusOptions& options = command.set_handler(run_status);
     command.add_flag("--watch", options.watch, "repeat every second; on a terminal, show the live view of `top`");
     command.add_flag("--check", options.check,
-                     "exit with code 10 if a member or gateway is down; with -q, print only problems");
+                     "exit with code 10 if the cluster is degraded; with -q, print only problems");
 }
 
 }  // namespace raftd::cli

@@ -22,7 +22,7 @@ constexpr Duration kWaitQueryTimeout = seconds(2), kWaitPollInterval = milliseco
 bool is_condition_met(const ClusterView& view, const WaitOptions& options) {
     switch (options.condition) {
         case WaitCondition::leader: return view.leader != nullptr;
-        case WaitCondition::healthy: return view.state == ClusterState::healthy;
+        case WaitCondition::healthy: return view.is_intact;
         case WaitCondition::caught_up:
         case WaitCondition::members_stable: break;  // handled by wait_for_members()
         case WaitCondition::lsn: return view.leader != nullptr && view.leader->status->commit_lsn() >= options.lsn;
@@ -60,7 +60,7 @@ Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
     Deadline deadline(context.timeout);
     while (true) {
         ClusterView view = observe(cluster, std::min(context.timeout, kWaitQueryTimeout));
-        if (view.state == ClusterState::healthy && options.condition == WaitCondition::healthy)
+        if (view.is_intact && options.condition == WaitCondition::healthy)
             check_gateways(cluster, view, std::min(context.timeout, kWaitQueryTimeout));
         if (is_interrupted()) return ExitCode::interrupted;
         if (is_condition_met(view, options)) {

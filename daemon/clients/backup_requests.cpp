@@ -70,6 +70,7 @@ void BackupRequests::handle_request(const Requester& from, const pb::Request& re
         enqueue(params.id(), conn, {stream, params.file(), params.bytes_max(), params.offset()});
     } else {
         if (find(request.end_backup().id(), conn.id) != nullptr) end(request.end_backup().id(), "done");
+        if (request.end_backup().is_stored()) last_stored_ms_ = static_cast<uint64_t>(context_.world.clock.wall_ms());
         pb::Response response;
         response.mutable_backup_ended();
         send_response(clients_, from, response);

@@ -38,6 +38,9 @@ public:
     /// Aborts backups that timed out or lost their connection, and starts the next read of the others.
     void end_turn() override;
     Instant deadline() const override;
+    /// Returns the Unix time at which a client last reported that it has stored a backup, or 0 if no client has done
+    /// so since startup.
+    uint64_t last_stored_ms() const { return last_stored_ms_; }
 
 private:
     static constexpr uint32_t kMetadataFiles = 3;  // manifest, genesis and state precede the archives
@@ -82,6 +85,7 @@ private:
     LogReader& reader_;
     std::map<uint64_t, Backup> backups_;
     uint64_t last_id_ = 0;
+    uint64_t last_stored_ms_ = 0;
 };
 
 }  // namespace raftd::daemon

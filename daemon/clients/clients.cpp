@@ -151,6 +151,13 @@ size_t Clients::tail_count() const {
     return total;
 }
 
+ClientUsage Clients::largest_usage() const {
+    ClientUsage largest;
+    for (const auto& [client, usage] : usage_)
+        largest = {std::max(largest.connections, usage.connections), std::max(largest.tails, usage.tails)};
+    return largest;
+}
+
 /// Returns true if the client is connected or was seen recently. Many clients connect only once a day.
 bool Clients::is_remembered(const std::string& name, const SeenCertificate& certificate) const {
     return usage_.contains({name, io::kNoConn}) || context_.now < certificate.seen_at + kCertificateMemory;

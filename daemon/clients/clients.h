@@ -90,6 +90,8 @@ public:
     void broadcast_cluster_info(NodeId leader);
     size_t count() const { return conns_.size(); }
     size_t tail_count() const;
+    /// Returns the most connections and the most tails that any one client has.
+    ClientUsage largest_usage() const;
 
     Instant deadline() const override;
     /// Adds an alarm for each recently seen client whose certificate expires soon.

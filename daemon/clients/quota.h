@@ -3,6 +3,7 @@
 // certificate, or by its connection if it has no certificate.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 
 namespace raftd::daemon {
@@ -24,6 +25,13 @@ inline constexpr uint64_t kAdminReserve = 16;  // slots above the limit, for adm
 constexpr bool has_capacity(const Quota& quota, bool admin) {
     if (admin) return quota.total_used < quota.limit + kAdminReserve;
     return quota.total_used < quota.limit && (quota.own_used == 0 || quota.own_used < quota.limit - quota.total_used);
+}
+
+/// Returns the number of slots at which has_capacity() refuses the client, given what the other clients use. The
+/// result is at least 2, because a client's first slot is subject only to the total limit.
+constexpr uint64_t own_limit(const Quota& quota) {
+    const uint64_t others = std::min(quota.total_used - quota.own_used, quota.limit);
+    return std::max<uint64_t>((quota.limit - others + 1) / 2, 2);
 }
 
 }  // namespace raftd::daemon

@@ -77,7 +77,8 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
                                Clients& clients, const LogReader& reader, const Applier& applier,
                                const Compaction& compaction, const SnapshotInstaller& installer,
                                const DiskMonitor& disk, const AppendService& appends,
-                               const FollowerLatencies& followers, CursorLag& cursor_lag)
+                               const FollowerLatencies& followers, CursorLag& cursor_lag, const LimitMonitor& limits,
+                               const BackupRequests& backups)
     : context_(context),
       replica_(replica),
       wal_(wal),
@@ -90,7 +91,9 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
       disk_(disk),
       appends_(appends),
       follower_latencies_(followers),
-      cursor_lag_(cursor_lag) {}
+      cursor_lag_(cursor_lag),
+      limits_(limits),
+      backups_(backups) {}
 
 void StatusRequests::handle_status(const Requester& from, const pb::Request& request) {
     pb::Response response;
@@ -98,6 +101,13 @@ void StatusRequests::handle_status(const Requester& from, const pb::Request& req
     fill_status(status);
     if (request.status().with_metrics()) {
         encode_histogram(appends_.latencies().exported_commits, *status.mutable_append_latency());
+        status.set_backup_time_ms(backups_.last_stored_ms());
+        for (const LimitUsage& limit : limits_.limits()) {
+            pb::LimitStatus& to = *status.add_limits();
+            to.set_name(std::string(limit.name));
+            to.set_used(limit.used);
+            to.set_max(limit.max);
+        }
         // Every client may request the status, but the names of cursors require the read permission.
         const ClientConn& conn = *clients_.find(from.conn);
         const bool can_read = !conn.principal || conn.principal->permissions.read || conn.can_administer();

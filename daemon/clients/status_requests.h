@@ -2,7 +2,9 @@
 #pragma once
 
 #include "daemon/clients/append_service.h"
+#include "daemon/clients/backup_requests.h"
 #include "daemon/clients/cursor_lag.h"
+#include "daemon/clients/limit_monitor.h"
 #include "daemon/clients/responses.h"
 #include "daemon/log/applier.h"
 #include "daemon/log/disk_monitor.h"
@@ -24,7 +26,8 @@ public:
     StatusRequests(Context& context, Replica& replica, const wal::Wal& wal, const Peers& peers, Clients& clients,
                    const LogReader& reader, const Applier& applier, const Compaction& compaction,
                    const SnapshotInstaller& installer, const DiskMonitor& disk, const AppendService& appends,
-                   const FollowerLatencies& followers, CursorLag& cursor_lag);
+                   const FollowerLatencies& followers, CursorLag& cursor_lag, const LimitMonitor& limits,
+                   const BackupRequests& backups);
     /// Responds with this member's role, log positions, disk usage, alarms, counters and view of its peers.
     void handle_status(const Requester& from, const pb::Request& request);
     /// Responds with the latency histograms for log writes, commits and followers.
@@ -55,6 +58,8 @@ private:
     const AppendService& appends_;
     const FollowerLatencies& follower_latencies_;
     CursorLag& cursor_lag_;
+    const LimitMonitor& limits_;
+    const BackupRequests& backups_;
 };
 
 }  // namespace raftd::daemon

@@ -224,6 +224,7 @@ const ObjectSchema kGatewaySchema{"Gateway",
                                   {{"member", kString, R"("n1")", "The member next to which the gateway runs."},
                                    {"url", kString, R"("http://127.0.0.1:7301")", "The gateway's address."},
                                    {"state", kString, R"("up")", "`up`, `down` or `unknown`."},
+                                   {"alarms", kStrings, "[]", "The gateway's active alarms."},
                                    {"error", kString, "null", "Why the gateway is down.", kNullable}}};
 
 const FieldSchema kClusterStateField{"state", kString, R"("healthy")",

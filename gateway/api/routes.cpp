@@ -282,7 +282,8 @@ const std::vector<Route> kRoutes{
      "/healthz",
      Operation::healthz,
      kPublic,
-     "Liveness check. Returns 200 while the gateway is running, regardless of the state of the cluster.",
+     "Liveness check. Returns 200 while the gateway is running, regardless of the state of the cluster. The "
+     "response has a `Raftd-Alarm` header for each limit of the gateway that is nearly or completely used up.",
      {},
      "URL/healthz"},
     {"GET",

@@ -15,12 +15,18 @@ namespace raftd::gateway {
 /// and the reason if it failed.
 using HealthCheck = std::function<std::optional<std::string>()>;
 
+/// Polls the health check of a gateway's HTTP listener. Returns std::nullopt while the check is in flight.
+using GatewayCheck = std::function<std::optional<view::GatewayHealth>()>;
+
 /// The I/O that a GatewayMonitor needs. Without `list`, no gateways are monitored.
 struct MonitorOptions {
-    /// Returns the currently configured gateways. Only those in an unknown state are checked.
+    /// Returns the currently configured gateways. This gateway is listed as up, and the others are in an unknown
+    /// state.
     std::function<std::vector<view::GatewayView>()> list = {};
     /// Starts a health check of one gateway.
-    std::function<HealthCheck(const view::GatewayView&)> start_check = {};
+    std::function<GatewayCheck(const view::GatewayView&)> start_check = {};
+    /// Returns the alarms of this gateway. Gateway sets this field.
+    std::function<std::vector<std::string>()> own_alarms = {};
 };
 
 /// Runs health checks against the cluster's gateways and keeps the latest result for each gateway.
@@ -40,7 +46,7 @@ public:
 
 private:
     struct PendingCheck {
-        HealthCheck poll;
+        GatewayCheck poll;
         Instant deadline;
     };
     const MonitorOptions options_;

@@ -77,6 +77,26 @@ Quotas::Quotas(const conf::GatewaySettings& settings) {
 
 bool Quotas::consume_progress() { return std::exchange(has_progress_, false); }
 
+std::vector<LimitUsage> Quotas::limits() const {
+    constexpr uint64_t kKafkaStepBytes = 4u << 10;  // enough for a typical member of a group
+    std::vector<LimitUsage> all;
+    // A request needs `step`. The caller that holds the most is the first to be refused.
+    const auto add = [&](Resource resource, std::string_view name, std::string_view caller_name, uint64_t step) {
+        const Pool& of = pool(resource);
+        if (of.total_max == 0) return;
+        uint64_t largest = 0;
+        for (const auto& [caller, account] : accounts_)
+            largest = std::max(largest, account.used[static_cast<size_t>(resource)]);
+        const bool is_refusing = of.used + step > of.total_max || largest > of.share * (of.total_max - of.used - step);
+        all.push_back({name, of.used, of.total_max, is_refusing});
+        if (!caller_name.empty()) all.push_back({caller_name, largest, of.caller_max});
+    };
+    add(Resource::connections, "requests", "caller_requests", 1);
+    add(Resource::streams, "streams", "caller_streams", 1);
+    add(Resource::kafka_state_bytes, "kafka_bytes", {}, kKafkaStepBytes);
+    return all;
+}
+
 Quotas::Usage::Usage(Quotas& quotas, const std::string& caller)
     : quotas_(quotas), account_(quotas.accounts_.try_emplace(caller).first), first_ticket_(++quotas.last_ticket_) {
     ++account_->second.requests;

@@ -8,7 +8,9 @@
 #include <optional>
 #include <set>
 #include <string>
+#include <vector>
 
+#include "base/alarm.h"
 #include "conf/gateway.h"
 
 namespace raftd::gateway {
@@ -59,6 +61,8 @@ public:
     bool is_contended(Resource resource) const { return pool(resource).waiting > 0; }
     /// Returns true if a waiting request may have become able to proceed since the previous call.
     bool consume_progress();
+    /// Returns the use of the resources whose exhaustion fails requests. Requests wait for the other resources.
+    std::vector<LimitUsage> limits() const;
 
 private:
     static constexpr size_t kResources = 7;

@@ -34,6 +34,7 @@ struct Context {
     std::map<const Route*, uint64_t> request_counts = {};                 // since the gateway started
     size_t open_requests = 0;                                             // requests whose response is not complete
     std::function<std::vector<view::MetricFamily>()> kafka_metrics = {};  // set if there is a Kafka listener
+    std::function<std::vector<LimitUsage>()> limits = {};                 // returns the use of the gateway's limits
 };
 
 /// Processes one HTTP request and sends its response, possibly over many turns of the event loop.

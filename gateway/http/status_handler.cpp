@@ -39,9 +39,17 @@ std::vector<view::MetricFamily> gateway_metrics(const Context& context) {
     for (const auto& [direction, resource] :
          {std::pair{"upload", Resource::upload_bytes}, {"download", Resource::download_bytes}})
         buffered.samples.push_back({{{"direction", direction}}, static_cast<double>(context.quotas.used(resource))});
+    view::MetricFamily used{"raftgate_limit_used", "Current use of the limit.", false, {}};
+    view::MetricFamily max{"raftgate_limit_max", "Use of the limit at which requests fail.", false, {}};
+    for (const LimitUsage& limit : context.limits()) {
+        used.samples.push_back({{{"limit", std::string(limit.name)}}, static_cast<double>(limit.used)});
+        max.samples.push_back({{{"limit", std::string(limit.name)}}, static_cast<double>(limit.max)});
+    }
     return {requests,
             rejected,
             buffered,
+            used,
+            max,
             {"raftgate_requests_open",
              "Requests in progress, including streams.",
              false,

@@ -43,10 +43,20 @@ Group* Coordinator::find(const std::string& name) {
     return found == groups_.end() || found->second.member_count() == 0 ? nullptr : &found->second;
 }
 
-Group* Coordinator::find_or_create(const std::string& name, bool adds_member) {
+size_t Coordinator::count_members() const {
     size_t members = 0;
-    for (const auto& [other_name, group] : groups_) members += group.member_count();
-    if ((adds_member && members >= kGroupMembersMax) || (groups_.size() >= kGroupsMax && !groups_.contains(name)))
+    for (const auto& [name, group] : groups_) members += group.member_count();
+    return members;
+}
+
+void Coordinator::add_limits(std::vector<LimitUsage>& limits) const {
+    limits.push_back({"kafka_groups", groups_.size(), kGroupsMax});
+    limits.push_back({"kafka_group_members", count_members(), kGroupMembersMax});
+}
+
+Group* Coordinator::find_or_create(const std::string& name, bool adds_member) {
+    if ((adds_member && count_members() >= kGroupMembersMax) ||
+        (groups_.size() >= kGroupsMax && !groups_.contains(name)))
         return nullptr;
     return &groups_[name];
 }

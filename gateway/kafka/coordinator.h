@@ -40,6 +40,8 @@ public:
     /// `adds_member` is true and there are too many members.
     Group* find_or_create(const std::string& name, bool adds_member);
     const std::map<std::string, Group>& groups() const { return groups_; }
+    /// Appends the use of the limits on groups and their members to `limits`.
+    void add_limits(std::vector<LimitUsage>& limits) const;
 
     /// Queues a commit of `group`. Commits are sent one at a time, so that an earlier one never overwrites a later one.
     /// Requires that check_role() has returned ErrorCode::none in this turn.
@@ -52,6 +54,7 @@ public:
 
 private:
     void resign();
+    size_t count_members() const;
 
     const Backend& backend_;
     Brokers& brokers_;

@@ -85,6 +85,8 @@ void Listener::stop() {
 
 bool Listener::is_idle() const { return impl_->connections.empty(); }
 
+void Listener::add_limits(std::vector<LimitUsage>& limits) const { impl_->services.coordinator.add_limits(limits); }
+
 std::vector<view::MetricFamily> Listener::metrics() const {
     view::MetricFamily requests{
         "raftgate_kafka_requests_total", "Kafka requests received since the gateway started.", true, {}};

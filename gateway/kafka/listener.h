@@ -38,6 +38,8 @@ public:
     bool is_idle() const;
     /// Returns the listener's metrics for /metrics.
     std::vector<view::MetricFamily> metrics() const;
+    /// Appends the use of the listener's own limits to `limits`.
+    void add_limits(std::vector<LimitUsage>& limits) const;
 
 private:
     struct Impl;

@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
+#include <vector>
 
 namespace raftd {
 
@@ -26,6 +27,8 @@ enum class AlarmKind : uint8_t {
     state_mismatch,
     retention_held,
     producers_full,
+    limit_near,
+    limit_reached,
     certificate_ends_soon,
     certificate_ended,
     client_certificate_ends,
@@ -54,6 +57,8 @@ constexpr std::string_view alarm_name(AlarmKind kind) {
         case AlarmKind::state_mismatch: return "state_mismatch";
         case AlarmKind::retention_held: return "retention_held";
         case AlarmKind::producers_full: return "producers_full";
+        case AlarmKind::limit_near: return "limit_near";
+        case AlarmKind::limit_reached: return "limit_reached";
         case AlarmKind::certificate_ends_soon: return "certificate_ends_soon";
         case AlarmKind::certificate_ended: return "certificate_ended";
         case AlarmKind::client_certificate_ends: return "client_certificate_ends";
@@ -66,6 +71,25 @@ constexpr std::string_view alarm_name(AlarmKind kind) {
 /// Returns the published form of an alarm. `detail` must not change while the alarm lasts.
 inline std::string format_alarm(AlarmKind kind, std::string_view detail = {}) {
     return std::string(alarm_name(kind)) + (detail.empty() ? "" : " " + std::string(detail));
+}
+
+/// The current use of a limit at which requests fail. Members and gateways list their limits in this form, and the
+/// alarms and metrics derive from those lists. lib/view/limits.cpp explains each limit.
+struct LimitUsage {
+    std::string_view name;  // a string literal; published as the detail of the alarms
+    uint64_t used = 0, max = 0;
+    bool is_refusing = false;  // requests fail although `used` is below `max`, because they need more than is left
+};
+
+/// Appends limit_reached for each limit at which requests fail, and limit_near for each other limit of which at
+/// least 80% is in use.
+inline void add_limit_alarms(const std::vector<LimitUsage>& limits, std::vector<std::string>& alarms) {
+    for (const LimitUsage& limit : limits) {
+        if (limit.is_refusing || limit.used >= limit.max)
+            alarms.push_back(format_alarm(AlarmKind::limit_reached, limit.name));
+        else if (limit.used * 5 >= limit.max * 4)
+            alarms.push_back(format_alarm(AlarmKind::limit_near, limit.name));
+    }
 }
 
 /// The result of split_alarm(). `detail` is empty if the alarm has none.

@@ -8,6 +8,7 @@ raftd_add_library(raftd_view PCH raftd_daemon_pch
         events.cpp
         gateways.cpp
         json.cpp
+        limits.cpp
         metrics.cpp
         position.cpp
         records.cpp

@@ -6,6 +6,7 @@
 
 #include "base/format.h"
 #include "base/uuid.h"
+#include "view/limits.h"
 #include "view/text.h"
 
 namespace raftd::view {
@@ -183,6 +184,7 @@ const AlarmInfo* find_member_alarm(const MemberView& member, Kind predicate) {
     return nullptr;
 }
 
+/// Returns the state of the cluster without regard to limits.
 ClusterState compute_state(const ClusterView& view) {
     if (view.count_up() == 0) return ClusterState::unknown;
     if (view.leader == nullptr) return may_have_hidden_leader(view) ? ClusterState::unknown : ClusterState::unavailable;
@@ -193,7 +195,8 @@ ClusterState compute_state(const ClusterView& view) {
                    return entry.write_failure != nullptr || entry.degrades_cluster;
                }) == nullptr;
     });
-    return all_healthy && view.refusal_name.empty() ? ClusterState::healthy : ClusterState::degraded;
+    const bool is_healthy = all_healthy && view.refusal_name.empty() && failed_gateways(view).empty();
+    return is_healthy ? ClusterState::healthy : ClusterState::degraded;
 }
 
 std::string join_summary(const ClusterView& view, const std::string& name, const std::string& state,
@@ -302,8 +305,15 @@ ClusterView build_cluster_view(const std::vector<MemberResponse>& all_responses,
     if (view.leader != nullptr) apply_leader_status(view);
     if (view.leader == nullptr) view.reported_leader = find_reported_leader(view);
     view.refusal_name = compute_refusal(view);
-    view.state = compute_state(view);
+    update_state(view);
     return view;
+}
+
+void update_state(ClusterView& view) {
+    view.state = compute_state(view);
+    view.is_intact = view.state == ClusterState::healthy;
+    if (view.is_intact && std::ranges::any_of(find_limit_problems(view), &LimitProblem::degrades_cluster))
+        view.state = ClusterState::degraded;
 }
 
 uint64_t install_percent(const pb::InstallStatus& install) {
@@ -353,6 +363,7 @@ std::string format_summary_details(const ClusterView& view) {
             problems += "; " + member.name + " " + alarm->description;
     for (const GatewayView* gateway : failed_gateways(view))
         problems += fmt::format("; {}'s gateway is down", gateway->member);
+    for (const LimitProblem& limit : find_limit_problems(view)) problems += "; " + limit.message;
     if (view.leader == nullptr) {
         // The first election may require a minimum number of members, which is set by `raftctl init`.
         for (const MemberView& member : view.members)

@@ -38,7 +38,7 @@ MemberResponse to_member_response(const std::string& endpoint, proto::Reply repl
 /// The overall health of a cluster.
 enum class ClusterState : uint8_t {
     healthy,      // appends are accepted; all members are connected, writable and intact
-    degraded,     // there is a leader, but a member or gateway is impaired or appends are refused
+    degraded,     // there is a leader, but a process is impaired, a limit is reached or appends are refused
     unavailable,  // some members respond, but there is no leader
     unknown,      // no member responds, or the leader may be a member that this client cannot query
 };
@@ -72,6 +72,9 @@ struct VoterCount {
 /// The state of a cluster at one point in time. Not copyable, because `leader` points into the member lists.
 struct ClusterView {
     ClusterState state = ClusterState::unknown;
+    /// True if the cluster is healthy, or is degraded only because a limit has been reached. A member can then be
+    /// restarted safely.
+    bool is_intact = false;
     std::string name;
     std::optional<ClusterId> id;
     std::vector<MemberView> members;      // the current configuration, sorted by ID
@@ -106,6 +109,8 @@ struct ClusterView {
 /// `spec`.
 ClusterView build_cluster_view(const std::vector<MemberResponse>& responses,
                                const std::optional<conf::ClusterSpec>& spec);
+/// Sets `state` and `is_intact` from the members and gateways of `view`.
+void update_state(ClusterView& view);
 /// Returns a one-line summary, such as "demo is healthy: leader n2 (term 1), 3 of 3 members up, 0 records".
 std::string format_summary(const ClusterView& view);
 /// Returns the part of format_summary() that follows the name and state of the cluster.

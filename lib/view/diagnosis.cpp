@@ -4,6 +4,7 @@
 
 #include "base/format.h"
 #include "view/advice.h"
+#include "view/limits.h"
 #include "view/text.h"
 
 namespace raftd::view {
@@ -36,6 +37,9 @@ public:
             add({"gateway_down", gateway->member,
                  fmt::format("{}'s gateway at {} is down: {}", gateway->member, gateway->url, gateway->failure),
                  "raftctl start " + gateway->member + (processes_.contains(gateway->member) ? "" : " on its machine")});
+        for (const LimitProblem& limit : find_limit_problems(view_))
+            add({std::string(alarm_name(limit.is_reached ? AlarmKind::limit_reached : AlarmKind::limit_near)),
+                 limit.member, limit.message, limit.hint});
         if (view_.leader != nullptr) check_lag();
         if (view_.leader != nullptr) diagnose_refusal();
         if (lsn != 0) diagnose_record(lsn);
@@ -251,6 +255,7 @@ private:
         // Other write failures also raise disk_stalled, so report that alarm only if it comes first.
         const AlarmInfo* first = find_write_alarm(member);
         for (const std::string& alarm : member.status->alarms()) {
+            if (is_limit_alarm(alarm)) continue;  // reported by run()
             const AlarmInfo* info = find_alarm(alarm);
             if (info == nullptr || info->kind != AlarmKind::disk_stalled || info == first) check_member(member, alarm);
         }

@@ -9,9 +9,10 @@
 
 namespace raftd::view {
 
-void GatewayView::set_result(std::string result) {
-    state = result.empty() ? State::up : State::down;
-    failure = std::move(result);
+void GatewayView::set_result(GatewayHealth result) {
+    state = result.failure.empty() ? State::up : State::down;
+    failure = std::move(result.failure);
+    alarms = std::move(result.alarms);
 }
 
 std::optional<ListenerAddress> locate_listener(const conf::MemberSpec& member, const std::string& configured,
@@ -44,7 +45,7 @@ void add_gateways(ClusterView& view, std::vector<GatewayView> gateways) {
         return std::ranges::find(view.members, gateway.member, &MemberView::name) == view.members.end();
     });
     view.gateways = std::move(gateways);
-    if (view.state == ClusterState::healthy && !failed_gateways(view).empty()) view.state = ClusterState::degraded;
+    update_state(view);
 }
 
 std::vector<const GatewayView*> failed_gateways(const ClusterView& view) {
@@ -62,6 +63,7 @@ Json to_json(const std::vector<GatewayView>& gateways) {
                      .add("member", gateway.member)
                      .add("url", gateway.url)
                      .add("state", kGatewayStates[static_cast<size_t>(gateway.state)])
+                     .add("alarms", Json::string_array(gateway.alarms))
                      .add("error", null_if_empty(gateway.failure)));
     return list;
 }

@@ -13,6 +13,12 @@ namespace raftd::view {
 
 struct ClusterView;
 
+/// The result of a gateway's health check.
+struct GatewayHealth {
+    std::string failure = {};  // empty if the gateway is up
+    std::vector<std::string> alarms = {};
+};
+
 /// The address and health of one member's HTTP gateway.
 struct GatewayView {
     enum class State : uint8_t { unknown, up, down };
@@ -23,9 +29,10 @@ struct GatewayView {
     std::string address;
     State state = State::unknown;
     std::string failure = {};  // why the gateway is down
+    std::vector<std::string> alarms = {};
 
-    /// Records the result of a health check. An empty `result` means success.
-    void set_result(std::string result);
+    /// Records the result of a health check.
+    void set_result(GatewayHealth result);
 };
 
 /// The address at which clients connect to one of a gateway's listeners.
@@ -42,8 +49,8 @@ std::optional<ListenerAddress> locate_listener(const conf::MemberSpec& member, c
 /// Returns the configured gateways, in an unknown state. `directory` is the location of cluster.toml.
 std::vector<GatewayView> list_gateways(const conf::ClusterSpec& spec, const std::string& directory, bool uses_tls);
 
-/// Adds the gateways of current members to `view`. A gateway that is down while its member is up makes a
-/// healthy cluster degraded.
+/// Adds the gateways of current members to `view`. A healthy cluster becomes degraded if a gateway is down
+/// while its member is up, or has reached a limit.
 void add_gateways(ClusterView& view, std::vector<GatewayView> gateways);
 
 /// Returns the gateways that are down although their members are up.

@@ -8,6 +8,7 @@
 #include <set>
 
 #include "base/format.h"
+#include "view/limits.h"
 #include "view/text.h"
 
 namespace raftd::view {
@@ -112,9 +113,15 @@ using Labels = std::vector<std::pair<std::string, std::string>>;
 
 class MetricsBuilder {
 public:
-    MetricsBuilder(const ClusterView& view, const std::string& member_name) : cluster_(view.name) {
-        for (const MemberView& member : view.members)
-            if (member_name.empty() || member.name == member_name) members_.push_back(&member);
+    explicit MetricsBuilder(const ClusterView& view) : view_(view) { select({}); }
+
+    /// Limits the metrics that are added from now on to the member `member_name`, unless the name is empty.
+    void select(const std::string& member_name) {
+        members_.clear();
+        // During a replacement, two members have the same name. A series must be unique, so the old member counts.
+        for (const MemberView& member : view_.members)
+            if ((member_name.empty() || member.name == member_name) && view_.find(member.name) == &member)
+                members_.push_back(&member);
     }
 
     /// Adds a gauge. `value` maps a MemberView to its sample, or to std::nullopt if the member has no sample.
@@ -135,6 +142,8 @@ public:
     }
     void add_build_info();
     void add_alarms();
+    /// Adds a gauge with the label `limit`.
+    void add_per_limit(std::string name, std::string help, uint64_t (pb::LimitStatus::*value)() const);
     /// Adds a gauge with the label `cursor`, and `topic` for the cursor of a topic. `value` returns std::nullopt if a
     /// cursor has no sample.
     void add_per_cursor(std::string name, std::string help, std::optional<double> (*value)(const pb::CursorInfo&));
@@ -145,10 +154,10 @@ public:
 private:
     void add_counter(const std::string& key, std::string name, std::string help);
     Labels member_labels(const MemberView& member) const {
-        return {{"cluster", escape_unprintable(cluster_)}, {"member", escape_unprintable(member.name)}};
+        return {{"cluster", escape_unprintable(view_.name)}, {"member", escape_unprintable(member.name)}};
     }
 
-    std::string cluster_;
+    const ClusterView& view_;
     std::vector<const MemberView*> members_;
     std::vector<MetricFamily> families_;
 };
@@ -164,18 +173,35 @@ void MetricsBuilder::add_build_info() {
     families_.push_back(std::move(family));
 }
 
-/// Counts alarms by name only. Including the details (a file name, a growing clock offset) would create a new
-/// time series for every change.
+/// Counts the alarms of each member and its gateway. The only detail that becomes a label is the name of a limit.
+/// Other details (a file name, a growing clock offset) would create a new time series for every change.
 void MetricsBuilder::add_alarms() {
     MetricFamily family{"raftd_alarm", "Number of active alarms with this name. Absent if there are none.", false, {}};
     for (const MemberView* member : members_) {
-        if (!member->status) continue;
-        std::map<std::string, double> counts;
-        for (const std::string& alarm : member->status->alarms()) ++counts[std::string(split_alarm(alarm).name)];
-        for (const auto& [name, count] : counts) {
+        std::map<Labels, double> counts;
+        const auto count_alarm = [&](const std::string& alarm) {
+            const AlarmParts parts = split_alarm(alarm);
             Labels labels = member_labels(*member);
-            labels.emplace_back("name", escape_unprintable(name));
-            family.samples.push_back({std::move(labels), count});
+            labels.emplace_back("name", escape_unprintable(parts.name));
+            if (is_limit_alarm(alarm)) labels.emplace_back("limit", escape_unprintable(parts.detail));
+            ++counts[labels];
+        };
+        if (member->status) std::ranges::for_each(member->status->alarms(), count_alarm);
+        for (const GatewayView& gateway : view_.gateways)
+            if (gateway.member == member->name) std::ranges::for_each(gateway.alarms, count_alarm);
+        for (const auto& [labels, count] : counts) family.samples.push_back({labels, count});
+    }
+    families_.push_back(std::move(family));
+}
+
+void MetricsBuilder::add_per_limit(std::string name, std::string help, uint64_t (pb::LimitStatus::*value)() const) {
+    MetricFamily family{std::move(name), std::move(help), false, {}};
+    for (const MemberView* member : members_) {
+        if (!member->status) continue;
+        for (const pb::LimitStatus& limit : member->status->limits()) {
+            Labels labels = member_labels(*member);
+            labels.emplace_back("limit", escape_unprintable(limit.name()));
+            family.samples.push_back({std::move(labels), to_double((limit.*value)())});
         }
     }
     families_.push_back(std::move(family));
@@ -265,7 +291,7 @@ std::string format_sample_value(double value) {
 }  // namespace
 
 std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::string& member_name) {
-    MetricsBuilder metrics(view, member_name);
+    MetricsBuilder metrics(view);
     using Value = std::optional<double>;
     metrics.add("raftd_up", "1 if the member responds, otherwise 0.",
                 [](const MemberView& m) -> Value { return m.status ? 1 : 0; });
@@ -277,11 +303,19 @@ std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::st
                     if (gateway == view.gateways.end() || gateway->state == GatewayView::State::unknown) return {};
                     return gateway->state == GatewayView::State::up ? 1 : 0;
                 });
+    metrics.select(member_name);
     metrics.add("raftd_lag_records", "Number of records by which the member trails the leader.",
                 [](const MemberView& m) { return m.lag_records ? Value(to_double(*m.lag_records)) : Value(); });
     metrics.add_build_info();
     metrics.add_alarms();
     for (const StatusGauge& gauge : kStatusGauges) metrics.add_from_status(gauge.name, gauge.help, gauge.value);
+    metrics.add_per_limit("raftd_limit_used", "Current use of the limit.", &pb::LimitStatus::used);
+    metrics.add_per_limit("raftd_limit_max", "Use of the limit at which requests fail.", &pb::LimitStatus::max);
+    metrics.add("raftd_backup_timestamp_seconds", "Unix time of the last backup from this process, or 0.",
+                [](const MemberView& m) -> Value {
+                    if (!m.status || !m.status->has_backup_time_ms()) return {};
+                    return to_double(m.status->backup_time_ms() / 1000);
+                });
     using CursorRef = const pb::CursorInfo&;
     metrics.add_per_cursor("raftd_cursor_lag_records", "Number of records at or after the cursor.",
                            [](CursorRef c) -> Value { return to_double(c.lag_records()); });

@@ -24,9 +24,10 @@ struct MetricFamily {
     bool is_histogram = false;
 };
 
-/// Returns the metrics of the member `member_name`, or of all members if the name is empty. An unresponsive
-/// member has only the availability metrics, such as raftd_up. A daemon counter that this version does not
-/// know is exported as raftd_KEY_total.
+/// Returns the metrics of the member `member_name`, or of all members if the name is empty. The availability
+/// metrics, such as raftd_up, always cover all members, because a dead machine cannot report its own member. An
+/// unresponsive member has no other metrics. A daemon counter that this version does not know is exported as
+/// raftd_KEY_total.
 std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::string& member_name);
 /// Formats `families` in the Prometheus text format. A family without samples still gets its HELP and TYPE
 /// lines, so that the output lists every available metric.

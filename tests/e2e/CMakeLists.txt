@@ -17,7 +17,7 @@ function(raftd_e2e_test name script labels)
         set_tests_properties(e2e.${name} PROPERTIES FIXTURES_REQUIRED examples)
     endif()
     # These programs run commands from the documentation, which use raftctl's default ports.
-    if(name MATCHES "^(running|transcript)")
+    if(name MATCHES "^(kv$|running|transcript)")
         set_tests_properties(e2e.${name} PROPERTIES RESOURCE_LOCK default_ports)
     endif()
     # These programs measure a member's memory, and the address sanitizer would retain 256 MiB of freed memory.
@@ -50,7 +50,7 @@ raftd_e2e_programs(e2e/records checkpoint consumer data exactly_once kv lag rete
 raftd_e2e_programs(e2e/membership apply churn feature member member_change member_limits member_mistakes readdress
     recover)
 raftd_e2e_programs(e2e/storage backup catch_up directories disk_format fsck repair snapshot state verify)
-raftd_e2e_programs(e2e/daemon bounded graceful_stop hostnames limits metrics reload service)
+raftd_e2e_programs(e2e/daemon bounded graceful_stop hostnames limit_alarms limits metrics reload service)
 raftd_e2e_programs(e2e/kafka confluent_kafka kafka_clients kafka_limits kcat)
 raftd_e2e_programs(e2e/security malformed_input ownership tls tls_files)
 raftd_e2e_programs(e2e/gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api

@@ -11,6 +11,21 @@
 #include "io/asio/resolver.h"
 
 namespace raftd::io::asio {
+namespace {
+
+/// Returns the values of the Raftd-Alarm headers in `response`. The sender is not authenticated, so a value ends at
+/// the first character that no alarm of a gateway contains.
+std::vector<std::string> parse_alarm_headers(std::string_view response) {
+    constexpr std::string_view kHeader = "\r\nRaftd-Alarm: ";
+    std::vector<std::string> alarms;
+    for (size_t at = 0; (at = response.find(kHeader)) != std::string_view::npos;) {
+        response.remove_prefix(at + kHeader.size());
+        alarms.emplace_back(response.substr(0, response.find_first_not_of("abcdefghijklmnopqrstuvwxyz_ ")));
+    }
+    return alarms;
+}
+
+}  // namespace
 
 struct HealthProbe::Request {
     static constexpr int kResponseBytesMax = 4096;
@@ -118,7 +133,10 @@ std::optional<std::string> HealthProbe::poll() {
     if (request.is_kafka_response()) return std::string();
     const std::string response = std::move(request.response);
     request.disconnect();
-    if (response.starts_with("HTTP/1.1 200 ") && response.ends_with("\r\n\r\nok\n")) return std::string();
+    if (response.starts_with("HTTP/1.1 200 ") && response.ends_with("\r\n\r\nok\n")) {
+        alarms_ = parse_alarm_headers(response);
+        return std::string();
+    }
     // The request is valid, so a gateway rejects it as bad input only if the port requires TLS.
     const bool needs_tls =
         response.starts_with("HTTP/1.1 400 ") && response.find(R"("code":"bad_input")") != std::string::npos;

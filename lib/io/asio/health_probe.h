@@ -6,6 +6,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <vector>
 
 namespace raftd::io::asio {
 
@@ -27,10 +28,13 @@ public:
     /// the gateway is healthy, and otherwise the reason for the failure. The caller enforces the timeout and
     /// must not call poll() again after it has returned a result.
     std::optional<std::string> poll();
+    /// Returns the alarms that a healthy gateway listed in its response. Call this after poll() has returned a result.
+    const std::vector<std::string>& alarms() const { return alarms_; }
 
 private:
     struct Request;
     std::unique_ptr<Request> request_;
+    std::vector<std::string> alarms_;
 };
 
 }  // namespace raftd::io::asio

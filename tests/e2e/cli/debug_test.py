@@ -77,7 +77,10 @@ class Metrics(unittest.TestCase):
 
     def test_member_argument_selects_one_member(self):
         _, samples = scrape(self.cluster, "n2")
-        self.assertEqual({member for _, member, _ in samples}, {"n2"})
+        # The survivors must report a member whose machine has failed.
+        self.assertEqual({name for name, member, _ in samples if member != "n2"},
+                         {"raftd_up", "raftd_connected", "raftd_gateway_up"})
+        self.assertIn(("raftd_term", "n2", None), samples)
         self.assertIn("did you mean", self.cluster.run("debug", "metrics", "n22", check=6).stderr)
         self.cluster.run("debug", "metrics", "-o", "json", check=2)
 

@@ -17,6 +17,7 @@ TEST(ClientQuota, LimitsClientToHalfOfCapacity) {
         uint64_t used = 0;
         while (daemon::has_capacity({used, used, max}, false)) ++used;
         EXPECT_EQ(used, (max + 1) / 2) << max;
+        EXPECT_EQ(daemon::own_limit({used, used, max}), std::max<uint64_t>(used, 2)) << max;
         EXPECT_EQ(daemon::has_capacity({0, used, max}, false), used < max) << "a new client";
         EXPECT_TRUE(daemon::has_capacity({3, max, max}, true)) << "an admin";
         EXPECT_FALSE(daemon::has_capacity({0, max, max}, false));
@@ -36,6 +37,13 @@ struct ClientLimitsTest : testing::Test {
         pb::Request request;
         request.mutable_status();
         return harness.rpc(request).status();
+    }
+    /// Returns the active alarms, separated by commas.
+    std::string alarms() {
+        const pb::Status current = status();
+        std::string text;
+        for (const std::string& alarm : current.alarms()) text += (text.empty() ? "" : ",") + alarm;
+        return text;
     }
     /// Opens a tail. Returns the code with which it ended, or std::nullopt if it is still open.
     std::optional<proto::TailCode> open_tail(io::ConnId conn, uint32_t stream) {
@@ -257,6 +265,34 @@ TEST_F(ClientLimitsTest, ReservesCursorsForAdmins) {
     harness.reconnect_client(make_principal("operator"));
     EXPECT_TRUE(set_cursor("mine"));
     EXPECT_FALSE(set_cursor("another"));
+}
+
+// Idle producers are evicted on demand, so a full table of them must not raise an alarm.
+TEST_F(ClientLimitsTest, AlarmsCountActiveProducersAndRememberedNames) {
+    harness.options.state_limits.producers_max = 5;
+    harness.options.state_limits.evicted_max = 5;
+    start();
+    int opened = 0;
+    const auto add_producers = [&](int count) {
+        for (int i = 0; i < count; ++i) {
+            pb::Request request;
+            request.mutable_open_producer()->set_name("job" + std::to_string(++opened));
+            const pb::ProducerResponse producer = harness.rpc(request).producer();
+            const AppendDraft draft = AppendDraft::of({"a"}).with_producer(producer.id(), producer.epoch(), 1);
+            EXPECT_EQ(harness.append_and_wait(draft).code, AppendCode::committed);
+        }
+        harness.run_for(seconds(2));
+        return alarms();
+    };
+    EXPECT_EQ(add_producers(3), "");
+    EXPECT_EQ(add_producers(1), "limit_near producers");
+    EXPECT_EQ(add_producers(1), "limit_reached producers");
+    harness.run_for(seconds(11));
+    EXPECT_EQ(alarms(), "");
+    EXPECT_EQ(add_producers(3), "");
+    harness.run_for(seconds(11));
+    EXPECT_EQ(add_producers(1), "limit_near producer_names");
+    EXPECT_EQ(add_producers(1), "limit_reached producer_names");
 }
 
 TEST(StartupCertificate, RejectsCertificateOfDifferentIdentity) {

@@ -84,6 +84,22 @@ TEST(Metrics, AlarmsWithSameNameShareOneSeries) {
               "raftd_alarm{cluster=\"demo\",member=\"n1\",name=\"disk_full\"} 1\n");
 }
 
+// Prometheus would discard duplicate series, and the node exporter would report an error.
+TEST(Metrics, MemberAndItsReplacementShareOneSeries) {
+    pb::Status status = status_of_n1();
+    for (const uint64_t id : {1u, 2u, 3u}) {
+        pb::MemberInfo& member = *status.add_members();
+        member.set_id(id), member.set_name(id == 1 ? "n1" : "n2");
+    }
+    EXPECT_EQ(sample_lines(collect_metrics(one_member_view(status), "n1"), "raftd_up"),
+              "raftd_up{cluster=\"demo\",member=\"n1\"} 1\nraftd_up{cluster=\"demo\",member=\"n2\"} 0\n");
+}
+
+// The alert for backups would fire for a member that cannot report them.
+TEST(Metrics, OlderMemberHasNoBackupTime) {
+    EXPECT_EQ(sample_lines(collect_metrics(one_member_view(status_of_n1()), ""), "raftd_backup_timestamp_seconds"), "");
+}
+
 TEST(Metrics, ExportsAppendLatencyAsHistogram) {
     pb::Status status = status_of_n1();
     pb::LatencyHistogram& histogram = *status.mutable_append_latency();

@@ -1,0 +1,34 @@
+// Lists the member's limits at which requests fail, and raises their alarms. The status and the metrics report the
+// same list, so a new limit needs only a row in limits() and an explanation in lib/view/limits.cpp. Loop thread only.
+#pragma once
+
+#include "daemon/clients/clients.h"
+#include "daemon/log/replica.h"
+#include "daemon/state/state.h"
+
+namespace raftd::daemon {
+
+/// Measures the use of the replicated tables and of this member's slots for clients.
+class LimitMonitor final : public Component, public LogListener {
+public:
+    LimitMonitor(Context& context, const Replica& replica, const State& state, const Clients& clients)
+        : Component(context), LogListener(context), replica_(replica), state_(state), clients_(clients) {}
+
+    /// Returns the current use of each limit. The cost is proportional to the number of client connections.
+    std::vector<LimitUsage> limits() const;
+    void add_alarms(std::vector<std::string>& alarms) const override { add_limit_alarms(limits(), alarms); }
+    void on_applied(const EntryHeader& header, const ApplyResult& effects) override;
+
+private:
+    uint64_t count_active_producers() const;
+
+    const Replica& replica_;
+    const State& state_;
+    const Clients& clients_;
+    Instant cursors_refused_at_ = kDistantPast;
+    uint64_t cursors_at_refusal_ = 0;
+    mutable Instant producers_counted_at_ = kDistantPast;
+    mutable uint64_t active_producers_ = 0;
+};
+
+}  // namespace raftd::daemon

@@ -1,0 +1,102 @@
+#include "view/limits.h"
+
+#include <algorithm>
+#include <iterator>
+#include <set>
+
+#include "base/format.h"
+#include "view/cluster.h"
+
+namespace raftd::view {
+namespace {
+
+/// Describes one limit. docs/reference.md repeats the table.
+struct LimitInfo {
+    std::string_view name;
+    std::string_view what;  // completes "its limit on"
+    const char* hint;
+    bool is_replicated = false;
+    bool can_be_freed = true;  // if false, the limit does not degrade the cluster, which would never recover
+};
+
+constexpr const char* kConnectionsHint =
+    "look for clients that do not close their connections, or raise [limits] connections_max and restart the member";
+constexpr const char* kTailsHint = "stop unneeded readers, or raise [limits] tails_max and send SIGHUP to the member";
+constexpr const char* kTopicsHint = "find unused topics with raftctl topic list, and run raftctl topic delete NAME";
+constexpr const char* kGatewayHint =
+    "spread the clients over more gateways, or raise connections_max and memory_bytes_max in gateway.toml";
+constexpr const char* kGroupsHint = "stop unneeded Kafka consumers";
+
+constexpr LimitInfo kLimitInfos[] = {
+    {"cursors", "cursors",
+     "find unused cursors with raftctl cursor list, and run raftctl cursor delete NAME; a Kafka group has a cursor for "
+     "each partition",
+     true},
+    {"topics", "topics", kTopicsHint, true},
+    {"topic_name_bytes", "bytes of topic names", kTopicsHint, true},
+    {"producers", "active producers", "look for a client that keeps registering new producers", true},
+    {"producer_names", "remembered producer names",
+     "reuse producer names; beyond the limit, omit --resume the first time that you use a name", true, false},
+    {"connections", "client connections", kConnectionsHint},
+    {"client_connections", "connections of one client", kConnectionsHint},
+    {"tails", "readers", kTailsHint},
+    {"client_tails", "readers of one client", kTailsHint},
+    {"requests", "requests and Kafka connections", kGatewayHint},
+    {"caller_requests", "requests and Kafka connections of one caller",
+     "give each application its own token, or raise caller_connections_max in gateway.toml"},
+    {"streams", "streams", kGatewayHint},
+    {"caller_streams", "streams of one caller",
+     "give each application its own token, or raise caller_streams_max in gateway.toml"},
+    {"kafka_bytes", "memory for Kafka clients", "raise memory_bytes_max in gateway.toml"},
+    {"kafka_groups", "Kafka groups", kGroupsHint},
+    {"kafka_group_members", "members of Kafka groups", kGroupsHint},
+};
+
+/// Describes the limit `name`, which may come from a newer version.
+LimitInfo describe_limit(std::string_view name) {
+    const auto* found = std::ranges::find(kLimitInfos, name, &LimitInfo::name);
+    return found != std::end(kLimitInfos) ? *found : LimitInfo{name, name, "see the limits in the reference"};
+}
+
+/// Returns a text such as " (8000 of 9900)", or an empty string if `status` lacks the limit.
+std::string format_limit_usage(const pb::Status& status, std::string_view name) {
+    for (const pb::LimitStatus& limit : status.limits())
+        if (limit.name() == name) return fmt::format(" ({} of {})", limit.used(), limit.max());
+    return {};
+}
+
+}  // namespace
+
+bool is_limit_alarm(std::string_view alarm) {
+    const std::string_view name = split_alarm(alarm).name;
+    return name == alarm_name(AlarmKind::limit_near) || name == alarm_name(AlarmKind::limit_reached);
+}
+
+std::vector<LimitProblem> find_limit_problems(const ClusterView& view) {
+    std::vector<LimitProblem> problems;
+    std::set<std::string_view> replicated;
+    for (const bool is_reached : {true, false}) {
+        // `status` is null for the alarm of a gateway.
+        const auto add = [&](std::string_view alarm, const std::string& member, const pb::Status* status) {
+            const AlarmParts parts = split_alarm(alarm);
+            if (parts.name != alarm_name(is_reached ? AlarmKind::limit_reached : AlarmKind::limit_near)) return;
+            const LimitInfo info = describe_limit(parts.detail);
+            if (info.is_replicated && !replicated.insert(info.name).second) return;
+            const std::string subject = info.is_replicated  ? "the cluster"
+                                        : status == nullptr ? member + "'s gateway"
+                                                            : member;
+            problems.push_back({is_reached, is_reached && info.can_be_freed, info.is_replicated ? "" : member,
+                                fmt::format("{} {} its limit on {}{}", subject, is_reached ? "has reached" : "is near",
+                                            info.what, status == nullptr ? "" : format_limit_usage(*status, info.name)),
+                                info.hint});
+        };
+        for (const MemberView& member : view.members)
+            if (member.status)
+                for (const std::string& alarm : member.status->alarms()) add(alarm, member.name, &*member.status);
+        for (const GatewayView& gateway : view.gateways)
+            for (const std::string& alarm : gateway.alarms) add(alarm, gateway.member, nullptr);
+    }
+    return problems;
+}
+
+}  // namespace raftd::view
