@@ -1,9 +1,10 @@
 # Prometheus alerting rules for the metrics from raftgate or `raftctl debug metrics`.
+# Scrape every machine. Several machines report the same member, so each rule combines their reports.
 groups:
   - name: raftd
     rules:
       - alert: RaftdNoLeader
-        expr: max by (cluster) (raftd_leader) == 0
+        expr: max by (cluster) (raftd_connected) == 0 and max by (cluster) (raftd_up) == 1
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -17,35 +18,60 @@ groups:
           summary: "No member of {{ $labels.cluster }} is responding"
           description: "Run `raftctl why` to diagnose the cluster."
       - alert: RaftdNoMetrics
-        expr: absent(raftd_up)
+        # The first part detects the loss of one cluster while others are still monitored.
+        expr: (group by (cluster) (last_over_time(raftd_up[1d])) unless on (cluster) raftd_up) or absent(raftd_up)
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "No raftd metrics are being collected"
-          description: "Check the gateway or cron job that exports the metrics. `raftctl start` restarts a gateway."
+          summary: "No raftd metrics are being collected{{ with $labels.cluster }} from {{ . }}{{ end }}"
+          description: "Check the machines, and the gateways or cron jobs that export the metrics."
+      - alert: RaftdMetricsStale
+        expr: time() - node_textfile_mtime_seconds{file=~".*raftd.prom"} > 300  # from node_exporter
+        labels: {severity: warning}
+        annotations:
+          summary: "The raftd metrics of {{ $labels.instance }} are no longer updated"
+          description: "Run the command in /etc/cron.d/raftd on that machine to see the error."
       - alert: RaftdMemberMissing
-        expr: raftd_up == 0 or raftd_connected == 0
+        # At least half of the machines must agree, so that one isolated machine does not blame the others.
+        expr: avg by (cluster, member) (raftd_up * raftd_connected) <= 0.5
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} of {{ $labels.cluster }} is down or disconnected"
           description: "Another failure could cause quorum loss. Run `raftctl why` to diagnose the member."
       - alert: RaftdGatewayDown
-        expr: raftd_gateway_up == 0
+        expr: avg by (cluster, member) (raftd_gateway_up) <= 0.5
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The HTTP gateway of {{ $labels.member }} of {{ $labels.cluster }} is down"
           description: "Run `raftctl start {{ $labels.member }}` on the member's machine."
       - alert: RaftdAlarm
-        expr: raftd_alarm > 0
+        expr: max by (cluster, member, name) (raftd_alarm{name!="limit_near", limit!="producer_names"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} of {{ $labels.cluster }} has the alarm {{ $labels.name }}"
           description: "Run `raftctl why` for an explanation and a suggested fix."
+      - alert: RaftdLimit
+        expr: max by (cluster, limit) (raftd_alarm{name=~"limit_near|limit_reached"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }} is using at least 80% of the limit {{ $labels.limit }}"
+          description: "Requests fail at the limit. Run `raftctl why` for a suggested fix."
+      - alert: RaftdNoBackup
+        # A member forgets its last backup when it restarts, so the rule also searches the earlier samples.
+        expr: >-
+          time() - max by (cluster) (max_over_time(raftd_backup_timestamp_seconds[26h])) > 26 * 3600
+          and on (cluster) raftd_commit_lsn > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }} has no backup from the last 26 hours"
+          description: "Run `systemctl status 'raftd-backup@*'` on the machine that takes the backups."
       - alert: RaftdMemberBehind
-        expr: raftd_lag_records > 100000
+        expr: max by (cluster, member) (raftd_lag_records) > 100000
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -72,14 +98,14 @@ groups:
           summary: "Records of {{ $labels.cluster }} were trimmed before {{ $labels.cursor }} processed them"
           description: "Move the cursor with `raftctl cursor set`. Use `--hold` to protect records in the future."
       - alert: RaftdSlowDisk
-        expr: raftd_sync_p99_seconds > 0.1  # assumes an election_timeout of 1 s
+        expr: max by (cluster, member) (raftd_sync_p99_seconds) > 0.1  # assumes an election_timeout of 1 s
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The p99 disk sync latency of {{ $labels.member }} of {{ $labels.cluster }} is {{ $value }} s"
           description: "Run `raftctl doctor` on the member's machine to measure the disk."
       - alert: RaftdRestarts
-        expr: increase(raftd_starts_total[1h]) > 3
+        expr: max by (cluster, member) (increase(raftd_starts_total[1h])) > 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} of {{ $labels.cluster }} keeps restarting"
