@@ -417,8 +417,10 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
     if (options.is_single_member()) hint += "; then run raftctl member add for each additional member";
     const auto& members = cluster.spec.members;
     if (std::ranges::any_of(members, [](const auto& member) { return member.data.empty(); }))
-        hint +=
-            " --wait ready; repeat the restore on the other machines, and check that each prints genesis " + genesis;
+        hint = (needs_tls ? "run raftctl tls init on only one machine, and install its certificates on the others as "
+                            "described under \"Certificates for a restored cluster\" in running.md"
+                          : hint + " --wait ready") +
+               "; repeat the restore on the other machines, and check that each prints genesis " + genesis;
     print_hint(context, hint);
 }
 
@@ -499,7 +501,7 @@ void add_restore_flags(Command& command, RestoreOptions& options, const std::str
                                     "create this many voters on this machine; default: " + voters, {1});
     command
         .add_string("--config FILE", options.config,
-                    "cluster.toml for the new cluster; must be identical on all machines")
+                    "cluster.toml for the new cluster; only its data keys may differ between machines")
         .excludes(nodes);
     command.add_string("--to LSN|@TIME", options.to,
                        "restore only complete batches up to this point; drops a backup's producers and cursors");

@@ -231,10 +231,12 @@ Result<ExitCode> tls_renew(const Context& context, const TlsOptions& options) {
         return finish_output(ExitCode::success);
     }
     if (is_remote) {
-        print_note(context,
-                   fmt::format("created {}: move the files to tls/ in {}'s directory on its machine, and set folder = "
-                               "\"tls\" under [tls] in its raftd.toml. They take effect at the next start or SIGHUP",
-                               options.into, options.nodes.front()));
+        print_note(
+            context,
+            fmt::format("created {}: move the files to {}/tls on its machine (create the directory if "
+                        "necessary), and set folder = \"tls\" under [tls] in its raftd.toml. They take effect at "
+                        "the next start or SIGHUP",
+                        options.into, options.nodes.front()));
         return ExitCode::success;
     }
     print_note(context, "renewed the certificates in " + format_written_dirs(cluster, written));

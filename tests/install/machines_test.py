@@ -81,12 +81,12 @@ class Machines:
         self.follow("Prerequisites", names)
         self.follow("Firewall", names)
 
-    def follow(self, heading, each=(), **put):
-        """Runs a section's blocks. Blocks marked on=each run on the hosts in `each`. `put` substitutes names."""
+    def follow(self, heading, each=(), blocks=slice(None), **put):
+        """Runs a section's `blocks`. Blocks marked on=each run on the hosts in `each`. `put` substitutes names."""
         self.followed.add(heading)
         put |= {f"10.0.0.{old[1:]}": f"10.0.0.{new[1:]}" for old, new in put.items()}
         known = re.compile("|".join(map(re.escape, put)) or "$^")
-        for host, commands in blocks_of(heading):
+        for host, commands in blocks_of(heading)[blocks]:
             host, commands = (known.sub(lambda found: put[found.group()], text) for text in (host, commands))
             for name in each if host == "each" else [host]:
                 step(f"{heading}: {name}")
@@ -146,15 +146,18 @@ def check_firewall(hosts):
         assert found == expected, f"from {sender}: {sorted(found)}, not {sorted(expected)}"
 
 
-def check_metrics(machines, name):
-    """Runs the documented cron job once and checks the metrics file."""
+def check_metrics(machines, name, down=()):
+    """Runs the documented cron job once and checks that the metrics file reports the members in `down` as down."""
     machine = machines.all[name]
     *settings, job = machine.run("cat", "/etc/cron.d/raftd").stdout.splitlines()
     minute, user, command = re.fullmatch(r"((?:\S+ ){5})(\w+) (.*)", job).groups()
     assert (minute, user) == ("* * * * * ", "root"), job
     machine.run("env", "-i", *settings, "sh", "-c", command)
     text = machine.run("cat", "/var/lib/prometheus/node-exporter/raftd.prom").stdout
-    assert set(re.findall(r'member="(\w+)"', text)) == {name} and "raftd_up{" in text, text
+    assert re.findall(r'^raftd_term{.*member="(\w+)"', text, re.M) == [name], text
+    for metric in ("raftd_up", "raftd_gateway_up"):
+        found = dict(re.findall(rf'^{metric}{{.*member="(\w+)"}} (\d)', text, re.M))
+        assert found == {member: "0" if member in down else "1" for member in ("n1", "n2", "n3")}, text
 
 
 def check_gateways(machines, name, count):
@@ -179,14 +182,46 @@ def check_backup(machines):
     assert machine.run("sh", "-c", "ls /var/backups/raftd/*").stdout.split() == [file]
 
 
+def renew_certificates(machines):
+    machines.follow("Renew certificates on several machines")
+    machines.follow("Renew certificates on several machines", n2="n3")
+
+
+def check_cluster(machines):
+    """Checks that raftctl and the gateway work on each of the first three machines."""
+    for name in ("n1", "n2", "n3"):
+        machines.raftctl(name, "wait", "healthy", "--timeout", "60s")
+        check_gateways(machines, name, 3)
+        curl = ("curl", "-fsS", "--cacert", f"{HOME}/tls/clients-ca.pem", "--cert", f"{HOME}/tls/client.pem", "--key",
+                f"{HOME}/tls/client.key", f"https://10.0.0.{name[1:]}:7301/v1/records/1")
+        until(lambda: "first" in machines.all[name].run(*curl, check=False).stdout, f"the gateway of {name} works")
+
+
+def check_restore(machines):
+    """Restores a backup onto two machines of the running cluster and one new machine."""
+    machines.raftctl("n1", "snapshot", "save", "/root/backup.tar")
+    records = machines.raftctl("n1", "tail", "-n", "all")
+    for name in ("n3", "n4", "n5"):
+        machines.destroy(name)
+    machines.add("n3")
+    heading, names = "Restore on several machines", ["n1", "n2", "n3"]
+    machines.follow(heading, names, blocks=slice(0, 3))
+    machines.follow(heading, blocks=slice(3, 5))
+    machines.follow(heading, blocks=slice(3, 5), n2="n3")
+    machines.follow("Certificates for a restored cluster")
+    renew_certificates(machines)
+    for name in names:
+        machines.follow(heading, blocks=slice(5, None), n1=name)
+    check_cluster(machines)
+    assert machines.raftctl("n3", "tail", "-n", "all") == records
+
+
 def follow_page(machines, hosts):
     machines.add("n1", "n2", "n3")
     machines.follow("Create the cluster")
     machines.raftctl("n1", "append", "first")
     machines.follow("Add a machine", ["n1", "n2"])
     machines.follow("Add a machine", ["n1", "n2", "n3"], n2="n3")
-    # The operator stores the CA keys offline.
-    keys = pathlib.Path(f"/proc/{machines.all['n1'].manager}/root/root/authority.tar").read_bytes()
     check_firewall(hosts)
     machines.follow("HTTP")
     machines.follow("HTTP", n2="n3", alice="bob")
@@ -196,14 +231,19 @@ def follow_page(machines, hosts):
         check_metrics(machines, name)
     machines.follow("Schedule nightly backups")
     check_backup(machines)
+    machines.follow("Replace a compromised key")
+    renew_certificates(machines)
+    check_cluster(machines)
+    # The operator stores the CA keys offline.
+    machines.follow("Create the cluster", blocks=slice(1, None))
+    keys = pathlib.Path(f"/proc/{machines.all['n1'].manager}/root/root/authority.tar").read_bytes()
 
     appending = Appending(machines, "n3")
     appending.check()
     files = "sha256sum", f"{HOME}/n2/tls/member.pem", f"{HOME}/n2/tls/member.key", f"{HOME}/tls/client.pem"
     files += (f"{HOME}/n2/tls/gate.pem",)
     before = machines.all["n2"].run(*files).stdout.split()
-    machines.follow("Renew certificates on several machines")
-    machines.follow("Renew certificates on several machines", n2="n3")
+    renew_certificates(machines)
     after = machines.all["n2"].run(*files).stdout.split()
     assert all(old != new for old, new in zip(before[::2], after[::2])), after
     until(lambda: re.search(r" reloaded .*certificate", machines.all["n3"].run("cat", f"{HOME}/n3/raftd.log").stdout),
@@ -212,6 +252,7 @@ def follow_page(machines, hosts):
     appending.check()
     machines.destroy("n1")
     appending.check()
+    check_metrics(machines, "n2", down=["n1"])
     machines.add("n1")
     pathlib.Path(f"/proc/{machines.all['n2'].manager}/root/root/authority.tar").write_bytes(keys)
     machines.follow("Replace a failed machine")
@@ -224,6 +265,7 @@ def follow_page(machines, hosts):
     check_gateways(machines, "n5", 5)
     machines.raftctl("n5", "verify")
     assert machines.raftctl("n5", "tail", "-n", "all").startswith("first\n")
+    check_restore(machines)
     headings = {heading for heading in re.findall("^##+ (.*)", PAGES, re.M) if blocks_of(heading)}
     assert machines.followed == headings, machines.followed ^ headings
 

@@ -19,6 +19,7 @@ import time
 
 UNITS, RUNNING = pathlib.Path("/lib/systemd/system"), pathlib.Path("/run/stand-in")
 INBOX = "/home/you"
+VERBS = "enable", "disable", "start", "stop", "restart", "reload", "try-reload-or-restart", "is-active"
 
 
 class Unit:
@@ -109,7 +110,7 @@ class Unit:
 
 
 def systemctl(words):
-    """Supports enable, disable, start, stop, restart, reload and is-active. A pattern matches running units."""
+    """Supports the commands in VERBS. A pattern matches running units."""
     RUNNING.mkdir(exist_ok=True)
     flags, (verb, *names) = {word for word in words if word[0] == "-"}, [word for word in words if word[0] != "-"]
     units = []
@@ -121,13 +122,13 @@ def systemctl(words):
             unit.stop()
         if verb in ("start", "restart") or (verb == "enable" and "--now" in flags):
             unit.start()
-        if verb == "reload":
+        if verb == "reload" or (verb == "try-reload-or-restart" and unit.process()):
             os.kill(unit.process(), signal.SIGHUP)  # Matches ExecReload in raftd@.service.
         if verb == "enable" and "[Install]" not in unit.text:
             sys.exit(f"The unit files have no installation config: {unit.name}")
     if verb == "is-active" and not all(unit.process() for unit in units):
         sys.exit(3)
-    if verb not in ("enable", "disable", "start", "stop", "restart", "reload", "is-active"):
+    if verb not in VERBS:
         sys.exit(f"stand-in for systemctl: no {verb}")
 
 

@@ -31,6 +31,9 @@ class Running(unittest.TestCase):
     def test_block_grow(self):
         self.run_block("grow")
 
+    def test_block_gateway(self):
+        self.run_block("gateway")
+
     def test_block_apply(self):
         self.run_block("apply")
 
