@@ -1,6 +1,7 @@
 #include "client/member_call.h"
 
 #include "proto/frame.h"
+#include "proto/serialize.h"
 
 namespace raftd::client {
 namespace {
@@ -17,7 +18,7 @@ MemberCall::MemberCall(io::Network& network, const ClientOptions& options, const
     : network_(network), options_(single_endpoint_options(options, endpoint)), pool_(network_, options_) {}
 
 void MemberCall::send(const pb::Request& request) {
-    const std::string message = request.SerializeAsString();
+    const std::string message = proto::serialize(request);
     requests_.push_back(proto::make_message_frame(proto::FrameType::request, ++last_stream_, as_bytes(message)));
 }
 

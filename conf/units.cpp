@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "base/format.h"
+#include "base/text.h"
 
 namespace raftd::conf {
 namespace {
@@ -97,7 +98,7 @@ std::optional<HostPort> parse_host_port(std::string_view text) {
     std::string_view host = text.substr(0, colon), port_text = text.substr(colon + 1);
     bool bracketed = host.size() > 2 && host.front() == '[' && host.back() == ']';
     if (bracketed) host = host.substr(1, host.size() - 2);
-    if (host.empty() || bracketed != is_ipv6(host)) return std::nullopt;
+    if (host.empty() || !is_utf8(host) || bracketed != is_ipv6(host)) return std::nullopt;
     if (host.size() > kHostBytesMax || host.find_first_of("\"'/\\[]@,") != std::string_view::npos ||
         std::ranges::any_of(host, [](char c) { return static_cast<unsigned char>(c) <= ' ' || c == 0x7f; }))
         return std::nullopt;

@@ -66,7 +66,7 @@ std::optional<ExitCode> confirm(const Context& context, const LocatedCluster& cl
         const Json json = details.add("dry_run", true).add("would", null_if_empty(loss));
         write_stdout(context.output != Output::text ? json.to_line()
                      : loss.empty()                 ? "nothing would be lost\n"
-                                                    : "this would " + loss + "\n");
+                                                    : "this would " + escape_unprintable(loss) + "\n");
         return finish_output(ExitCode::success);
     }
     if (loss.empty() || confirm_options.yes) return std::nullopt;
@@ -74,7 +74,7 @@ std::optional<ExitCode> confirm(const Context& context, const LocatedCluster& cl
         return fail(context, error(Errc::bad_input, fmt::format("this would {}; nothing was done", loss),
                                    command_line_with_flag(context, "--yes")));
     // The prompt is printed even with --quiet.
-    std::cerr << "This would " << loss << ". "
+    std::cerr << "This would " << escape_unprintable(loss) << ". "
               << (expected == "y" ? "Continue? [y/N] " : fmt::format("Type {} to continue: ", expected)) << std::flush;
     if (read_confirmation(expected)) return std::nullopt;
     if (is_interrupted()) return ExitCode::interrupted;

@@ -8,6 +8,7 @@
 #include "proto/client.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
+#include "proto/serialize.h"
 
 namespace raftd::daemon {
 namespace {
@@ -24,8 +25,8 @@ bool parse(ByteView payload, Message& message) {
     return message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
 }
 
-Slice frame_of(proto::FrameType type, const google::protobuf::MessageLite& message) {
-    std::string bytes = message.SerializeAsString();
+Slice frame_of(proto::FrameType type, const google::protobuf::Message& message) {
+    std::string bytes = proto::serialize(message);
     return proto::make_message_frame(type, 0, as_bytes(bytes));
 }
 

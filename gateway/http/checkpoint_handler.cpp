@@ -9,10 +9,10 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "client/checkpoint_parts.h"
 #include "gateway/backend/quotas.h"
 #include "gateway/http/request_handler.h"
-#include "view/text.h"
 
 namespace raftd::gateway {
 namespace {
@@ -46,7 +46,7 @@ private:
 
 std::string format_digest(const Digest& digest) {
     std::string text;
-    for (const std::byte byte : digest) view::append_hex(text, "", static_cast<unsigned char>(byte));
+    for (const std::byte byte : digest) append_hex(text, "", static_cast<unsigned char>(byte));
     return text;
 }
 

@@ -2,7 +2,19 @@
 
 #include <algorithm>
 
+#include "base/text.h"
+
 namespace raftd::gateway::kafka {
+
+std::string to_kafka_string(std::string_view bytes, size_t bytes_max) {
+    std::string text(bytes.substr(0, bytes_max));
+    for (size_t at = 0; at < text.size();) {
+        const size_t count = utf8_sequence_length(std::string_view(text).substr(at));
+        if (count == 0) text[at] = '?';
+        at += count;
+    }
+    return text;
+}
 
 uint64_t Codec::transfer_integer(uint64_t value, size_t bytes) {
     if (output_ != nullptr) {
@@ -39,8 +51,11 @@ int32_t Codec::transfer_length(int64_t length) {
 void Codec::transfer(std::string& text) {
     auto length = static_cast<int16_t>(std::min<size_t>(text.size(), INT16_MAX));
     transfer(length);
-    const std::string_view result = transfer_raw(std::string_view(text).substr(0, INT16_MAX), length);
-    if (output_ != nullptr) return;
+    if (output_ != nullptr) {
+        transfer_raw(to_kafka_string(text, INT16_MAX), length);
+        return;
+    }
+    const std::string_view result = transfer_raw({}, length);
     is_valid_ &= (string_bytes_ += result.size()) <= kStringBytesMax;
     text = result;
 }

@@ -12,6 +12,10 @@
 
 namespace raftd::gateway::kafka {
 
+/// Returns the first `bytes_max` bytes of `bytes`, with `?` in place of each byte that is not part of valid UTF-8.
+/// Codec applies this to every string that it encodes, because some clients cannot decode any other response.
+std::string to_kafka_string(std::string_view bytes, size_t bytes_max);
+
 /// The error codes that the listener sends, with Kafka's names and numbers.
 enum class ErrorCode : int16_t {
     none = 0,

@@ -65,6 +65,7 @@ ErrorCode commit_error(Exchange& exchange, const Coordinator::Lease& lease, cons
                                                       "raftctl cursor delete kafka/GROUP --topic TOPIC"
                                                     : ""));
     if (is_full) return ErrorCode::invalid_commit_offset_size;
+    if (cause.code == Errc::bad_input) return ErrorCode::invalid_group_id;
     return cause.code == Errc::denied ? ErrorCode::group_authorization_failed : ErrorCode::coordinator_not_available;
 }
 
@@ -270,7 +271,8 @@ void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
                 "cannot join the group: the limit of 1,000 groups or of 10,000 members in total was reached");
         auto memory = group != nullptr ? charge_request(exchange) : nullptr;
         if (!memory) return fail(ErrorCode::coordinator_not_available);
-        const std::string client_id = exchange.header.client_id.substr(0, kClientIdBytesMax);
+        // The client sends the member ID back, so encoding must not change it.
+        const std::string client_id = to_kafka_string(exchange.header.client_id, kClientIdBytesMax);
         const std::string member_id = fmt::format("{}-{:016x}", client_id, exchange.services.random.next());
         respond_when_decided(
             exchange,

@@ -1,7 +1,6 @@
 #include "gateway/kafka/listener.h"
 
 #include "gateway/kafka/connection.h"
-#include "view/text.h"
 
 namespace raftd::gateway::kafka {
 
@@ -95,8 +94,7 @@ std::vector<view::MetricFamily> Listener::metrics() const {
     view::MetricFamily members{
         "raftgate_kafka_group_members", "Members of each consumer group that this gateway coordinates.", false, {}};
     for (const auto& [name, group] : impl_->services.coordinator.groups())
-        members.samples.push_back(
-            {{{"group", view::escape_unprintable(name)}}, static_cast<double>(group.member_count())});
+        members.samples.push_back({{{"group", name}}, static_cast<double>(group.member_count())});
     return {requests,
             members,
             {"raftgate_kafka_connections",

@@ -8,6 +8,7 @@ raftd_add_library(raftd_base PCH raftd_std_pch
         log.cpp
         principal.cpp
         record_metadata.cpp
+        text.cpp
         topic.cpp
         uuid.cpp
     LINK Boost::headers PkgConfig::XXHASH)

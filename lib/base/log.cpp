@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <charconv>
 
+#include "base/text.h"
+
 namespace raftd {
 namespace {
 
@@ -16,24 +18,28 @@ struct LogSyntax {
 constexpr LogSyntax kTextSyntax{"\\x", " ", false}, kJsonSyntax{"\\u00", ",}", true};
 
 void append_quoted(std::string& out, std::string_view value, const LogSyntax& syntax) {
-    static constexpr char kHex[] = "0123456789abcdef";
     out += '"';
-    for (const char c : value) {
-        const auto byte = static_cast<unsigned char>(c);
-        if (c == '"' || c == '\\') out += '\\';
-        if (byte < ' ' || byte == 0x7f || (byte > 0x7f && syntax.escapes_non_ascii))
-            out.append(syntax.byte_escape).append({kHex[byte >> 4], kHex[byte & 15]});
-        else
-            out += c;
+    while (!value.empty()) {
+        const auto byte = static_cast<unsigned char>(value.front());
+        const size_t count = byte < ' ' || (byte > 0x7f && syntax.escapes_non_ascii) ? 0 : printable_length(value);
+        if (byte == '"' || byte == '\\') out += '\\';
+        if (count == 0) append_hex(out.append(syntax.byte_escape), "", byte);
+        out += value.substr(0, count);
+        value.remove_prefix(std::max<size_t>(count, 1));
     }
     out += '"';
 }
 
-/// Appends ` key=value`, with quotes only if the parser needs them.
+bool needs_quotes(std::string_view value) {
+    if (value.empty() || value.find_first_of(" \t\"\\=") != std::string_view::npos) return true;
+    while (const size_t count = printable_length(value)) value.remove_prefix(count);
+    return !value.empty();
+}
+
+/// Appends ` key=value`, with quotes only if the parser needs them or a byte must be escaped.
 void append_text_field(std::string& out, std::string_view key, std::string_view value) {
-    const auto is_special = [](unsigned char c) { return c <= ' ' || c == '"' || c == '\\' || c == '=' || c == 0x7f; };
     out.append(" ").append(key).append("=");
-    if (value.empty() || std::ranges::any_of(value, is_special))
+    if (needs_quotes(value))
         append_quoted(out, value, kTextSyntax);
     else
         out += value;

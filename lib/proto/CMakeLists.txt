@@ -15,4 +15,5 @@ endif()
 raftd_add_library(raftd_proto PCH raftd_std_pch
     SOURCES
         frame.cpp
+        serialize.cpp
     LINK raftd_base raftd_pb)

@@ -346,10 +346,13 @@ std::string format_prometheus(const std::vector<MetricFamily>& families) {
                 (family.is_histogram ? " histogram\n"
                  : family.is_counter ? " counter\n"
                                      : " gauge\n");
+        std::set<std::string> written;  // two values can have the same escaped form, and a series must be unique
         for (const MetricSample& sample : family.samples) {
             std::string labels;
             for (const auto& [name, value] : sample.labels)
-                labels += (labels.empty() ? "" : ",") + name + "=\"" + escape_prometheus(value, true) + "\"";
+                labels += (labels.empty() ? "" : ",") + name + "=\"" +
+                          escape_prometheus(escape_unprintable(value), true) + "\"";
+            if (!written.insert(sample.suffix + labels).second) continue;
             text += family.name + sample.suffix + (labels.empty() ? "" : "{" + labels + "}") + " " +
                     format_sample_value(sample.value) + "\n";
         }

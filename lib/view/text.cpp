@@ -6,56 +6,6 @@
 
 namespace raftd::view {
 
-size_t utf8_sequence_length(std::string_view text) {
-    auto at = [&](size_t i) { return i < text.size() ? static_cast<unsigned char>(text[i]) : 0u; };
-    const unsigned first = at(0), second = at(1);
-    if (first < 0x80) return text.empty() ? 0 : 1;
-    const size_t count = first >= 0xc2 && first < 0xe0   ? 2
-                         : (first & 0xf0) == 0xe0        ? 3
-                         : first >= 0xf0 && first < 0xf5 ? 4
-                                                         : 0;
-    // The range of the second byte excludes overlong encodings, surrogates and code points above U+10FFFF.
-    const unsigned low = first == 0xe0 ? 0xa0 : first == 0xf0 ? 0x90 : 0x80;
-    const unsigned high = first == 0xed ? 0x9f : first == 0xf4 ? 0x8f : 0xbf;
-    if (second < low || second > high) return 0;
-    for (size_t i = 2; i < count; ++i)
-        if ((at(i) & 0xc0) != 0x80) return 0;
-    return count;
-}
-
-bool is_utf8(std::string_view text) {
-    while (!text.empty()) {
-        const size_t count = static_cast<unsigned char>(text.front()) < 0x80 ? 1 : utf8_sequence_length(text);
-        if (count == 0) return false;
-        text.remove_prefix(count);
-    }
-    return true;
-}
-
-void append_hex(std::string& text, const char* prefix, unsigned char byte) {
-    static constexpr char kDigits[] = "0123456789abcdef";
-    text.append(prefix).push_back(kDigits[byte >> 4]);
-    text.push_back(kDigits[byte & 15]);
-}
-
-std::string escape_unprintable(std::string_view bytes) {
-    std::string out;
-    while (!bytes.empty()) {
-        size_t count = utf8_sequence_length(bytes);
-        auto c = static_cast<unsigned char>(bytes.front());
-        bool control =
-            c < 0x20 || c == 0x7f || (count == 2 && c == 0xc2 && static_cast<unsigned char>(bytes[1]) < 0xa0);
-        if (count == 0 || (control && c != '\t')) {
-            for (char byte : bytes.substr(0, count == 0 ? 1 : count))
-                append_hex(out, "\\x", static_cast<unsigned char>(byte));
-        } else {
-            out += bytes.substr(0, count);
-        }
-        bytes.remove_prefix(count == 0 ? 1 : count);
-    }
-    return out;
-}
-
 std::string format_count(uint64_t count, const char* noun) {
     return fmt::format("{} {}{}", count, noun, count == 1 ? "" : "s");
 }

@@ -5,6 +5,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/text.h"
 #include "raftd/instant.h"
 
 namespace raftd::view {
@@ -18,14 +19,7 @@ std::string format_record_range(uint64_t first_lsn, uint64_t next_lsn);
 /// Formats a duration in a suitable unit, such as "150 ms", "1.5 s" or "4 d 4 h".
 std::string format_duration(Duration duration);
 
-/// Returns the length in bytes of the UTF-8 sequence at the start of `text`, or 0 if the sequence is invalid.
-size_t utf8_sequence_length(std::string_view text);
-bool is_utf8(std::string_view text);
-/// Appends `prefix` and then `byte` as two hexadecimal digits to `text`.
-void append_hex(std::string& text, const char* prefix, unsigned char byte);
-/// Returns `bytes` with invalid UTF-8 and control characters (including newlines, but not tabs) replaced by
-/// \xNN. This prevents untrusted text from injecting terminal escape sequences or forging lines of output.
-std::string escape_unprintable(std::string_view bytes);
+using raftd::escape_unprintable;
 
 /// The severity with which text is highlighted on a terminal.
 enum class Highlight : uint8_t { none, warning, error };
