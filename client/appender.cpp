@@ -51,6 +51,7 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
 const char* find_problem(const Batch& batch) {
     if (batch.problem != nullptr) return batch.problem;
     if (batch.count == 0) return "a batch must have at least one record and be smaller than 4 GiB";
+    if (batch.expected_topic_id != 0 && batch.topic.empty()) return "a topic ID requires a topic";
     if (batch.expected_position == 0) return nullptr;
     if (batch.topic.empty() && batch.topic_id == 0) return "an expected position requires a topic";
     return batch.expected_lsn != Lsn{} ? "an expected position cannot be combined with an expected LSN" : nullptr;
@@ -564,7 +565,8 @@ bool Appender::has_deleted_topic(const Pending& pending) const {
 /// Takes the ID of the batch's topic from the cache, or starts a lookup.
 void Appender::look_up_topic(Pending& pending) {
     Batch& batch = pending.batch;
-    batch.topic_id = topics_.find_cached(batch.topic);
+    const TopicId cached = topics_.find_cached(batch.topic);
+    batch.topic_id = batch.expected_topic_id == 0 || batch.expected_topic_id == cached ? cached : 0;
     if (batch.topic_id == 0) pending.lookup = topics_.look_up(batch.topic, batch.may_create_topic());
 }
 
@@ -574,9 +576,12 @@ bool Appender::check_topic(Pending& pending, Instant now) {
     const std::shared_ptr<const TopicLookup> lookup = std::move(pending.lookup);
     if (!lookup) return true;
     pending.batch.topic_id = lookup->id;
-    if (!lookup->error) return true;
-    if (lookup->error->reason == Reason::no_topic) pending.result.refusal = Refusal::no_topic;
-    refuse(pending, lookup->error, now);
+    std::shared_ptr<const Error> cause = lookup->error;
+    if (const TopicId expected = pending.batch.expected_topic_id; !cause && expected != 0 && expected != lookup->id)
+        cause = std::make_shared<const Error>(wrong_topic_id_error(lookup->name, expected));
+    if (!cause) return true;
+    if (cause->reason == Reason::no_topic) pending.result.refusal = Refusal::no_topic;
+    refuse(pending, std::move(cause), now);
     return false;
 }
 

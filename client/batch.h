@@ -37,9 +37,10 @@ struct Batch {
     Lsn expected_lsn{};                        // the LSN that the first record must get; 0 for any
     std::shared_ptr<BatchSeries> series = {};  // null for an independent batch
     /// The name of the topic, or empty for none. Appender looks up the ID and creates a missing topic, unless
-    /// `expected_position` is above 1. Without a name, `topic_id` alone selects the topic.
+    /// `expected_position` is above 1 or an ID is expected. Without a name, `topic_id` alone selects the topic.
     std::string topic = {};
     TopicId topic_id = 0;
+    TopicId expected_topic_id = 0;   // the ID that the name `topic` must have; 0 for any
     uint64_t expected_position = 0;  // the position that the first record must get; 0 for any
     bool has_metadata = false;
     const char* problem = nullptr;  // if set, Appender refuses the batch with `bad_input` and this message
@@ -49,9 +50,9 @@ struct Batch {
     /// Returns the checksum by which the cluster recognizes a retry of this batch. It covers `topic_id`.
     uint64_t body_checksum() const;
     /// Returns true if the batch creates its topic if that is missing or was deleted.
-    bool may_create_topic() const { return !topic.empty() && expected_position <= 1; }
-    /// Returns true if the batch has an expected LSN or position.
-    bool is_conditional() const { return expected_lsn != Lsn{} || expected_position != 0; }
+    bool may_create_topic() const { return !topic.empty() && expected_position <= 1 && expected_topic_id == 0; }
+    /// Returns true if the batch has an expected LSN, position or topic ID.
+    bool is_conditional() const { return expected_lsn != Lsn{} || expected_position != 0 || expected_topic_id != 0; }
     /// Completes the header with `params` and adds the frame to `buffers`. A resend uses a copy of the
     /// header, because the network may still reference the previous attempt.
     void append_frame(std::vector<Slice>& buffers, const SendParams& params) const;

@@ -8,6 +8,7 @@
 #include "client/checkpoint_parts.h"
 #include "client/client_impl.h"
 #include "proto/control.pb.h"
+#include "proto/serialize.h"
 
 namespace raftd::client {
 namespace {
@@ -445,7 +446,7 @@ Result<LeaderResponse> Client::Impl::call_leader(std::string request, const std:
 }
 
 Result<pb::Response> Client::call_leader(const pb::Request& request, const std::function<bool()>& should_cancel) {
-    TRY(response, impl_->call_leader(request.SerializeAsString(), should_cancel, true));
+    TRY(response, impl_->call_leader(proto::serialize(request), should_cancel, true));
     return *response.message;
 }
 
@@ -514,9 +515,10 @@ Result<std::vector<TopicInfo>> Client::find_topics(std::span<const std::string> 
     return topics;
 }
 
-Result<TopicInfo> Client::topic(std::string_view name) {
+Result<TopicInfo> Client::topic(std::string_view name, std::optional<TopicId> expected_id) {
     const std::string names[] = {std::string(name)};
     TRY(found, find_topics(names, false));
+    if (expected_id && *expected_id != found.front().id) return wrong_topic_id_error(name, *expected_id);
     return found.front();
 }
 

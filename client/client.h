@@ -150,8 +150,8 @@ public:
     // Reason::feature_level if the cluster does not support topics yet.
 
     /// Returns the topic called `name`, using a linearizable read. Fails with `not_found` and Reason::no_topic if there
-    /// is none.
-    Result<TopicInfo> topic(std::string_view name);
+    /// is none, or if `expected_id` is set and the topic has another ID.
+    Result<TopicInfo> topic(std::string_view name, std::optional<TopicId> expected_id = {});
     /// Returns up to `limit` topics (at most 1,000) whose names start with `prefix` and sort after `after`.
     Result<TopicPage> topics(std::string_view prefix = {}, std::string_view after = {}, uint32_t limit = 0);
     /// Returns all topics whose names start with `prefix`. Sends one request per 1,000 topics.

@@ -50,6 +50,7 @@ client::Batch to_internal_batch(std::span<const std::string_view> records, const
     batch.expected_lsn = options.expected_lsn == Lsn{} ? Lsn{UINT64_MAX} : options.expected_lsn.value_or(Lsn{});
     batch.expected_position = options.expected_position == 0u ? UINT64_MAX : options.expected_position.value_or(0);
     batch.topic = options.topic.value_or("");
+    batch.expected_topic_id = options.topic_id == 0u ? UINT64_MAX : options.topic_id.value_or(0);
     if (options.topic == "") batch.problem = "invalid topic name: the name is empty";
     return batch;
 }
@@ -161,6 +162,7 @@ Result<std::vector<Cursor>> Client::cursors(std::optional<std::string_view> topi
 Result<void> Client::set_cursor(std::string_view name, Lsn lsn, const CursorOptions& options) {
     TRY_VOID(check_cursor_change(name, lsn, options.expected_lsn));
     if (options.expected_position) return error(Errc::bad_input, "expected_position requires the cursor of a topic");
+    if (options.topic_id) return error(Errc::bad_input, "topic_id requires the cursor of a topic");
     if (options.must_not_exist && options.expected_lsn)
         return error(Errc::bad_input, "must_not_exist cannot be combined with expected_lsn");
     if (options.hold_bytes_max && (!options.hold || *options.hold_bytes_max == 0))
@@ -176,7 +178,7 @@ Result<void> Client::set_cursor(std::string_view name, std::string_view topic, u
         return error(Errc::bad_input, "the cursor of a topic cannot have a hold or an expected LSN");
     if (options.must_not_exist && options.expected_position)
         return error(Errc::bad_input, "must_not_exist cannot be combined with expected_position");
-    TRY(found, impl_->internal.topic(topic));
+    TRY(found, impl_->internal.topic(topic, options.topic_id));
     return impl_->internal.set_cursor({.name = std::string(name), .position = position},
                                       options.must_not_exist ? Lsn{} : to_internal_position(options.expected_position),
                                       found.id);

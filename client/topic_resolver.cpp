@@ -18,6 +18,13 @@ bool is_abandoned(const std::shared_ptr<TopicLookup>& lookup) { return lookup.us
 
 }  // namespace
 
+Error wrong_topic_id_error(std::string_view name, TopicId expected) {
+    return error(Errc::not_found, Reason::no_topic,
+                 "topic " + std::string(name) + " does not have the ID " + std::to_string(expected) +
+                     ": the topic with that ID was deleted, or the ID belongs to another topic",
+                 "raftctl topic list -o json");
+}
+
 TopicId TopicResolver::find_cached(const std::string& name) const {
     const auto found = ids_.find(name);
     return found == ids_.end() ? 0 : found->second;
@@ -87,8 +94,9 @@ bool TopicResolver::on_frame(const io::Frame& frame, Instant now) {
 
 void TopicResolver::on_response(const LeaderResponse& response) {
     const auto sent = std::exchange(sent_, {});
-    if (response.error && response.error->reason == Reason::topic_limit && sent.size() > 1) {
-        // Creation is atomic, but some of these topics may exist or fit.
+    if (response.error && sent.size() > 1 &&
+        (response.error->reason == Reason::topic_limit || response.error->code == Errc::bad_input)) {
+        // Creation is atomic, but some of these topics may exist, or may fit and have acceptable names.
         waiting_.insert(waiting_.begin(), sent.begin(), sent.end());
         lookups_to_send_alone_ = sent.size();
         return;

@@ -12,6 +12,9 @@
 
 namespace raftd::client {
 
+/// Returns a `not_found` error with Reason::no_topic for a topic `name` that exists, but not with the ID `expected`.
+Error wrong_topic_id_error(std::string_view name, TopicId expected);
+
 /// A lookup of one name. The resolver abandons the lookup when the caller drops its reference.
 struct TopicLookup {
     std::string name;

@@ -131,6 +131,9 @@ struct AppendOptions {
     /// topic. Otherwise the batch is refused with `conflict` and Reason::condition_failed. Requires `topic`, and cannot
     /// be combined with `expected_lsn`.
     std::optional<uint64_t> expected_position = {};
+    /// If set, the batch is committed only if `topic` has this ID (TopicInfo::id). Otherwise the batch is refused with
+    /// `not_found` and Reason::no_topic. This keeps a condition from matching a newer topic of the same name.
+    std::optional<uint64_t> topic_id = {};
 };
 
 /// Identifies a batch among those of one Client. Later batches have higher tickets.
@@ -331,6 +334,8 @@ struct CursorOptions {
     bool must_not_exist = false;
     /// If set, the cursor of a topic must exist and be at this position (compare-and-set).
     std::optional<uint64_t> expected_position = {};
+    /// If set, the cursor's topic must have this ID (TopicInfo::id). Otherwise the call fails with Reason::no_topic.
+    std::optional<uint64_t> topic_id = {};
 };
 
 /// The limits beyond which the cluster trims the log automatically. A limit that is not set does not apply.
@@ -439,8 +444,8 @@ public:
     /// cursor limit is reached, and with `conflict` and Reason::cursor_moved if a condition in `options` is false.
     [[nodiscard]] Result<void> set_cursor(std::string_view name, Lsn lsn, const CursorOptions& options = {});
     /// Creates the cursor `name` of `topic` or moves it in either direction, so that `position` is the next record to
-    /// read. Of `options`, only `expected_position` and `must_not_exist` may be set. Fails with `not_found` if
-    /// `position` is after the topic's next position, with `unavailable` if the cursor limit is reached, and with
+    /// read. Of `options`, only `expected_position`, `must_not_exist` and `topic_id` may be set. Fails with `not_found`
+    /// if `position` is after the topic's next position, with `unavailable` if the cursor limit is reached, and with
     /// `conflict` and Reason::cursor_moved if a condition is false. A trimmed position is accepted, and reading from it
     /// then fails.
     [[nodiscard]] Result<void> set_cursor(std::string_view name, std::string_view topic, uint64_t position,

@@ -193,6 +193,27 @@ TEST_F(PublicConsumer, ConsumerDoesNotContinueInRecreatedTopic) {
     EXPECT_EQ(api->cursor("c", "t").value().position, 1u);
 }
 
+// The new topic has as many records as the old one, so the position alone would match.
+TEST_F(PublicConsumer, TopicIdKeepsAConditionFromMatchingARecreatedTopic) {
+    const auto create = [&] {
+        EXPECT_TRUE(api->append("a", {.topic = "t"}));
+        return api->topic("t").value().id;
+    };
+    const uint64_t old_id = create();
+    ASSERT_TRUE(api->delete_topics({"t"}));
+    EXPECT_EQ(api->append("x", {.topic = "t", .topic_id = old_id}).error.value().reason, Reason::no_topic);
+    EXPECT_FALSE(api->topic("t"));
+    const uint64_t id = create();
+    for (const uint64_t wrong : {old_id, uint64_t{0}, api->create_topics({"u"}).value().front().id}) {
+        const AppendResult result = api->append("x", {.topic = "t", .expected_position = 2, .topic_id = wrong});
+        EXPECT_EQ(result.error.value().reason, Reason::no_topic);
+        EXPECT_EQ(api->set_cursor("c", "t", 1, {.topic_id = wrong}).error().reason, Reason::no_topic);
+    }
+    EXPECT_EQ(api->append("x", {.topic_id = id}).error.value().code, Errc::bad_input);
+    EXPECT_EQ(api->append("b", {.topic = "t", .expected_position = 2, .topic_id = id}).first_position, 2u);
+    EXPECT_TRUE(api->set_cursor("c", "t", 1, {.topic_id = id}));
+}
+
 TEST_F(PublicConsumer, UnsetRetentionLimitIsRemoved) {
     ASSERT_TRUE(api->set_retention({.records = 1000}));
     const RetentionInfo info = api->set_retention({.age = std::chrono::hours(1)}).value();
