@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "daemon/clients/new_names.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -53,6 +54,12 @@ CursorId id_of_cursor(const pb::CursorChange& change) { return {change.topic(), 
 /// Returns the subject to which the preconditions of `change` refer.
 std::string subject_of(const pb::CursorChange& change) {
     return fmt::format("cursor {} {}", change.topic(), change.name());
+}
+
+/// Returns true if `topic` can no longer exist. A request for such a topic must fail with `no_topic` instead of any
+/// other error, because that tells a gateway to replace its cached ID.
+bool is_deleted(const State& state, TopicId topic) {
+    return topic != 0 && creation_index(topic) <= state.applied() && state.topics().find(topic) == nullptr;
 }
 
 /// Returns the cursor that `change` refers to, or a cursor at LSN 0 if that cursor does not exist.
@@ -249,12 +256,23 @@ void RetentionRequests::send_mismatch(const Requester& to, const pb::Request& re
                      "check whether another consumer uses this cursor"));
 }
 
+/// Fails if `name` is not allowed for a new cursor, unless a cursor of any topic already has that name.
+Result<void> RetentionRequests::check_cursor_name(const std::string& name) const {
+    const Result<void> valid = check_new_name("cursor", name);
+    if (valid) return {};
+    for (const auto& [topic, cursors] : state_.retention().all_cursors())
+        if (cursors.contains(name)) return {};
+    if (replica_.core().term_at(state_.applied()) == replica_.core().term()) return valid;
+    return error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet");
+}
+
 /// Checks the parts of a cursor change that do not depend on earlier changes.
 Result<void> RetentionRequests::check_cursor_change(const pb::CursorChange& params) const {
     if (params.name().empty() || params.name().size() > kCursorNameBytesMax)
         return error(Errc::bad_input, fmt::format("a cursor name must be 1 to {} bytes long", kCursorNameBytesMax));
     if (params.op() != pb::CursorChange::REMOVE && params.lsn() == 0)
         return error(Errc::bad_input, params.topic() != 0 ? "positions start at 1" : "LSNs start at 1");
+    if (params.op() != pb::CursorChange::REMOVE) TRY_VOID(check_cursor_name(params.name()));
     if (params.topic() == 0) return {};
     if (params.hold())
         return error(Errc::bad_input,
@@ -283,7 +301,8 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
     // request does not inherit the gateway's admin permission.
     const bool is_callers_advance = conn.principal && conn.principal->is_gateway &&
                                     params.op() == pb::CursorChange::ADVANCE && params.name() == request.caller();
-    const bool is_new = !remove && state_.retention().find_cursor(params.topic(), params.name()) == nullptr;
+    const bool is_new = !remove && !is_deleted(state_, params.topic()) &&
+                        state_.retention().find_cursor(params.topic(), params.name()) == nullptr;
     if (is_new && (!conn.can_administer() || is_callers_advance)) {
         const uint64_t limit = state_.limits().retention.consumer_cursors_max();
         if (count >= limit) return send_error(clients_, from, error_of(Rejection::full));
@@ -333,6 +352,7 @@ void RetentionRequests::handle_commit_offsets(const Requester& from, const pb::R
     const pb::CommitOffsets& commit = request.commit_offsets();
     if (auto supported = check_topics_supported(state_.feature_level()); !supported)
         return send_error(clients_, from, error(Errc::unavailable, supported.error().message));
+    if (auto valid = check_cursor_name(commit.name()); !valid) return send_error(clients_, from, valid.error());
     if (!pending_.check_precondition(from, request, "offsets " + commit.name())) return;
     if (is_unchanged(commit))
         return pending_.read(from, [this, commit](const Requester& to, Index) {

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "conf/units.h"
+#include "daemon/clients/new_names.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -39,6 +40,11 @@ std::string find_closest_topic(const snapshot::TopicTable& topics, std::string_v
     for (size_t rank = middle - std::min(middle, kSuggestionDistance); rank < end; ++rank)
         if (topics.at_rank(rank).name.size() <= kSuggestedNameBytesMax) candidates.push_back(topics.at_rank(rank).name);
     return std::string(conf::closest_match(name, candidates).value_or(""));
+}
+
+Result<void> check_new_topic_names(const std::vector<std::string_view>& names) {
+    for (std::string_view name : names) TRY_VOID(check_new_topic_name(name));
+    return {};
 }
 
 }  // namespace
@@ -90,8 +96,8 @@ void TopicService::handle_create(const Requester& from, const pb::Request& reque
     const pb::CreateTopics& params = request.create_topics();
     const auto missing = state_.plan_creation(params);
     if (!missing && missing.error().code == Errc::bad_input) return refuse(from, missing.error());
-    // The applied state may be stale, so only a linearizable read can establish that all topics exist.
-    if (!missing || missing->empty())
+    // The applied state may be stale, so only a linearizable read can establish which topics exist.
+    if (!missing || missing->empty() || !check_new_topic_names(*missing))
         return pending_.read(from, [this, params](const Requester& to, Index) { send_created(to, params, {}); });
     pending_.propose(from, command_of(request), [this, params](const Requester& to, const ApplyResult&) {
         send_created(to, params, state_.applied());
@@ -105,8 +111,9 @@ void TopicService::send_created(const Requester& to, const pb::CreateTopics& par
         const snapshot::TopicRecord* topic = state_.topics().find(name);
         if (topic == nullptr || (params.is_exclusive() && creation_index(topic->id) != created_at)) {
             const auto missing = state_.plan_creation(params);
-            return refuse(
-                to, missing ? error(Errc::unavailable, "the topics changed during the request") : missing.error());
+            const Result<void> valid = missing ? check_new_topic_names(*missing) : missing.error();
+            return refuse(to,
+                          valid ? error(Errc::unavailable, "the topics changed during the request") : valid.error());
         }
         add_topic_info(response, *topic, name).set_is_new(creation_index(topic->id) == created_at);
     }

@@ -98,8 +98,8 @@ const std::vector<Route> kRoutes{
      "/v1/topics/NAME",
      Operation::get_topic,
      Permission::read,
-     "Returns one topic. NAME may contain `/`. Write it as `%2F` if NAME has a segment `.` or `..`, which HTTP clients "
-     "would remove.",
+     "Returns one topic. NAME may contain `/`. Write it as `%2F` if the topic was created by version 0.2.0 with a "
+     "segment that is `.`, `..` or empty, which HTTP clients or proxies would remove.",
      {},
      "URL/v1/topics/orders"},
     {"PUT",
