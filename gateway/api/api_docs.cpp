@@ -79,8 +79,8 @@ read. Once that topic is deleted, an append fails with 404 `no_topic`, and any o
 
 - Event IDs contain the topic's ID, so a stream never resumes in a new topic.
 - All records of one request go to the same topic. If it is deleted during an upload, the status is 422.
-- If a topic was deleted and created again, an append with an `expect_position` above 1 can fail once with 404, because
-  the gateway has cached the old ID. Check that the position refers to the new topic before you repeat the request.
+- Without `topic_id`, `expect_position` refers to whichever topic has the name now. Pass both if the position comes from
+  an earlier read.
 - Pass `topic_id` together with `sequence`. A retry then returns the original positions even if the topic was deleted,
   whereas a retry by name would create a new topic and fail with `sequence_reused`. In such a request the ID alone
   selects the topic.

@@ -92,6 +92,13 @@ HttpError to_append_error(const AppendResult& result, const char* next_field) {
     return http_error;
 }
 
+/// Returns true if a batch with the ID of a deleted topic may have been refused only because of that ID. For example,
+/// the ID is part of the checksum that identifies a retry. The leader checks a condition only if the topic exists.
+bool may_depend_on_topic_id(const AppendResult& refused) {
+    const Errc code = refused.error->code;
+    return (code == Errc::not_found || code == Errc::conflict) && refused.refusal != Refusal::condition;
+}
+
 class AppendHandler final : public RequestHandler {
 public:
     AppendHandler(Context& context, io::HttpId id, const ParsedRequest& parsed, const io::HttpRequest& request,
@@ -216,14 +223,16 @@ private:
         }
     }
 
-    /// Queues the batches again if a series was refused only because of load, or if the request may use a new topic
-    /// in place of a deleted one. Otherwise fails the request.
+    /// Queues the batches again if a series was refused only because of load, if the topic's ID may be stale, or if
+    /// the request may use a new topic in place of a deleted one. Otherwise fails the request.
     void retry_or_fail(Instant now) {
         const Failure failure = *std::exchange(failure_, std::nullopt);
         const bool is_deleted = failure.first.refusal == Refusal::no_topic;
-        const bool can_retry = is_deleted ? topic_.invalidate() && record_count_ == 0 && receipt_.unknown.empty() &&
-                                                expected_position_ <= 1
-                                          : series_ && failure.is_busy && failure.is_temporary;
+        const bool has_no_effect = record_count_ == 0 && receipt_.unknown.empty();
+        const bool may_be_stale = has_no_effect && topic_.is_unconfirmed() && may_depend_on_topic_id(failure.first);
+        const bool can_retry = is_deleted || may_be_stale
+                                   ? topic_.invalidate() && has_no_effect && (may_be_stale || expected_position_ <= 1)
+                                   : series_ && failure.is_busy && failure.is_temporary;
         if (can_retry && !error_ && now < progress_at_ + kBusyTimeout) {
             unsubmitted_.insert(unsubmitted_.begin(), failure.batches.begin(), failure.batches.end());
             if (series_) series_ = std::make_shared<client::BatchSeries>();

@@ -11,16 +11,16 @@ TopicSelector::TopicSelector(client::TopicResolver& resolver, const ParsedReques
       timeout_(timeout),
       is_append_(parsed.route->operation == Operation::append),
       can_read_(has_permission(parsed.permissions, Permission::read)),
-      required_id_(parsed.number("topic_id")) {
-    // After a lost attempt, a deletion could not tell a stale ID from its own success.
-    if (parsed.route->operation == Operation::delete_topic) resolver_.forget(name_, resolver_.find_cached(name_));
-}
+      required_id_(parsed.number("topic_id")),
+      // After a lost attempt, a deletion could not tell a stale ID from its own success.
+      may_use_cache_(parsed.route->operation != Operation::delete_topic) {}
 
 std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
     if (is_resolved()) return std::nullopt;
     if (!lookup_) {
-        const TopicId cached = resolver_.find_cached(name_);
+        const TopicId cached = may_use_cache_ ? resolver_.find_cached(name_) : 0;
         if (required_id_ == 0 || required_id_ == cached) id_ = cached;
+        is_unconfirmed_ = id_ != 0 && required_id_ == 0;
         if (id_ != 0) return std::nullopt;
         lookup_ = resolver_.look_up(name_, may_create && required_id_ == 0);
         timeout_at_ = now + timeout_;
@@ -43,6 +43,7 @@ std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
 
 bool TopicSelector::invalidate() {
     resolver_.forget(name_, std::exchange(id_, 0));
+    is_unconfirmed_ = may_use_cache_ = false;
     return required_id_ == 0;
 }
 

@@ -1,7 +1,8 @@
 // Converts the topic that a request names to the ID with which the cluster is addressed.
 //
-// IDs come from the session's cache, so a request may start with the ID of a deleted topic. The cluster then refuses
-// the request with `no_topic`, and the handler calls invalidate() to look the name up again. Single-threaded.
+// IDs come from the session's cache, so a request may start with the ID of a deleted topic. A failure that such an ID
+// could have caused is never reported: the handler calls invalidate(), looks the name up and repeats the request. The
+// response therefore does not depend on which gateway the caller has chosen. Single-threaded.
 #pragma once
 
 #include "client/topic_resolver.h"
@@ -28,7 +29,10 @@ public:
     /// Starts or continues the lookup; call this until is_resolved() is true or an error is returned. Creates a
     /// missing topic if `may_create` is true and no ID is required.
     std::optional<HttpError> resolve(Instant now, bool may_create = false);
-    /// Handles the cluster's report that id() was deleted. Returns true if the request may call resolve() again.
+    /// Returns true if the cache alone has selected id(), so that the name may now belong to another topic.
+    bool is_unconfirmed() const { return is_unconfirmed_; }
+    /// Discards id() because it was deleted or is unconfirmed. Returns true if the request may call resolve() again,
+    /// which then queries the leader.
     bool invalidate();
     /// Returns the error for a request whose topic was deleted.
     HttpError deleted_error() const;
@@ -41,6 +45,7 @@ private:
     const Duration timeout_;
     const bool is_append_, can_read_;
     TopicId required_id_, id_ = 0;
+    bool is_unconfirmed_ = false, may_use_cache_;
     std::shared_ptr<const client::TopicLookup> lookup_;
     Instant timeout_at_{};
 };

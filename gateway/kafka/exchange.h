@@ -99,6 +99,7 @@ struct Client {
     std::map<std::string, ProducerState> producers;  // by the name of the raftd producer
     /// Keeps the batches of producers without idempotence in order.
     std::shared_ptr<client::BatchSeries> series = std::make_shared<client::BatchSeries>();
+    bool has_stale_topic = false;  // `series` has failed because a batch had the ID of a deleted topic
 
     std::map<std::string, PartitionReader> readers;  // by the name of the raftd topic
     uint64_t fetch_count = 0;

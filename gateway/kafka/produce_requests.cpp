@@ -5,6 +5,9 @@
 // batch and whenever a sequence number is unexpected. Opening fences the batches that are in flight on other
 // connections, so the returned count is final. If an outcome is unknown, the connection closes, and the client's retry
 // opens the producer.
+//
+// Topic IDs come from a cache, and a stale ID must not cause an error. An idempotent producer's ID is confirmed before
+// an unexpected sequence number is judged. Other batches are submitted again, in order, after a lookup.
 #include "base/format.h"
 #include "gateway/kafka/exchange.h"
 #include "gateway/kafka/record_batch.h"
@@ -89,6 +92,9 @@ private:
         TopicId topic = 0;
         std::string producer = {};  // the key in Client::producers; empty without idempotence
         uint64_t ticket = 0, bytes = 0;
+        bool is_confirmed = false;                               // `topic` does not come from the cache
+        std::shared_ptr<const client::TopicLookup> lookup = {};  // confirms `topic`
+        client::Batch batch = {};  // kept while a batch without idempotence may have to be submitted again
 
         std::string partition() const { return partition_name(topic_name, static_cast<uint64_t>(result.index)); }
         bool has_failed() const { return result.error != ErrorCode::none; }
@@ -127,6 +133,7 @@ private:
             if (item.has_failed()) continue;
             const TopicListing::Partition* partition =
                 listing ? listing->find(item.topic_name, item.result.index) : nullptr;
+            item.is_confirmed = partition != nullptr || item.topic_name == kAllTopic;
             if (partition != nullptr)
                 item.topic = partition->id;
             else if (!listing)
@@ -137,7 +144,8 @@ private:
     }
 
     bool run(Instant now) {
-        collect_outcomes();
+        collect_outcomes(now);
+        if (!refused_.empty() && !exchange_.is_finished && !resubmit(now)) return false;
         for (; next_ < items_.size() && !exchange_.is_finished; ++next_)
             if (!items_[next_].has_failed() && !submit(items_[next_], now)) return false;
         if (exchange_.is_finished) return true;
@@ -163,6 +171,49 @@ private:
         return true;
     }
 
+    /// Starts to replace the item's topic ID with the current one.
+    void start_lookup(Item& item, Instant now) {
+        item.lookup = exchange_.backend.session.topics().look_up(item.partition(), false);
+        lookup_deadline_ = now + exchange_.backend.session.options().timeout;
+        exchange_.wake_at(now);
+    }
+
+    /// Returns false while the item's lookup is in flight. Otherwise confirms the item's topic ID or fails the item.
+    bool complete_lookup(Item& item, Instant now) {
+        if (!item.lookup) return true;
+        if (!item.lookup->is_done() && now < lookup_deadline_) {
+            exchange_.wake_at(lookup_deadline_);
+            return false;
+        }
+        const auto lookup = std::exchange(item.lookup, nullptr);
+        item.topic = lookup->id;
+        item.is_confirmed = true;
+        item.producer.clear();  // the name contains the topic's ID
+        if (lookup->error && lookup->error->reason == Reason::no_topic)
+            item.fail({ErrorCode::unknown_topic_or_partition, lookup->error->message});
+        else if (lookup->id == 0)  // an earlier attempt of this batch may have been committed
+            item.fail({ErrorCode::request_timed_out,
+                       lookup->error ? lookup->error->message : std::string("no leader responded in time")});
+        return true;
+    }
+
+    /// Submits the batches that a stale topic ID has stopped. They form their own series, because the connection's
+    /// failed series holds back all later batches. Returns false if the batches have to wait.
+    bool resubmit(Instant now) {
+        if (!in_flight_.empty()) return false;
+        for (Item* item : refused_)
+            if (!complete_lookup(*item, now)) return false;
+        const auto series = std::make_shared<client::BatchSeries>();
+        for (Item* item : std::exchange(refused_, {})) {
+            client::Batch batch = std::exchange(item->batch, {});
+            in_flight_bytes_ -= item->bytes;
+            batch.series = series;
+            if (!item->has_failed()) append(*item, std::move(batch), std::nullopt);
+        }
+        update_usage();
+        return true;
+    }
+
     void update_usage() {
         exchange_.usage.set(Resource::upload_bytes,
                             request_bytes_ + in_flight_bytes_ + (decoded_ ? decoded_->batch.frame.size() : 0));
@@ -172,9 +223,14 @@ private:
     bool submit(Item& item, Instant now) {
         if (!decoded_ && !decode(item, now)) return false;
         if (decoded_->header.producer_id < 0) {
-            if (client_.series->has_failed) client_.series = std::make_shared<client::BatchSeries>();
+            if (client_.series->has_failed) {
+                if (!exchange_.is_oldest || !in_flight_.empty()) return false;  // earlier batches may be resubmitted
+                client_.series = std::make_shared<client::BatchSeries>();
+                client_.has_stale_topic = false;
+            }
             decoded_->batch.series = client_.series;
-            append(item, std::nullopt);
+            item.batch = decoded_->batch;
+            append(item, std::move(decoded_->batch), std::nullopt);
         } else if (!submit_idempotent(item, now)) {
             return false;
         }
@@ -200,16 +256,18 @@ private:
         return !item.has_failed();
     }
 
-    void append(Item& item, const std::optional<client::SequencedAppender::BatchId>& id) {
-        decoded_->batch.topic_id = item.topic;
-        in_flight_bytes_ += item.bytes = decoded_->batch.frame.size();
-        item.ticket = queue_.submit(std::move(decoded_->batch), id, exchange_.caller());
+    void append(Item& item, client::Batch batch, const std::optional<client::SequencedAppender::BatchId>& id) {
+        batch.topic_id = item.topic;
+        in_flight_bytes_ += item.bytes = batch.frame.size();
+        item.ticket = queue_.submit(std::move(batch), id, exchange_.caller());
         in_flight_.push_back(&item);
     }
 
     /// Appends the decoded batch of an idempotent producer if it has the expected sequence number. Otherwise sets the
     /// item's result, which for a recent duplicate is the original offset. Returns false if the item has to wait.
     bool submit_idempotent(Item& item, Instant now) {
+        if (!complete_lookup(item, now)) return false;
+        if (item.has_failed()) return true;
         const BatchHeader& header = decoded_->header;
         // The caller's name keeps one authenticated client from using the producer ID of another.
         if (item.producer.empty())
@@ -225,8 +283,13 @@ private:
         if (state.last.producer != 0 && behind == 0) {
             ++state.last.sequence;
             state.records += decoded_->batch.count;
-            append(item, state.last);
+            append(item, std::move(decoded_->batch), state.last);
             return true;
+        }
+        if (!item.is_confirmed) {
+            if (state.last.producer == 0) client_.producers.erase(item.producer);
+            start_lookup(item, now);
+            return false;
         }
         for (const ProducerState::Batch& batch : state.recent)
             if (batch.records_before == state.records - behind && batch.count == decoded_->batch.count) {
@@ -296,11 +359,22 @@ private:
         return true;
     }
 
-    void collect_outcomes() {
+    void collect_outcomes(Instant now) {
+        if (client_.series->has_failed && !exchange_.is_oldest) return;  // an earlier request may find the cause
         for (; !in_flight_.empty() && !exchange_.is_finished; in_flight_.pop_front()) {
             Item& item = *in_flight_.front();
             const std::optional<client::AppendResult> result = queue_.take_result(item.ticket);
             if (!result) return;
+            if (result->refusal == client::Refusal::no_topic) {
+                exchange_.backend.session.topics().forget(item.partition(), item.topic);
+                client_.has_stale_topic |= item.batch.series != nullptr;
+            }
+            if (client_.has_stale_topic && item.batch.series && result->outcome == client::Outcome::refused) {
+                if (item.topic != 0) start_lookup(item, now);
+                refused_.push_back(&item);
+                continue;
+            }
+            item.batch = {};
             in_flight_bytes_ -= item.bytes;
             update_usage();
             if (result->outcome == client::Outcome::committed)
@@ -313,8 +387,6 @@ private:
 
     void on_failure(Item& item, const client::AppendResult& result) {
         item.fail(append_failure(result));
-        if (result.refusal == client::Refusal::no_topic)
-            exchange_.backend.session.topics().forget(item.partition(), item.topic);
         if (item.producer.empty()) return;
         client_.producers.erase(item.producer);
         if (result.outcome == client::Outcome::unknown || result.refusal == client::Refusal::fenced)
@@ -329,6 +401,8 @@ private:
     std::vector<Item> items_;
     std::set<std::string> missing_;  // the topics to look up
     std::deque<Item*> in_flight_;
+    std::vector<Item*> refused_;  // to be submitted again; they still count in `in_flight_bytes_`
+    Instant lookup_deadline_{};
     uint64_t request_bytes_, in_flight_bytes_ = 0;
     // The following fields describe the item at `next_`.
     size_t next_ = 0;

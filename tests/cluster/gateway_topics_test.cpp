@@ -124,8 +124,7 @@ TEST_F(SimGatewayTopics, AStaleIdIsReplacedOnlyIfTheRequestAllowsIt) {
     EXPECT_EQ(outcome(gate.append("topic=t&topic_id=" + upload.value("topic_id"), "x")), "404 no_topic");
     gate.get("/v1/topics/t");
     other.recreate("t", "f");
-    EXPECT_EQ(outcome(gate.append("topic=t&expect_position=2", "x")), "404 no_topic");
-    gate.get("/v1/topics/t");
+    EXPECT_EQ(gate.append("topic=t&expect_position=3", "x").value("next_position"), "2");
     other.recreate("t", "g");
     EXPECT_EQ(gate.get("/v1/records?topic=t&format=lines").body, "g\n");
     other.recreate("t", "h");
@@ -134,6 +133,30 @@ TEST_F(SimGatewayTopics, AStaleIdIsReplacedOnlyIfTheRequestAllowsIt) {
     other.recreate("t", "i");
     EXPECT_EQ(gate.call("DELETE", "/v1/topics/t").status, 204);
     EXPECT_EQ(other.append("topic=t&expect_position=1", "j").status, 200);
+}
+
+// The checksum that identifies a retry covers the topic's ID, so the leader sees different data.
+TEST_F(SimGatewayTopics, ANumberedRetrySucceedsThroughAGatewayWithAStaleId) {
+    gate.append("topic=t", "old");
+    other.recreate("t", "a");
+    const FakeResponse& producer = other.call("POST", "/v1/producers");
+    const std::string query =
+        "topic=t&producer=" + producer.value("id") + "&key=" + producer.value("key") + "&epoch=1&sequence=1";
+    EXPECT_EQ(other.append(query, "b").value("first_position"), "2");
+    const FakeResponse& retry = gate.append(query, "b");
+    EXPECT_EQ(retry.value("first_position") + " " + retry.value("repeated"), "2 true") << retry.body;
+    EXPECT_EQ(outcome(gate.append(query, "different")), "409 sequence_reused");
+}
+
+// The gateway creates the topics of concurrent appends with one atomic request.
+TEST_F(SimGatewayTopics, ARefusedNameDoesNotFailOtherAppends) {
+    gate.append("topic=warm", "connects to the leader");
+    const FakeResponse &first = gate.send("POST", "/v1/records?topic=a", "x"),
+                       &refused = gate.send("POST", "/v1/records?topic=b/../c", "x"),
+                       &last = gate.send("POST", "/v1/records?topic=d", "x");
+    EXPECT_EQ(gate.wait(first).status, 200);
+    EXPECT_EQ(outcome(gate.wait(refused)), "400 bad_input");
+    EXPECT_EQ(gate.wait(last).status, 200);
 }
 
 TEST_F(SimGatewayTopics, AnUploadNeverContinuesInANewTopic) {

@@ -1,0 +1,103 @@
+#!/usr/bin/env python3
+"""Sends handwritten Kafka requests with names that are not UTF-8, and for topics whose cached IDs are stale. A real
+client would hide some of these errors by retrying."""
+
+import os
+import pathlib
+import struct
+import sys
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import main, until
+from kafka import KafkaCluster
+from kafka_limits_test import PRODUCE, GatewayCase, crc32c, request, with_length
+
+OFFSET_COMMIT, JOIN_GROUP, HEARTBEAT, LIST_GROUPS = 8, 11, 12, 16
+UNKNOWN_TOPIC, COORDINATOR_ERRORS, INVALID_GROUP_ID = 3, (14, 15, 16), 24
+
+
+def string(data):
+    return with_length(">h", data)
+
+
+def produce(topic, value, producer=-1, sequence=-1):
+    """Returns a Produce request with one record for partition 0."""
+    record = b"\0\0\0\x01" + bytes([2 * len(value)]) + value.encode() + b"\0"
+    covered = struct.pack(">hiqqqhii", 0, 0, 0, 0, producer, 0, sequence, 1) + bytes([2 * len(record)]) + record
+    batch = bytes(8) + with_length(">i", struct.pack(">ibI", -1, 2, crc32c(covered)) + covered)
+    return request(PRODUCE, 7, struct.pack(">hhii", -1, -1, 30000, 1) + string(topic.encode())
+                   + struct.pack(">ii", 1, 0) + with_length(">i", batch))
+
+
+class Requests(GatewayCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(KafkaCluster(1))
+
+    def produce_errors(self, connection, *requests):
+        """Pipelines the requests and returns their error codes."""
+        connection.sendall(b"".join(requests))
+        responses = [self.receive(connection) for _ in requests]
+        return [struct.unpack_from(">h", response, 14 + response[5])[0] for response in responses]
+
+    def call_coordinator(self, connection, data, error_offset):
+        def attempt():
+            response = self.call(connection, data)
+            return struct.unpack_from(">h", response, error_offset)[0] not in COORDINATOR_ERRORS and response
+
+        return until(attempt, "a response from the coordinator")
+
+    def recreate(self, topic):
+        self.cluster.run("topic", "delete", topic, "--yes")
+        self.cluster.run("topic", "create", topic)
+
+    def read(self, topic):
+        return self.cluster.run("tail", "--topic", topic, "-n", "all").stdout.split()
+
+    def test_pipelined_batches_reach_a_recreated_topic_in_order(self):
+        self.cluster.run("topic", "create", "a", "b", "gone")
+        connection = self.connect()
+        first = [produce(topic, "old") for topic in ("a", "b", "gone")]
+        self.assertEqual(self.produce_errors(connection, *first), [0] * 3)
+        self.recreate("a")
+        self.cluster.run("topic", "delete", "gone", "--yes")
+        values = [str(number) for number in range(100)]
+        requests = [produce(topic, value) for value in values for topic in "ab"]
+        requests.insert(3, produce("gone", "lost"))
+        self.assertEqual(self.produce_errors(connection, *requests), [0] * 3 + [UNKNOWN_TOPIC] + [0] * 197)
+        self.assertEqual((self.read("a"), self.read("b")), (values, ["old", *values]))
+
+    def test_sequence_numbers_are_not_compared_with_a_deleted_topic(self):
+        self.cluster.run("topic", "create", "numbered")
+        self.assertEqual(self.produce_errors(self.connect(), produce("numbered", "old", 1, 0)), [0])
+        for producer in (1, 2):  # the first would get a false duplicate, and the second an error
+            self.recreate("numbered")
+            requests = [produce("numbered", str(sequence), producer, sequence) for sequence in range(3)]
+            self.assertEqual(self.produce_errors(self.connect(), *requests), [0] * 3)
+            self.assertEqual(self.read("numbered"), ["0", "1", "2"])
+
+    def test_a_truncated_client_id_gives_a_usable_member_id(self):
+        connection, client_id = self.connect(), ("x" + "é" * 60).encode()
+        body = (string(b"g") + struct.pack(">ii", 60_000, 60_000) + string(b"") + string(b"consumer")
+                + struct.pack(">i", 1) + string(b"range") + bytes(4))
+        join = with_length(">i", struct.pack(">hhi", JOIN_GROUP, 2, 1) + string(client_id) + body)
+        response = self.call_coordinator(connection, join, 4)
+        leader = response[10 + len(string(b"range")):]
+        member_id = leader[2:2 + int.from_bytes(leader[:2], "big")].decode()
+        heartbeat = request(HEARTBEAT, 1, string(b"g") + response[6:10] + string(member_id.encode()))
+        self.assertEqual(self.call(connection, heartbeat)[4:], bytes(2))
+
+    def test_listed_groups_are_utf8(self):
+        self.cluster.run("cursor", "set", os.fsdecode(b"kafka/caf\xe9"), 1)
+        self.assertIn(string(b"caf?"), self.call_coordinator(self.connect(), request(LIST_GROUPS, 0), 0))
+
+    def test_a_group_cannot_create_a_cursor_with_a_dot_segment(self):
+        self.cluster.run("topic", "create", "c")
+        body = (string(b"../billing") + struct.pack(">i", -1) + string(b"") + struct.pack(">qi", -1, 1) + string(b"c")
+                + struct.pack(">iiq", 1, 0, 0) + string(b""))
+        response = self.call_coordinator(self.connect(), request(OFFSET_COMMIT, 2, body), -2)
+        self.assertEqual(int.from_bytes(response[-2:], "big"), INVALID_GROUP_ID)
+
+
+if __name__ == "__main__":
+    main()
