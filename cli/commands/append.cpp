@@ -33,6 +33,7 @@ struct AppendOptions {
     bool no_producer = false;          // --no-producer
     uint64_t expect_lsn = 0;           // --expect-lsn: required LSN of the first record
     std::string topic;                 // --topic
+    std::optional<TopicId> topic_id;   // --topic-id
     uint64_t expect_position = 0;      // --expect-position: required position of the first record
     std::string resolve;               // --resolve PRODUCER:SEQUENCE
 };
@@ -72,9 +73,9 @@ public:
 
     ExitCode run() {
         // Look up the topic first, so that a mistake neither waits for input nor fences another producer.
-        if (auto found = find_scope(client_, options_.topic))
+        if (auto found = find_scope(client_, options_.topic, options_.topic_id))
             scope_ = *found;
-        else if (found.error().reason != Reason::no_topic || options_.expect_position > 1)
+        else if (found.error().reason != Reason::no_topic || options_.expect_position > 1 || options_.topic_id)
             return fail_with_cluster(context_, connection_, found.error(), "nothing was appended: ");
         batcher_.set_topic(scope_.id);
         if (!options_.producer.empty()) {
@@ -148,11 +149,35 @@ private:
             if (!remembered) return fail_with_cluster(context_, connection_, remembered.error());
             batches = std::move(*remembered);
         }
+        if (has_met_condition(info.records, batches)) batcher_.clear_condition();
         skipper_ = ResumeSkipper(info.records, std::move(batches), scope_.id);
         const bool is_lines = options_.records.empty() && options_.framing == Framing::lines;
         print_note(context_, fmt::format("resuming {} at input {} {}", options_.producer, is_lines ? "line" : "record",
                                          info.records + 1));
         return std::nullopt;
+    }
+
+    /// Returns true if an earlier run has met the condition, because one of the producer's batches starts at the
+    /// expected LSN or position. `batches` are the latest of them, newest first, and `records` counts all of them.
+    /// Older batches are assumed to match if their records fit between the expected number and the first known one.
+    bool has_met_condition(uint64_t records, const std::vector<client::BatchInfo>& batches) {
+        const bool is_position = options_.expect_position != 0;
+        const uint64_t expected = is_position ? options_.expect_position : options_.expect_lsn;
+        if (expected == 0 || records == 0) return false;
+        uint64_t first_known = 0;
+        for (const client::BatchInfo& batch : batches) {
+            const uint64_t first = is_position ? batch.first_position : raw(batch.first_lsn);
+            if (first == expected) return true;
+            if (first == 0) break;
+            first_known = first;
+            records -= std::min<uint64_t>(records, batch.count);
+        }
+        if (first_known == 0 && is_position) {
+            if (const auto topic = client_.topic(scope_.name, scope_.id)) first_known = topic->next_position;
+        } else if (first_known == 0) {
+            if (const auto log = client_.retention()) first_known = raw(log->last_lsn) + 1;
+        }
+        return records != 0 && expected < first_known && records <= first_known - expected;
     }
 
     /// Waits for results, window capacity or input. Returns true if `input_fd` is readable.
@@ -421,6 +446,7 @@ private:
                             .add("last_lsn", has_lsn ? std::optional(raw(last_)) : std::nullopt);
         if (scope_.is_topic())
             document.add("topic", scope_.name)
+                .add("topic_id", null_if_empty(scope_.id))
                 .add("first_position", null_if_empty(first_position_))
                 .add("last_position", null_if_empty(last_position_));
         if (is_interrupted()) document.add("interrupted", true);
@@ -524,6 +550,7 @@ void add_append(Command& raftctl) {
                     "append only if the first record gets this position in the topic (otherwise exit code 7)", {1})
         .needs(topic)
         .excludes(expect_lsn);
+    add_topic_id_flag(command, options.topic_id, topic);
     command.add_string("--resolve PRODUCER:SEQUENCE", options.resolve,
                        "look up the outcome of a batch after exit code 5, instead of appending; accepts a "
                        "range such as 17:42-45");

@@ -19,6 +19,7 @@ constexpr Duration kLagTimeout = milliseconds(300), kLagPollInterval = milliseco
 struct CursorOptions {
     std::string name;
     std::string topic;
+    std::optional<TopicId> topic_id;     // --topic-id
     uint64_t lsn = 0;                    // a position if `topic` is set
     std::optional<uint64_t> expect_lsn;  // --expect-lsn or --expect-position
     bool hold = false;                   // --hold
@@ -116,6 +117,18 @@ Result<ExitCode> cursor_get(const Context& context, const CursorOptions& options
     return finish_output(ExitCode::success);
 }
 
+/// Reports the unread records that `cursor set` has skipped, or would skip in a dry run. `previous` is the cursor
+/// before the change.
+void report_skipped(const Context& context, const CursorOptions& options, const Result<client::Cursor>& previous) {
+    if (!previous) return;
+    const uint64_t from = options.expect_lsn.value_or(raw(client::next_to_read(*previous)));
+    if (from == 0 || from >= options.lsn) return;
+    print_note(context, fmt::format("cursor {} {} {} ({} {} to {})", options.name,
+                                    options.confirm.dry_run ? "would skip" : "skipped",
+                                    format_count(options.lsn - from, "unread record"),
+                                    options.topic.empty() ? "LSN" : "position", from, options.lsn - 1));
+}
+
 /// Sets `cursor` in its topic. Fails with `not_found` and suggests the nearest position if the cursor would be outside.
 Result<void> set_topic_cursor(client::Client& client, const TopicScope& scope, const client::Cursor& cursor,
                               std::optional<Lsn> expected) {
@@ -137,13 +150,16 @@ Result<ExitCode> cursor_set_in_topic(const Context& context, const CursorOptions
                      "the cursor of a topic cannot have a hold, because retention applies to the entire log",
                      "set the hold on a cursor without --topic");
     TRY(connection, connect(context));
-    const auto scope = find_scope(connection.client, options.topic);
+    const auto scope = find_scope(connection.client, options.topic, options.topic_id);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
+    const auto previous = connection.client.cursor(options.name, scope->id);
+    if (options.confirm.dry_run) report_skipped(context, options, previous);
     if (auto exit = confirm(context, connection, options.confirm, std::string())) return *exit;
     const client::Cursor cursor{.name = options.name, .topic = options.topic, .position = options.lsn};
     const auto expected = options.expect_lsn ? std::optional(Lsn{*options.expect_lsn}) : std::nullopt;
     const auto result = set_topic_cursor(connection.client, *scope, cursor, expected);
     if (!result) return fail_with_cluster(context, connection, result.error());
+    report_skipped(context, options, previous);
     if (context.output != Output::text) print_json(cursor_to_brief_json(cursor));
     return finish_output(ExitCode::success);
 }
@@ -163,10 +179,12 @@ Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options
     TRY(connection, connect(context));
     auto first_held = first_held_lsn(connection.client, cursor);
     auto loss = first_held ? preview_hold_release(connection.client, cursor.name, *first_held) : first_held.error();
-    if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     const auto previous = connection.client.cursor(cursor.name);
+    if (options.confirm.dry_run) report_skipped(context, options, previous);
+    if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     const auto expected = options.expect_lsn ? std::optional(Lsn{*options.expect_lsn}) : std::nullopt;
     auto result = connection.client.set_cursor(cursor, expected);
+    if (result) report_skipped(context, options, previous);
     if (result && previous && previous->hold && !cursor.hold)
         print_note(context, fmt::format("{} no longer holds the records starting at LSN {}; use --hold to keep them",
                                         cursor.name, previous->lsn));
@@ -236,6 +254,7 @@ void add_cursor(Command& raftctl) {
     set.add_number("--expect-position N", options.expect_lsn,
                    "fail unless the cursor is at this position; 0 if it must not exist")
         .needs(topic);
+    add_topic_id_flag(set, options.topic_id, topic);
     set.add_flag("--hold", options.hold, "protect this and later records from trimming");
     set.add_string("--hold-max SIZE", options.hold_max,
                    "like --hold, but the hold expires once it retains more than SIZE");

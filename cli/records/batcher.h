@@ -23,6 +23,11 @@ public:
 
     /// Sends all later batches to `topic`. They are refused if that topic is deleted.
     void set_topic(TopicId topic) { topic_ = topic; }
+    /// Removes the expected LSN or position.
+    void clear_condition() {
+        options_.expect = {};
+        options_.expect_position = 0;
+    }
     /// Returns true if `record` does not fit in the current batch, in which case the caller must flush()
     /// first.
     bool is_full_for(ByteView record) const {
@@ -57,8 +62,7 @@ public:
         batch.topic_id = topic_;
         batch.expected_position = options_.expect_position;
         if (client_.submit_batch(std::move(batch)) == 0) return false;
-        options_.expect = {};
-        options_.expect_position = 0;
+        clear_condition();
         bytes_.clear();
         record_ends_.clear();
         return true;

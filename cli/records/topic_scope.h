@@ -27,9 +27,10 @@ struct TopicScope : client::TopicInfo {
 
 /// Looks up the topic `name`, or returns the scope of the entire log if `name` is empty. Fails with the errors of
 /// Client::topic().
-inline Result<TopicScope> find_scope(client::Client& client, const std::string& name) {
+inline Result<TopicScope> find_scope(client::Client& client, const std::string& name,
+                                     std::optional<TopicId> expected_id = {}) {
     if (name.empty()) return TopicScope{};
-    TRY(topic, client.topic(name));
+    TRY(topic, client.topic(name, expected_id));
     return TopicScope{topic};
 }
 
@@ -40,6 +41,14 @@ inline Flag add_topic_flag(Command& command, std::string& target, const std::str
         if (valid) return std::string();
         return valid.error().message + (valid.error().hint.empty() ? "" : "; " + valid.error().hint);
     });
+}
+
+/// Declares --topic-id, which requires the flag `topic`.
+inline void add_topic_id_flag(Command& command, std::optional<TopicId>& target, Flag topic) {
+    command
+        .add_number("--topic-id ID", target,
+                    "fail with exit code 6 unless the topic has this ID, which changes if the name is reused")
+        .needs(topic);
 }
 
 }  // namespace raftd::cli

@@ -219,6 +219,21 @@ class ExactlyOnce(unittest.TestCase):
             self.assertEqual(cluster.run(*command, stdin=lines("monday", 1001)).stdout, "1001\n")
             self.assertEqual(len(cluster.records("n1")), 1001)
 
+    def test_a_conditional_append_can_be_resumed(self):
+        with Cluster(1) as cluster:
+            for name, flags in (("log", ["--expect-lsn"]), ("topic", ["--topic", "t", "--expect-position"])):
+                command = ("append", "--producer", name, "--resume", "--batch", 1, *flags)
+                cluster.run(*command, 1, "a", "b")
+                cluster.run("append", *flags[:-1], "from another writer")
+                self.assertEqual(cluster.run(*command, 1, "a", "b", "c").stdout, "4\n")
+                # The producer's records do not start at these numbers, so the condition applies to the next record.
+                for wrong in (3, 9):
+                    cluster.run(*command, wrong, "a", "b", "c", "d", check=7)
+                self.assertEqual(cluster.run(*command, 5, "a", "b", "c", "d").stdout, "5\n")
+            cluster.run("snapshot", "take")
+            cluster.run("restart")
+            self.assertEqual(cluster.run(*command, 1, "a", "b", "c", "d", "e").stdout, "6\n")
+
     def test_an_open_pipe_with_too_few_records_is_reported(self):
         with Cluster(1) as cluster:
             command = ("append", "--producer", "job", "--resume")

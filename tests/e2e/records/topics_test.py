@@ -75,6 +75,19 @@ class Topics(unittest.TestCase):
                 first = end - len(records) if log[0]["lsn"] > 1 else 1
                 self.assertEqual([record["position"] for record in records], list(range(first, end)))
 
+    def test_topic_id_keeps_a_condition_from_matching_a_recreated_topic(self):
+        with Cluster(1) as cluster:
+            old = document(cluster, "append", "--topic", "t", "a")["topic_id"]
+            cluster.run("topic", "delete", "t", "--yes")
+            cluster.run("append", "--topic", "t", "--topic-id", old, "x", check=6)
+            self.assertEqual(next_positions(cluster), {})
+            new = document(cluster, "append", "--topic", "t", "b")["topic_id"]
+            for command in (["append", "c", "--expect-position", 2], ["cursor", "set", "c", 2, "--expect-position", 0]):
+                cluster.run(*command, "--topic", "t", "--topic-id", old, check=6)
+                cluster.run(*command, "--topic", "t", "--topic-id", new)
+            cluster.run("append", "--topic-id", new, "x", check=2)
+            self.assertEqual(tail(cluster, "t"), ["b", "c"])
+
     def test_topic_reads_equal_the_filtered_log(self):
         with Cluster(3, gateways=0) as cluster:
             interleave(cluster, 1)
