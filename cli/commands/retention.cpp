@@ -15,6 +15,8 @@ struct RetentionOptions {
     ConfirmOptions confirm;  // used only by `set`
 };
 
+std::string format_age(uint64_t age_ms) { return format_duration(milliseconds(static_cast<int64_t>(age_ms))); }
+
 std::string format_limit_line(const char* name, uint64_t value, const std::string& text) {
     return std::string(name) + (value == 0 ? "off" : text) + "\n";
 }
@@ -38,9 +40,8 @@ void print_retention(const Context& context, const client::RetentionInfo& retent
         print_json(json);
         return;
     }
-    auto age = milliseconds(static_cast<int64_t>(policy.age_ms));
     write_stdout(format_limit_line("bytes    ", policy.bytes, format_bytes(policy.bytes)) +
-                 format_limit_line("age      ", policy.age_ms, format_duration(age)) +
+                 format_limit_line("age      ", policy.age_ms, format_age(policy.age_ms)) +
                  format_limit_line("records  ", policy.records, std::to_string(policy.records)));
     if (effect != nullptr && *effect && !(*effect)->loss.empty())
         return print_note(context, "this will " + (*effect)->loss);
@@ -89,17 +90,37 @@ Result<client::RetentionChange> parse_retention_change(const RetentionOptions& o
     return change;
 }
 
-/// Describes the records that the current policy retains but that `change` would delete.
+/// Describes how the limits in `tighter` shorten the policy `current`. Returns an empty string if `tighter` has no
+/// limits, or if there is no policy yet.
+std::string describe_shortening(const client::RetentionPolicy& current, const client::RetentionPolicy& tighter) {
+    if (current.bytes == 0 && current.age_ms == 0 && current.records == 0) return {};
+    std::vector<std::string> changes;
+    const auto add = [&](const char* name, uint64_t client::RetentionPolicy::*limit, const auto& format) {
+        if (tighter.*limit == 0) return;
+        changes.push_back(fmt::format("{} from {} to {}", name, current.*limit == 0 ? "off" : format(current.*limit),
+                                      format(tighter.*limit)));
+    };
+    add("bytes", &client::RetentionPolicy::bytes, format_bytes);
+    add("age", &client::RetentionPolicy::age_ms, format_age);
+    add("records", &client::RetentionPolicy::records, [](uint64_t count) { return std::to_string(count); });
+    if (changes.empty()) return {};
+    return fmt::format("delete records sooner than the current policy ({})", fmt::join(changes, ", "));
+}
+
+/// Describes the records that the current policy retains but that `change` would delete, now or later.
 Result<TrimEffect> predict_retention_change(client::Client& client, const client::RetentionChange& change) {
     TRY(retention, client.retention());
     const client::RetentionPolicy& current = retention.policy;
     auto if_tighter = [](const std::optional<uint64_t>& requested, uint64_t limit) {
         return requested && (limit == 0 || *requested < limit) ? *requested : 0;
     };
-    TRY(from,
-        first_retained_lsn(client, {if_tighter(change.bytes, current.bytes), if_tighter(change.age_ms, current.age_ms),
-                                    if_tighter(change.records, current.records)}));
-    return predict_trim(client, ProposedTrim{from});
+    const client::RetentionPolicy tighter{if_tighter(change.bytes, current.bytes),
+                                          if_tighter(change.age_ms, current.age_ms),
+                                          if_tighter(change.records, current.records)};
+    TRY(from, first_retained_lsn(client, tighter));
+    TRY(effect, predict_trim(client, ProposedTrim{from}));
+    if (effect.loss.empty()) effect.loss = describe_shortening(current, tighter);
+    return effect;
 }
 
 Result<ExitCode> retention_show(const Context& context) {
@@ -138,7 +159,7 @@ void add_retention(Command& raftctl) {
     Command& set = command.add_subcommand(
         {.name = "set",
          .summary = "set retention limits; records are deleted as soon as any limit is exceeded. "
-                    "Confirmation is required only if records would be deleted immediately",
+                    "Confirmation is required to delete records immediately or to shorten a policy",
          .examples = "raftctl retention set --bytes 10GiB --age 7d\nraftctl retention set --records 1000 --yes"});
     RetentionOptions& options = set.set_handler(retention_set);
     set.add_string("--bytes SIZE", options.bytes,

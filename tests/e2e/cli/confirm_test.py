@@ -68,12 +68,27 @@ class Records(unittest.TestCase):
         self.cluster.run("trim", "--before", 11)
         self.cluster.run("retention", "set", "--bytes", "10GiB", "--records", 5000, "--age", "7d")
         self.cluster.run("retention", "set", "--bytes", "20GiB", "--records", "off")
+        # A shorter policy deletes records later, even if none is old enough yet.
+        self.check_confirmation(r"age from 7 d.* to 1 d", "retention", "set", "--age", "1d")
+        self.check_confirmation(r"bytes from 20 GiB to 1 GiB, records from off to 5000", "retention", "set", "--bytes",
+                                "1GiB", "--records", 5000, "--age", "8d")
         self.cluster.run("checkpoint", "put", "state.bin", "--upto", 10, "--trim")
         self.cluster.run("retention", "set", "--records", 500, "--yes")
         until(lambda: self.first() == 502, "the retention policy is applied")
         self.cluster.run("retention", "set", "--records", 500)
         self.assertIn("nothing would be lost", self.cluster.run("trim", "--before", 400, "--dry-run").stdout)
 
+    def test_cursor_set_reports_skipped_records(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", "--topic", "t", *range(9))
+            for unit, flags in (("LSN", []), ("position", ["--topic", "t"])):
+                def move(to, *more):
+                    return cluster.run("cursor", "set", "c", to, *flags, *more).stderr
+
+                self.assertEqual(move(3), "")
+                self.assertEqual(move(8, "--dry-run"), f"cursor c would skip 5 unread records ({unit} 3 to 7)\n")
+                self.assertEqual(move(8), f"cursor c skipped 5 unread records ({unit} 3 to 7)\n")
+                self.assertEqual(move(8) + move(2), "")
 
     def test_hold_limit_that_releases_records_needs_confirmation(self):
         with Cluster(1) as cluster:
