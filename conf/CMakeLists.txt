@@ -3,6 +3,7 @@ raftd_add_library(raftd_conf PCH raftd_fmt_pch
         edit.cpp
         gateway.cpp
         load.cpp
+        member_address.cpp
         parse.cpp
         reload.cpp
         settings_table.cpp

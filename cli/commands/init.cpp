@@ -152,6 +152,7 @@ Result<conf::ClusterSpec> create_cluster(const InitOptions& options) {
     if (options.has_no_gateways) local.http_host.clear();
     local.parent_directory = (fs::absolute(dir).lexically_normal() / "").parent_path().parent_path().string();
     TRY_VOID(options.members.empty() ? add_local_members(local, spec) : add_named_members(options, spec));
+    TRY_VOID(check_member_addresses(spec.members));
     TRY_VOID(check_member_limits(options, spec));
     std::vector<conf::Problem> problems;
     std::string cluster_toml = conf::render_cluster_toml(spec);

@@ -162,6 +162,7 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
                 return error(Errc::bad_input,
                              fmt::format("{}: member {} has no id setting", options.config, member.name),
                              "number the members starting at 1, and use the same IDs on all machines");
+        TRY_VOID(check_member_addresses(cluster.spec.members));
         TRY_VOID(check_cluster_id_unused(options.config, cluster.spec));
         if (!renumber_members(cluster.spec, source.next_id)) cluster.cluster_toml = text;
     }

@@ -1,10 +1,12 @@
 #include "cli/files/initial_members.h"
 
 #include <algorithm>
+#include <cerrno>
 
 #include "base/format.h"
 #include "cli/files/ports.h"
 #include "conf/http_address.h"
+#include "conf/member_address.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -48,6 +50,29 @@ Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec&
         TRY(port, http_ports.allocate(conf::parse_host_port(member.http)->port + kKafkaPortOffset));
         member.kafka = conf::format_host_port(conf::HostPort{options.http_host, port});
     }
+    return {};
+}
+
+Result<void> check_member_addresses(const std::vector<conf::MemberSpec>& members, const std::set<std::string>& in_use) {
+    for (const conf::MemberSpec& member : members)
+        for (const std::string& address : {member.peer, member.client})
+            if (!in_use.contains(address)) TRY_VOID(conf::check_member_address(member.name, address));
+    for (const conf::MemberSpec& member : members)
+        for (const conf::MemberSpec& other : members) {
+            if (!conf::is_loopback(member.peer) || conf::is_loopback(other.peer)) continue;
+            if (in_use.contains(member.peer) && in_use.contains(other.peer)) continue;
+            if (probe_listen_errno(other.peer) != EADDRNOTAVAIL) continue;
+            return error(
+                Errc::bad_input,
+                fmt::format("{} at {} is not on this machine, so it cannot connect to {} at the loopback "
+                            "address {}",
+                            other.name, other.peer, member.name, member.peer),
+                in_use.contains(member.peer)
+                    ? fmt::format("first move {0} to a network address: raftctl member set {0} --peer HOST:PORT "
+                                  "--client HOST:PORT",
+                                  member.name)
+                    : fmt::format("give {} the network address or host name of its machine", member.name));
+        }
     return {};
 }
 

@@ -1,6 +1,7 @@
 // Chooses the names and addresses of a new cluster's members on this machine.
 #pragma once
 
+#include <set>
 #include <string>
 
 #include "base/result.h"
@@ -26,6 +27,12 @@ inline constexpr uint32_t kKafkaPortOffset = 50;
 /// Adds the members n1, n2, ... to `spec`, with IDs from 1 and ports that are currently free. Errors:
 /// bad_input if a count or a host is invalid; conflict if no port is free.
 Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec& spec);
+
+/// Checks that the other machines can connect to `members`, which is a complete membership. Fails with `bad_input` if
+/// conf::check_member_address() rejects an address, or if one peer address is a loopback address and another belongs to
+/// a different machine. The addresses in `in_use` are accepted, so that an existing cluster can be corrected in steps.
+Result<void> check_member_addresses(const std::vector<conf::MemberSpec>& members,
+                                    const std::set<std::string>& in_use = {});
 
 /// Returns the default `http` for a new member: the first port from 100 above its client port that neither
 /// `member` nor any of `others` on the same host uses and, if `is_local`, that is free now. Without TLS, a

@@ -5,6 +5,7 @@
 #include "base/format.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/gateways.h"
+#include "cli/files/initial_members.h"
 #include "cli/framework/deadline.h"
 #include "cli/local/exit_reason.h"
 #include "cli/local/systemd.h"
@@ -117,6 +118,11 @@ private:
                 "remove a member first: raftctl member remove NAME");
         if (!is_resumed_)
             for (const conf::MemberSpec& member : edit_.upserts) TRY_VOID(check_new_addresses(cluster_, list_, member));
+        std::set<std::string> in_use;
+        for (const pb::MemberInfo& member : list_.members()) in_use.insert({member.peer(), member.client()});
+        std::vector<conf::MemberSpec> target;
+        std::ranges::transform(members_after_edit(list_, edit_), std::back_inserter(target), to_member_spec);
+        TRY_VOID(check_member_addresses(target, in_use));
         return check_editable(cluster_, list_, edit_);
     }
 

@@ -10,6 +10,7 @@
 #include "cli/local/preflight.h"
 #include "cli/local/stop_members.h"
 #include "cli/membership/cluster_file.h"
+#include "conf/member_address.h"
 #include "conf/units.h"
 #include "io/asio/resolver.h"
 
@@ -31,13 +32,15 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
     }
     const bool allowed =
         !settings.tls.folder.empty() || settings.listen_exposure != conf::NodeSettings().listen_exposure;
-    if (is_exposed && !allowed)
+    if (is_exposed && !allowed) {
+        TRY_VOID(conf::check_member_address(member.name, address));  // a certificate would not help
         return error(Errc::bad_input,
                      fmt::format("{} cannot listen on {}: it has no certificate, and the address is not a "
                                  "loopback address; nothing was changed",
                                  member.name, address),
                      "create certificates with raftctl tls init; or, on a trusted network, set exposure = "
                      "\"unencrypted\" in the [listen] section of the member's raftd.toml");
+    }
     if (const std::string reason = lookup_error(address, io::asio::kBlockingLookupWait); !reason.empty())
         return error(Errc::conflict, fmt::format("cannot resolve {}: {}; nothing was changed", address, reason),
                      "check the name, the name server and /etc/hosts");

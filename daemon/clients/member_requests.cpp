@@ -4,6 +4,7 @@
 #include <set>
 
 #include "base/format.h"
+#include "conf/member_address.h"
 #include "conf/units.h"
 #include "proto/control.pb.h"
 #include "raft/quorum.h"
@@ -69,16 +70,21 @@ void encode_member(const MemberInfo& info, const Member& member, pb::MemberInfo&
     to.mutable_incarnation()->set_low(info.incarnation.low);
 }
 
-/// Validates the id, name and addresses of one requested member.
-std::optional<Error> validate_member(const MemberInfo& info) {
+/// Validates the id, name and addresses of one requested member. An address of a `current` member remains valid.
+std::optional<Error> validate_member(const MemberInfo& info, const MemberInfos& current) {
     std::string label = info.name.empty() ? fmt::format("member {}", info.id) : info.name;
     if (info.id == NodeId{}) return error(Errc::bad_input, label + ": the member ID is missing");
     if (!conf::is_valid_name(info.name))
         return error(Errc::bad_input, fmt::format("invalid member name `{}`", info.name),
                      "use up to 63 letters, digits, `.`, `_` and `-`, starting with a letter or digit");
-    for (const std::string* address : {&info.peer, &info.client})
+    for (const std::string* address : {&info.peer, &info.client}) {
         if (!conf::parse_host_port(*address))
             return error(Errc::bad_input, fmt::format("{}: `{}` is not a valid HOST:PORT address", label, *address));
+        const bool is_in_use = std::ranges::any_of(current, [&](const auto& entry) {
+            return entry.second.peer == *address || entry.second.client == *address;
+        });
+        if (auto usable = conf::check_member_address(label, *address); !usable && !is_in_use) return usable.error();
+    }
     return std::nullopt;
 }
 
@@ -154,7 +160,7 @@ std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& param
                         .incarnation = {from.incarnation().high(), from.incarnation().low()},
                         .learner = !from.voter(),
                         .priority = static_cast<uint8_t>(from.priority())};
-        if (auto err = validate_member(info)) return err;
+        if (auto err = validate_member(info, current)) return err;
         if (from.priority() > 255)
             return error(Errc::bad_input, info.name + ": the priority must be between 0 and 255");
         // A learner may have the name and the addresses of a voter that it is to replace. One that is

@@ -53,6 +53,15 @@ class Defaults(InTemporaryDirectory):
         raftctl("wait", "healthy", cwd=cluster)
         self.assertLessEqual(disk_usage(cluster), 20_000_000)
 
+    def test_an_address_that_other_machines_cannot_use_is_rejected(self):
+        for host, kind in (("0.0.0.0", "wildcard"), ("0", "wildcard"), ("[::]", "wildcard"), ("224.0.0.1", "multicast"),
+                           ("[::ffff:0.0.0.0]", "wildcard"), ("[ff02::1]", "multicast"), ("[fe80::1]", "link-local"),
+                           ("255.255.255.255", "broadcast"), ("127.0.0.1", "loopback"), ("localhost", "loopback")):
+            done = self.init("--member", f"n1={host}:7101", "--member", "n2=240.0.0.1:7101", check=2)
+            self.assertIn(f"{kind} address", done.stderr.splitlines()[0])
+        self.assertIn("wildcard address", self.init("--host", "0.0.0.0", check=2).stderr)
+        self.assertEqual(os.listdir(self.work), [])
+
     def test_invalid_host_is_rejected(self):
         for host in ("my host", "http://localhost", "", "localhost:80", "a,b"):
             self.assertIn(f"`{host}` is not a valid host name" if host else "is empty",
@@ -101,10 +110,9 @@ class Init(unittest.TestCase):
 
     def test_remote_members_get_identical_manifests(self):
         with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
-            done = raftctl("init", "x", "--member", f"a=127.0.0.1:{BASE_PORT}", "--member", "b=240.0.0.1:23102",
-                           cwd=work)
-            self.assertIn("move x/b", done.stderr)  # 240.0.0.1 is not a local address
-            self.assertNotIn("move x/a", done.stderr)
+            done = raftctl("init", "x", "--member", "a=240.0.0.1:23101", "--member", "b=240.0.0.2:23102", cwd=work)
+            self.assertIn("move x/b", done.stderr)  # 240.0.0.2 is not a local address
+            self.assertNotIn("move y/a", raftctl("init", "y", "--member", f"a=127.0.0.1:{BASE_PORT}", cwd=work).stderr)
             manifests = {name: pathlib.Path(work, "x", name, "data", "snapshot", "manifest-0.json").read_bytes()
                          for name in "ab"}
             self.assertEqual(manifests["a"], manifests["b"])

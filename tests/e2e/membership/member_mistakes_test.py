@@ -168,6 +168,19 @@ class Mistakes(unittest.TestCase):
         finally:
             raftctl("stop", cwd=cluster.dir.parent / "moved")
 
+    def test_an_address_that_other_machines_cannot_use_is_rejected(self):
+        cluster = self.cluster(nodes=1)
+        wildcard = f"0.0.0.0:{BASE_PORT + 9}"
+        for words in (("add", "n2", "--peer", wildcard, "--make-folder", "new"), ("set", "n1", "--client", wildcard),
+                      ("replace", "n1", "--peer", wildcard, "--make-folder", "new", "--yes")):
+            self.assertIn("is a wildcard address", cluster.run("member", *words, check=2).stderr)
+        done = cluster.run("member", "add", "n2", "--peer", "240.0.0.1:7101", "--make-folder", "new", check=2)
+        self.assertIn("cannot connect to n1 at the loopback address", done.stderr)
+        self.write_mistake(r"\Z", f'\n[[member]]\nname = "n2"\npeer = "{wildcard}"\n')
+        self.assertIn("is a wildcard address", cluster.run("member", "apply", check=2).stderr)
+        self.assertIn("is a wildcard address", cluster.run("member", "diff", check=8).stderr)  # the leader's check
+        self.assertFalse((cluster.dir / "new").exists())
+
     def test_make_folder_does_not_overwrite_existing_files(self):
         cluster = self.cluster(nodes=1)
         words = ("member", "add", "n4", "--peer", "127.0.0.1:9", "--make-folder")
