@@ -262,5 +262,21 @@ class Dashboard(unittest.TestCase):
             browser.wait(f"!window.old && {state} === 'demo is healthy'", "the cluster state after the reload")
 
 
+class FullCursorTable(unittest.TestCase):
+    @long_tier
+    def test_a_stale_topic_id_does_not_make_an_existing_cursor_count_as_new(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            site = Site(cluster)
+            put = ["-X", "PUT", *site.certificate("reader", "read")]
+            cluster.run("append", "--topic", "t", "old")
+            self.assertEqual(site.curl("/v1/cursors/c?topic=t&position=1", *put)[0], 204)
+            cluster.run("topic", "delete", "t", "--yes")
+            cluster.run("append", "--topic", "t", "new")
+            cluster.run("cursor", "set", "c", 1, "--topic", "t")
+            site.curl("/v1/cursors/k[1-9899]?lsn=1", *put, "--parallel", "--parallel-max", "8")
+            self.assertEqual(len(cluster.run("cursor", "list", "-o", "jsonl").stdout.splitlines()), 9900)
+            self.assertEqual(site.curl("/v1/cursors/c?topic=t&position=2", *put)[0], 204)
+
+
 if __name__ == "__main__":
     main()
