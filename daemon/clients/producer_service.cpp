@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/format.h"
-#include "daemon/clients/new_names.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -78,10 +77,6 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
     const bool is_new = table_.would_register(params);
     if (is_new) {
         if (!params.name().empty()) command.set_last_sequence(table_.evicted_last_sequence(params.name()));
-        // An evicted producer may return under its name. The name of a Kafka producer is never part of a URL.
-        if (const Result<void> valid = check_new_name("producer", params.name());
-            !valid && command.last_sequence() == 0 && !params.name().starts_with(kKafkaProducerPrefix))
-            return send_error(clients_, from, valid.error());
         // The entry's timestamp will not be earlier, so a producer that is idle now is also idle then.
         if (!plan_evictions(client, command, context_.log_time(replica_.buffer().end().timestamp_ms))) {
             refused_at_ = context_.now;
