@@ -390,6 +390,14 @@ size_t Tail::next(std::span<Record> out, Duration wait) {
     return count > 0 ? count : stream.next(out);
 }
 
+bool Tail::wait_for_start(Duration wait) {
+    const auto scope = impl_->use_check.enter();
+    const TailStream& stream = impl_->session.tail(TailId{id_});
+    const auto has_start = [&stream] { return stream.next_lsn() != Lsn{} || stream.has_ended(); };
+    impl_->pump_until(wait, has_start);
+    return has_start();
+}
+
 bool Tail::has_ended() const {
     const auto scope = impl_->use_check.enter();
     return impl_->session.tail(TailId{id_}).has_ended();
@@ -401,6 +409,10 @@ std::optional<Error> Tail::failure() const {
 Lsn Tail::nearest_lsn() const {
     const auto scope = impl_->use_check.enter();
     return impl_->session.tail(TailId{id_}).nearest_lsn();
+}
+Lsn Tail::trimmed_before() const {
+    const auto scope = impl_->use_check.enter();
+    return impl_->session.tail(TailId{id_}).trimmed_before();
 }
 bool Tail::is_caught_up() const {
     const auto scope = impl_->use_check.enter();

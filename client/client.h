@@ -283,6 +283,9 @@ public:
     /// record arrives. Returns 0 on timeout or if has_ended() is true. The data of the records is valid until
     /// the next call to next().
     size_t next(std::span<Record> out, Duration wait);
+    /// Blocks for at most `wait` until the start `end` or `last_n` is fixed, so that the tail includes every later
+    /// append, or until the tail has ended. Returns false on timeout.
+    bool wait_for_start(Duration wait);
     /// Returns true if next() will return no more records. failure() tells whether the cause was an error.
     bool has_ended() const;
     /// Returns the error that ended the tail. Returns std::nullopt if the tail is still running or has
@@ -291,6 +294,9 @@ public:
     /// After a `not_found` failure, returns the first LSN of the log if the requested record was trimmed, or
     /// the last LSN if the request was beyond the end.
     Lsn nearest_lsn() const;
+    /// Returns the oldest available LSN if earlier records were trimmed and the start `first`, `last_n` or `time_ms`
+    /// may have included them. Otherwise returns 0. The result is final once the tail has returned a record or ended.
+    Lsn trimmed_before() const;
     /// Returns true if all received records were consumed and the member had no newer ones when it last sent
     /// data. Returns false while the tail is reconnecting.
     bool is_caught_up() const;

@@ -46,7 +46,9 @@ private:
         if (cursor) return client::next_to_read(*cursor);
         if (cursor.error().code != Errc::not_found) return cursor.error();
         for (int attempt = 1;; ++attempt) {
-            TRY(first, client::find_first_available(client_, topic_));
+            TRY(first, client::find_new_cursor_start(
+                           client_, topic_, name_,
+                           "set ConsumeOptions::topic; to consume the entire log, call set_cursor() first"));
             const Result<void> created =
                 client_.set_cursor({.name = name_, .lsn = first, .position = raw(first)}, Lsn{}, topic_.id);
             if (created) return first;
@@ -129,12 +131,18 @@ Result<void> Client::consume(std::string_view name, const std::function<Result<v
                              const ConsumeOptions& options) {
     if (!handler) return error(Errc::bad_input, "consume() needs a handler");
     if (name.empty()) return error(Errc::bad_input, "a cursor name must not be empty");
-    TRY(found, impl_->find_topic(options.topic));
-    const auto open = [&, id = found.id](Lsn start) {
+    Result<TopicInfo> found = impl_->find_topic(options.topic);
+    while (!found && found.error().reason == Reason::no_topic && options.follow) {
+        TRY(exists, client::wait_for_topic(impl_->internal, *options.topic, options.should_stop));
+        if (!exists) return {};
+        found = impl_->find_topic(options.topic);
+    }
+    if (!found) return found.error();
+    const auto open = [&, id = found->id](Lsn start) {
         return open_tail(id != 0 ? From::position(raw(start)) : From::lsn(start),
                          {.follow = options.follow, .topic = options.topic}, id);
     };
-    return Consumer(impl_->internal, found, open, name, handler, options).run();
+    return Consumer(impl_->internal, *found, open, name, handler, options).run();
 }
 
 }  // namespace raftd

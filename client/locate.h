@@ -1,5 +1,6 @@
-// Finds out which records of a topic still exist. The replicated state does not record which positions were trimmed,
-// so these functions read the log. They block for at most the client's timeout.
+// Finds the position at which a reader or consumer starts. The replicated state does not record which positions of a
+// topic were trimmed, so some of these functions read the log. Except for wait_for_topic(), they block for at most the
+// client's timeout per request.
 #pragma once
 
 #include "client/client.h"
@@ -35,6 +36,42 @@ inline Result<Lsn> find_first_available(Client& client, const TopicInfo& topic) 
     }
     TRY(retention, client.retention());
     return retention.first_lsn;
+}
+
+/// Blocks until the topic `name` exists, also through outages, and returns true. Calls `should_stop` every 100 ms, and
+/// returns false once its result is true. Fails with the errors of a following tail.
+inline Result<bool> wait_for_topic(Client& client, const std::string& name, const std::function<bool()>& should_stop) {
+    Tail tail = client.tail({.from = StartPosition::end, .follow = true, .window_bytes = 1, .topic = name});
+    while (tail.topic_id() == 0) {
+        if (const std::optional<Error> failure = tail.failure()) return *failure;
+        if (should_stop && should_stop()) return false;
+        tail.next({}, milliseconds(100));
+    }
+    return true;
+}
+
+/// Returns the name of a topic that has a cursor called `name`, or an empty string if there is no such topic.
+inline Result<std::string> find_topic_of_cursor(Client& client, std::string_view name) {
+    TRY(cursors, client.cursors());
+    for (const Cursor& cursor : cursors)
+        if (cursor.name == name && !cursor.topic.empty()) return cursor.topic;
+    return std::string();
+}
+
+/// Returns where a consumer starts if its cursor `name` does not exist: at position 1 of `topic`, even if that position
+/// was trimmed, or at the first untrimmed LSN if the ID of `topic` is 0.
+///
+/// Fails with `conflict` and `hint` if the cursor would belong to the entire log although a topic has a cursor with the
+/// same name. The caller has probably omitted the topic, and would process the records of all topics.
+inline Result<Lsn> find_new_cursor_start(Client& client, const TopicInfo& topic, const std::string& name,
+                                         std::string hint) {
+    if (topic.id != 0) return Lsn{1};
+    TRY(owner, find_topic_of_cursor(client, name));
+    if (owner.empty()) return find_first_available(client, topic);
+    return error(
+        Errc::conflict,
+        "cannot create cursor " + name + " for the entire log: topic " + owner + " has a cursor with that name",
+        std::move(hint));
 }
 
 /// Returns the next record that `cursor` reads: a position if the cursor has a topic, and otherwise an LSN.

@@ -30,6 +30,7 @@ struct Tail::Impl {
     /// record, but for a reader that resumes there, the requested range is merely empty.
     std::optional<Error> stream_failure() const {
         std::optional<Error> cause = stream->failure();
+        if (cause && cause->reason == Reason::trimmed) cause->hint = "start at From::first() to read what is left";
         if (!cause || cause->code != Errc::not_found || cause->reason != Reason::none) return cause;
         if (start_lsn <= stream->nearest_lsn() + 1) return std::nullopt;
         cause->reason = Reason::beyond_end;
@@ -38,7 +39,7 @@ struct Tail::Impl {
     bool has_buffered() const { return position < count; }
 
     std::shared_ptr<Client::Impl> owner;  // declared first because it must outlive `stream`
-    std::optional<client::Tail> stream;   // empty if the arguments were invalid
+    std::optional<client::Tail> stream;   // empty if the tail could not start
     Lsn start_lsn{};                      // 0 unless the tail starts at an LSN or position
     bool has_topic = false;
     std::optional<Error> failure;  // the error that next() returns from now on
@@ -50,6 +51,10 @@ struct Tail::Impl {
 From From::time(std::chrono::system_clock::time_point start) {
     const int64_t unix_ms = std::chrono::floor<std::chrono::milliseconds>(start).time_since_epoch().count();
     return {Kind::time, static_cast<uint64_t>(std::max<int64_t>(unix_ms, 0))};
+}
+
+Tail Client::tail(const TailOptions& options) {
+    return tail(options.topic ? From::position(1) : From::first(), options);
 }
 
 Tail Client::tail(From from, const TailOptions& options) { return open_tail(from, options, 0); }
@@ -69,7 +74,7 @@ Tail Client::open_tail(From from, const TailOptions& options, uint64_t topic_id)
     converted.to = options.to_position ? Lsn{*options.to_position} : options.to;
     converted.topic = options.topic.value_or("");
     converted.topic_id = topic_id;
-    converted.with_topic_names = true;
+    converted.with_topic_names = converted.with_trim_check = true;
     converted.follow = options.follow;
     converted.member = options.member.value_or("");
     if (options.max_staleness) {
@@ -84,6 +89,14 @@ Tail Client::open_tail(From from, const TailOptions& options, uint64_t topic_id)
         state->stream.emplace(impl_->internal.tail(converted));
     else
         state->failure = checked.error();
+    const bool depends_on_end = from.kind_ == From::Kind::end || from.kind_ == From::Kind::last;
+    // The stream gets one second more than its own timeout, because its error names the cause.
+    if (state->stream && options.follow && depends_on_end &&
+        !state->stream->wait_for_start(impl_->timeout + seconds(1))) {
+        state->stream.reset();
+        state->failure =
+            error(Errc::unavailable, "cannot find the end of the log: the cluster did not respond in time");
+    }
     return Tail(std::move(state));
 }
 
@@ -139,6 +152,11 @@ bool Tail::is_caught_up() const { return impl_->stream && !impl_->has_buffered()
 std::optional<Lsn> Tail::commit_lsn() const {
     const uint64_t lsn = impl_->stream && !impl_->has_topic ? impl_->stream->commit_lsn() : 0;
     return lsn == 0 ? std::nullopt : std::optional(Lsn{lsn});
+}
+
+std::optional<uint64_t> Tail::trimmed_before() const {
+    const uint64_t first = impl_->stream ? raw(impl_->stream->trimmed_before()) : 0;
+    return first == 0 ? std::nullopt : std::optional(first);
 }
 
 std::optional<uint64_t> Tail::last_position() const {

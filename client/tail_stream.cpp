@@ -15,6 +15,8 @@ using proto::TailCode;
 constexpr uint32_t kLeaderlessPongsMax = 2;  // ping responses without a leader before switching members
 constexpr uint32_t kInvalidFramesMax = 3;    // consecutive, from any members
 
+constexpr Duration kMissingTopicPollInterval = milliseconds(500);
+
 proto::TailFrom encode_start(StartPosition from) {
     switch (from) {
         case StartPosition::lsn: return proto::TailFrom::lsn;
@@ -105,6 +107,11 @@ void TailStream::open(ConnectionPool::Link& link) {
     params.to_lsn = tail_options_.to ? raw(*tail_options_.to) : 0;
     params.max_lag_ms = tail_options_.follow || !tail_options_.linearizable ? tail_options_.max_lag_ms : 0;
     params.credit = tail_options_.window_bytes - std::min(queued_bytes_, tail_options_.window_bytes);
+    if (is_finding_first()) {
+        params.from = proto::TailFrom::first;
+        params.value = params.to_lsn = 0;
+        params.credit = 1;  // allows one batch
+    }
     params.size = topic_id_ != 0 ? sizeof(proto::TopicTailOpen) : sizeof(proto::TailOpenWithOptions);
     const uint64_t extras = proto::kTailCanWait | (tail_options_.with_topic_names ? proto::kTailTopicNames : 0);
     const proto::TopicTailOpen request{{params, extras}, topic_id_};
@@ -222,6 +229,21 @@ void TailStream::resolve_start(const proto::TailData& data) {
     next_lsn_ = std::max(Lsn{start}, first_lsn_);
 }
 
+/// Returns true while the tail reads the topic's first available position, which it does before it seeks a time.
+bool TailStream::is_finding_first() const {
+    return tail_options_.with_trim_check && topic_id_ != 0 && tail_options_.from == StartPosition::time_ms &&
+           first_lsn_ == Lsn{};
+}
+
+/// Sets trimmed_before_ for a tail that starts at `start`. `last` is the last LSN or position at that time.
+void TailStream::check_start(Lsn start, uint64_t last) {
+    const StartPosition from = tail_options_.from;
+    const bool is_clipped = from == StartPosition::first ||
+                            (from == StartPosition::last_n && last + 1 - raw(start) < tail_options_.value) ||
+                            (from == StartPosition::time_ms && start <= first_lsn_);
+    if (is_clipped && start > Lsn{1}) trimmed_before_ = start;
+}
+
 void TailStream::on_data(Slice payload, Instant now) {
     proto::TailData data;
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
@@ -247,6 +269,7 @@ void TailStream::on_data(Slice payload, Instant now) {
         position_ = LogPoint{Index{data.prev_index}, Term{data.prev_term}, data.prev_chain, Lsn{data.prev_lsn_next}, 0};
     if (first) {
         resolve_start(data);
+        check_start(std::max({next_lsn_, first_lsn_, Lsn{data.prev_lsn_next}}), data.commit_lsn);
         if (tail_options_.from == StartPosition::lsn && first_lsn_ > next_lsn_) return fail_trimmed(first_lsn_);
     }
     if (const char* violation = check_entries(entries)) {
@@ -286,10 +309,20 @@ const char* TailStream::check_topic_entries(const proto::TopicData& data, ByteVi
 void TailStream::on_topic_data(Slice payload, Instant now) {
     proto::TopicData data;
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
+    if (is_finding_first()) {
+        if (data.position == 0) return on_invalid_data("the first position is 0", now);
+        first_lsn_ = Lsn{data.position};
+        is_topic_confirmed_ = true;
+        check_start(Lsn{data.last_position + 1}, data.last_position);  // in case all records were trimmed
+        return close();
+    }
     const ByteView chains = payload.view().first(data.size).subspan(sizeof data),
                    entries = payload.view().subspan(data.size);
     if (const char* violation = check_topic_entries(data, chains, entries)) return on_invalid_data(violation, now);
-    if (next_lsn_ == Lsn{}) next_lsn_ = Lsn{data.position};
+    if (next_lsn_ == Lsn{}) {
+        next_lsn_ = Lsn{data.position};
+        check_start(next_lsn_, data.last_position);
+    }
     is_topic_confirmed_ = true;
     caught_up_lsn_ = Lsn{data.last_lsn};
     enqueue({std::move(payload), entries, entries.size()}, data.last_position, data.flags, now);
@@ -309,16 +342,27 @@ void TailStream::enqueue(QueuedFrame frame, uint64_t commit_lsn, uint32_t flags,
 }
 
 /// Returns true if the tail has the ID of its topic or needs none. Otherwise starts a lookup or ends the tail.
-bool TailStream::resolve_topic() {
+bool TailStream::resolve_topic(Instant now) {
     if (topic_id_ != 0 || !tail_options_.has_topic()) return true;
+    const bool can_wait = tail_options_.follow && tail_options_.wait_for_topic;
+    if (can_wait && pool_.has_ready()) was_open_ = true;
     if (!lookup_) lookup_ = topics_.look_up(tail_options_.topic, false);
     if (const std::shared_ptr<const Error> cause = lookup_->error) {
-        finish(*cause);
+        can_wait && cause->reason == Reason::no_topic ? await_topic(now) : finish(*cause);
         return false;
     }
     topic_id_ = lookup_->id;
     is_topic_confirmed_ = topic_id_ != 0;
     return is_topic_confirmed_;
+}
+
+/// Schedules another lookup of the missing topic. All of its records will be newer than this tail.
+void TailStream::await_topic(Instant now) {
+    lookup_.reset();
+    retry_at_ = now + kMissingTopicPollInterval;
+    if (tail_options_.from != StartPosition::end && tail_options_.from != StartPosition::last_n) return;
+    tail_options_.from = StartPosition::lsn;
+    next_lsn_ = Lsn{1};
 }
 
 /// Ends the tail, unless the ID came from the cache and the name may belong to a newer topic.
@@ -423,7 +467,7 @@ void TailStream::run(Instant now) {
     if (check_timeout(now)) return;
     if (now >= retry_at_) retry_at_ = kDistantPast;
     if (now >= avoid_until_) avoid_until_ = kDistantPast;
-    if (!is_open_ && retry_at_ <= now && resolve_topic()) {
+    if (!is_open_ && retry_at_ <= now && resolve_topic(now)) {
         if (ConnectionPool::Link* link = select_link()) open(*link);
     }
     if (!is_open_) return;

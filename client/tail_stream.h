@@ -38,6 +38,9 @@ public:
     Lsn nearest_lsn() const { return nearest_lsn_; }
     Lsn next_lsn() const { return next_lsn_; }           // of the next record to return; 0 if unknown
     uint64_t commit_lsn() const { return commit_lsn_; }  // as of the last frame
+    /// Returns the oldest available LSN if earlier records were trimmed and the start `first`, `last_n` or `time_ms`
+    /// may have included them. Otherwise returns 0. The result is final once the tail has returned a record or ended.
+    Lsn trimmed_before() const { return trimmed_before_; }
     /// Returns true if all received records were consumed and the member last reported no newer ones.
     bool is_caught_up() const { return (is_open_ || finished_) && caught_up_ && queue_.empty(); }
     /// Returns the ID of the tail's topic. Is 0 without a topic, and until a member has confirmed the ID.
@@ -71,7 +74,10 @@ private:
     void on_topic_data(Slice payload, Instant now);
     const char* check_topic_entries(const proto::TopicData& data, ByteView chains, ByteView entries);
     void enqueue(QueuedFrame frame, uint64_t commit_lsn, uint32_t flags, Instant now);
-    bool resolve_topic();
+    bool resolve_topic(Instant now);
+    void await_topic(Instant now);
+    bool is_finding_first() const;
+    void check_start(Lsn start, uint64_t last);
     void on_no_topic();
     void on_end(ByteView payload, Instant now);
     /// Checks that `data` continues at the expected position. Returns a description of the violation, or
@@ -115,7 +121,7 @@ private:
     uint32_t& last_stream_;
     uint32_t stream_ = 0;
     bool is_open_ = false;        // the request was sent on conn_
-    bool was_open_ = false;       // at least once
+    bool was_open_ = false;       // at least once, or a member was reached for a lookup that may wait
     bool has_delivered_ = false;  // next() returned records since the last turn
     bool finished_ = false;
     bool caught_up_ = false;
@@ -129,6 +135,7 @@ private:
     Lsn next_lsn_{};                    // earlier records are skipped; 0 if unknown
     uint64_t commit_lsn_ = 0;
     Lsn nearest_lsn_{};
+    Lsn trimmed_before_{};
     std::optional<Error> failure_, last_error_;
     uint32_t invalid_frames_ = 0;
     Instant progress_at_ = kDistantPast;

@@ -185,6 +185,11 @@ struct TailOptions {
     TopicId topic_id = 0;              // if not 0, read only the topic with this ID, without looking up the name
     bool with_topic_names = false;     // set Record::topic_name in a tail of the entire log
     bool with_deletions = false;       // collect the deletions for TailStream::take_deleted_topics()
+    /// If true, trimmed_before() also works for a tail of one topic that starts at a time. That costs one more read.
+    bool with_trim_check = false;
+    /// With `follow`, whether to wait until a missing `topic` is created. The starts `end` and `last_n` then mean
+    /// position 1. A tail never waits for a `topic_id`, or for a topic that it has already found.
+    bool wait_for_topic = true;
 
     bool has_topic() const { return !topic.empty() || topic_id != 0; }
 };

@@ -208,7 +208,8 @@ private:
 /// acknowledged before the tail started (a linearizable read).
 struct TailOptions {
     /// If true, the tail waits for new records at the end of the log. Once it has reached a member, such a tail also
-    /// waits through outages of any length.
+    /// waits through outages of any length. If `topic` does not exist yet, the tail waits for it, and From::end() and
+    /// From::last() start at its first record.
     bool follow = false;
     /// If set, the tail ends after the record with this LSN, which must not be 0.
     std::optional<Lsn> to = {};
@@ -278,7 +279,8 @@ public:
     /// An error ends the tail. It is returned after all earlier records, and again by every later call:
     /// - `not_found` with Reason::trimmed if a requested record was trimmed;
     /// - `not_found` with Reason::beyond_end if a tail without `follow` starts after the next LSN or position;
-    /// - `not_found` with Reason::no_topic if the topic does not exist or is deleted, even if it is created again;
+    /// - `not_found` with Reason::no_topic if the topic is deleted, even if it is created again, or if a tail without
+    ///   `follow` does not find the topic;
     /// - `not_found` with Reason::unknown_member if no member has the name TailOptions::member;
     /// - `bad_input` if the start position or the options are invalid;
     /// - `damaged` if no member can supply intact records;
@@ -295,6 +297,10 @@ public:
     /// Returns the last position of the topic that a member has reported to this tail. Returns std::nullopt before the
     /// first report, if the topic has never had a record, and for a tail of the entire log. Does not block.
     [[nodiscard]] std::optional<uint64_t> last_position() const;
+    /// Returns the oldest available LSN, or position in the topic, if From::first(), From::last() or From::time()
+    /// started there and earlier records were trimmed. The tail may then lack records of the requested range. The
+    /// result is final once next() has returned a record or the tail has ended. Does not block.
+    [[nodiscard]] std::optional<uint64_t> trimmed_before() const;
 
 private:
     friend class Client;
@@ -317,8 +323,9 @@ struct ConsumeOptions {
     /// If set, is called before each record and every 100 ms while the consumer waits for records. If the function
     /// returns true, consume() saves the cursor and returns successfully.
     std::function<bool()> should_stop = {};
-    /// If set, the consumer reads only this topic, and its cursor belongs to the topic. consume() fails with
-    /// `not_found` and Reason::no_topic if the topic does not exist or is deleted, even if it is created again.
+    /// If set, the consumer reads only this topic, and its cursor belongs to the topic. With `follow`, the
+    /// consumer waits for a topic that does not exist yet. consume() fails with `not_found` and Reason::no_topic if the
+    /// topic is deleted, even if it is created again, or if a consumer without `follow` does not find the topic.
     std::optional<std::string> topic = {};
 };
 
@@ -404,11 +411,20 @@ public:
     /// Fails with `bad_input` if that name is invalid.
     [[nodiscard]] Result<ProducerInfo> open_producer();
 
-    /// Starts reading the log at `from`, without blocking. The Tail reports all errors, including invalid arguments.
-    [[nodiscard]] Tail tail(From from = From::first(), const TailOptions& options = {});
+    /// Starts reading the log at its oldest available record, or `options.topic` at position 1, without blocking. The
+    /// tail of a topic therefore returns the complete history or fails with Reason::trimmed. The Tail reports all
+    /// errors, including invalid arguments.
+    [[nodiscard]] Tail tail(const TailOptions& options = {});
+    /// Starts reading the log at `from`. The Tail reports all errors, including invalid arguments. Does not block,
+    /// except that a tail that follows from From::end() or From::last() waits for a member to report the end, so that
+    /// the tail includes every append that begins after this call.
+    [[nodiscard]] Tail tail(From from, const TailOptions& options = {});
     /// Calls `handler` for each record in order, starting at the cursor `name`, and advances the cursor past the
-    /// records for which `handler` has succeeded. Creates the cursor at the oldest available record if it does not
-    /// exist. Blocks until `options` end the loop or an error occurs. `handler` may use this client.
+    /// records for which `handler` has succeeded. Blocks until `options` end the loop or an error occurs. `handler` may
+    /// use this client.
+    ///
+    /// A missing cursor is created at position 1 of ConsumeOptions::topic, or else at the oldest available record. In
+    /// the latter case, consume() fails with `conflict` if a topic has a cursor with the same name.
     ///
     /// Each record is processed at least once. The cursor is saved at least every 100 records or every second,
     /// whenever the consumer has caught up, and when the loop ends. After a crash, the records since the last save
@@ -488,6 +504,9 @@ public:
     /// Uploads a checkpoint of `size` bytes that covers the records through `upto`. Each call to `read` must fill its
     /// argument with the next bytes of the data, whose hash is `sha256`. `read` must not use this client.
     ///
+    /// A cluster has one series of checkpoints, which all applications and topics share, so only one application per
+    /// cluster can use checkpoints.
+    ///
     /// An earlier upload with the same LSN, size and hash is compared with the data and then resumed. Parts from a
     /// concurrent upload are not compared, so verify the result with get_checkpoint() before trimming.
     ///
@@ -495,7 +514,7 @@ public:
     /// exists, with `damaged` if the earlier upload differs, or with the error of `read`.
     [[nodiscard]] Result<Checkpoint> put_checkpoint(Lsn upto, uint64_t size, const std::array<std::byte, 32>& sha256,
                                                     const std::function<Result<void>(MutableBytes)>& read);
-    /// Returns all checkpoints, oldest first, including incomplete uploads.
+    /// Returns all checkpoints of the cluster, whoever stored them, oldest first, including incomplete uploads.
     [[nodiscard]] Result<std::vector<Checkpoint>> checkpoints();
     /// Downloads a complete checkpoint and passes its bytes to `write` in order. The caller must verify the SHA-256.
     /// Fails with `not_found` if the checkpoint has been dropped, with `damaged` if its data is corrupt, or with the

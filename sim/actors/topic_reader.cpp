@@ -19,6 +19,7 @@ client::TailOptions TopicReader::random_options(Random& random, const std::strin
         random.chance(0.5) ? random.between(1, end) : end + 3 - random.below(std::min(end, uint64_t{30}));
     client::TailOptions options;
     options.topic = name;
+    options.wait_for_topic = false;  // the refusal is checked against the model
     if (random.chance(0.2)) options.topic_id = id;
     options.from = static_cast<StartPosition>(random.between(0, static_cast<uint64_t>(StartPosition::time_ms)));
     if (options.from == StartPosition::lsn) options.value = position;

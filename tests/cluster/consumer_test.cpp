@@ -165,7 +165,8 @@ TEST_F(PublicConsumer, ConsumerOfTopicUsesPositionsAndItsOwnCursor) {
     ASSERT_TRUE(api->trim(Lsn{kRecords + 3}));
     std::string data;
     const auto handler = [&](const Record& record) { data += record.data; };
-    ASSERT_TRUE(api->consume("c", handler, {.follow = false, .topic = "t"}));
+    EXPECT_EQ(api->consume("c", handler, {.follow = false, .topic = "t"}).error().reason, Reason::trimmed);
+    ASSERT_TRUE(api->consume("c", handler, {.follow = false, .skip_trimmed = true, .topic = "t"}));
     EXPECT_EQ(api->cursor("c", "t").value().position, 5u);
     EXPECT_EQ(position(), 7u);
     const Error failure = api->consume("old", handler, {.follow = false, .topic = "t"}).error();
@@ -178,6 +179,81 @@ TEST_F(PublicConsumer, ConsumerOfTopicUsesPositionsAndItsOwnCursor) {
     ASSERT_TRUE(api->advance_cursor("c", "t", 4, 3));
     ASSERT_TRUE(api->delete_cursor("old", "t"));
     EXPECT_EQ(api->cursors("t").value().size(), 1u);
+}
+
+// A shortened history must not look complete, because a conditional append that is based on it would be committed.
+TEST_F(PublicConsumer, TrimmedStartIsReported) {
+    ASSERT_TRUE(api->append("x", {.topic = "gone"}));
+    ASSERT_TRUE(api->append({"a", "b"}, {.topic = "t"}));
+    run_for(seconds(1));
+    ASSERT_TRUE(api->append("c", {.topic = "t"}));
+    EXPECT_EQ(api->tail({.topic = "t"}).next().value().value().data, "a");
+    ASSERT_TRUE(api->trim(Lsn{kRecords + 3}));
+    const auto trimmed_before = [&](From from, const TailOptions& options) {
+        Tail tail = api->tail(from, options);
+        EXPECT_TRUE(tail.next());
+        return tail.trimmed_before().value_or(0);
+    };
+    for (const char* topic : {"t", "gone"})
+        EXPECT_EQ(api->tail({.topic = topic}).next().error().reason, Reason::trimmed);
+    for (const From from : {From::first(), From::last(3), From::time({})}) {
+        EXPECT_EQ(trimmed_before(from, {.topic = "t"}), 2u);
+        EXPECT_EQ(trimmed_before(from, {.topic = "gone"}), 2u);
+        EXPECT_EQ(trimmed_before(from, {}), kRecords + 3);
+    }
+    for (const From from : {From::end(), From::last(2), From::time(api->tail(From::last(1)).begin()->time)}) {
+        EXPECT_EQ(trimmed_before(from, {.topic = "t"}), 0u);
+        EXPECT_EQ(trimmed_before(from, {}), 0u);
+    }
+    EXPECT_EQ(api->tail().next().value().value().data, "b");
+}
+
+TEST_F(PublicConsumer, ConsumerThatOmitsItsTopicIsRefused) {
+    ASSERT_TRUE(api->append("a", {.topic = "t"}));
+    ASSERT_TRUE(api->set_cursor("c", "t", 1));
+    EXPECT_EQ(consume().error().code, Errc::conflict);
+    EXPECT_EQ(api->cursors().value().size(), 1u);
+    ASSERT_TRUE(api->set_cursor("c", Lsn{kRecords}));
+    EXPECT_TRUE(consume());
+}
+
+TEST_F(PublicConsumer, FollowingTailWaitsForItsTopicButNotForASuccessor) {
+    std::vector<Tail> tails;
+    for (const From from : {From::first(), From::end(), From::last(1), From::time({})})
+        tails.push_back(api->tail(from, {.follow = true, .topic = "t"}));
+    EXPECT_FALSE(tails[0].next(std::chrono::seconds(30)).value());  // longer than the client's timeout
+    ASSERT_TRUE(api->append({"a", "b"}, {.topic = "t"}));
+    for (Tail& tail : tails)
+        for (const char* data : {"a", "b"}) EXPECT_EQ(tail.next(std::chrono::seconds(2)).value().value().data, data);
+    ASSERT_TRUE(api->delete_topics({"t"}));
+    ASSERT_TRUE(api->append({"new", "new", "new"}, {.topic = "t"}));
+    for (Tail& tail : tails) EXPECT_EQ(tail.next(std::chrono::seconds(2)).error().reason, Reason::no_topic);
+}
+
+TEST_F(PublicConsumer, FollowingConsumerWaitsForItsTopic) {
+    std::string data;
+    const auto handler = [&](const Record& record) { data += record.data; };
+    int polls = 0;
+    EXPECT_TRUE(api->consume("c", handler, {.should_stop = [&] { return ++polls == 3; }, .topic = "t"}));
+    const auto should_stop = [&] {
+        if (++polls == 200) static_cast<void>(api->append({"a", "b"}, {.topic = "t"}));
+        return data.size() == 2 || polls == 300;
+    };
+    EXPECT_TRUE(api->consume("c", handler, {.should_stop = should_stop, .topic = "t"}));
+    EXPECT_EQ(data, "ab");
+    EXPECT_EQ(api->consume("c", handler, {.follow = false, .topic = "u"}).error().reason, Reason::no_topic);
+}
+
+TEST_F(PublicConsumer, FollowingTailIncludesEveryLaterAppend) {
+    client::Client other(std::make_unique<sim::SimRunner>(*this, 171),
+                         {.endpoints = {cluster.names().front() + ":7002"}});
+    for (const From from : {From::end(), From::last(0)}) {
+        run_for(seconds(1));  // every member learns of the last commit
+        Tail tail = api->tail(from, {.follow = true});
+        const Lsn lsn = other.append("x").first_lsn;
+        run_for(seconds(1));
+        EXPECT_EQ(tail.next(std::chrono::seconds(2)).value().value().lsn, lsn);
+    }
 }
 
 // A consumer that looked up the name again would move the new topic's cursor past records that it has not read.
