@@ -72,6 +72,10 @@ $ curl -X PUT 'URL/v1/cursors/billing?topic=orders&position=2'
 - `expect_position` is not affected by appends to other topics. The value 1 requires the topic to be empty or missing.
 - A gateway queries the leader for the ID of a topic that it has not used recently, even for a `local` read.
 - Deleting a topic requires `admin` in the gateway's own certificate too.
+- To read a topic's complete history, pass `from=1`, which fails with 410 if records were [trimmed](#trimmed-records).
+- A read that follows a missing topic returns 200 without `Raftd-Topic-Id` and waits for the topic, unless it has a
+  `topic_id`. `last` and `from=end` then start at position 1. Any other read of a missing topic fails with 404.
+- Each [Kafka partition](kafka.md#how-kafka-maps-to-raftd) is a topic, so `topic=t` selects only partition 0.
 
 **A name that is deleted and created again is a new topic**, with a new ID and positions that start at 1. To stay with
 one topic, pass its ID as `topic_id`. The ID is in the response to an append and in the `Raftd-Topic-Id` header of a
@@ -86,6 +90,13 @@ read. Once that topic is deleted, an append fails with 404 `no_topic`, and any o
   selects the topic.
 - If the outcome of a deletion without `topic_id` is unknown, the status is 424. Send the request in `resolve`, which
   returns 204, or 409 if the topic is already deleted.
+
+## Trimmed records
+
+A read from a trimmed LSN or position fails with 410. A read with `from=first`, `last` or a time returns the records
+that are left. If such a read reaches back to the oldest available record and earlier records were trimmed, the header
+`Raftd-Trimmed-Before` gives the LSN or position of that record. The event stream of a topic then also begins with an
+event named `trimmed`, whose data is `{"schema":1,"first_position":N}`.
 
 ## Binary records
 
@@ -105,6 +116,7 @@ To append binary data, send the bytes unchanged as the body, or use `format=leng
 ## Checkpoints
 
 To restore an application's state, download `/v1/checkpoints/latest` and then read the records from `Raftd-Upto` + 1.
+**A cluster has one series of checkpoints**, so only one application per cluster can use them.
 
 An upload returns 200 only after the gateway has read the checkpoint back and verified its SHA-256. If you get no
 response or a 504, repeat the request, which resumes the upload. The status is 409 `conflict` if another checkpoint for

@@ -43,6 +43,8 @@ const std::map<int, std::string_view> kErrorDescriptions{
 const std::map<std::string_view, std::string_view> kHeaderDescriptions{
     {"Raftd-Cluster", "The first eight digits of the ID of the cluster to which the LSNs belong."},
     {"Raftd-Count", "The number of records in the complete response. Absent when following the log."},
+    {"Raftd-Trimmed-Before",
+     "The oldest available LSN or position. Present only if the read starts there and earlier records were trimmed."},
     {"Raftd-Lsn", "The record's LSN."},
     {"Raftd-Topic-Id", "The ID of the topic to which the records belong. Absent without a topic."},
     {"Raftd-Position", "The record's position in its topic. Absent without a topic."},

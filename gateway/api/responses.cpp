@@ -347,7 +347,7 @@ const std::vector<OperationSchema> kOperationSchemas{
        R"({"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
 {"schema":1,"lsn":2,"timestamp_ms":1795168800250,"data_base64":"/wD+"}
 )",
-       {kClusterHeader, "Raftd-Count", "Raftd-Topic-Id"}},
+       {kClusterHeader, "Raftd-Count", "Raftd-Topic-Id", "Raftd-Trimmed-Before"}},
       {200,
        kEventStreamType,
        "With `Accept: text/event-stream`, each event is one record.",

@@ -194,7 +194,7 @@ const std::vector<Route> kRoutes{
      Operation::list_checkpoints,
      Permission::read,
      "Lists all checkpoints, oldest first, including incomplete uploads. A checkpoint is an application's state as of "
-     "an LSN, stored in the cluster.",
+     "an LSN, stored in the cluster. All applications and topics share one series of checkpoints.",
      {},
      "URL/v1/checkpoints"},
     {"PUT",

@@ -1,7 +1,8 @@
 // Serves one record, a range of records, or the log or a topic as it grows.
 //
 // The response headers wait for the first record or for confirmation that there is none, so that an early
-// failure still gets a status. After that, a response ends normally only if it is complete.
+// failure still gets a status. After that, a response ends normally only if it is complete. A reader that follows a
+// missing topic gets its headers at once, and then waits for the topic.
 //
 // A reader's position is a record number and how many bytes of that record's encoding remain to be sent. A reader can
 // therefore release all of its buffers at any time and fetch the records again later. That keeps memory bounded
@@ -31,6 +32,9 @@ constexpr Duration kTimeSlice = milliseconds(100), kStallTimeout = seconds(1);
 /// An idle tail of a topic does not report the log's progress. If TailFanout rejects such a tail, the reader opens a
 /// new one after this time.
 constexpr Duration kResubscribeDelay = milliseconds(250);
+/// A reader that waits for its topic awaits this ID, which no record has. The gateway wakes all such readers together
+/// once per second, so their lookups share requests to the leader.
+constexpr TopicId kFutureTopic = UINT64_MAX;
 
 class ReadHandler final : public RequestHandler {
 public:
@@ -59,10 +63,11 @@ public:
             }
             topic_.require_id(query_.tail.topic_id);
         }
-        if (!has_begun_ && !tail_) {
-            if (const auto http_error = topic_.resolve(now)) return respond_error(*http_error);
+        if (is_awaiting_topic_ || (!has_begun_ && !tail_)) {
+            if (const auto http_error = topic_.resolve(now)) return handle_lookup_error(*http_error, now);
             if (!topic_.is_resolved()) return false;
             query_.set_source(cluster_, topic_.id());
+            if (is_awaiting_topic_) on_topic_created(now);
         }
         if (channel_) read_channel(now);
         if (!channel_ && read_tail(now)) return true;
@@ -87,10 +92,12 @@ public:
 
     bool is_unbounded_stream() const override { return query_.tail.follow; }
     std::optional<TopicId> awaited_topic() const override {
+        if (is_awaiting_topic_ && topic_.deadline() == kNever) return kFutureTopic;
         const bool is_waiting = channel_ && channel_->can_serve(awaited_lsn()) && !channel_->has_record(awaited_lsn());
         return is_waiting ? std::optional(topic_.id()) : std::nullopt;
     }
     Instant deadline() const override {
+        if (is_awaiting_topic_) return topic_.deadline();
         if (!has_begun_) return topic_.deadline() != kNever ? topic_.deadline() : headers_deadline_;
         return std::min(ran_at_ + LeaderProbe::kInterval / 2, tail_ ? release_at() : kNever);
     }
@@ -101,6 +108,35 @@ private:
     bool is_blocked() const { return context_.http.queued_bytes(id_) > 0; }
     Lsn awaited_lsn() const { return next_lsn_ != Lsn{} ? next_lsn_ : log_end_; }
     Lsn number_of(const client::Record& record) const { return query_.record_format.number_of(record); }
+
+    /// Returns true if the response has ended, and false if the reader waits for its topic to be created.
+    bool handle_lookup_error(const HttpError& http_error, Instant now) {
+        if (http_error.error.reason != Reason::no_topic || !query_.tail.follow || topic_.required_id() != 0) {
+            if (!has_begun_) return respond_error(http_error);
+            context_.http.abort_response(id_);
+            return true;
+        }
+        if (!std::exchange(is_awaiting_topic_, true)) {
+            const std::string event_id = query_.start_in_future_topic();
+            begin_response(now);
+            if (is_event_stream())
+                context_.http.send_body(id_, ": waiting for topic " + topic_.name() + "\n" +
+                                                 (event_id.empty() ? "" : "id: " + event_id + "\n") + "\n");
+        }
+        if (now >= heartbeat_at_) send_heartbeat(now);
+        return false;
+    }
+
+    /// Ends the wait for the topic. The event ID keeps a reconnecting client from continuing in a newer topic.
+    void on_topic_created(Instant now) {
+        is_awaiting_topic_ = false;
+        progress_at_ = now;
+        if (!is_event_stream()) return;
+        const client::TailOptions& start = query_.tail;
+        send_id(start.from == StartPosition::lsn
+                    ? std::to_string(start.value - 1)
+                    : "@" + std::to_string(start.from == StartPosition::time_ms ? start.value : 0));
+    }
 
     /// Reads through the reader's own tail. Returns true if the response has ended.
     bool read_tail(Instant now) {
@@ -149,6 +185,7 @@ private:
             options.topic = topic_.name();
             options.topic_id = topic_.id();
         }
+        options.with_trim_check = !has_begun_ && !is_finding_end();
         options.with_topic_names = !query_.is_single && query_.record_format.kind != FormatKind::framed;
         const bool is_short = query_.count == 1 || is_finding_end();
         options.window_bytes = is_short || !usage_.has_headroom(kDownload) ? kSmallTailWindowBytes : kTailWindowBytes;
@@ -338,12 +375,17 @@ private:
         io::HttpResponse response_head{
             200, {{"Content-Type", type}, {"Cache-Control", "no-store"}, {"X-Content-Type-Options", "nosniff"}}};
         if (topic_.id() != 0) response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(topic_.id()));
+        const uint64_t first = tail_ ? raw(context_.session.tail(*tail_).trimmed_before()) : 0;
+        if (first != 0) response_head.headers.emplace_back("Raftd-Trimmed-Before", std::to_string(first));
         // Some proxies turn an aborted response into a normal end. The count reveals that truncation, too.
         if (query_.tail.follow)
             response_head.headers.emplace_back("X-Accel-Buffering", "no");
         else
             response_head.headers.emplace_back("Raftd-Count", std::to_string(query_.count));
         send_headers(response_head, now);
+        if (first != 0 && is_event_stream() && topic_.id() != 0)  // an EventSource cannot read headers
+            context_.http.send_body(
+                id_, "event: trimmed\ndata: " + view::Json::object().add("first_position", first).to_line() + "\n");
     }
 
     void send_headers(const io::HttpResponse& response_head, Instant now) {
@@ -425,6 +467,7 @@ private:
     uint64_t last_lsn_ = kUnbounded;  // the last LSN of the range
     Lsn log_end_{};                   // the LSN after the log's last record, when the reader last caught up
     bool has_begun_ = false;
+    bool is_awaiting_topic_ = false;  // the response has begun, but the topic does not exist yet
 
     std::optional<client::TailId> tail_;
     uint64_t tail_bytes_ = 0;  // reserved for tail_

@@ -122,6 +122,13 @@ std::string ReadQuery::retry_id(int64_t now_ms) const {
     return std::string(kAnyClusterPrefix) + std::to_string(start_ms) + id_suffix(count);
 }
 
+std::string ReadQuery::start_in_future_topic() {
+    if (tail.from != StartPosition::end && tail.from != StartPosition::last_n) return {};
+    tail.from = StartPosition::lsn;
+    tail.value = 1;
+    return std::string(kAnyClusterPrefix) + "0" + id_suffix(count);
+}
+
 void ReadQuery::set_source(const std::string& cluster, TopicId topic) {
     record_format.topic = tail.topic_id = topic;
     if (record_format.kind == FormatKind::event_stream)

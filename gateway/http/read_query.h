@@ -32,6 +32,10 @@ struct ReadQuery {
     /// records. The ID is valid in every cluster. Returns an empty string for any other start.
     std::string retry_id(int64_t now_ms) const;
 
+    /// Makes a relative start include all records of a topic that does not exist yet. Returns the event ID with which a
+    /// reconnecting client keeps that start, or an empty string if the start has not changed.
+    std::string start_in_future_topic();
+
     RecordFormat record_format;
     client::TailOptions tail;
     bool is_single = false;                           // the request is for the bytes of one record

@@ -262,8 +262,44 @@ TEST_F(SimGatewayTopics, DeletionEndsReadersAtAnyMoment) {
         other.send("DELETE", "/v1/topics/" + name);
         run_for(microseconds(static_cast<int64_t>(chance.below(12'000))));
         if (reader == nullptr) reader = &gate.send("GET", target);
-        ASSERT_TRUE(gate.wait(*reader).aborted || reader->status == 404) << "round " << round;
+        // A reader that has not found the topic waits for the next one.
+        run_until([&] { return reader->aborted || (reader->begun && reader->header("Raftd-Topic-Id").empty()); },
+                  seconds(20));
+        ASSERT_EQ(reader->status, 200) << "round " << round;
     }
+}
+
+TEST_F(SimGatewayTopics, FollowersWaitForTheirTopic) {
+    const auto stream = [&](const std::string& id) -> const FakeResponse& {
+        io::HttpHeaders headers{{"accept", "text/event-stream"}};
+        if (!id.empty()) headers.emplace_back("last-event-id", id);
+        return gate.send("GET", "/v1/records?topic=t&from=end", {}, std::move(headers));
+    };
+    const auto last_id = [](const FakeResponse& response) {
+        const size_t at = response.body.rfind("id: ") + 4;
+        return response.body.substr(at, response.body.find('\n', at) - at);
+    };
+    std::vector<const FakeResponse*> readers;
+    for (const std::string start : {"", "&from=end", "&last=1", "&from=first", "&from=1", "&from=-1h"})
+        readers.push_back(&gate.send("GET", "/v1/records?topic=t&follow&format=raw" + start));
+    const FakeResponse& events = stream("");
+    EXPECT_EQ(outcome(gate.get("/v1/records?topic=t")), "404 no_topic");
+    EXPECT_EQ(outcome(gate.get("/v1/records?topic=t&follow&topic_id=1024")), "409 no_topic");
+    run_for(seconds(20));
+    ASSERT_FALSE(events.is_finished()) << events.body;
+    EXPECT_TRUE(events.body.ends_with(":\n\n")) << "no heartbeat: " << events.body;
+    EXPECT_EQ(other.count_tails(), 0);
+    const std::string waiting_id = last_id(events);
+    other.call("PUT", "/v1/topics/t");
+    run_until([&] { return last_id(events) != waiting_id; }, seconds(2));
+    const std::string found_id = last_id(events);
+    other.append("topic=t&format=lines", "a\nb\n");
+    for (const FakeResponse* reader : readers) run_until([&] { return reader->body == "ab"; }, seconds(2));
+    for (const FakeResponse* reader : {&events, &stream(waiting_id), &stream(found_id)})
+        run_until([&] { return reader->value("data") == "a"; }, seconds(2));
+    other.recreate("t", "new");
+    for (const FakeResponse* reader : readers) EXPECT_TRUE(gate.wait(*reader).aborted);
+    EXPECT_EQ(outcome(gate.wait(stream(found_id))), "409 no_topic");
 }
 
 TEST_F(SimGatewayTopics, AStreamNeverResumesInANewTopic) {

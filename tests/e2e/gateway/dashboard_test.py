@@ -178,6 +178,11 @@ class Dashboard(unittest.TestCase):
         browser.wait("document.getElementById('trouble').textContent === 'Topic mail was deleted.'", "a notice")
         browser.wait(f"{RECORDS}[0] === 'plain'", "the entire log")
 
+        browser.run("location.hash = '#topic=later'")
+        browser.wait("document.getElementById('trouble').textContent.startsWith('Waiting for topic later')", "a notice")
+        send("POST", "/v1/records?topic=later", b"first")
+        wait_for_rows("records", [0, 4], [["1", "first"]])
+
     def test_escapes_records_and_makes_no_third_party_requests(self):
         browser = self.browser
         self.cluster.run("append", MARKUP, "a\u202eb\x1b[31m")
