@@ -4,9 +4,11 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <utility>
 
 #include "base/format.h"
 #include "cli/cluster/observe.h"
+#include "cli/framework/deadline.h"
 #include "view/diagnosis.h"
 
 namespace raftd::cli {
@@ -49,10 +51,17 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
     ClusterConnection connection{std::move(*cluster), std::move(*client), requirement};
     // Wait in short steps so that Ctrl-C is noticed. A member that is down does not delay the others.
     Instant deadline = connection.client.now() + context.timeout;
-    for (;;) {
+    for (bool has_noted_wait = false;;) {
         auto result = connection.client.connect(milliseconds(100));
         if (result) break;
-        if (!is_interrupted() && !connection.client.has_fatal_error() && connection.client.now() < deadline) continue;
+        const bool has_time = !is_interrupted() && connection.client.now() < deadline;
+        if (has_time && !connection.client.has_fatal_error()) continue;
+        if (has_time && requirement == Requirement::starting_member && result.error().code == Errc::unreachable) {
+            if (!std::exchange(has_noted_wait, true))
+                print_note(context, "no member is running; waiting until --timeout for one to start");
+            sleep_interruptibly(milliseconds(100));
+            continue;
+        }
         Error failure = result.error();
         failure.hint = connect_error_hint(connection.cluster, failure);
         return fail_with_cluster(context, connection, failure, "no member of the cluster responded: ");

@@ -9,8 +9,12 @@
 
 namespace raftd::cli {
 
-/// Whether a command can work with any reachable member or needs a leader.
-enum class Requirement : uint8_t { member, leader };
+/// What a command needs from the cluster.
+enum class Requirement : uint8_t {
+    member,
+    leader,
+    starting_member,  // any member; if none is running, waits until the timeout for one to start
+};
 /// A connected client and the cluster that it is connected to.
 struct ClusterConnection {
     LocatedCluster cluster;

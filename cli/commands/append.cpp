@@ -73,7 +73,7 @@ public:
 
     ExitCode run() {
         // Look up the topic first, so that a mistake neither waits for input nor fences another producer.
-        if (auto found = find_scope(client_, options_.topic, options_.topic_id))
+        if (auto found = find_scope(context_, client_, options_.topic, options_.topic_id))
             scope_ = *found;
         else if (found.error().reason != Reason::no_topic || options_.expect_position > 1 || options_.topic_id)
             return fail_with_cluster(context_, connection_, found.error(), "nothing was appended: ");

@@ -302,7 +302,7 @@ void add_checkpoint(Command& raftctl) {
                                 .examples = "raftctl checkpoint put state.bin --upto 1042 --trim --yes\n"
                                             "raftctl checkpoint get state.bin"});
     Command& put = checkpoint.add_subcommand({.name = "put",
-                                              .summary = "store FILE as the application's state as of the given LSN",
+                                              .summary = "store FILE in the cluster's only series of checkpoints",
                                               .examples = "raftctl checkpoint put state.bin --upto 1042\n"
                                                           "raftctl checkpoint put state.bin --upto 1042 --trim --yes"});
     CheckpointOptions& options = put.set_handler(checkpoint_put);
@@ -313,7 +313,7 @@ void add_checkpoint(Command& raftctl) {
     put.add_confirm_flags(options.confirm);
     Command& get =
         checkpoint.add_subcommand({.name = "get",
-                                   .summary = "download the newest checkpoint",
+                                   .summary = "download the cluster's newest checkpoint",
                                    .examples = "raftctl checkpoint get state.bin\nraftctl checkpoint get > state.bin"});
     CheckpointOptions& get_options = get.set_handler(checkpoint_get, {.file = "-"});
     get.add_string("FILE", get_options.file, "file to create; default or `-`: standard output");

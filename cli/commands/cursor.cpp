@@ -76,7 +76,7 @@ std::string format_hold(const client::Cursor& cursor) {
 
 Result<ExitCode> cursor_list(const Context& context, const CursorOptions& options) {
     TRY(connection, connect(context));
-    const auto scope = find_scope(connection.client, options.topic);
+    const auto scope = find_scope(context, connection.client, options.topic);
     auto cursors = scope ? list_with_lag(connection.client, scope->id) : scope.error();
     if (!cursors) return fail_with_cluster(context, connection, cursors.error());
     std::string text;
@@ -107,7 +107,7 @@ Result<ExitCode> cursor_list(const Context& context, const CursorOptions& option
 
 Result<ExitCode> cursor_get(const Context& context, const CursorOptions& options) {
     TRY(connection, connect(context));
-    const auto scope = find_scope(connection.client, options.topic);
+    const auto scope = find_scope(context, connection.client, options.topic);
     auto cursor = scope ? connection.client.cursor(options.name, scope->id) : scope.error();
     if (!cursor) return fail_with_cluster(context, connection, cursor.error());
     if (context.output == Output::text)
@@ -150,7 +150,7 @@ Result<ExitCode> cursor_set_in_topic(const Context& context, const CursorOptions
                      "the cursor of a topic cannot have a hold, because retention applies to the entire log",
                      "set the hold on a cursor without --topic");
     TRY(connection, connect(context));
-    const auto scope = find_scope(connection.client, options.topic, options.topic_id);
+    const auto scope = find_scope(context, connection.client, options.topic, options.topic_id);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
     const auto previous = connection.client.cursor(options.name, scope->id);
     if (options.confirm.dry_run) report_skipped(context, options, previous);
@@ -162,6 +162,14 @@ Result<ExitCode> cursor_set_in_topic(const Context& context, const CursorOptions
     report_skipped(context, options, previous);
     if (context.output != Output::text) print_json(cursor_to_brief_json(cursor));
     return finish_output(ExitCode::success);
+}
+
+/// Warns if a topic has a cursor called `name`, which the user may have meant instead of a new cursor of the log.
+void warn_of_topic_cursor(const Context& context, client::Client& client, const std::string& name) {
+    if (const auto topic = client::find_topic_of_cursor(client, name); topic && !topic->empty())
+        print_note(context, fmt::format("warning: created cursor {} for the entire log; the cursor with that name in "
+                                        "topic {} has not moved, because that requires --topic",
+                                        escape_unprintable(name), *topic));
 }
 
 Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options) {
@@ -185,6 +193,7 @@ Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options
     const auto expected = options.expect_lsn ? std::optional(Lsn{*options.expect_lsn}) : std::nullopt;
     auto result = connection.client.set_cursor(cursor, expected);
     if (result) report_skipped(context, options, previous);
+    if (result && !previous) warn_of_topic_cursor(context, connection.client, cursor.name);
     if (result && previous && previous->hold && !cursor.hold)
         print_note(context, fmt::format("{} no longer holds the records starting at LSN {}; use --hold to keep them",
                                         cursor.name, previous->lsn));
@@ -206,7 +215,7 @@ Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options
 
 Result<ExitCode> cursor_delete(const Context& context, const CursorOptions& options) {
     TRY(connection, connect(context));
-    const auto scope = find_scope(connection.client, options.topic);
+    const auto scope = find_scope(context, connection.client, options.topic);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
     auto loss = scope->is_topic() ? std::string() : preview_hold_release(connection.client, options.name, {});
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;

@@ -67,7 +67,7 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
     TRY(max_lag, parse_max_lag_ms(options.max_lag, options.local, false));
     TRY(connection, connect(context, {}, options.local ? Requirement::member : Requirement::leader));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
-    const auto scope = find_scope(connection.client, options.topic);
+    const auto scope = find_scope(context, connection.client, options.topic);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
     client::TailOptions tail_options;
     scope->apply_to(tail_options);

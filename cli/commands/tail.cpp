@@ -10,6 +10,7 @@
 #include "cli/records/exec_consumer.h"
 #include "cli/records/read_options.h"
 #include "client/asio_runner.h"
+#include "client/locate.h"
 #include "view/position.h"
 
 namespace raftd::cli {
@@ -169,6 +170,33 @@ Result<void> resolve_range_end(client::Client& client, TailRange& range, bool lo
     return {};
 }
 
+/// Looks up the topic of `range`. With -f, waits for a missing topic and then starts at its first record. Returns false
+/// if the wait was interrupted or standard output was closed.
+Result<bool> resolve_range_scope(const Context& context, const TailOptions& options, client::Client& client,
+                                 TailRange& range) {
+    const auto should_stop = [&] {
+        return options.exec.empty() ? !sleep_while_following(milliseconds(1)) : is_interrupted();
+    };
+    auto scope = find_scope(context, client, options.topic);
+    for (bool has_noted = false; !scope && scope.error().reason == Reason::no_topic && options.follow;
+         has_noted = true) {
+        if (!has_noted)
+            print_note(context, fmt::format("{}; waiting for it ({})", scope.error().message, scope.error().hint));
+        TRY(exists, client::wait_for_topic(client, options.topic, should_stop));
+        if (!exists) return false;
+        if (range.tail.from == client::StartPosition::end || range.tail.from == client::StartPosition::last_n) {
+            range.tail.from = client::StartPosition::lsn;
+            range.tail.value = 1;
+            range.counts_back_from_to = false;
+        }
+        scope = find_scope(context, client, options.topic);
+    }
+    if (!scope) return scope.error();
+    range.scope = *scope;
+    scope->apply_to(range.tail);
+    return true;
+}
+
 class TailCommand {
 public:
     /// `committer` manages the cursor given by --cursor, and is null if there is no cursor.
@@ -183,12 +211,14 @@ public:
           escape_(::isatty(STDOUT_FILENO) != 0) {}
 
     ExitCode run() {
+        range_.tail.with_trim_check = true;
         if (context_.output == Output::json) output_ = "{\"schema\":1,\"records\":[";
         std::optional<client::Tail> tail(client_.tail(range_.tail));
         is_done_ = range_.count == 0;
         while (!is_done_) {
             client::Record records[512];
             size_t count = tail->next(records, Duration{});
+            if (auto checked = check_start(*tail); !checked) return fail_run(checked.error());
             on_records({records, count});
             if (is_done_) break;
             if (count > 0) continue;
@@ -198,7 +228,11 @@ public:
             if (tail->has_ended()) {
                 auto failure = tail->failure();
                 if (failure && failure->reason == Reason::no_topic) return fail_run(*failure);
-                if (!failure || is_at_end(*failure, *tail)) break;
+                if (!failure || is_at_end(*failure, *tail)) {
+                    if (failure && failure->reason == Reason::trimmed)
+                        print_note(context_, "warning: " + failure->message);
+                    break;
+                }
                 if (!skip_trimmed_records(*failure, tail->nearest_lsn())) return fail_tail(*failure, *tail);
                 tail.reset();
                 tail.emplace(client_.tail(range_.tail));
@@ -215,6 +249,27 @@ public:
     }
 
 private:
+    /// Returns true if a trimmed start is an error. `first` means whatever is left, and so does -n without a topic.
+    bool is_strict() const {
+        return options_.strict && options_.from != "first" && (range_.scope.is_topic() || !options_.from.empty());
+    }
+
+    /// Warns once, or fails with --strict, if the range may start before the oldest available record. A log with a
+    /// retention policy is always trimmed, so a read without a topic is silent unless it names a number or a time.
+    Result<void> check_start(const client::Tail& tail) {
+        const Lsn first = tail.trimmed_before();
+        if (first == Lsn{} || std::exchange(has_checked_start_, true)) return {};
+        const bool wants_rest = options_.from == "first" || options_.lines == "all" || committer_ != nullptr ||
+                                (options_.from.empty() && options_.lines.empty() && options_.to.empty());
+        if (wants_rest && !range_.scope.is_topic()) return {};
+        const std::string message = fmt::format("the records before {} {} were trimmed", range_.scope.unit(), first);
+        if (is_strict())
+            return error(Errc::not_found, Reason::trimmed, message,
+                         fmt::format("raftctl tail{} --from {}", range_.scope.flag(), first));
+        print_note(context_, "warning: " + message);
+        return {};
+    }
+
     /// Prints a note, at most once, when following from an LSN beyond the end of the log. Otherwise, the
     /// command would appear to hang.
     void note_if_waiting(const client::Tail& tail) {
@@ -328,14 +383,11 @@ private:
         bool is_trimmed = failure.code == Errc::not_found && raw(first) > 0 &&
                           range_.tail.from != client::StartPosition::first &&
                           !(range_.tail.from == client::StartPosition::lsn && range_.tail.value > raw(first));
-        const bool can_skip = committer_ != nullptr
-                                  ? failure.reason == Reason::trimmed && options_.skip_trimmed
-                                  : is_trimmed && (!options_.strict || range_.counts_back_from_to) && printed_ == 0;
+        const bool can_skip = committer_ != nullptr ? failure.reason == Reason::trimmed && options_.skip_trimmed
+                                                    : is_trimmed && !is_strict() && printed_ == 0;
         if (!can_skip) return false;
         if (range_.tail.to && *range_.tail.to < first) return false;
-        if (!range_.counts_back_from_to)
-            print_note(context_,
-                       fmt::format("warning: {}; starting from that {}", failure.message, range_.scope.unit()));
+        print_note(context_, fmt::format("warning: {}; starting from that {}", failure.message, range_.scope.unit()));
         range_.tail.from = client::StartPosition::lsn;
         range_.tail.value = raw(first);
         has_skipped_ = true;
@@ -366,11 +418,12 @@ private:
     std::string output_;
     uint64_t printed_ = 0;
     Lsn last_printed_{};
-    bool is_done_ = false;         // no more records will be printed
-    bool has_written_ = false;     // some output has been written to stdout
-    bool output_closed_ = false;   // a write to stdout has failed
-    bool has_skipped_ = false;     // the start of the range was moved past trimmed records
-    bool has_noted_wait_ = false;  // note_if_waiting() has made its check
+    bool is_done_ = false;            // no more records will be printed
+    bool has_written_ = false;        // some output has been written to stdout
+    bool output_closed_ = false;      // a write to stdout has failed
+    bool has_skipped_ = false;        // the start of the range was moved past trimmed records
+    bool has_noted_wait_ = false;     // note_if_waiting() has made its check
+    bool has_checked_start_ = false;  // check_start() has seen a trimmed start
 };
 
 Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
@@ -379,20 +432,22 @@ Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
     client::ClientOptions session;
     bool can_cancel = true;  // becomes false, because the cursor must still be committed after Ctrl-C
     session.should_cancel = [&can_cancel] { return can_cancel && is_interrupted(); };
-    TRY(connection, connect(context, session, range.tail.linearizable ? Requirement::leader : Requirement::member));
+    const Requirement requirement = options.follow  ? Requirement::starting_member
+                                    : options.local ? Requirement::member
+                                                    : Requirement::leader;
+    TRY(connection, connect(context, session, requirement));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
-    const auto scope = find_scope(connection.client, options.topic);
-    if (!scope) return fail_with_cluster(context, connection, scope.error());
+    const auto has_scope = resolve_range_scope(context, options, connection.client, range);
+    if (!has_scope) return fail_with_cluster(context, connection, has_scope.error());
+    if (!*has_scope) return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);
     can_cancel = false;
-    range.scope = *scope;
-    scope->apply_to(range.tail);
     if (range.counts_back_from_to || (options.follow && !options.to.empty())) {
         auto resolved = resolve_range_end(connection.client, range, options.local);
         if (!resolved) return fail_with_cluster(context, connection, resolved.error());
     }
     if (!options.exec.empty())
         return run_exec_consumer(context, connection,
-                                 {.scope = *scope,
+                                 {.scope = range.scope,
                                   .cursor = options.cursor,
                                   .command = options.exec,
                                   .follow = options.follow,
@@ -402,15 +457,13 @@ Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
                                   .count = range.count});
     std::optional<CursorCommitter> committer;
     if (!options.cursor.empty()) {
-        committer.emplace(connection.client, *scope, options.cursor, options.commit);
+        committer.emplace(connection.client, range.scope, options.cursor, options.commit);
         auto start = committer->load_position();
+        const bool is_new = start && *start == Lsn{};
+        if (is_new) start = start_new_cursor(context, connection.client, range.scope, options.cursor);
         if (!start) return fail_with_cluster(context, connection, start.error());
-        // Tell the user, because if the cursor was deleted or lost in a restore, all records are delivered
-        // again.
-        if (*start == Lsn{})
-            print_note(context, fmt::format("cursor {} does not exist; creating it at the first record",
-                                            escape_unprintable(options.cursor)));
-        range.tail.from = *start == Lsn{} ? client::StartPosition::first : client::StartPosition::lsn;
+        // A concurrent trim must not fail a new consumer of the entire log.
+        range.tail.from = is_new && !range.scope.is_topic() ? client::StartPosition::first : client::StartPosition::lsn;
         range.tail.value = raw(*start);
     }
     return TailCommand(context, options, connection, range, committer ? &*committer : nullptr).run();
@@ -425,7 +478,8 @@ void add_tail(Command& raftctl) {
                                                .examples = "raftctl tail -f\nraftctl tail -n all --with-lsn"});
     TailOptions& options = command.set_handler(run_tail);
     command.add_string("-n,--lines N", options.lines, "number of records to show, or `all`; default 10");
-    command.add_flag("-f,--follow", options.follow, "print new records as they arrive");
+    command.add_flag("-f,--follow", options.follow,
+                     "print new records as they arrive; waits for a --topic that does not exist yet");
     Flag topic =
         add_topic_flag(command, options.topic,
                        "read only this topic; --from, --to and --cursor then use its positions instead of LSNs");

@@ -19,9 +19,8 @@ public:
     CursorCommitter(client::Client& client, TopicScope scope, std::string name, bool should_commit)
         : client_(client), scope_(std::move(scope)), name_(std::move(name)), should_commit_(should_commit) {}
 
-    /// Returns the cursor's log sequence number (LSN). If the cursor does not exist, returns 0 (start at the
-    /// oldest record) when committing is enabled, and otherwise a `not_found` error. Also returns errors from
-    /// the client.
+    /// Returns the cursor's log sequence number (LSN). If the cursor does not exist, returns 0 when committing is
+    /// enabled, and otherwise a `not_found` error. Also returns errors from the client.
     Result<Lsn> load_position();
     /// Notes that the records through `last` were written to standard output, adding `bytes` bytes of output.
     void on_written(Lsn last, uint64_t bytes);

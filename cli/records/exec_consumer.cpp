@@ -34,10 +34,8 @@ private:
             cursor_ = *cursor;
             next_ = cursor_.lsn = client::next_to_read(*cursor);
         } else if (cursor.error().code == Errc::not_found) {
-            TRY(first, client::find_first_available(client_, scope_));
+            TRY(first, start_new_cursor(context_, client_, scope_, options_.cursor));
             next_ = first;
-            print_note(context_, fmt::format("cursor {} does not exist; creating it at the first record",
-                                             escape_unprintable(options_.cursor)));
         } else {
             return cursor.error();
         }
@@ -167,6 +165,17 @@ ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection
     // Report the error even after an interrupt, because it explains why a record will be delivered again.
     if (is_interrupted()) return fail_interruptible(context, result.error());
     return fail_with_cluster(context, connection, result.error());
+}
+
+Result<Lsn> start_new_cursor(const Context& context, client::Client& client, const TopicScope& scope,
+                             const std::string& cursor) {
+    TRY(first, client::find_new_cursor_start(
+                   client, scope, cursor,
+                   "add --topic; to consume the entire log, first run " + cursor_set_command(cursor, "1")));
+    print_note(context,
+               fmt::format("cursor {} does not exist; creating it at the first record{}", escape_unprintable(cursor),
+                           first == Lsn{1} ? "" : fmt::format(" that was not trimmed, LSN {}", first)));
+    return first;
 }
 
 Error trimmed_cursor_error(const TopicScope& scope, const std::string& cursor, Lsn first) {

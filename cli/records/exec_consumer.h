@@ -20,13 +20,18 @@ struct ExecConsumerOptions {
     uint64_t count = UINT64_MAX;  // the maximum number of records to process
 };
 
-/// Runs the command for each record in order, starting at the cursor. Creates the cursor at the first record if
+/// Runs the command for each record in order, starting at the cursor. Creates the cursor at start_new_cursor() if
 /// necessary. Advances the cursor only past records whose command succeeded: every 100 records or once per second,
 /// whenever no further record is available, and before returning.
 ///
 /// Stops if a command fails, another process moves the cursor or the next record was trimmed. After an interrupt,
 /// waits for the running command. Reports any error and returns the exit code.
 ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection, const ExecConsumerOptions& options);
+
+/// Returns where a consumer starts if `cursor` does not exist, and tells the user, because a cursor that was deleted or
+/// lost in a restore causes all records to be delivered again. Fails like client::find_new_cursor_start().
+Result<Lsn> start_new_cursor(const Context& context, client::Client& client, const TopicScope& scope,
+                             const std::string& cursor);
 
 /// Returns the error for a consumer whose unread records were trimmed. `first` is the oldest available record.
 Error trimmed_cursor_error(const TopicScope& scope, const std::string& cursor, Lsn first);

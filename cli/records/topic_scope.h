@@ -26,11 +26,14 @@ struct TopicScope : client::TopicInfo {
 };
 
 /// Looks up the topic `name`, or returns the scope of the entire log if `name` is empty. Fails with the errors of
-/// Client::topic().
-inline Result<TopicScope> find_scope(client::Client& client, const std::string& name,
+/// Client::topic(). Prints a warning if the topic is only the first partition of a Kafka topic.
+inline Result<TopicScope> find_scope(const Context& context, client::Client& client, const std::string& name,
                                      std::optional<TopicId> expected_id = {}) {
     if (name.empty()) return TopicScope{};
     TRY(topic, client.topic(name, expected_id));
+    if (name.find_first_of("/:") == std::string::npos && client.topic(partition_name(name, 1)))
+        print_note(context, "warning: --topic selects only partition 0 of the Kafka topic " + name +
+                                "; list the other partitions with raftctl topic list " + name + ":");
     return TopicScope{topic};
 }
 

@@ -6,6 +6,7 @@ import contextlib
 import json
 import pathlib
 import re
+import signal
 import struct
 import subprocess
 import sys
@@ -98,6 +99,65 @@ class Topics(unittest.TestCase):
             self.assertEqual(append(cluster, "b", "new"), [1])
             self.assertEqual(append(cluster, "a", "--expect-position", 4, "x", "y"), [4, 5])
             self.check_topics(cluster, {"a": 6, "b": 2}, *(name for name in cluster.names if name != leader))
+
+    def test_incomplete_reads_are_reported(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "gone", "x")
+            append(cluster, "t", "a", "b", "c")
+            cluster.run("trim", "--before", 3, "--yes")
+            for topic, left in (("t", "b\nc\n"), ("gone", "")):
+                for line in ("", "-n all", "--from first --strict", "--from -1h"):
+                    done = cluster.run("tail", "--topic", topic, *line.split())
+                    self.assertEqual((done.stdout, done.stderr),
+                                     (left, "warning: the records before position 2 were trimmed\n"), line)
+            for line in ("--strict", "--from -1h --strict", "--cursor c --exec cat", "--cursor d --commit"):
+                done = cluster.run("tail", "--topic", "t", *line.split(), check=6)
+                self.assertEqual(done.stdout, "")
+                self.assertRegex(done.stderr, "trimmed.*\nhint: ", line)
+            self.assertEqual(tail(cluster, "t", "--cursor", "d", "--commit", "--skip-trimmed"), ["b", "c"])
+            for line in ("-n 3", "--from -1h", "--to 3 -n 3"):
+                self.assertIn("were trimmed", cluster.run("tail", *line.split()).stderr, line)
+            for line in ("", "-n 2", "-n all", "--from first", "--topic t -n 2"):
+                self.assertEqual(cluster.run("tail", *line.split()).stderr, "", line)
+
+    def test_a_command_that_may_mean_other_records_says_so(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "t", "a")
+            self.assertEqual(cluster.run("cursor", "set", "c", 1, "--topic", "t").stderr.count("warning"), 0)
+            for flags in (["--exec", "cat"], ["--commit"]):
+                done = cluster.run("tail", "--cursor", "c", *flags, check=7)
+                self.assertIn("topic t has a cursor with that name\nhint: add --topic", done.stderr)
+            self.assertEqual(len(objects(cluster, "cursor", "list")), 1)
+            self.assertIn("topic t has not moved", cluster.run("cursor", "set", "c", 1).stderr)
+            self.assertEqual(cluster.run("tail", "--cursor", "c", "--exec", "cat").stdout, "a")
+            cluster.run("topic", "create", "t:1")
+            for line in ("tail", "get 1", "append b", "cursor set c 1", "cursor get c", "cursor list",
+                         "cursor delete c"):
+                self.assertIn("only partition 0", cluster.run(*line.split(), "--topic", "t").stderr, line)
+            self.assertEqual(cluster.run("tail", "--topic", "t:1").stderr, "")
+
+    def test_following_readers_can_start_first(self):
+        with Cluster(1, gateways=0, start=False) as cluster, contextlib.ExitStack() as stack:
+            def follow(*flags):
+                return stack.enter_context(background(cluster, "tail", "-f", "--timeout", f"{TIMEOUT}s", *flags))
+
+            readers = [follow("--topic", "t", "--count", "12")]
+            self.assertIn("no member is running; waiting", readers[0].stderr.readline())
+            cluster.run("start")
+            readers += [follow("--topic", "t", "--count", "12", *flags)
+                        for flags in (["--from", "end"], ["--cursor", "c", "--exec", "cat; echo"],
+                                      ["--cursor", "d", "--commit"])]
+            interrupted, piped = follow("--topic", "never"), follow("--topic", "never")
+            for reader in (*readers, interrupted, piped):
+                self.assertIn("does not exist; waiting for it", reader.stderr.readline())
+            interrupted.send_signal(signal.SIGINT)
+            piped.stdout.close()
+            self.assertEqual([reader.wait(TIMEOUT) for reader in (interrupted, piped)], [-signal.SIGINT, 0])
+            append(cluster, "t", *range(12))
+            for reader in readers:
+                output, errors = reader.communicate(timeout=TIMEOUT)
+                self.assertEqual((reader.returncode, output.split()), (0, list(map(str, range(12)))))
+                self.assertNotIn("waiting", errors)
 
     @long_tier
     def test_append_prints_positions_and_checks_its_condition(self):
@@ -240,7 +300,7 @@ class Topics(unittest.TestCase):
                 for words in (["append", "x", "--topic"], ["tail", "--topic"], ["get", 1, "--topic"],
                               ["cursor", "list", "--topic"], ["topic", "create", "valid"], ["topic", "delete"]):
                     self.assertIn(message, cluster.run(*words, name, check=2).stderr, words)
-            for line in ("tail", "tail -f", "get 1", "cursor list", "cursor get c", "cursor set c 1", "cursor delete c",
+            for line in ("tail", "get 1", "cursor list", "cursor get c", "cursor set c 1", "cursor delete c",
                          "tail --cursor c --exec true", "append x --expect-position 2"):
                 errors = cluster.run(*line.split(), "--topic", "order", check=6).stderr
                 self.assertIn("topic order does not exist\nhint: did you mean orders?", errors, line)
@@ -326,9 +386,9 @@ class Topics(unittest.TestCase):
                 self.assertIn("oldest available position is 5", errors, line)
             self.assertIn("hint: raftctl retention show", cluster.run("get", 1, "--topic", "gone", check=6).stderr)
             until(lambda: objects(cluster, "cursor", "list", "--topic", "a")[0]["trimmed"], "the trimmed cursor")
-            self.assertEqual(tail(cluster, "a", "--cursor", "new", "--exec", "cat; echo"), remaining)
+            self.assertEqual(tail(cluster, "a", "--cursor", "new", "--exec", "cat; echo", "--skip-trimmed"), remaining)
             self.assertEqual(tail(cluster, "a", "--cursor", "c", "--exec", "cat; echo", "--skip-trimmed"), remaining)
-            self.assertEqual(tail(cluster, "gone", "--cursor", "new", "--exec", "false"), [])
+            self.assertEqual(tail(cluster, "gone", "--cursor", "new", "--exec", "false", "--skip-trimmed"), [])
             self.assertEqual(append(cluster, "gone", "--expect-position", 3, "z"), [3])
 
             cluster.run("snapshot", "take")
