@@ -33,6 +33,6 @@ match sys.argv[1:]:
             add(log, user, action)
     case [url, "show", *since] if len(since) <= 1:
         with raftd.Log(url) as log:
-            show(log, since[0] if since else "first")
+            show(log, since[0] if since else 1)  # Unlike "first", LSN 1 raises an error if entries were trimmed.
     case _:
         sys.exit(__doc__)

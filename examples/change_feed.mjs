@@ -32,7 +32,12 @@ async function advance(lsn) {
   position = lsn;
 }
 
-if (position === 0) await advance((await getJson("/v1/retention")).first_lsn);
+if (position === 0) {
+  // This program reads the entire log, so the name of a topic's cursor is probably a mistake.
+  const namesake = (await getJson("/v1/cursors")).cursors.find((cursor) => cursor.name === name && cursor.topic);
+  if (namesake) throw new Error(`cursor ${name} belongs to topic ${namesake.topic}; choose another name`);
+  await advance((await getJson("/v1/retention")).first_lsn);
+}
 
 const feed = await request("GET", `/v1/records?from=${position}&follow=true&data=base64`);
 let partialLine = "";

@@ -1,7 +1,8 @@
 """A replicated state machine: account balances that can never become negative.
 
 Each run is a replica. It loads the latest checkpoint and applies the later records, so the records that a checkpoint
-covers can be trimmed. Any number of replicas can run concurrently. The log must contain only this program's records.
+covers can be trimmed. Any number of replicas can run concurrently. The log must contain only this program's records,
+and no other program may store checkpoints, because a cluster has only one series of them.
 
 usage: python3 state_machine.py URL [ACCOUNT AMOUNT]     adds AMOUNT to ACCOUNT, and prints all balances
 """

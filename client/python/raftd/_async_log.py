@@ -5,11 +5,13 @@ import concurrent.futures
 import contextlib
 import functools
 import inspect
+import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine
+from types import EllipsisType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from ._log import Log
-from ._types import Record, Topic
+from ._types import Record, Refused, Topic
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -21,8 +23,14 @@ def _in_thread(method: Callable[Concatenate[Log, _P], _T],
     @functools.wraps(method)
     async def run(self, *arguments, **options):
         self._log._get_producer()  # raises ValueError if the log is closed
-        return await asyncio.get_running_loop().run_in_executor(
-            self._writer if is_ordered else None, functools.partial(method, self._log, *arguments, **options))
+        starts = self._starts.copy() if is_ordered else ()
+
+        def call():
+            if concurrent.futures.wait(starts, self._log._timeout).not_done:
+                raise Refused("unavailable", "the cluster did not report the start of an earlier tail in time")
+            return method(self._log, *arguments, **options)
+
+        return await asyncio.get_running_loop().run_in_executor(self._writer if is_ordered else None, call)
 
     return run
 
@@ -39,6 +47,7 @@ class AsyncLog:
         self._log = Log(*urls, **options)
         self._writer = concurrent.futures.ThreadPoolExecutor(1)
         self._readers: set[Log] = set()
+        self._starts: set[concurrent.futures.Future[Any]] = set()  # the calls of Log.tail() that have not returned
 
     append = _in_thread(Log.append, is_ordered=True)
     resolve = _in_thread(Log.resolve, is_ordered=True)
@@ -58,18 +67,33 @@ class AsyncLog:
     put_checkpoint = _in_thread(Log.put_checkpoint)
     get_checkpoint = _in_thread(Log.get_checkpoint)
 
-    async def tail(self, start: int | str = "first", follow: bool = False, *, last: int | None = None,
-                   to: int | None = None, timeout: float | None = None,
-                   topic: str | Topic | None = None) -> AsyncGenerator[Record, None]:
-        """Yields the records in order, for use with `async for`. Log.tail() describes the arguments and errors."""
-        with self._open_reader() as (reader, thread):
-            records = reader.tail(start, follow, last=last, to=to, timeout=timeout, topic=topic)
-            try:
-                while record := await asyncio.wrap_future(thread.submit(next, records, None)):
-                    yield record
-            finally:
-                with contextlib.suppress(RuntimeError):  # The interpreter may be exiting.
-                    thread.submit(records.close)
+    def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
+             to: int | None = None, timeout: float | None = None,
+             topic: str | Topic | None = None) -> AsyncGenerator[Record, None]:
+        """Yields the records in order, for use with `async for`. Log.tail() describes the arguments and errors.
+
+        This call does not block. A start such as `end` is determined in the background, at once, and before any later
+        append of this AsyncLog.
+        """
+        resources = contextlib.ExitStack()
+        reader, thread = resources.enter_context(self._open_reader())
+        started = thread.submit(reader.tail, start, follow, last=last, to=to, timeout=timeout, topic=topic)
+        self._starts.add(started)
+        started.add_done_callback(self._starts.discard)
+
+        async def iterate() -> AsyncGenerator[Record, None]:
+            with resources:
+                records = await asyncio.wrap_future(started)
+                try:
+                    while record := await asyncio.wrap_future(thread.submit(next, records, None)):
+                        yield record
+                finally:
+                    with contextlib.suppress(RuntimeError):  # The interpreter may be exiting.
+                        thread.submit(records.close)
+
+        iterator = iterate()
+        weakref.finalize(iterator, resources.close)  # in case the iteration never begins
+        return iterator
 
     async def consume(self, cursor: str, handler: Callable[[Record], object], *, follow: bool = True,
                       skip_trimmed: bool = False, topic: str | Topic | None = None) -> None:
@@ -111,7 +135,7 @@ class AsyncLog:
         A consumer stores its final position in its own task, so await that task before the program exits.
         """
         self._log._state.add("closed")
-        for reader in self._readers:
+        for reader in self._readers.copy():
             reader.close()
         self._writer.shutdown(wait=False)
         await asyncio.to_thread(self._log.close)

@@ -4,12 +4,10 @@ import contextlib
 import inspect
 import time
 
-from ._http import PAUSE_MAX_S
 from ._topics import topic_query
 from ._types import Error, Refused
 
 _COMMIT_RECORDS, _COMMIT_S = 100, 1.0
-_TEMPORARY_CODES = ("unavailable", "busy", "disk_full", "unknown_outcome")
 
 
 class Consumer:
@@ -44,9 +42,11 @@ class Consumer:
                 error.add_note(f"cursor {self._name} was not advanced to {self._unit} {self._next}: {failure}")
 
     def _read(self):
+        if self._follow and isinstance(self._topic, str):
+            self._topic = self._log._wait_for_topic(self._topic)
         last = self._find_last()
         self._stored = self._next = self._retry(lambda: self._log.cursor(self._name, topic=self._topic)) or 0
-        self._next = self._next or self._find_first()
+        self._next = self._next or self._find_new_start()
         while True:
             try:
                 # Creation is not retried, because waiting does not help if all cursor slots are in use.
@@ -55,9 +55,23 @@ class Consumer:
                 self._retry(self._commit)
                 return (yield from self._read_from_next(last))
             except Refused as refusal:
-                if refusal.code != "trimmed" or (self._stored and not self._skip_trimmed):
+                if refusal.code != "trimmed":
+                    raise
+                if self._stored and not self._skip_trimmed:
+                    refusal.add_note("pass skip_trimmed=True to continue at the oldest available record")
                     raise
                 self._next = self._find_first()
+
+    def _find_new_start(self):
+        """Returns where the consumer starts if its cursor does not exist."""
+        if self._topic is not None:
+            return 1
+        for cursor in self._retry(lambda: self._log._get("/v1/cursors"))["cursors"]:
+            if cursor["name"] == self._name and cursor.get("topic"):
+                raise Refused("conflict", f"cannot create cursor {self._name} for the entire log: topic "
+                              f"{cursor['topic']} has a cursor with that name",
+                              "pass topic=; to consume the entire log, call set_cursor() first")
+        return self._find_first()
 
     def _find_first(self):
         return self._retry(lambda: self._log._find_first(self._topic))
@@ -84,13 +98,7 @@ class Consumer:
 
     def _retry(self, action):
         """Returns action(). A consumer that follows the log repeats the action until an outage is over."""
-        while True:
-            try:
-                return action()
-            except Error as error:
-                if not self._follow or error.code not in _TEMPORARY_CODES:
-                    raise
-            self._log._get_producer().gateways.sleep(PAUSE_MAX_S)  # raises ValueError once the Log is closed
+        return self._log._retry(action) if self._follow else action()
 
     def _commit(self):
         """Advances the cursor to `_next` with compare-and-set. Also works after the Log was closed."""

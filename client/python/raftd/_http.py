@@ -8,10 +8,12 @@ import math
 import os
 import re
 import selectors
+import signal
 import socket
 import ssl
 import threading
 import time
+import traceback
 import urllib.parse
 
 from ._types import Record, Refused
@@ -34,6 +36,20 @@ class _NoResponse(Exception):
             raise Refused("untrusted", f"the gateway is not trusted: {self}", "pass the cluster's clients-ca.pem as ca")
         if getattr(self.why, "reason", None) == "WRONG_VERSION_NUMBER":
             raise Refused("bad_input", "the gateway does not use TLS", "use http:// instead of https://")
+
+
+def _is_from_signal_handler(error):
+    """Returns True if a signal handler raised `error`, whose type may be that of a network failure, like TimeoutError.
+
+    A handler is recognized by its code or, if it is wrapped or was replaced, by the interrupted frame that it received.
+    """
+    handlers = {getattr(signal.getsignal(number), "__code__", None) for number in signal.valid_signals()}
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    for interrupted, frame in zip(frames, frames[1:]):
+        values = [item for value in frame.f_locals.values() for item in (value if type(value) is tuple else [value])]
+        if frame.f_code in handlers or any(value is interrupted for value in values):
+            return True
+    return False
 
 
 _lookups = {}  # (process ID, host) -> the thread of the latest lookup; a forked child inherits no threads
@@ -59,6 +75,8 @@ def _open_socket(address, timeout, *_):
         try:
             return socket.create_connection((ip, port), timeout)
         except OSError as reason:
+            if _is_from_signal_handler(reason):
+                raise
             failure = reason
     raise failure
 
@@ -204,6 +222,8 @@ class Gateways:
                 self._current = (index + 1) % len(self._targets)
             is_reusable = response.isclosed() and not response.will_close and not headers
         except (OSError, http.client.HTTPException) as reason:
+            if _is_from_signal_handler(reason):
+                raise
             self._current = (index + 1) % len(self._targets)
             raise _NoResponse(reason, url.netloc.rpartition("@")[2], was_sent=connection is not None) from reason
         finally:

@@ -10,7 +10,9 @@ import os
 import ssl
 import time
 import urllib.parse
+import warnings
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from types import EllipsisType
 from typing import Any, Self, TypeVar
 
 from ._consumer import Consumer
@@ -20,6 +22,7 @@ from ._topics import TopicIds, topic_path, topic_query
 from ._types import Checkpoint, CheckpointData, Committed, Cursor, Data, Error, Record, Refused, Topic, Unknown
 
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
+_TEMPORARY_CODES = ("unavailable", "busy", "disk_full", "unknown_outcome")
 
 _Path = str | os.PathLike[str]
 _DataT = TypeVar("_DataT", bound=Data)
@@ -94,7 +97,7 @@ class Log:
 
     A `topic` argument is a name or a Topic. With a topic, records are addressed by their positions in the topic instead
     of by LSN. If the topic does not exist or was deleted, a method raises Refused with the code `no_topic` unless it is
-    documented to create the topic.
+    documented to create the topic or to wait for it.
     """
 
     def __init__(self, *urls: str, producer: str | None = None, timeout: float = 10,
@@ -315,17 +318,22 @@ class Log:
         """
         return self._get("/v1/status")
 
-    def tail(self, start: int | str = "first", follow: bool = False, *, last: int | None = None,
+    def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
              to: int | None = None, timeout: float | None = None,
              topic: str | Topic | None = None) -> Generator[Record, None, None]:
         """Returns an iterator over the records in order, without gaps or duplicates.
 
-        The start is determined when the first record is requested. The iterator reconnects after a failure.
+        If the start is `end`, a relative time or `last`, this call determines it, so the tail includes every later
+        append. Otherwise no request is sent until the first record is requested. The iterator reconnects after a
+        failure. A RuntimeWarning reports that a time or `last` reaches back to records that were trimmed.
 
         Args:
-            start: An LSN, `first`, `end`, `@TIME` or a relative time such as `-2h`.
-            follow: Whether to wait for new records until close() is called. If False, the tail ends with the record
-                that was last when the tail started.
+            start: An LSN, `first` (the oldest available record), `end`, `@TIME` or a relative time such as `-2h`. The
+                default is `first` without a topic. With a topic, the default is position 1, so the tail returns the
+                complete history or fails.
+            follow: Whether to wait for new records, and through outages, until close() is called. Such a tail also
+                waits for a topic that does not exist yet, and `end` and `last` then start at its first record. If
+                False, the tail ends with the record that was last when the tail started.
             last: If set, the tail starts with the last `last` records, or with the first record if the log has
                 fewer. Cannot be combined with `start`.
             to: If set, the tail ends after the record with this LSN at the latest.
@@ -340,6 +348,8 @@ class Log:
             TimeoutError: No record arrived within `timeout`.
             ValueError: close() interrupted a tail with `follow=False`.
         """
+        if start is ...:
+            start = 1 if topic is not None and last is None else "first"
         (_check_text if isinstance(start, str) else _check_lsn)("start", start)
         if last is not None:
             _check_lsn("last", last, minimum=0)
@@ -351,7 +361,9 @@ class Log:
             timeout = math.inf if follow else self._timeout
         _check_seconds("timeout", timeout)
         topic_query(topic)  # checks the argument before the first record is requested
-        return self._until_closed(self._tail(start, follow, to or math.inf, timeout, last, topic), follow)
+        records = self._until_closed(self._tail(start, follow, to or math.inf, timeout, last, topic), follow)
+        next(records, None)
+        return records
 
     def _until_closed(self, records, follow):
         """Yields from `records`. With `follow`, an error that close() caused ends the iteration normally."""
@@ -362,20 +374,78 @@ class Log:
                 raise
 
     def _tail(self, start, follow, to, timeout, last, topic):
-        number = start  # the LSN or position of the next record; None while the tail waits for an absolute time
-        if not follow or isinstance(start, str) or isinstance(topic, str):
-            topic, newest = self._find_last(topic)
-            if last is not None:
-                number = max(self._find_first(topic), newest + 1 - last)
-            elif isinstance(start, str):
-                number = self._find_start(start, topic, newest)
-            elif start > newest + 1 and not follow:
-                unit, whole = ("LSN", "the log") if topic is None else ("position", f"topic {topic.name}")
+        """Yields None, after it has determined a start that depends on the time of the call, and then the records."""
+        def locate():
+            if not follow:
+                return self._locate(start, follow, last, topic)
+            return self._retry(lambda: self._locate(start, follow, last, topic), time.monotonic() + timeout)
+
+        located = None
+        if last is not None or (isinstance(start, str) and start != "first" and not start.startswith("@")):
+            try:
+                located = locate()
+            except Refused as refusal:
+                if refusal.code != "no_topic" or not follow or not isinstance(topic, str):
+                    raise
+                start, last = 1, None  # All records of the topic will be newer than this call.
+        yield None
+        if not located and follow and isinstance(topic, str):
+            topic = self._wait_for_topic(topic, time.monotonic() + timeout)
+        topic, number, newest = located or locate()
+        if follow or number is not None:
+            yield from self._read(start, number, to if follow else min(to, newest), timeout, topic)
+
+    def _locate(self, start, follow, last, topic):
+        """Returns the Topic, the LSN or position at which a tail starts, and the last LSN or position if it is needed.
+        The start is None for an absolute time that no record has reached yet."""
+        if follow and isinstance(start, int):
+            return topic, start, None
+        topic, newest = self._find_last(topic)
+        unit, whole = ("LSN", "the log") if topic is None else ("position", f"topic {topic.name}")
+        if isinstance(start, int):
+            if start > newest + 1:
                 raise Refused("beyond_end", f"{unit} {start} is beyond the end of {whole}; the last {unit} is {newest}",
                               details={f"last_{unit.lower()}": newest})
-            to = to if follow else min(to, newest)
-        if number is None and not follow:
-            return
+            return topic, start, newest
+        if last is not None:
+            first = self._find_first(topic)
+            number, is_clipped = max(first, newest + 1 - last), first > newest + 1 - last
+        else:
+            number = self._find_start(start, topic, newest)
+            first = 1 if start in ("first", "end") else self._find_first(topic)
+            is_clipped = first >= (number or newest + 1)
+        if is_clipped and first > 1:
+            warnings.warn(f"the records of {whole} before {unit} {first} were trimmed", RuntimeWarning)
+        return topic, number, newest
+
+    def _wait_for_topic(self, name, end=math.inf):
+        """Returns the Topic `name` as soon as it exists. Raises TimeoutError at the time `end`."""
+        while not (topic := self._retry(lambda: self.topic(name), end)):
+            gateways, retry_at = self._get_producer().gateways, min(time.monotonic() + PAUSE_MAX_S, end)
+            if time.monotonic() >= end:
+                raise TimeoutError(f"topic {name} was not created in time")
+            # The stream's first event reports the creation. An older gateway refuses the stream instead.
+            events = stream(gateways, "end", None, lambda: end - time.monotonic(), {"topic": name})
+            with contextlib.suppress(Refused), contextlib.closing(events):
+                if next(events, None):
+                    continue
+            gateways.sleep(retry_at - time.monotonic())
+        return topic
+
+    def _retry(self, action, end=math.inf):
+        """Returns action(), which is repeated until an outage is over. Raises TimeoutError after the time `end`."""
+        while True:
+            try:
+                return action()
+            except Error as error:
+                if error.code not in _TEMPORARY_CODES:
+                    raise
+                if time.monotonic() >= end:
+                    raise TimeoutError(f"the cluster did not respond in time: {error}") from error
+            self._get_producer().gateways.sleep(PAUSE_MAX_S)  # raises ValueError once the Log is closed
+
+    def _read(self, start, number, to, timeout, topic):
+        """Yields the records from `number` through `to`. Starts at the time `start` if `number` is None."""
         event_id, pause, end = None, PAUSE_MIN_S, time.monotonic() + timeout
         query = topic_query(topic)
 
@@ -500,17 +570,19 @@ class Log:
         records since the last update are delivered again. An exception from `handler` is propagated.
 
         Args:
-            cursor: The cursor's name. If the cursor does not exist, it is created at the first available record.
+            cursor: The cursor's name. If the cursor does not exist, it is created at position 1 of `topic`, or else at
+                the first available record.
             handler: The function that processes a record.
-            follow: Whether to wait for new records, and through outages, until close() is called. If False, the
-                consumer returns after the record that was last when it started.
+            follow: Whether to wait for new records, for a topic that does not exist yet, and through outages, until
+                close() is called. If False, the consumer returns after the record that was last when it started.
             skip_trimmed: Whether to continue at the oldest available record if the next record was trimmed.
             topic: If set, the consumer processes only this topic's records, and the cursor belongs to the topic.
 
         Raises:
             Refused: With the code `condition_failed` if another process moved the cursor, or `trimmed` if the next
                 record was trimmed. In the latter case, `details["first_lsn"]` is the oldest available LSN, or
-                `details["first_position"]` is the topic's oldest available position.
+                `details["first_position"]` is the topic's oldest available position. With the code `conflict` if
+                `topic` is not set and the cursor does not exist, although a topic has a cursor with that name.
             Error: With the code `unknown_outcome` if the final update of the cursor got no response.
             TimeoutError: `follow` is False, and the next record did not arrive within the Log's timeout.
         """
@@ -612,7 +684,8 @@ class Log:
     def put_checkpoint(self, upto: int, data: Data) -> Checkpoint:
         """Stores an application's state in the cluster. Repeating an identical upload succeeds.
 
-        Before you trim the records that the checkpoint covers, verify it with get_checkpoint().
+        Before you trim the records that the checkpoint covers, verify it with get_checkpoint(). A cluster has one
+        series of checkpoints, which all applications and topics share, so only one application can use checkpoints.
 
         Args:
             upto: The LSN of the last record that the state includes.
@@ -635,6 +708,8 @@ class Log:
 
     def get_checkpoint(self, upto: int | None = None) -> CheckpointData | None:
         """Downloads the checkpoint for the LSN `upto`, or by default the latest one. Returns None if there is none.
+
+        A cluster has one series of checkpoints, so the result may have been stored by any application.
 
         Raises:
             Error: With the code `damaged` if the data does not match its SHA-256 hash.

@@ -4,9 +4,16 @@ same name."""
 
 import asyncio
 import concurrent.futures
+import contextlib
+import functools
 import pathlib
+import queue
+import signal
 import sys
+import threading
 import unittest.mock
+import urllib.request
+import warnings
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from cluster import main, until
@@ -63,7 +70,8 @@ class Topics(OneMember):
         log.delete_topic("list/0")
         self.assertEqual([(record.topic, record.position) for record in log.tail(lsn)], [(None, 1)])
         for call in (lambda: log.delete_topic("list/0"), lambda: log.get(1, topic="list/0"),
-                     lambda: next(log.tail(topic="list/0")), lambda: log.consume("c", print, topic="list/0"),
+                     lambda: next(log.tail(topic="list/0")),
+                     lambda: log.consume("c", print, follow=False, topic="list/0"),
                      lambda: self.log().append("x", topic="list/0", expect_position=2)):
             self.assert_refused("no_topic", call)
         self.assertIsNone(log.topic("list/0"))
@@ -214,13 +222,141 @@ class Topics(OneMember):
         lsn = log.append("a", "b", "c", topic="trimmed").last_lsn
         log.set_cursor("late", 1, topic="trimmed")
         self.cluster.run("trim", "--before", lsn, "--yes")
-        for call in (lambda: list(log.tail(1, topic="trimmed")), lambda: log.consume("late", print, topic="trimmed")):
-            self.assertEqual(self.assert_refused("trimmed", call).details["first_position"], 3)
-        self.assertEqual([positions(log.tail(topic=name, last=9)) for name in ("trimmed", "emptied")], [[3], []])
+
+        async def read_async(name):
+            async with raftd.AsyncLog(self.url) as async_log:
+                return [record async for record in async_log.tail(topic=name)]
+
+        for name, first, left in (("trimmed", 3, [3]), ("emptied", 2, [])):
+            for call in (lambda: list(log.tail(1, topic=name)), lambda: list(log.tail(topic=name)),
+                         lambda: next(log.tail(follow=True, topic=name)), lambda: asyncio.run(read_async(name)),
+                         lambda: log.consume("late", print, topic=name),
+                         lambda: log.consume("new", print, follow=False, topic=name)):
+                self.assertEqual(self.assert_refused("trimmed", call).details["first_position"], first)
+            for options in ({"last": 9}, {"start": "-1h"}, {"start": "@0"}):
+                with self.assertWarnsRegex(RuntimeWarning, f"before position {first} were trimmed"):
+                    self.assertEqual(positions(log.tail(topic=name, **options)), left)
+            with warnings.catch_warnings(action="error", category=RuntimeWarning):
+                self.assertEqual(positions(log.tail("first", topic=name)), left)
+                self.assertEqual(positions(log.tail(last=len(left), topic=name)), left)
         log.consume("late", seen.append, follow=False, skip_trimmed=True, topic="trimmed")
         for name in ("trimmed", "emptied"):
-            log.consume("new", seen.append, follow=False, topic=name)
+            log.consume("new", seen.append, follow=False, skip_trimmed=True, topic=name)
         self.assertEqual((positions(seen), log.cursor("new", topic="emptied")), ([3, 3], 2))
+
+    def test_http_responses_report_a_trimmed_start(self):
+        def get(query, **headers):
+            return self.enterContext(urllib.request.urlopen(
+                urllib.request.Request(f"{self.url}/v1/records?{query}", headers=headers)))
+
+        log = self.log()
+        log.append("a", "b", topic="http/emptied")
+        lsn = log.append("a", "b", "c", topic="http/trimmed").last_lsn
+        self.assertIsNone(get("topic=http/trimmed").headers["Raftd-Trimmed-Before"])
+        self.cluster.run("trim", "--before", lsn, "--yes")
+        for query in ("", "last=2&format=raw", "from=first&follow", "from=-1h", "from=@0&to=@4000000000"):
+            for topic, first in (("&topic=http/trimmed", 3), ("&topic=http/emptied", 3), ("", lsn)):
+                self.assertEqual(get(query + topic).headers["Raftd-Trimmed-Before"], str(first), query + topic)
+        for query in ("last=1", "from=3", "from=end"):
+            self.assertIsNone(get(query + "&topic=http/trimmed").headers["Raftd-Trimmed-Before"], query)
+        events = get("topic=http/trimmed", accept="text/event-stream")
+        self.assertEqual([events.readline() for _ in range(3)],
+                         [b"event: trimmed\n", b'data: {"schema":1,"first_position":3}\n', b"\n"])
+
+    def test_a_consumer_that_omits_its_topic_is_refused(self):
+        log, seen = self.log(), []
+        log.append("a", topic="omitted")
+        log.set_cursor("namesake", 1, topic="omitted")
+        refusal = self.assert_refused("conflict", log.consume, "namesake", print, follow=False)
+        self.assertIn("topic omitted", str(refusal))
+        self.assertIsNone(log.cursor("namesake"))
+        log.set_cursor("namesake", log.append("plain").last_lsn)
+        log.consume("namesake", seen.append, follow=False)
+        log.delete_cursor("namesake")
+        self.assertEqual([record.data for record in seen], [b"plain"])
+
+    @contextlib.contextmanager
+    def observe_streams(self):
+        """Yields a queue that receives an item whenever a reader opens a stream."""
+        opened, real = queue.SimpleQueue(), raftd._http.stream
+        with unittest.mock.patch.object(raftd._log, "stream", lambda *arguments: opened.put(1) or real(*arguments)):
+            yield opened
+
+    def test_following_readers_wait_for_their_topic(self):
+        log, seen = self.log(), []
+        self.assertRaises(TimeoutError, next, log.tail(follow=True, timeout=0.1, topic="awaited"))
+        tails = [log.tail(follow=True, to=3, topic="awaited", **options)
+                 for options in ({}, {"start": "end"}, {"last": 1}, {"start": "-1h"})]
+        with self.observe_streams() as opened, concurrent.futures.ThreadPoolExecutor(6) as threads, log:
+            results = [threads.submit(positions, tail) for tail in tails]
+            consumers = [threads.submit(log.consume, "c", seen.append, topic=name) for name in ("awaited", "never")]
+            until(lambda: opened.qsize() >= 6, "all readers wait")
+            self.assertIsNone(log.topic("awaited"))
+            log.append("a", "b", "c", topic="awaited")
+            self.assertEqual([result.result() for result in results], [[1, 2, 3]] * 4)
+            until(lambda: positions(seen) == [1, 2, 3], "the consumer")
+        self.assertEqual([consumer.result() for consumer in consumers], [None, None])
+
+    def test_waiting_for_a_topic_can_be_canceled(self):
+        async def run(opened):
+            async with raftd.AsyncLog(self.url) as log:
+                for wait in (lambda: log.consume("c", print, topic="never"),
+                             lambda: anext(log.tail(follow=True, topic="never"))):
+                    count, task = opened.qsize(), asyncio.ensure_future(wait())
+                    await asyncio.to_thread(until, lambda: opened.qsize() > count or task.done(), "the reader waits")
+                    task.cancel()
+                    with self.assertRaises(asyncio.CancelledError):
+                        await task
+
+        threads = set(threading.enumerate())
+        with self.observe_streams() as opened:
+            asyncio.run(run(opened))
+        until(lambda: set(threading.enumerate()) <= threads, "the readers' threads exit")
+
+    def test_tail_chooses_its_start_when_it_is_called(self):
+        async def read_async(options):
+            async with raftd.AsyncLog(self.url) as async_log:
+                records = async_log.tail(follow=True, timeout=10, **options)
+                await async_log.append("x", "y", topic="start")
+                return await anext(records)
+
+        log = self.log()
+        log.append("old", topic="start")
+        for options in ({"start": "end"}, {"last": 0}, {"start": "end", "topic": "start"}):
+            records = log.tail(follow=True, timeout=10, **options)
+            log.append("x", "y", topic="start")
+            self.assertEqual((next(records).data, asyncio.run(read_async(options)).data), (b"x", b"x"))
+
+    def test_a_following_tail_waits_for_the_gateway(self):
+        lsn = self.log().append("x").last_lsn
+        for options in ({"last": 1}, {"start": "first"}):
+            log = self.log()
+            get, failures = log._get, [raftd.Refused("unavailable", "no response")]
+
+            def get_after_one_failure(*arguments):
+                if failures:
+                    raise failures.pop()
+                return get(*arguments)
+
+            with unittest.mock.patch.object(log, "_get", get_after_one_failure), \
+                 unittest.mock.patch.object(raftd._log, "PAUSE_MAX_S", 0):
+                self.assertEqual(list(log.tail(follow=True, to=lsn, **options))[-1].lsn, lsn)
+
+    def test_an_exception_from_a_signal_handler_ends_a_tail(self):
+        """TimeoutError is also the type of a socket's timeout, after which the tail reconnects."""
+        def handler(*_):
+            raise TimeoutError("from the handler")
+
+        def interrupt_read(main=threading.get_ident()):
+            until(lambda: sys._current_frames()[main].f_code.co_name == "readinto", "the tail reads its socket")
+            signal.pthread_kill(main, signal.SIGUSR1)
+
+        self.addCleanup(signal.signal, signal.SIGUSR1, signal.SIG_DFL)
+        for installed in (handler, functools.partial(handler)):
+            signal.signal(signal.SIGUSR1, installed)
+            records = self.log().tail("end", follow=True, timeout=10)
+            threading.Thread(target=interrupt_read).start()
+            self.assertRaisesRegex(TimeoutError, "from the handler", next, records)
 
     def test_async_log(self):
         async def run():
