@@ -462,8 +462,8 @@ Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
         const bool is_new = start && *start == Lsn{};
         if (is_new) start = start_new_cursor(context, connection.client, range.scope, options.cursor);
         if (!start) return fail_with_cluster(context, connection, start.error());
-        // A concurrent trim must not fail a new consumer of the entire log.
-        range.tail.from = is_new && !range.scope.is_topic() ? client::StartPosition::first : client::StartPosition::lsn;
+        // A concurrent trim must not fail a new consumer.
+        range.tail.from = is_new ? client::StartPosition::first : client::StartPosition::lsn;
         range.tail.value = raw(*start);
     }
     return TailCommand(context, options, connection, range, committer ? &*committer : nullptr).run();

@@ -169,12 +169,12 @@ ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection
 
 Result<Lsn> start_new_cursor(const Context& context, client::Client& client, const TopicScope& scope,
                              const std::string& cursor) {
-    TRY(first, client::find_new_cursor_start(
-                   client, scope, cursor,
-                   "add --topic; to consume the entire log, first run " + cursor_set_command(cursor, "1")));
+    const std::string hint = "add --topic; to consume the entire log, first run " + cursor_set_command(cursor, "1");
+    TRY(first, scope.is_topic() ? client::find_first_available(client, scope)
+                                : client::find_new_cursor_start(client, scope, cursor, hint));
     print_note(context,
                fmt::format("cursor {} does not exist; creating it at the first record{}", escape_unprintable(cursor),
-                           first == Lsn{1} ? "" : fmt::format(" that was not trimmed, LSN {}", first)));
+                           first == Lsn{1} ? "" : fmt::format(" that was not trimmed, {} {}", scope.unit(), first)));
     return first;
 }
 

@@ -28,8 +28,9 @@ struct ExecConsumerOptions {
 /// waits for the running command. Reports any error and returns the exit code.
 ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection, const ExecConsumerOptions& options);
 
-/// Returns where a consumer starts if `cursor` does not exist, and tells the user, because a cursor that was deleted or
-/// lost in a restore causes all records to be delivered again. Fails like client::find_new_cursor_start().
+/// Returns the oldest available record, at which a consumer starts if `cursor` does not exist. Tells the user, because
+/// earlier records may have been trimmed, and because a cursor that was deleted or lost in a restore causes all records
+/// to be delivered again. Fails like client::find_new_cursor_start().
 Result<Lsn> start_new_cursor(const Context& context, client::Client& client, const TopicScope& scope,
                              const std::string& cursor);
 

@@ -110,11 +110,12 @@ class Topics(unittest.TestCase):
                     done = cluster.run("tail", "--topic", topic, *line.split())
                     self.assertEqual((done.stdout, done.stderr),
                                      (left, "warning: the records before position 2 were trimmed\n"), line)
-            for line in ("--strict", "--from -1h --strict", "--cursor c --exec cat", "--cursor d --commit"):
+            for line in ("--strict", "--from -1h --strict"):
                 done = cluster.run("tail", "--topic", "t", *line.split(), check=6)
                 self.assertEqual(done.stdout, "")
                 self.assertRegex(done.stderr, "trimmed.*\nhint: ", line)
-            self.assertEqual(tail(cluster, "t", "--cursor", "d", "--commit", "--skip-trimmed"), ["b", "c"])
+            for line in ("--cursor c --exec true", "--cursor d --commit"):
+                self.assertIn("not trimmed, position 2", cluster.run("tail", "--topic", "t", *line.split()).stderr)
             for line in ("-n 3", "--from -1h", "--to 3 -n 3"):
                 self.assertIn("were trimmed", cluster.run("tail", *line.split()).stderr, line)
             for line in ("", "-n 2", "-n all", "--from first", "--topic t -n 2"):
@@ -386,9 +387,9 @@ class Topics(unittest.TestCase):
                 self.assertIn("oldest available position is 5", errors, line)
             self.assertIn("hint: raftctl retention show", cluster.run("get", 1, "--topic", "gone", check=6).stderr)
             until(lambda: objects(cluster, "cursor", "list", "--topic", "a")[0]["trimmed"], "the trimmed cursor")
-            self.assertEqual(tail(cluster, "a", "--cursor", "new", "--exec", "cat; echo", "--skip-trimmed"), remaining)
+            self.assertEqual(tail(cluster, "a", "--cursor", "new", "--exec", "cat; echo"), remaining)
             self.assertEqual(tail(cluster, "a", "--cursor", "c", "--exec", "cat; echo", "--skip-trimmed"), remaining)
-            self.assertEqual(tail(cluster, "gone", "--cursor", "new", "--exec", "false", "--skip-trimmed"), [])
+            self.assertEqual(tail(cluster, "gone", "--cursor", "new", "--exec", "false"), [])
             self.assertEqual(append(cluster, "gone", "--expect-position", 3, "z"), [3])
 
             cluster.run("snapshot", "take")
