@@ -11,6 +11,7 @@
 #include "base/checksum.h"
 #include "base/codec.h"
 #include "base/format.h"
+#include "snapshot/archive_index.h"
 #include "snapshot/file_io.h"
 #include "snapshot/sha256.h"
 
@@ -28,6 +29,24 @@ constexpr uint64_t kFlushThresholdBytes = 1u << 20;
 
 constexpr char kHexDigits[] = "0123456789abcdef";
 constexpr size_t kNameHashDigits = 32;
+
+/// Writes the skippable frame with the topic rows, if there are any, and returns the records of their blocks.
+Result<std::vector<TopicBlockRecord>> write_topic_blocks(std::deque<TopicRow>& rows,
+                                                         const std::function<Result<void>(ByteView)>& write) {
+    std::vector<TopicBlockRecord> blocks;
+    if (rows.empty()) return blocks;
+    std::sort(rows.begin(), rows.end());
+    const uint32_t frame_header[] = {kSkippableMagic, static_cast<uint32_t>(rows.size() * sizeof(TopicRow))};
+    TRY_VOID(write(std::as_bytes(std::span(frame_header))));
+    for (size_t next = 0; next < rows.size();) {
+        std::vector<TopicRow> block;
+        while (next < rows.size() && block.size() < kTopicRowsPerBlock) block.push_back(rows[next++]);
+        const ByteView bytes = std::as_bytes(std::span(block));
+        blocks.push_back({block.back(), checksum(bytes)});
+        TRY_VOID(write(bytes));
+    }
+    return blocks;
+}
 
 }  // namespace
 
@@ -214,30 +233,15 @@ Result<void> ArchiveWriter::write_bytes(TempFile& file, ByteView bytes) {
     return {};
 }
 
-/// Writes the skippable frame with the topic rows, if there are any, and returns the records of their blocks.
-Result<std::vector<TopicBlockRecord>> ArchiveWriter::write_topic_rows(TempFile& file) {
-    std::vector<TopicBlockRecord> blocks;
-    if (topic_rows_.empty()) return blocks;
-    std::sort(topic_rows_.begin(), topic_rows_.end());
-    const uint32_t frame_header[] = {kSkippableMagic, static_cast<uint32_t>(topic_rows_.size() * sizeof(TopicRow))};
-    TRY_VOID(write_bytes(file, std::as_bytes(std::span(frame_header))));
-    for (size_t next = 0; next < topic_rows_.size();) {
-        std::vector<TopicRow> block;
-        while (next < topic_rows_.size() && block.size() < kTopicRowsPerBlock) block.push_back(topic_rows_[next++]);
-        const ByteView bytes = std::as_bytes(std::span(block));
-        blocks.push_back({block.back(), checksum(bytes)});
-        TRY_VOID(write_bytes(file, bytes));
-    }
-    return blocks;
-}
-
-Result<void> ArchiveWriter::write_index(TempFile& file, const ContentHash& hash) {
-    const uint64_t frames_bytes = file_bytes_, magic = topic_rows_.empty() ? kArchiveMagic : kTopicArchiveMagic;
-    TRY(blocks, write_topic_rows(file));
+Result<void> write_archive_index(const ArchiveInfo& info, std::span<const FrameRecord> frames,
+                                 std::deque<TopicRow>& rows, const std::function<Result<void>(ByteView)>& write) {
+    const uint64_t frames_bytes = frames.back().offset + frames.back().compressed_bytes;
+    const uint64_t magic = rows.empty() ? kArchiveMagic : kTopicArchiveMagic;
+    TRY(blocks, write_topic_blocks(rows, write));
     ByteWriter index;
-    index.put(ArchiveHeader{magic, before_, end_, content_bytes_, frames_bytes, hash,
-                            static_cast<uint32_t>(frame_records_.size()), static_cast<uint32_t>(topic_rows_.size())});
-    for (const FrameRecord& record : frame_records_) index.put(record);
+    index.put(ArchiveHeader{magic, info.before, info.end, info.content_bytes, frames_bytes, info.hash,
+                            static_cast<uint32_t>(frames.size()), static_cast<uint32_t>(rows.size())});
+    for (const FrameRecord& record : frames) index.put(record);
     for (const TopicBlockRecord& record : blocks) index.put(record);
     const uint64_t index_bytes = index.view().size() + sizeof(ArchiveFooter);
     index.put(magic);
@@ -247,8 +251,7 @@ Result<void> ArchiveWriter::write_index(TempFile& file, const ContentHash& hash)
     frame.put(kSkippableMagic);
     frame.put(static_cast<uint32_t>(index_bytes));
     frame.put_bytes(index.view());
-    TRY_VOID(write_bytes(file, frame.view()));
-    return encoder_->output.flush(file, file_bytes_ - encoder_->output.bytes(), true);
+    return write(frame.view());
 }
 
 Result<ArchiveInfo> ArchiveWriter::finish(io::Files& files) {
@@ -257,7 +260,9 @@ Result<ArchiveInfo> ArchiveWriter::finish(io::Files& files) {
     TRY_VOID(file.check_open());
     if (!frame_.empty()) TRY_VOID(write_frame(file, {}));
     ArchiveInfo info{before_, end_, content_bytes_, 0, std::bit_cast<ContentHash>(encoder_->hasher.finish())};
-    TRY_VOID(write_index(file, info.hash));
+    const auto write = [&](ByteView bytes) { return write_bytes(file, bytes); };
+    TRY_VOID(write_archive_index(info, frame_records_, topic_rows_, write));
+    TRY_VOID(encoder_->output.flush(file, file_bytes_ - encoder_->output.bytes(), true));
     info.file_bytes = file_bytes_;
     TRY_VOID(file.sync());
     TRY_VOID(file.rename(dir_ + "/" + info.name()));

@@ -134,9 +134,7 @@ private:
     class OutputBuffer;
     struct Encoder;  // zstd and SHA-256 contexts
     Result<void> write_frame(TempFile& file, ByteView tail);
-    Result<std::vector<TopicBlockRecord>> write_topic_rows(TempFile& file);
     Result<void> write_bytes(TempFile& file, ByteView bytes);
-    Result<void> write_index(TempFile& file, const ContentHash& hash);
 
     std::string dir_;
     LogPoint before_, end_;

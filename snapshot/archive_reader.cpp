@@ -11,12 +11,16 @@
 #include "base/checksum.h"
 #include "base/codec.h"
 #include "base/format.h"
+#include "snapshot/archive_index.h"
+#include "snapshot/file_io.h"
 
 namespace raftd::snapshot {
 namespace {
 
 constexpr uint64_t kIndexBytesMin = sizeof(ArchiveHeader) + sizeof(FrameRecord) + sizeof(ArchiveFooter);
 constexpr uint64_t kVersionMask = 0xffull << 56;
+constexpr uint64_t kZstdHeaderBytesMax = 18;  // magic number and frame header (RFC 8878, section 3.1.1)
+constexpr const char* kFrameEndMismatch = "the frame's entries do not end where the next frame begins";
 
 constexpr uint64_t index_bytes_for(uint64_t frames, uint64_t topic_rows) {
     return sizeof(ArchiveHeader) + frames * sizeof(FrameRecord) +
@@ -43,13 +47,61 @@ Error ArchiveReader::corruption_error(uint64_t offset, std::string_view reason) 
     return error_in_file(Errc::damaged, {path_, offset, std::string(reason)});
 }
 
-Result<ArchiveReader> ArchiveReader::open(io::Files& files, const std::string& path) {
+Result<ArchiveReader> ArchiveReader::open_file(io::Files& files, const std::string& path) {
     int err = 0;
     const io::FileId file = files.open(path, io::OpenMode::read, err);
     if (file == io::kNoFile) return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path, err);
     ArchiveReader reader(files, path, file);
+    const io::FileResult size = files.size(file);
+    if (size.error != 0) return error_in_file(Errc::io, {path, {}, std::strerror(size.error)});
+    reader.info_.file_bytes = size.bytes;
+    return reader;
+}
+
+Result<ArchiveReader> ArchiveReader::open(io::Files& files, const std::string& path) {
+    TRY(reader, open_file(files, path));
     TRY_VOID(reader.read_index());
     return reader;
+}
+
+Result<ArchiveReader> ArchiveReader::open_without_index(io::Files& files, const std::string& path,
+                                                        const ArchiveInfo& expected) {
+    TRY(reader, open_file(files, path));
+    TRY_VOID(reader.scan_frames(expected));
+    return reader;
+}
+
+/// Returns the record of the zstd frame that follows the frames in frames_.
+Result<FrameRecord> ArchiveReader::locate_frame(const LogPoint& before) {
+    const uint64_t remaining = info_.file_bytes - frames_bytes_;
+    compressed_.resize(std::min(kZstdHeaderBytesMax, remaining));
+    TRY_VOID(read_at(frames_bytes_, compressed_, "a frame"));
+    const uint64_t content_bytes = ZSTD_getFrameContentSize(compressed_.data(), compressed_.size());
+    if (content_bytes == 0 || content_bytes > kFrameContentBytesMax)  // includes zstd's error values
+        return corruption_error(frames_bytes_, "invalid frame header");
+    compressed_.resize(std::min<uint64_t>(ZSTD_compressBound(content_bytes), remaining));
+    TRY_VOID(read_at(frames_bytes_, compressed_, "a frame"));
+    const size_t bytes = ZSTD_findFrameCompressedSize(compressed_.data(), compressed_.size());
+    if (ZSTD_isError(bytes)) return corruption_error(frames_bytes_, ZSTD_getErrorName(bytes));
+    return FrameRecord{before, frames_bytes_, static_cast<uint32_t>(bytes), static_cast<uint32_t>(content_bytes),
+                       checksum(ByteView(compressed_).first(bytes))};
+}
+
+Result<void> ArchiveReader::scan_frames(const ArchiveInfo& expected) {
+    Sha256Hasher hasher;
+    info_.before = info_.end = expected.before;
+    while (info_.content_bytes < std::min(expected.content_bytes, kArchiveContentBytesMax)) {
+        TRY(frame, locate_frame(info_.end));
+        frames_.push_back(frame);
+        TRY(end, decode_frame(frames_.size() - 1));
+        hasher.add(content_);
+        frames_bytes_ += frame.compressed_bytes;
+        info_.content_bytes += frame.content_bytes;
+        info_.end = end;
+    }
+    info_.hash = std::bit_cast<ContentHash>(hasher.finish());
+    if (frames_.empty() || info_ != expected) return corruption_error(0, "the entries do not match the manifest");
+    return {};
 }
 
 ArchiveReader::~ArchiveReader() {
@@ -95,14 +147,11 @@ Result<std::vector<std::byte>> ArchiveReader::read_index_bytes(ArchiveFooter foo
 
 /// Reads the footer and checks that this version supports its format.
 Result<ArchiveFooter> ArchiveReader::read_footer() {
-    const io::FileResult size = files_->size(file_);
-    if (size.error != 0) return error_in_file(Errc::io, {path_, {}, std::strerror(size.error)});
-    info_.file_bytes = size.bytes;
-    if (size.bytes < kSkippableHeaderBytes + kIndexBytesMin)
-        return corruption_error(size.bytes, "the file is too short to be an archive");
+    if (info_.file_bytes < kSkippableHeaderBytes + kIndexBytesMin)
+        return corruption_error(info_.file_bytes, "the file is too short to be an archive");
 
     ArchiveFooter footer{};
-    const uint64_t footer_offset = size.bytes - sizeof footer;
+    const uint64_t footer_offset = info_.file_bytes - sizeof footer;
     TRY_VOID(read_at(footer_offset, {reinterpret_cast<std::byte*>(&footer), sizeof footer}, "the footer"));
     if ((footer.magic_version & ~kVersionMask) != (kArchiveMagic & ~kVersionMask))
         return corruption_error(footer_offset, "invalid archive footer");
@@ -186,6 +235,13 @@ Result<void> ArchiveReader::check_compressed_frame(size_t frame_number, ByteView
 }
 
 Result<ByteView> ArchiveReader::read_frame(size_t frame_number) {
+    TRY(end, decode_frame(frame_number));
+    if (end == frame_end(frame_number)) return ByteView(content_);
+    return corruption_error(frames_[frame_number].offset, kFrameEndMismatch);
+}
+
+/// Decompresses a frame into content_, verifies its entries, and returns the position after the last entry.
+Result<LogPoint> ArchiveReader::decode_frame(size_t frame_number) {
     const FrameRecord& frame = frames_.at(frame_number);
     TRY(compressed, read_compressed_frame(frame_number));
     content_.resize(frame.content_bytes);
@@ -193,14 +249,8 @@ Result<ByteView> ArchiveReader::read_frame(size_t frame_number) {
     if (ZSTD_isError(bytes)) return corruption_error(frame.offset, ZSTD_getErrorName(bytes));
     if (bytes != content_.size())
         return corruption_error(frame.offset, "the decompressed frame is shorter than the index specifies");
-    TRY_VOID(check_entries(frame_number, content_));
-    return ByteView(content_);
-}
-
-Result<void> ArchiveReader::check_entries(size_t frame_number, ByteView content) const {
-    const FrameRecord& frame = frames_[frame_number];
     LogPoint point = frame.before;
-    EntryCursor cursor(content);
+    EntryCursor cursor(content_);
     while (const EntryHeader* header = cursor.next()) {
         EntryError entry_error = check_continuity(point, *header);
         if (entry_error == EntryError::none) entry_error = check_header_format(*header);
@@ -210,9 +260,8 @@ Result<void> ArchiveReader::check_entries(size_t frame_number, ByteView content)
                                                               text_of(entry_error)));
         point = point_after(*header);
     }
-    if (cursor.remaining() != 0 || point != frame_end(frame_number))
-        return corruption_error(frame.offset, "the frame's entries do not end where the next frame begins");
-    return {};
+    if (cursor.remaining() != 0) return corruption_error(frame.offset, kFrameEndMismatch);
+    return point;
 }
 
 /// Returns true if the first requested entry comes after the position `end`.
@@ -309,6 +358,27 @@ Result<void> ArchiveReader::verify() {
         verifier.add(bytes);
     }
     return verifier.finish(*this);
+}
+
+Result<void> ArchiveReader::copy_with_new_index(io::Files& files, const std::string& path) {
+    const io::ScopedFile file(files, path, io::OpenMode::truncate);
+    if (!file) return file_error("cannot create", path, file.error());
+    uint64_t offset = 0;
+    const auto write = [&](ByteView bytes) -> Result<void> {
+        const int err = io::write_with_periodic_sync(files, file.id(), offset, bytes, io::CacheMode::keep);
+        if (err != 0) return file_error("cannot write", path, err);
+        offset += bytes.size();
+        return {};
+    };
+    std::deque<TopicRow> rows;
+    for (size_t i = 0; i < frames_.size(); ++i) {
+        TRY(content, read_frame(i));
+        for (const TopicRow& row : make_topic_rows(content)) rows.push_back(row);
+        TRY_VOID(write(compressed_));
+    }
+    TRY_VOID(write_archive_index(info_, frames_, rows, write));
+    if (const int err = files.sync(file.id()).error; err != 0) return file_error("cannot sync", path, err);
+    return {};
 }
 
 void ContentVerifier::add(ByteView frame) {

@@ -36,6 +36,11 @@ class ArchiveReader {
 public:
     /// Opens the archive at `path` and verifies its index. Errors: not_found, damaged, too_new, io.
     static Result<ArchiveReader> open(io::Files& files, const std::string& path);
+    /// Opens the archive at `path` without using its index or topic rows, which may be corrupt or missing. Reads the
+    /// entire archive to locate the frames, and verifies the entries against `expected`. The reader has no topic rows.
+    /// Errors: not_found, damaged, io.
+    static Result<ArchiveReader> open_without_index(io::Files& files, const std::string& path,
+                                                    const ArchiveInfo& expected);
     ~ArchiveReader();
     ArchiveReader(ArchiveReader&& other) noexcept;
     ArchiveReader& operator=(ArchiveReader&&) = delete;
@@ -66,18 +71,24 @@ public:
     Result<uint64_t> verify_topic_rows();
     /// Reads the entire archive and verifies every frame, the content hash and the topic rows. Errors: damaged, io.
     Result<void> verify();
+    /// Writes the archive's frames to the file `path`, followed by a new index and new topic rows, and syncs the file.
+    /// Errors: damaged, io.
+    Result<void> copy_with_new_index(io::Files& files, const std::string& path);
 
 private:
     friend class ContentVerifier;
     ArchiveReader(io::Files& files, std::string path, io::FileId file)
         : files_(&files), path_(std::move(path)), file_(file) {}
+    static Result<ArchiveReader> open_file(io::Files& files, const std::string& path);
+    Result<void> scan_frames(const ArchiveInfo& expected);
+    Result<FrameRecord> locate_frame(const LogPoint& before);
     Result<void> read_index();
     Result<std::vector<std::byte>> read_index_bytes(ArchiveFooter footer);
     Result<ArchiveFooter> read_footer();
     Result<std::vector<TopicRow>> read_topic_block(size_t block);
     Result<void> check_frames(const ArchiveHeader& header);
     Result<void> read_at(uint64_t offset, MutableBytes into, std::string_view description);
-    Result<void> check_entries(size_t frame, ByteView content) const;
+    Result<LogPoint> decode_frame(size_t frame);
     bool is_before_start(const LogPoint& before, const ArchiveReadRequest& request) const;
     Error corruption_error(uint64_t offset, std::string_view reason) const;
 

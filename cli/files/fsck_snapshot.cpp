@@ -1,6 +1,7 @@
 // Checks the snapshot directory: verifies the files that CURRENT references and reports all others.
 #include "base/format.h"
 #include "cli/files/fsck_run.h"
+#include "cli/files/staging_dir.h"
 #include "cli/files/stored_state.h"
 #include "cli/framework/command.h"
 #include "snapshot/archive_reader.h"
@@ -11,6 +12,28 @@ namespace {
 
 using snapshot::ArchiveInfo;
 
+Result<void> replace_archive_index(io::Files& files, snapshot::ArchiveReader& reader, const std::string& dir) {
+    const std::string path = dir + "/" + reader.info().name();
+    TRY_VOID(reader.copy_with_new_index(files, path + ".tmp"));
+    int err = files.rename(path + ".tmp", path).error;
+    if (err == 0) err = files.sync_dir(dir).error;
+    if (err != 0) return file_error("replace", path, err);
+    return {};
+}
+
+/// Reports an archive that failed verification. If its entries are intact, the index can be rebuilt from them.
+void report_corrupt_archive(FsckRun& run, const std::string& dir, const ArchiveInfo& archive, const Error& failure) {
+    auto reader = failure.code == Errc::damaged ? snapshot::ArchiveReader::open_without_index(
+                                                      run.context.files, dir + "/" + archive.name(), archive)
+                                                : failure;
+    FsckFinding& finding = run.add_finding(reader ? Severity::repairable : Severity::damaged, "snapshot", failure);
+    if (!reader || !run.can_repair()) return;
+    if (const Result<void> replaced = replace_archive_index(run.context.files, *reader, dir))
+        finding.repair_action = "index rebuilt from the archive's entries";
+    else
+        finding.what += "; " + replaced.error().message;
+}
+
 void check_archive(FsckRun& run, const std::string& dir, const ArchiveInfo& archive) {
     const std::string file = "snapshot/" + archive.name();
     if (!run.context.should_continue(run.path(file))) return;
@@ -18,7 +41,7 @@ void check_archive(FsckRun& run, const std::string& dir, const ArchiveInfo& arch
     if (!verified && verified.error().code == Errc::not_found)
         run.add_finding(Severity::damaged, "snapshot", file, "is listed in the manifest but is missing");
     else if (!verified)
-        run.add_finding(Severity::damaged, "snapshot", verified.error());
+        report_corrupt_archive(run, dir, archive, verified.error());
     else if (*verified != archive)
         run.add_finding(Severity::damaged, "snapshot", file, "does not match the manifest", 0);
 }

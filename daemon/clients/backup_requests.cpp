@@ -215,8 +215,10 @@ void BackupRequests::on_job_done(Job& job) {
         job.error =
             error(Errc::conflict, "an archive was repaired during the backup", "run raftctl snapshot save again");
     backup.checker = std::move(job.checker);
-    if (job.error && job.error->code == Errc::damaged)  // triggers a repair from other members
+    if (job.error && job.error->code == Errc::damaged) {
         reader_.corrupt_files().insert(file_of(backup, job.read.file).name);
+        job.error->hint = "the member is trying to repair the file; run raftctl snapshot save again";
+    }
     if (job.error) {
         send_error(clients_, {backup.conn, job.read.stream}, *job.error);
         return end(job.id, job.error->message);

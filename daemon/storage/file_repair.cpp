@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/uuid.h"
 #include "snapshot/fetched_file.h"
 
 namespace raftd::daemon {
@@ -12,18 +13,23 @@ constexpr uint32_t kFileRetryDoublings = 7;  // 0.5 s to 64 s between rounds ove
 
 }  // namespace
 
-/// Verifies a fetched file in steps and then renames it over the corrupt file.
+/// Verifies a fetched or rebuilt file in steps and then renames it over the corrupt file.
 struct FileRepair::Job {
     std::string dir, path, name;
     std::optional<snapshot::FetchedFile> fetched;
-    bool finished = false;  // if false, the job must be resubmitted
+    bool needs_rebuild = false;  // the first step creates the file from the entries of the corrupt archive
+    bool finished = false;       // if false, the job must be resubmitted
     std::optional<Error> error;
 
     void run(io::Files& files) noexcept {
-        Result<void> result = verify_and_rename(files);
+        Result<void> result = std::exchange(needs_rebuild, false) ? rebuild(files) : verify_and_rename(files);
         if (result) return;
         error = result.error();
         (void)files.remove(path);
+    }
+    Result<void> rebuild(io::Files& files) const {
+        TRY(reader, snapshot::ArchiveReader::open_without_index(files, dir + "/" + name, *fetched->archive()));
+        return reader.copy_with_new_index(files, path);
     }
     Result<void> verify_and_rename(io::Files& files) {
         TRY(complete, fetched->verify_step(files));
@@ -93,15 +99,25 @@ void FileRepair::begin() {
 }
 
 void FileRepair::try_next_source() {
+    const NodeId self = context_.dir.identity.id;
     for (const auto& [id, info] : context_.members) {
-        if (id == context_.dir.identity.id || tried_.contains(id) || !peers_.is_connected(id)) continue;
+        if (id == self || tried_.contains(id) || !peers_.is_connected(id) || tried_.contains(self)) continue;
         tried_.insert(id);
         stage_ = Stage::dialing;
         return fetcher_.dial(id);
     }
+    // The last source is this member itself, because only the archive's index may be corrupt.
+    if (snapshot::is_archive_name(name_) && is_needed(name_) && tried_.insert(self).second)
+        return verify(context_.dir.path + "/snapshot/" + name_ + "." + to_hex(uint64_t{0}) + ".part");
     stage_ = Stage::idle;
     retry_at_ = context_.now + kFileRetryDelay * (1 << std::min(rounds_++, kFileRetryDoublings));
     fetcher_.disconnect();
+}
+
+/// Returns the member whose copy is being used.
+NodeId FileRepair::source() const {
+    const NodeId self = context_.dir.identity.id;
+    return tried_.contains(self) ? self : fetcher_.source();
 }
 
 void FileRepair::on_fetch_done(FileFetcher::Outcome&& outcome) {
@@ -132,12 +148,13 @@ void FileRepair::verify(std::string path) {
     snapshot::FetchedFile::Expected expected{.name = name_};
     if (newest->state.name == name_) expected.state = newest->state;
     if (const auto* archive = snapshot::find_archive(newest->archives, name_)) expected.archive = *archive;
+    job->needs_rebuild = source() == context_.dir.identity.id;
     job->fetched.emplace(job->path, std::move(expected));
     submit(std::move(job));
 }
 
 void FileRepair::submit(std::unique_ptr<Job> job) {
-    const io::WorkQueue lane = job->fetched->queue();
+    const io::WorkQueue lane = job->needs_rebuild ? io::WorkQueue::verify : job->fetched->queue();
     context_.world.worker.submit(lane, std::move(job),
                                  [this](std::unique_ptr<Job> done) { on_job_done(std::move(done)); });
 }
@@ -154,14 +171,13 @@ void FileRepair::on_job_done(std::unique_ptr<Job> done) {
     ++context_.counters.repaired_files;
     rounds_ = 0;
     retry_at_ = context_.now;
-    auto from = context_.members.find(fetcher_.source());
+    auto from = context_.members.find(source());
     context_.log(LogLevel::info, "repaired")("file", "snapshot/" + job.name)(
         "from", from != context_.members.end() ? from->second.name : "a member");
 }
 
 void FileRepair::on_source_failed(std::string_view reason) {
-    context_.log(LogLevel::info, "repair_refused")("by", raw(fetcher_.source()))("why", reason)("file",
-                                                                                                "snapshot/" + name_);
+    context_.log(LogLevel::info, "repair_refused")("by", raw(source()))("why", reason)("file", "snapshot/" + name_);
     fetcher_.disconnect();
     try_next_source();
 }

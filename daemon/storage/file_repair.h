@@ -1,7 +1,8 @@
 // Repairs snapshot files (P5). An archive or state file can be fetched from any member that has a file with
-// the same content hash. The new copy is verified, synced and renamed over the corrupt file. The alarm stays
-// until the file is repaired or a later snapshot makes it obsolete. Loop thread only; verification runs in
-// worker jobs. See also daemon/storage/repair.h.
+// the same content hash. If no member supplies an archive whose entries are intact, its index is rebuilt locally.
+// The new copy is verified, synced and renamed over the corrupt file. The alarm stays until the file is repaired
+// or a later snapshot makes it obsolete. Loop thread only; verification runs in worker jobs. See also
+// daemon/storage/repair.h.
 #pragma once
 
 #include <memory>
@@ -40,6 +41,7 @@ private:
     bool is_needed(const std::string& name) const;
     void begin();
     void try_next_source();
+    NodeId source() const;
     void on_fetch_done(FileFetcher::Outcome&& outcome);
     void verify(std::string path);
     void submit(std::unique_ptr<Job> job);

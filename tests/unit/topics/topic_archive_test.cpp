@@ -117,6 +117,46 @@ TEST_F(TopicArchive, DetectsEveryBitFlipInRowsAndIndex) {
     }
 }
 
+// Everything after the frames is derived from them, so its corruption must lose nothing.
+TEST_F(TopicArchive, RebuildsRowsAndIndexFromTheFrames) {
+    const ArchiveInfo info = write(mixed_log(300));
+    const std::string original = files.content(path(info));
+    const size_t frames_bytes = archive_header_of(original).frames_bytes;
+    for (const std::string& file : {original.substr(0, frames_bytes), original.substr(0, frames_bytes) + "garbage",
+                                    forge_topic_rows(original, [](std::span<TopicRow> rows) { ++rows[1].position; })}) {
+        ASSERT_FALSE(verify(file, info.name()));
+        auto reader = ArchiveReader::open_without_index(files, path(info), info);
+        ASSERT_TRUE(reader) << reader.error().message;
+        ASSERT_TRUE(reader->copy_with_new_index(files, "/s/rebuilt"));
+        EXPECT_TRUE(files.content("/s/rebuilt") == original);
+    }
+}
+
+// Without the index, only the entries' checksums and the manifest's hash protect the frames.
+TEST_F(TopicArchive, RebuildNeverAcceptsDifferentEntries) {
+    const ArchiveLog log = golden_log();
+    const ArchiveInfo info = write(log);
+    const std::string original = files.content(path(info));
+    const size_t frames_bytes = archive_header_of(original).frames_bytes;
+    const auto open_frames = [&](const std::string& file, const ArchiveInfo& expected) {
+        files.put("/s/frames", file);
+        return ArchiveReader::open_without_index(files, "/s/frames", expected);
+    };
+    for (size_t bit = 0; bit < frames_bytes * 8; ++bit) {
+        std::string file = original;
+        file[bit / 8] = static_cast<char>(file[bit / 8] ^ 1 << bit % 8);
+        auto reader = open_frames(file, info);
+        ASSERT_TRUE(reader ? as_text(reader->read_frame(0).value()) == as_text(log.view())
+                           : reader.error().code == Errc::damaged)
+            << "bit " << bit;
+    }
+    for (size_t bytes = 0; bytes < frames_bytes; ++bytes) EXPECT_FALSE(open_frames(original.substr(0, bytes), info));
+    ArchiveInfo other = info;
+    other.hash[31] ^= 1;
+    EXPECT_FALSE(open_frames(original, other));
+    EXPECT_FALSE(open_frames(original, ArchiveInfo{}));
+}
+
 TEST_F(TopicArchive, VerificationRecomputesRows) {
     const std::string name = write(mixed_log(3)).name(), original = files.content("/s/" + name);
     using Rows = std::span<TopicRow>;
