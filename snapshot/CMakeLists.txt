@@ -13,6 +13,7 @@ raftd_add_library(raftd_snapshot PCH raftd_fmt_pch
         datadir/data_dir.cpp
         datadir/identity.cpp
         fetched_file.cpp
+        file_names.cpp
         incoming.cpp
         sha256.cpp
         snapshot_dir.cpp

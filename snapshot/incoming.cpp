@@ -1,16 +1,11 @@
 #include "snapshot/incoming.h"
 
+#include "snapshot/file_names.h"
+
 namespace raftd::snapshot {
 namespace {
 
 std::string incoming_path(const std::string& snapshot_dir) { return snapshot_dir + "/" + kIncomingName; }
-
-/// Returns NAME for a partial download named `NAME.TAG.part`, or an empty string for any other name.
-std::string strip_partial_suffix(const std::string& name) {
-    constexpr size_t kSuffix = 1 + 16 + sizeof(".part") - 1;
-    if (!name.ends_with(".part") || name.size() <= kSuffix) return {};
-    return name.substr(0, name.size() - kSuffix);
-}
 
 }  // namespace
 
@@ -31,7 +26,7 @@ std::set<std::string> list_incoming_files(io::Files& files, const std::string& s
     for (const ArchiveInfo& archive : manifest->archives) names.insert(archive.name());
     int err = 0;
     for (const std::string& name : files.list(snapshot_dir, err))
-        if (names.contains(strip_partial_suffix(name))) names.insert(name);
+        if (names.contains(std::string(strip_partial_suffix(name)))) names.insert(name);
     names.insert(kIncomingName);
     return names;
 }
@@ -42,7 +37,7 @@ std::vector<std::string> remove_stale_partial_files(io::Files& files, const std:
     auto leftovers = current ? find_leftovers(files, snapshot_dir, *current) : current.error();
     if (!leftovers) return {};
     std::erase_if(*leftovers, [&](const std::string& name) {
-        const std::string final_name = strip_partial_suffix(name);
+        const std::string_view final_name = strip_partial_suffix(name);
         if (final_name.empty()) return manifest.needs_file(name) || name.ends_with(".tmp") || name == kIncomingName;
         if (!manifest.needs_file(final_name) && !(current->snapshot && current->snapshot->needs_file(final_name)))
             (void)files.remove(snapshot_dir + "/" + name);

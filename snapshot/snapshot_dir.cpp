@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "base/uuid.h"
 #include "snapshot/file_io.h"
+#include "snapshot/file_names.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -28,11 +29,6 @@ std::string make_current_line(const std::string& name, const std::string& manife
 
 /// Distinguishes a snapshot manifest from a genesis by its first key.
 bool is_snapshot_manifest(std::string_view text) { return text.starts_with("{\"archives\":"); }
-
-bool is_snapshot_file_name(std::string_view name) {
-    return is_archive_name(name) || is_state_file_name(name) || name.starts_with("manifest-") ||
-           name.ends_with(".tmp") || name.ends_with(".part") || name == "incoming";
-}
 
 Result<CurrentManifest> resolve_current(io::Files& files, const std::string& snapshot_dir, const std::string& line) {
     const size_t space = line.find(' ');
@@ -75,7 +71,7 @@ std::optional<std::string> correct_current_line(io::Files& files, const std::str
                                                 const std::string& line) {
     int err = 0;
     for (const std::string& name : files.list(snapshot_dir, err)) {
-        if (!name.starts_with("manifest-") || !name.ends_with(".json")) continue;
+        if (!is_manifest_name(name)) continue;
         auto text = read_snapshot_file(files, snapshot_dir, name);
         if (!text) continue;
         std::string corrected = make_current_line(name, *text);

@@ -91,8 +91,7 @@ Result<void> Recovery::read_file_headers() {
     if (err != 0 && err != ENOENT) return io_error(options_.dir, "list", err);
     for (const std::string& name : names) {
         std::optional<uint64_t> id = parse_segment_name(name);
-        if (name.ends_with(kRepairSuffix) || name.ends_with(io::kUnfinishedSuffix))
-            paths_to_remove_.push_back(options_.dir + "/" + name);
+        if (is_temp_segment_name(name)) paths_to_remove_.push_back(options_.dir + "/" + name);
         if (id && *id < first_id_) paths_to_remove_.push_back(segment_path(options_.dir, *id));
         if (!id || *id < first_id_) continue;
         SegmentFile file;

@@ -64,4 +64,9 @@ uint64_t find_first_needed_segment(io::Files& files, const Options& options) {
     return first_needed != 0 && first_needed != all_files.front().id ? first_needed : 0;
 }
 
+bool is_temp_segment_name(std::string_view name) {
+    if (!name.ends_with(kRepairSuffix) && !name.ends_with(io::kUnfinishedSuffix)) return false;
+    return parse_segment_name(name.substr(0, name.rfind('.'))).has_value();
+}
+
 }  // namespace raftd::wal

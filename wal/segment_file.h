@@ -35,4 +35,7 @@ Result<void> read_header_and_seal(io::Files& files, SegmentFile& file, uint64_t&
 /// no older segments, or if an intact one shows that they do not belong to the same log.
 uint64_t find_first_needed_segment(io::Files& files, const Options& options);
 
+/// Returns true if `name` is the temporary name of a segment that is being created or repaired.
+bool is_temp_segment_name(std::string_view name);
+
 }  // namespace raftd::wal

@@ -14,6 +14,9 @@
 #include "cli/framework/flags.h"
 #include "cli/local/systemd.h"
 #include "conf/load.h"
+#include "snapshot/file_names.h"
+#include "snapshot/state/leveldb_store.h"
+#include "wal/segment_file.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
@@ -103,8 +106,25 @@ std::string describe_destroy_loss(const LocatedCluster& cluster, const std::vect
     return text;
 }
 
+/// Removes the log, the snapshot and the state store, but not the files that other programs have put among them.
+void remove_data_subdirs(const fs::path& data_dir) {
+    const ScopedImpersonation as_owner(data_dir);
+    std::error_code ec;
+    for (const fs::path& dir : {data_dir / "wal", data_dir / "snapshot"}) {
+        if (fs::is_symlink(dir, ec)) continue;
+        for (fs::directory_iterator entry(dir, ec), end; !ec && entry != end; entry.increment(ec)) {
+            const std::string name = entry->path().filename().string();
+            if (snapshot::is_snapshot_file_name(name) || wal::parse_segment_name(name) ||
+                wal::is_temp_segment_name(name))
+                remove_file(entry->path());
+        }
+    }
+    if (!fs::is_symlink(data_dir / "state", ec)) (void)snapshot::LevelDbFactory((data_dir / "state").string()).remove();
+    for (const char* name : {"wal", "snapshot", "state"}) remove_file(data_dir / name);
+}
+
 void remove_data(const std::string& data_dir) {
-    for (const char* name : {"wal", "snapshot", "state"}) remove_tree(fs::path(data_dir) / name);
+    remove_data_subdirs(data_dir);
     for (const char* name : {"boots", "boots.tmp", "admin.sock", "identity.toml", "LOCK"})
         remove_file(fs::path(data_dir) / name);
 }

@@ -15,6 +15,8 @@
 #include "cli/files/staging_dir.h"
 #include "cli/framework/command.h"
 #include "io/asio/posix.h"
+#include "snapshot/file_names.h"
+#include "wal/format.h"
 
 namespace raftd::cli {
 namespace {
@@ -29,12 +31,11 @@ std::string encode_label(const BackupLabel& label) {
     return fmt::format("{}{}\ntls {}\n", kLabelStart, label.cluster_id, label.has_tls ? "on" : "off");
 }
 
-/// Returns true if a backup directory may contain `name`. Snapshot files are allowed only next to a label, so
-/// that a save never modifies a member's snapshot directory.
-bool is_backup_dir_entry(std::string_view name, bool has_label) {
-    if (name == "LOCK" || name == "lost+found") return true;  // the directory may be a mount point
-    if (name.ends_with(".tmp")) name.remove_suffix(4);
-    return name == kLabelName || (has_label && snapshot::backup_file_bytes_max(name) != 0);
+/// Returns true if `name` shows that a directory without a label belongs to a cluster, a member or an unpacked backup.
+/// A save must not replace or remove the files of such a directory.
+bool is_raftd_file_name(std::string_view name) {
+    return snapshot::is_snapshot_file_name(name) || wal::parse_segment_name(name) || name == "identity.toml" ||
+           name == "raftd.toml" || name == "cluster.toml";
 }
 
 bool has_dir_entry(io::Files& files, const std::string& dir, const std::string& name) {
@@ -117,7 +118,7 @@ Result<void> BackupDirWriter::check_ownership(const std::optional<ClusterId>& cl
     if (err != 0) return file_error("list", dir_, err);
     const bool has_label = std::ranges::find(names, kLabelName) != names.end();
     for (const std::string& name : names)
-        if (!is_backup_dir_entry(name, has_label))
+        if (!has_label && is_raftd_file_name(name))
             return error(Errc::conflict, fmt::format("{} is not a backup directory: it contains {}", dir_, name),
                          kOtherBackupDirHint);
     if (!has_label) return {};

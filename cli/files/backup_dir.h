@@ -64,8 +64,8 @@ public:
     BackupDirWriter(const BackupDirWriter&) = delete;
     BackupDirWriter& operator=(const BackupDirWriter&) = delete;
 
-    /// Checks that the directory is empty or contains only a backup, of the cluster `cluster_id` if that is known.
-    /// Modifies nothing and needs no lock. Errors: conflict; damaged and too_new for the file BACKUP; io.
+    /// Checks that the directory has no files of raftd other than a backup, of the cluster `cluster_id` if that is
+    /// known. Modifies nothing and needs no lock. Errors: conflict; damaged and too_new for the file BACKUP; io.
     Result<void> check_ownership(const std::optional<ClusterId>& cluster_id);
     /// Reads the previous backup and verifies every archive in the directory. Modifies nothing. Call before the
     /// backup begins on the member, which would abort an idle backup. Errors: failed if `should_continue` returns

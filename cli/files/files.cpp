@@ -11,6 +11,8 @@
 #include "base/format.h"
 #include "cli/framework/command.h"
 #include "io/asio/posix.h"
+#include "snapshot/file_names.h"
+#include "wal/format.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
@@ -207,6 +209,15 @@ Result<io::asio::DirectoryLock> acquire_dir_lock(const std::string& data_dir) {
     return lock;
 }
 
+/// Returns true if a member needs the entry `path`, which is `depth` levels below the entries of its data directory.
+static bool is_member_file(const fs::path& path, int depth) {
+    const std::string name = path.filename().string();
+    if (depth == 0)
+        return name == "identity.toml" || name == "boots" || name == "wal" || name == "snapshot" || name == "state";
+    if (path.parent_path().filename() == "state") return !snapshot::is_system_entry_name(name);
+    return snapshot::is_snapshot_file_name(name) || wal::parse_segment_name(name);
+}
+
 Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir, const char* running_hint) {
     const ScopedImpersonation as_owner{fs::path(data_dir)};
     // An inaccessible path may still be a data directory. acquire_dir_lock() reports the actual error.
@@ -220,9 +231,12 @@ Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir, const
         return wrap_error(lock.error(), Errc::conflict, lock.error().message, running_hint);
     if (!lock) return lock.error();
     // Check permissions first, so that an unreadable file is not mistaken for lost data.
-    for (const auto& entry : fs::recursive_directory_iterator(data_dir, ec))
-        if (::eaccess(entry.path().c_str(), entry.is_directory(ec) ? R_OK | X_OK : R_OK) != 0)
-            return file_access_error("read", entry.path(), errno);
+    for (fs::recursive_directory_iterator entry(data_dir, ec), end; !ec && entry != end; entry.increment(ec)) {
+        if (!is_member_file(entry->path(), entry.depth()))
+            entry.disable_recursion_pending();
+        else if (::eaccess(entry->path().c_str(), entry->is_directory(ec) ? R_OK | X_OK : R_OK) != 0)
+            return file_access_error("read", entry->path(), errno);
+    }
     if (ec) return file_access_error("read", data_dir, ec.value());
     return lock;
 }

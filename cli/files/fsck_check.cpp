@@ -44,7 +44,7 @@ void fsck_unknown_files(FsckRun& run) {
     const size_t first = run.report.findings.size();
     for (const std::string& name : run.context.files.list(run.report.dir, err)) {
         if (std::ranges::find(kDataDirEntries, name) != std::end(kDataDirEntries)) continue;
-        if (name.ends_with(".tmp"))
+        if (name == "boots.tmp" || name == "identity.toml.tmp" || name == "doctor.tmp")
             run.add_removable("files", name, "temporary file left by an interrupted write");
         else
             run.add_finding(Severity::leftover, "files", name, "does not belong in a data directory; ignored");

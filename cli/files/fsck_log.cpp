@@ -9,10 +9,10 @@
 #include "cli/files/fsck_run.h"
 #include "cli/files/stored_state.h"
 #include "cli/framework/command.h"
-#include "io/disk.h"
 #include "snapshot/incoming.h"
 #include "wal/dump.h"
 #include "wal/offline.h"
+#include "wal/segment_file.h"
 
 namespace raftd::cli {
 namespace {
@@ -35,7 +35,7 @@ std::vector<ScannedSegment> scan_segments(FsckRun& run) {
     for (const std::string& name : names) {
         const std::string file = "wal/" + name;
         const auto id = wal::parse_segment_name(name);
-        if (!id && (name.ends_with(".tmp") || name.ends_with(".repair") || name.ends_with(io::kUnfinishedSuffix)))
+        if (wal::is_temp_segment_name(name))
             run.add_removable("log", file, "temporary file left by an interrupted write");
         else if (!id)
             run.add_finding(Severity::leftover, "log", file, "is not a segment; ignored");

@@ -1,6 +1,7 @@
 #include "snapshot/backup/backup_reader.h"
 
 #include "base/format.h"
+#include "snapshot/file_names.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -9,13 +10,6 @@ constexpr uint64_t kCurrentBytesMax = 256;
 // Allows for the index and for the slight expansion of incompressible content.
 constexpr uint64_t kArchiveFileBytesMax = kArchiveContentBytesMax + kArchiveEntriesMax * sizeof(TopicRow) + (8u << 20);
 constexpr size_t kNameBytesMax = 100;
-
-bool is_manifest_name(std::string_view name) {
-    constexpr std::string_view kBegin = "manifest-", kEnd = ".json";
-    if (!name.starts_with(kBegin) || !name.ends_with(kEnd) || name.size() <= kBegin.size() + kEnd.size()) return false;
-    name = name.substr(kBegin.size(), name.size() - kBegin.size() - kEnd.size());
-    return name.find_first_not_of("0123456789-") == std::string_view::npos;
-}
 
 }  // namespace
 
@@ -45,11 +39,15 @@ Result<BackupReader> BackupReader::open(io::Files& files, const std::string& pat
 }
 
 Result<BackupReader> BackupReader::open_directory(io::Files& files, const std::string& path) {
+    TRY(current, read_current(files, path));
+    if (!current.snapshot) return error(Errc::not_found, path + ": contains a genesis manifest but no snapshot");
+    return of_directory(files, path, std::move(current));
+}
+
+BackupReader BackupReader::of_directory(io::Files& files, const std::string& path, CurrentManifest current) {
     BackupReader backup;
     backup.path_ = path;
     backup.directory_files_ = &files;
-    TRY(current, read_current(files, path));
-    if (!current.snapshot) return error(Errc::not_found, path + ": contains a genesis manifest but no snapshot");
     backup.current_ = std::move(current);
     return backup;
 }
@@ -74,7 +72,9 @@ Result<void> BackupReader::check_file_list() const {
 
 Result<ArchiveReader> BackupReader::open_archive(size_t number) const {
     const ArchiveInfo& expected = snapshot().archives.at(number);
-    TRY(reader, ArchiveReader::open(files(), path_ + "/" + expected.name()));
+    const std::string path = path_ + "/" + expected.name();
+    if (has_corrupt_index(number)) return ArchiveReader::open_without_index(files(), path, expected);
+    TRY(reader, ArchiveReader::open(files(), path));
     if (reader.info() == expected) return reader;
     return error(Errc::damaged,
                  fmt::format("{}/{} at byte 0: the archive does not match the manifest", path_, expected.name()));
@@ -88,6 +88,28 @@ Result<StateFile> BackupReader::open_state() const {
 }
 
 Result<void> BackupReader::verify(const std::function<bool(size_t archive_number)>& should_continue) const {
+    return verify_files(should_continue, [](size_t, const Error&) { return false; });
+}
+
+Result<std::vector<std::string>> BackupReader::verify_entries(
+    const std::function<bool(size_t archive_number)>& should_continue) {
+    std::vector<std::string> warnings;
+    const auto has_intact_entries = [&](size_t number, const Error& failure) {
+        const ArchiveInfo& archive = snapshot().archives[number];
+        if (failure.code != Errc::damaged ||
+            !ArchiveReader::open_without_index(files(), path_ + "/" + archive.name(), archive))
+            return false;
+        corrupt_indexes_.insert(number);
+        warnings.push_back(failure.message + "; all entries are intact, and the index will be rebuilt from them");
+        return true;
+    };
+    TRY_VOID(verify_files(should_continue, has_intact_entries));
+    return warnings;
+}
+
+Result<void> BackupReader::verify_files(
+    const std::function<bool(size_t archive_number)>& should_continue,
+    const std::function<bool(size_t archive_number, const Error&)>& can_tolerate) const {
     // The manifest parser has checked that the archives are contiguous and end at the snapshot position.
     const LogPoint& begin = snapshot().log_start();
     const LogPoint first = genesis_point(genesis());
@@ -95,8 +117,9 @@ Result<void> BackupReader::verify(const std::function<bool(size_t archive_number
         return error(Errc::damaged, path_ + ": the first archive does not start at the genesis");
     for (size_t i = 0; i < snapshot().archives.size(); ++i) {
         if (!should_continue(i)) return error(Errc::failed, "interrupted");
-        TRY(reader, open_archive(i));
-        TRY_VOID(reader.verify());
+        auto reader = open_archive(i);
+        const Result<void> verified = reader ? reader->verify() : reader.error();
+        if (!verified && !can_tolerate(i, verified.error())) return verified;
     }
     TRY_VOID(open_state());
     return {};

@@ -9,6 +9,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <set>
 
 #include "snapshot/archive_reader.h"
 #include "snapshot/backup/tar.h"
@@ -33,6 +34,9 @@ public:
     /// Opens the snapshot directory of a stopped member as a backup. Ignores files that CURRENT does not
     /// reference. Errors: not_found if there is a genesis but no snapshot, io, damaged, too_new.
     static Result<BackupReader> open_directory(io::Files& files, const std::string& path);
+    /// Returns a reader for the snapshot directory `path`, whose manifests `current` have already been read.
+    /// `current` must have a snapshot.
+    static BackupReader of_directory(io::Files& files, const std::string& path, CurrentManifest current);
 
     const std::string& path() const { return path_; }
     uint64_t bytes() const { return tar_ ? tar_->bytes() : 0; }  // size of the tar file; 0 for a directory
@@ -61,14 +65,22 @@ public:
     Result<void> verify(const std::function<bool(size_t archive_number)>& should_continue = [](size_t) {
         return true;
     }) const;
+    /// Verifies the backup like verify(), but accepts an archive whose entries are intact even if its index is corrupt.
+    /// open_archive() then ignores that index. Returns a warning for each such archive.
+    Result<std::vector<std::string>> verify_entries(const std::function<bool(size_t archive_number)>& should_continue);
+    /// Returns true if verify_entries() has found that the index of archive `number` is corrupt.
+    bool has_corrupt_index(size_t number) const { return corrupt_indexes_.contains(number); }
 
 private:
+    Result<void> verify_files(const std::function<bool(size_t archive_number)>& should_continue,
+                              const std::function<bool(size_t archive_number, const Error&)>& can_tolerate) const;
     Result<void> check_file_list() const;
 
     std::string path_;
     std::unique_ptr<TarFiles> tar_;  // null if the backup is a directory in directory_files_
     io::Files* directory_files_ = nullptr;
     CurrentManifest current_;
+    std::set<size_t> corrupt_indexes_;  // archive numbers
 };
 
 /// Returns true if the file starts with a tar header, which distinguishes a backup from a log archive.

@@ -11,6 +11,7 @@
 #include "snapshot/datadir/boots.h"
 #include "snapshot/datadir/identity.h"
 #include "snapshot/file_io.h"
+#include "snapshot/file_names.h"
 #include "snapshot/incoming.h"
 
 namespace raftd::snapshot {
@@ -62,6 +63,7 @@ Result<void> create_empty_dir(io::Files& files, const std::string& path) {
     int err = 0;
     std::vector<std::string> names = files.list(path, err);
     if (err != 0) return file_error("cannot list", path, err);
+    std::erase_if(names, is_system_entry_name);  // the directory may be a mount point
     if (!names.empty())
         return error(Errc::conflict,
                      fmt::format("data directory {} is not empty (it contains {})", path, names.front()),

@@ -163,7 +163,7 @@ class Directories(unittest.TestCase):
         with Cluster(1, start=False) as cluster:
             directory = cluster.dir / "n1"
             (directory / "data" / "state").write_text("not a directory")
-            for path in ("data/admin.sock", "data/wal/old.unfinished/file", "raftd.pid", "unusable.log"):
+            for path in ("data/admin.sock", f"data/wal/{9:016}.wal.unfinished/file", "raftd.pid", "unusable.log"):
                 (directory / path).mkdir(parents=True)
             output = cluster.work / "stderr"
             with output.open("w") as file, subprocess.Popen(

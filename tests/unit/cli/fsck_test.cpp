@@ -229,7 +229,7 @@ void corrupt_repairably(FsckMember& member) {
     ASSERT_TRUE(member.storage.flip_bit(second, wal::kSealOffset + 30, 1));
     ASSERT_TRUE(member.storage.flip_bit(member.path("boots"), 30, 1));
     member.write_file("wal/" + wal::segment_name(99), "torn" + std::string(8000, '\0'));
-    member.write_file("wal/x.tmp", "x");
+    member.write_file("wal/" + wal::segment_name(1) + ".repair", "x");
     member.write_file("boots.tmp", "x");
     member.write_file("snapshot/archive.tmp", "x");
     member.write_file("notes.txt", "mine");
@@ -256,14 +256,26 @@ TEST(Fsck, RepairsOnlyRebuildableData) {
     EXPECT_FALSE(opened->stats.finished_roll);
 }
 
+TEST(Fsck, RebuildsTheIndexOfAnArchive) {
+    FsckMember member;
+    const std::string file = member.find_file("snapshot", "1-"), path = member.path(file);
+    const std::vector<std::byte> intact = member.storage.visible_bytes(path);
+    ASSERT_TRUE(member.storage.flip_bit(path, intact.size() - 40, 2));
+    EXPECT_TRUE(describe_only_finding(member.fsck()).starts_with("repairable snapshot " + file));
+    EXPECT_NE(member.storage.visible_bytes(path), intact);
+    EXPECT_EQ(member.fsck(true).repaired(), 1u);
+    EXPECT_EQ(member.storage.visible_bytes(path), intact);
+    EXPECT_FALSE(member.storage.has_unsynced());
+}
+
 TEST(Fsck, DeletesOnlyFilesThatAreMarkedRemovable) {
     FsckMember member;
-    for (const char* file : {"notes.txt", "boots.tmp", "wal/notes.txt", "wal/x.tmp"}) member.write_file(file, "x");
+    for (const char* file : {"notes.tmp", "boots.tmp", "wal/x.repair", "wal/x.tmp"}) member.write_file(file, "x");
     const FsckReport report = member.fsck(true);
     ASSERT_EQ(report.findings.size(), 4u);
     const auto paths = member.storage.paths();
     for (const FsckFinding& finding : report.findings) {
-        EXPECT_EQ(finding.is_removable, finding.file.ends_with(".tmp")) << finding.file;
+        EXPECT_EQ(finding.is_removable, finding.file == "boots.tmp") << finding.file;
         EXPECT_EQ(std::ranges::count(paths, member.path(finding.file)) == 0, finding.is_removable) << finding.file;
     }
 }

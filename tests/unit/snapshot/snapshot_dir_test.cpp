@@ -227,6 +227,8 @@ TEST(SnapshotDir, RemovesLeftoversOnly) {
     current.name = current.snapshot->name();
     current.genesis_name = "manifest-0.json";
     std::set<std::string> kept{"CURRENT", "manifest-0.json", current.name, "state-33", "mine.txt"};
+    kept.insert({"notes.tmp", "video.part", "video.0123456789abcdef.part", "state-20.1.part", "state-20.x.part",
+                 ".part", "state-20-0123456789abcdef.part", "manifest-20.json~", "manifest-old.json", ".DS_Store"});
     for (const ArchiveInfo& info : current.snapshot->archives) kept.insert(info.name());
     for (const std::string& name : kept) files.put("/s/" + name, "x");
     ArchiveInfo leftover = make_archive_info(33, 40);
