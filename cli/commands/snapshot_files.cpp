@@ -43,7 +43,7 @@ Inspection inspect_archive(io::Files& files, const std::string& path, bool verif
 }
 
 /// Returns one result for the backup itself, followed by one for each archive in the backup.
-std::vector<Inspection> inspect_backup(const Result<snapshot::BackupReader>& backup, const std::string& path,
+std::vector<Inspection> inspect_backup(Result<snapshot::BackupReader> backup, const std::string& path,
                                        bool verify_contents) {
     if (!backup) return {{path, backup.error()}};
     std::vector<Inspection> inspections{{path, ArchiveInfo{}, backup->snapshot()}};
@@ -59,6 +59,13 @@ std::vector<Inspection> inspect_backup(const Result<snapshot::BackupReader>& bac
         return !is_interrupted();
     });
     if (!result && inspections[current_archive + 1].info) inspections[current_archive + 1].info = result.error();
+    if (result || !backup->verify_entries([](size_t) { return !is_interrupted(); })) return inspections;
+    for (Inspection& inspection : inspections) {
+        if (inspection.info) continue;
+        Error failure = inspection.info.error();
+        failure.message += "; all entries are intact, so the backup can still be restored";
+        inspection.info = std::move(failure);
+    }
     return inspections;
 }
 

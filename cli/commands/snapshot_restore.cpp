@@ -23,6 +23,7 @@
 #include "cli/local/credentials.h"
 #include "cli/local/local_member.h"
 #include "conf/load.h"
+#include "conf/units.h"
 #include "snapshot/state/leveldb_store.h"
 #include "view/position.h"
 
@@ -116,8 +117,12 @@ conf::NodeSettings make_restored_settings(const RestoreSource& source, const Res
 Result<void> check_restore_target_is_empty(const std::string& dir) {
     std::error_code ec;
     if (!fs::exists(dir, ec) || (fs::is_directory(dir, ec) && fs::is_empty(dir, ec))) return {};
-    return error(Errc::conflict, dir + " already exists",
-                 "choose another directory; a restore never overwrites existing files");
+    // Name an entry, because a directory with only hidden files looks empty.
+    const fs::directory_iterator entry(dir, ec);
+    const std::string content =
+        entry == fs::directory_iterator() ? "" : " and contains " + entry->path().filename().string();
+    return error(Errc::conflict, dir + " already exists" + content,
+                 "choose a new directory; a restore never overwrites or removes existing files");
 }
 
 std::string normalize_restore_path(const fs::path& path) {
@@ -344,14 +349,103 @@ std::string format_survivor(const RestoreSource& member) {
     return fmt::format("{}, committed at least up to entry {}\n", line, *committed);
 }
 
+/// What the operator must do before the new cluster can safely delete records again.
+struct SuspendedRetention {
+    std::string resume_command;                     // empty if there was no policy
+    std::map<std::string, uint64_t> dropped_holds;  // LSNs by cursor name
+};
+
+/// Returns the command that sets `policy`, or an empty string if the policy has no limit.
+std::string format_retention_command(const snapshot::RetentionRecord& policy) {
+    // The API accepts larger values than the flags do. Such values are never reached.
+    constexpr uint64_t kBytesMax = INT64_MAX, kAgeMsMax = kBytesMax / 1'000'000, kRecordsMax = 999'999'999'999'999'999;
+    const Duration age = milliseconds(static_cast<int64_t>(std::min(policy.age_ms, kAgeMsMax)));
+    std::string flags;
+    if (policy.bytes != 0) flags += " --bytes " + conf::format_bytes(std::min(policy.bytes, kBytesMax));
+    if (policy.age_ms != 0) flags += " --age " + conf::format_duration(age);
+    if (policy.records != 0) flags += fmt::format(" --records {}", std::min(policy.records, kRecordsMax));
+    return flags.empty() ? "" : "raftctl retention set" + flags;
+}
+
+Json add_retention_json(Json json, const SuspendedRetention& retention) {
+    Json holds = Json::array();
+    for (const auto& [name, lsn] : retention.dropped_holds) holds.add(Json::object().add("name", name).add("lsn", lsn));
+    return json.add("resume_retention", null_if_empty(retention.resume_command)).add("dropped_holds", holds);
+}
+
+/// Prints a warning even with -q, which must not hide a loss of records or a log that grows without a limit.
+void warn_about_restore(Context context, const std::string& warning) {
+    context.quiet = false;
+    print_note(context, "warning: " + warning);
+}
+
+void warn_about_retention(const Context& context, const SuspendedRetention& retention) {
+    constexpr size_t kNamesMax = 10;
+    std::string names;
+    size_t count = 0;
+    for (const auto& [name, lsn] : retention.dropped_holds)
+        if (++count <= kNamesMax)
+            names += fmt::format("{}{} (LSN {})", count == 1 ? "" : ", ", escape_unprintable(name), lsn);
+    if (count > kNamesMax) names += fmt::format(" and {} more", count - kNamesMax);
+    if (count != 0)
+        warn_about_restore(context, fmt::format("the new cluster lacks {}: {}. Before you delete records, protect "
+                                                "them again with raftctl cursor set NAME LSN --hold",
+                                                format_count(count, "hold"), names));
+    if (!retention.resume_command.empty())
+        warn_about_restore(context,
+                           "the retention policy is off in the new cluster, so that no restored record is deleted. To "
+                           "resume retention, run this command in the new cluster: " +
+                               retention.resume_command);
+}
+
+/// Warns if the member's log has a trim or a topic deletion that the original cluster may never have executed. The
+/// entry is kept, because a member does not record every commit, and an acknowledged deletion must not be undone.
+void warn_about_deletion(const Context& context, const RestoreSource& member, const EntryHeader& deletion) {
+    if (deletion.index <= known_commit_index(member).value_or(0)) return;
+    std::string warning = fmt::format(
+        "entry {} trims records or deletes topics. The new cluster applies the entry, even if it was "
+        "never committed",
+        deletion.index);
+    if (deletion.lsn_first > raw(member.first_lsn) && !(member.backup && member.backup->has_trimmed_archives()))
+        warning += fmt::format("; to end the log before that entry, use --to {}", deletion.lsn_first - 1);
+    warn_about_restore(context, warning);
+}
+
+/// Ends `source` at `upto`, if that is given, and prints the effect on the records.
+Result<SuspendedRetention> select_restored_log(const Context& context, io::Files& files, RestoreSource& source,
+                                               const std::optional<RestoreTarget>& upto) {
+    TRY(retention, read_source_retention(files, source));
+    SuspendedRetention suspended;
+    if (upto) {
+        TRY_VOID(truncate_source(files, source, *upto));
+        TRY(truncated, read_source_retention(files, source));
+        for (const auto& [name, hold] : retention.holds)
+            if (!truncated.holds.contains(name)) suspended.dropped_holds.emplace(name, hold.lsn);
+        retention = std::move(truncated);
+    }
+    const uint64_t last = raw(source.last.lsn_next) - 1;
+    if (upto && upto->by == RestoreTarget::By::lsn && last < upto->value)
+        print_note(context, fmt::format("warning: LSN {} is not the end of its batch, and batches are "
+                                        "restored atomically; the last restored record is LSN {}",
+                                        upto->value, last));
+    else if (upto)
+        print_note(context, fmt::format("the last restored record is LSN {}", last));
+    if (retention.last_deletion) warn_about_deletion(context, source, *retention.last_deletion);
+    source.first_lsn = std::max(source.first_lsn, Lsn{retention.state.first_lsn});
+    suspended.resume_command = format_retention_command(retention.state);
+    return suspended;
+}
+
 /// Prints the extent of the member's log and asks for confirmation, because the member may lack committed
 /// records. Returns std::nullopt to proceed, or the exit code otherwise.
 std::optional<ExitCode> confirm_recovery(const Context& context, const RestoreSource& member,
-                                         const RestoreOptions& options, const std::string& dir) {
+                                         const RestoreOptions& options, const std::string& dir,
+                                         const SuspendedRetention& retention) {
     const bool is_summary = options.yes && !options.dry_run;  // otherwise the user decides based on this line
     if (context.output == Output::text && !(is_summary && context.quiet)) write_text(format_survivor(member));
     if (options.dry_run) {
-        if (context.output != Output::text) print_json(survivor_to_json(member).add_null("folder"));
+        if (context.output != Output::text)
+            print_json(add_retention_json(survivor_to_json(member).add_null("folder"), retention));
         return finish_output(ExitCode::success);
     }
     print_hint(context,
@@ -390,7 +484,8 @@ void warn_about_tls(const Context& context, const RestoreSource& source) {
 }
 
 void print_restore_result(const Context& context, const RestoreSource& source, const RestoredCluster& cluster,
-                          const snapshot::Genesis& manifest, const RestoreOptions& options) {
+                          const snapshot::Genesis& manifest, const RestoreOptions& options,
+                          const SuspendedRetention& retention) {
     const std::string genesis = to_hex(snapshot::genesis_hash(manifest));
     if (context.output != Output::text) {
         Json members = Json::array();
@@ -400,14 +495,16 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
             entry.add("client", member.client).add("role", member.learner ? "learner" : "voter");
             members.add(entry.add("folder", null_if_empty(member.data)));
         }
-        Json json = restore_result_to_json(source, cluster, options.recover);
+        Json json = add_retention_json(restore_result_to_json(source, cluster, options.recover), retention);
         print_json(json.add("folder", cluster.dir).add("genesis", genesis).add("members", members));
+        warn_about_retention(context, retention);
         return warn_about_tls(context, source);
     }
     print_note(context, fmt::format("created {}: new cluster {} with members {} and {} from {} ({})", cluster.dir,
                                     to_hex(cluster.spec.id), format_names_with_ids(cluster.spec),
                                     format_record_range(raw(source.first_lsn), raw(source.last.lsn_next)),
                                     source.dir.genesis.cluster_name, to_hex(source.dir.genesis.cluster_id)));
+    warn_about_retention(context, retention);
     warn_about_tls(context, source);
     const auto enclosing = find_enclosing_cluster();
     const bool needs_tls =
@@ -425,7 +522,7 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
     print_hint(context, hint);
 }
 
-Result<void> verify_with_progress(const Context& context, io::Files& files, const RestoreSource& source) {
+Result<void> verify_with_progress(const Context& context, io::Files& files, RestoreSource& source) {
     return verify_source(files, source, [&](size_t archive) {
         if (is_progress_enabled(context))
             print_note(context,
@@ -454,26 +551,18 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     }
     if (upto && upto->by == RestoreTarget::By::lsn) ignore_log_after(files, source, Lsn{upto->value});
     TRY_VOID(verify_with_progress(context, files, source));
-    Context unquiet = context;  // -q must not hide a loss of records
-    unquiet.quiet = false;
-    for (const std::string& warning : source.warnings) print_note(unquiet, "warning: " + warning);
-    const uint64_t source_last = raw(source.last.lsn_next) - 1;
-    if (upto) TRY_VOID(truncate_source(files, source, *upto));
-    const uint64_t last = raw(source.last.lsn_next) - 1;
-    if (upto && upto->by == RestoreTarget::By::lsn && last < upto->value)
-        print_note(context, fmt::format("warning: LSN {} is not the end of its batch, and batches are "
-                                        "restored atomically; the last restored record is LSN {}",
-                                        options.to, last));
-    else if (upto)
-        print_note(context, fmt::format("the last restored record is LSN {}", last));
+    for (const std::string& warning : source.warnings) warn_about_restore(context, warning);
+    const Lsn source_end = source.last.lsn_next;
+    TRY(retention, select_restored_log(context, files, source, upto));
+    if (options.dry_run) warn_about_retention(context, retention);
     if (lock)
-        if (auto exit = confirm_recovery(context, source, options, cluster.dir)) return *exit;
+        if (auto exit = confirm_recovery(context, source, options, cluster.dir, retention)) return *exit;
     if (options.dry_run) {
-        const std::string loss = last == source_last
-                                     ? ""
-                                     : fmt::format("omit {} and all of the backup's producers and cursors",
-                                                   format_count(source_last - last, "record"));
-        return *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y", Json::object().add("lsn", last));
+        const std::string loss = !upto ? ""
+                                       : fmt::format("omit {} and all of the backup's producers and cursors",
+                                                     format_count(source_end - source.last.lsn_next, "record"));
+        return *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y",
+                        add_retention_json(Json::object().add("lsn", raw(source.last.lsn_next) - 1), retention));
     }
     bool has_staging_dir = false;
     cluster.on_staging_created = [&has_staging_dir] { has_staging_dir = true; };
@@ -483,7 +572,7 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     if (!options.config.empty() && cluster.cluster_toml.empty())
         print_note(context, fmt::format("renumbered the members in {}/cluster.toml to avoid previously used IDs: {}",
                                         cluster.dir, format_names_with_ids(cluster.spec)));
-    print_restore_result(context, source, cluster, *genesis, options);
+    print_restore_result(context, source, cluster, *genesis, options, retention);
     return finish_output(ExitCode::success);
 }
 

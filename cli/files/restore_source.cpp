@@ -4,6 +4,7 @@
 
 #include "base/format.h"
 #include "cli/files/backup_dir.h"
+#include "proto/control.pb.h"
 #include "snapshot/backup/restored_state.h"
 #include "snapshot/incoming.h"
 #include "wal/offline.h"
@@ -58,6 +59,7 @@ Result<RestoreSource> read_member_log(io::Files& files, snapshot::DataDir dir) {
     RestoreSource member;
     member.dir = std::move(dir);
     member.has_log = true;
+    member.warnings = member.dir.warnings;
     member.first_lsn = member.dir.base.lsn_next;
     const auto warn_of_loss = [&](const std::string& loss) {
         if (!loss.empty())
@@ -72,7 +74,7 @@ Result<RestoreSource> read_member_log(io::Files& files, snapshot::DataDir dir) {
     }
     if (!walk) return walk.error();
     member.last = walk->recovery_result().last;
-    member.warnings = walk->warnings();
+    member.warnings.insert(member.warnings.end(), walk->warnings().begin(), walk->warnings().end());
     warn_of_loss(walk->recovery_result().lost_end);
     TRY_VOID(load_membership(walk->recovery_result(), member));
     return member;
@@ -87,6 +89,44 @@ Result<void> attach_backup(snapshot::BackupReader backup, RestoreSource& source)
     source.next_id = std::max(source.next_id, min_next_id);
     source.backup = std::move(backup);
     return {};
+}
+
+void track_hold(const EntryHeader& header, const pb::CursorChange& change, SourceRetention& retention) {
+    const bool is_in_log = change.lsn() >= retention.state.first_lsn && change.lsn() <= header.lsn_first;
+    if (change.topic() != 0 || (change.op() != pb::CursorChange::REMOVE && !is_in_log)) return;
+    if (change.op() == pb::CursorChange::SET && change.hold())
+        retention.holds[change.name()] = {change.lsn(), change.hold_bytes_max(), header.timestamp_ms, 1, 0};
+    else if (change.op() != pb::CursorChange::ADVANCE)
+        retention.holds.erase(change.name());
+    else if (const auto hold = retention.holds.find(change.name()); hold != retention.holds.end())
+        hold->second.lsn = std::max(hold->second.lsn, change.lsn());
+}
+
+void track_trim(const EntryHeader& header, const pb::Command& command, SourceRetention& retention) {
+    uint64_t before = std::min(command.request().trim().before(), header.lsn_first);
+    // The leader limits a trim by the policy itself, and passes only the holds that have exceeded their byte limit.
+    for (const auto& [name, hold] : retention.holds)
+        if (hold.lsn >= retention.state.first_lsn &&
+            (hold.hold_bytes_max == 0 || command.trim_reason() == pb::Command::REQUESTED))
+            before = std::min(before, hold.lsn);
+    if (before <= retention.state.first_lsn) return;
+    retention.state.first_lsn = before;
+    retention.last_deletion = header;
+}
+
+void track_retention(const EntryHeader& header, ByteView body, SourceRetention& retention) {
+    pb::Command command;
+    if (header.kind != EntryKind::command || !command.ParseFromArray(body.data(), static_cast<int>(body.size())))
+        return;
+    const pb::Request& request = command.request();
+    if (request.has_change_cursor()) track_hold(header, request.change_cursor(), retention);
+    if (request.has_trim()) track_trim(header, command, retention);
+    if (request.has_delete_topics()) retention.last_deletion = header;
+    const pb::RetentionChange& change = request.change_retention();
+    if (change.has_bytes()) retention.state.bytes = change.bytes();
+    if (change.has_age_ms()) retention.state.age_ms = change.age_ms();
+    if (change.has_records()) retention.state.records = change.records();
+    retention.has_had_policy |= request.has_change_retention();
 }
 
 }  // namespace
@@ -115,14 +155,14 @@ Result<RestoreSource> open_member_source(io::Files& files, const std::string& da
     TRY(member, read_member_log(files, std::move(dir)));
     TRY_VOID(check_still_member(member));
     if (!member.dir.current.snapshot) return member;
-    TRY(backup, snapshot::BackupReader::open_directory(files, data_dir + "/snapshot"));
+    auto backup = snapshot::BackupReader::of_directory(files, data_dir + "/snapshot", member.dir.current);
     TRY_VOID(attach_backup(std::move(backup), member));
     return member;
 }
 
 Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
                                 const std::function<Result<void>(ByteView entries)>& visit) {
-    if (!source.has_log || source.last.index == source.dir.base.index) return {};
+    if (!source.has_log_entries()) return {};
     TRY(walk, open_member_log(files, source.dir));
     walk.seek_after(source.dir.base.index);  // earlier entries are in the archives
     walk.set_last_index(source.last.index);
@@ -154,9 +194,12 @@ void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn) {
     if (!read && end) source.last = *end;
 }
 
-Result<void> verify_source(io::Files& files, const RestoreSource& source,
+Result<void> verify_source(io::Files& files, RestoreSource& source,
                            const std::function<bool(size_t archive)>& should_continue) {
-    if (source.backup) TRY_VOID(source.backup->verify(should_continue));
+    if (source.backup) {
+        TRY(warnings, source.backup->verify_entries(should_continue));
+        source.warnings.insert(source.warnings.end(), warnings.begin(), warnings.end());
+    }
     return for_each_log_chunk(files, source, [](ByteView) { return Result<void>(); });
 }
 
@@ -171,27 +214,58 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
                              "snapshot",
                          "restore the full log, start the new cluster, back it up, and restore that backup with --to");
     }
+    const bool is_lsn = upto.by == snapshot::RestoreTarget::By::lsn;
+    if (source.has_log && is_lsn && upto.value >= raw(source.last.lsn_next))
+        return error(Errc::not_found,
+                     fmt::format("record {} is beyond the end of the member's log; the last record is {}", upto.value,
+                                 raw(source.last.lsn_next) - 1));
+    // A target after the member's snapshot keeps that snapshot, even if it keeps no later entry.
+    const LogPoint& base = source.dir.base;
     std::optional<LogPoint> last_kept;
+    if (source.has_log && (!source.backup || upto.value >= (is_lsn ? raw(base.lsn_next) : base.timestamp_ms)))
+        last_kept = base;
     TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {
         EntryCursor cursor(entries);
         while (const EntryHeader* header = cursor.next())
-            if (snapshot::is_batch_within_target(upto, *header)) last_kept = point_after(*header);
+            if (snapshot::is_within_target(upto, *header)) last_kept = point_after(*header);
         return Result<void>();
     }));
-    const bool is_past_end = upto.by == snapshot::RestoreTarget::By::lsn && upto.value >= raw(source.last.lsn_next);
-    if (last_kept && !is_past_end) {
+    if (last_kept && last_kept->lsn_next <= source.first_lsn)
+        return error(Errc::not_found,
+                     fmt::format("no complete batch ends at or before the restore target; the first record in the "
+                                 "member's log is {}",
+                                 source.first_lsn));
+    if (last_kept) {
         source.last = *last_kept;
         return {};
     }
-    if (last_kept || !source.backup)
-        return error(Errc::not_found,
-                     fmt::format("no complete batch ends at the requested point; the last record is {}",
-                                 raw(source.last.lsn_next) - 1));
     TRY(truncation, snapshot::find_restore_point(*source.backup, upto));
     source.truncation = truncation;
     source.last = truncation.at;
     source.has_log = false;
     return {};
+}
+
+Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSource& source) {
+    SourceRetention retention;
+    if (source.backup) {
+        TRY(state, source.backup->open_state());
+        TRY_VOID(state.for_each([&](std::string_view key, std::string_view value) {
+            if (key == snapshot::kRetentionKey)
+                retention.state = snapshot::decode_retention_record(value).value_or(retention.state);
+            const auto cursor = snapshot::parse_cursor_key(key);
+            if (!cursor || source.truncation) return;  // a restore point in the archives drops all cursors
+            if (const auto record = snapshot::decode_cursor_record(value); record && record->hold != 0)
+                retention.holds.emplace(cursor->name, *record);
+        }));
+    }
+    retention.has_had_policy = (retention.state.bytes | retention.state.age_ms | retention.state.records) != 0;
+    TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {
+        EntryCursor cursor(entries);
+        while (const EntryHeader* header = cursor.next()) track_retention(*header, cursor.body(), retention);
+        return Result<void>();
+    }));
+    return retention;
 }
 
 }  // namespace raftd::cli

@@ -3,12 +3,14 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <optional>
 #include <string>
 #include <vector>
 
 #include "snapshot/backup/restore.h"
 #include "snapshot/datadir/cluster_config.h"
+#include "snapshot/state/state_format.h"
 #include "wal/types.h"
 
 namespace raftd::cli {
@@ -26,6 +28,8 @@ struct RestoreSource {
     Lsn first_lsn{};                                   // the LSN of the oldest available record
     NodeId next_id{};                                  // higher than every member ID ever used
     std::vector<std::string> warnings;                 // corruption that does not prevent a restore
+    /// Returns true if the source has log entries after its archives.
+    bool has_log_entries() const { return has_log && last.index != dir.base.index; }
     /// Returns the stopped member's own entry in `config`. Must not be called for a backup.
     const snapshot::MemberInfo& self() const { return config.infos.at(dir.identity.id); }
 };
@@ -40,18 +44,31 @@ Result<RestoreSource> open_backup_source(io::Files& files, const std::string& pa
 Result<RestoreSource> open_member_source(io::Files& files, const std::string& data_dir);
 
 /// Verifies every entry in the archives and the log of `source`. Calls `should_continue` before each archive.
-/// Errors: failed if `should_continue` returns false; damaged; too_new; io.
+/// Adds a warning for each archive whose index is corrupt, which the restore then rebuilds. Errors: failed if
+/// `should_continue` returns false; damaged; too_new; io.
 Result<void> verify_source(
-    io::Files& files, const RestoreSource& source,
+    io::Files& files, RestoreSource& source,
     const std::function<bool(size_t archive)>& should_continue = [](size_t) { return true; });
 /// If the member's log is corrupt only after the batch that contains `lsn`, ends the source with that batch,
 /// or with the archives if they contain `lsn`. Leaves `source` unchanged if the whole log is readable or the
 /// corruption begins earlier.
 void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn);
-/// Shortens `source` so that it ends with the last complete batch within `upto`. Errors: not_found if there
-/// is no such batch or `upto` is an LSN after the last record; conflict if archives were trimmed after the
+/// Shortens `source` so that it ends with the last entry within `upto`. Errors: not_found if no record would
+/// remain or `upto` is an LSN after the last record; conflict if archives were trimmed after the
 /// last snapshot; damaged; io.
 Result<void> truncate_source(io::Files& files, RestoreSource& source, const snapshot::RestoreTarget& upto);
+
+/// Describes what protects and deletes records at the end of a RestoreSource.
+struct SourceRetention {
+    snapshot::RetentionRecord state{1, 0, 0, 0};          // the first LSN and the policy
+    std::map<std::string, snapshot::CursorRecord> holds;  // by cursor name
+    bool has_had_policy = false;                          // a policy was set in the snapshot or anywhere in the log
+    /// The last entry in the member's log that trims records or deletes topics.
+    std::optional<EntryHeader> last_deletion;
+};
+/// Returns the retention state after the last entry of `source`. The first LSN and the holds are for information
+/// only: a cluster also considers the byte limits of holds when it applies a trim. Errors: damaged; too_new; io.
+Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSource& source);
 
 /// Calls `visit` with successive chunks of complete entries from the member's log, from the end of the
 /// archives through `source.last`. Stops at the first error and returns it.

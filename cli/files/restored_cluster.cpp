@@ -9,6 +9,7 @@
 #include "conf/edit.h"
 #include "conf/load.h"
 #include "conf/units.h"
+#include "proto/control.pb.h"
 #include "wal/offline.h"
 
 namespace raftd::cli {
@@ -38,6 +39,7 @@ snapshot::RestorePlan make_restore_plan(const RestoreSource& source, const Resto
     plan.cluster_id = cluster.spec.id;
     plan.cluster_name = cluster.spec.name;
     plan.restore_point = source.truncation;
+    plan.keeps_policy = source.has_log_entries();
     plan.compression_level = cluster.compression_level;
     plan.should_continue = cluster.should_continue;
     // Derive the incarnations, and therefore the genesis, from the end of the log. Members that were restored
@@ -68,24 +70,44 @@ Result<snapshot::Genesis> create_restored_data_dir(io::Files& files, const std::
     return genesis;
 }
 
-/// Returns a membership entry that supersedes all configurations of the old cluster.
-std::vector<std::byte> make_configuration_entry(const snapshot::Genesis& genesis, const LogPoint& before) {
-    const snapshot::ClusterConfig config = snapshot::genesis_config(genesis);
-    const std::vector<std::byte> body = snapshot::encode_cluster_config(config.membership, config.infos);
+/// Appends an entry with the term and the timestamp of the preceding entry, which are the same on every machine.
+Result<void> append_restore_entry(wal::OfflineWriter& writer, EntryKind kind, ByteView body) {
     EntryHeader header{};
-    header.kind = EntryKind::membership;
+    header.kind = kind;
     header.body_bytes = static_cast<uint32_t>(body.size());
     header.body_checksum = checksum(body);
-    finalize_header(header, before, before.term, before.timestamp_ms);
+    finalize_header(header, writer.end(), writer.end().term, writer.end().timestamp_ms);
     std::vector<std::byte> entry(sizeof header);
     std::memcpy(entry.data(), &header, sizeof header);
     entry.insert(entry.end(), body.begin(), body.end());
-    return entry;
+    return writer.append(entry);
+}
+
+/// Appends the entries that end a copied log: a membership entry that supersedes all configurations of the old
+/// cluster, and a command that turns the retention policy off. Returns the index of the membership entry.
+///
+/// The new leader may propose a trim while it is still replaying the log under the old policy. That trim has no effect,
+/// because a trim by the policy is checked against the policy again when it is applied.
+Result<Index> end_copied_log(wal::OfflineWriter& writer, const snapshot::Genesis& genesis, bool has_had_policy) {
+    const snapshot::ClusterConfig config = snapshot::genesis_config(genesis);
+    TRY_VOID(append_restore_entry(writer, EntryKind::membership,
+                                  snapshot::encode_cluster_config(config.membership, config.infos)));
+    const Index config_index = writer.end().index;
+    if (!has_had_policy) return config_index;
+    pb::Command command;
+    pb::RetentionChange& change = *command.mutable_request()->mutable_change_retention();
+    change.set_bytes(0);
+    change.set_age_ms(0);
+    change.set_records(0);
+    const std::string body = command.SerializeAsString();
+    TRY_VOID(append_restore_entry(writer, EntryKind::command, as_bytes(body)));
+    return config_index;
 }
 
 /// Copies the source's log entries into `data_dir` and returns the index of the active configuration.
 Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, const RestoreSource& source,
-                                 const snapshot::Genesis& genesis, const RestoredCluster& cluster, NodeId self) {
+                                 const snapshot::Genesis& genesis, const RestoredCluster& cluster, NodeId self,
+                                 bool has_had_policy) {
     auto member = std::ranges::find_if(genesis.members, [self](const auto& candidate) { return candidate.id == self; });
     wal::Options options;
     options.dir = data_dir + "/wal";
@@ -100,10 +122,10 @@ Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, 
     }));
     if (writer.end().index != source.last.index)
         return error(Errc::conflict, source.dir.path + " changed while it was being read");
-    if (source.last.index != options.base.index)
-        TRY_VOID(writer.append(make_configuration_entry(genesis, writer.end())));
+    TRY(config_index,
+        source.has_log_entries() ? end_copied_log(writer, genesis, has_had_policy) : Result<Index>(writer.end().index));
     TRY_VOID(writer.finish());
-    return writer.end().index;
+    return config_index;
 }
 
 std::string render_member_settings(const conf::MemberSpec& member, conf::NodeSettings settings) {
@@ -126,6 +148,7 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
                                                   const RestoredCluster& cluster) {
     TRY_VOID(check_restore_dirs(cluster));
     const snapshot::RestorePlan plan = make_restore_plan(source, cluster);
+    TRY(retention, read_source_retention(files, source));
     TRY_VOID(create_staging_dir(files, cluster.dir, "restore", kNoOverwriteHint));
     cluster.on_staging_created();
     const std::string staging = staging_dir_path(cluster.dir);
@@ -138,7 +161,8 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
         TRY_VOID(create_dir(files, member_dir));
         TRY_VOID(write_text_file(files, member_dir, "raftd.toml", render_member_settings(member, cluster.settings)));
         TRY(member_genesis, create_restored_data_dir(files, data, source, plan, member.id));
-        TRY(config_index, write_restored_log(files, data, source, member_genesis, cluster, member.id));
+        TRY(config_index,
+            write_restored_log(files, data, source, member_genesis, cluster, member.id, retention.has_had_policy));
         genesis = std::move(member_genesis);
         spec.config_index = raw(config_index);
     }

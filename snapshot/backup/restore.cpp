@@ -17,16 +17,16 @@ namespace {
 
 constexpr uint64_t kCopyBufferBytes = 1u << 20;
 
-/// Returns the position after the archive's last batch within `target`, or std::nullopt if there is no such
-/// batch.
-Result<std::optional<LogPoint>> find_last_kept_batch(ArchiveReader& archive, const RestoreTarget& target) {
+/// Returns the position after the archive's last entry within `target`, or std::nullopt if there is no such
+/// entry.
+Result<std::optional<LogPoint>> find_last_kept_entry(ArchiveReader& archive, const RestoreTarget& target) {
     for (size_t frame = archive.frames().size(); frame-- > 0;) {
         TRY(content, archive.read_frame(frame));
-        std::optional<LogPoint> last_batch;
+        std::optional<LogPoint> last_kept;
         EntryCursor cursor(content);
         while (const EntryHeader* header = cursor.next())
-            if (is_batch_within_target(target, *header)) last_batch = point_after(*header);
-        if (last_batch) return last_batch;
+            if (is_within_target(target, *header)) last_kept = point_after(*header);
+        if (last_kept) return last_kept;
     }
     return std::optional<LogPoint>();
 }
@@ -105,7 +105,14 @@ Result<std::vector<ArchiveInfo>> restore_archives(io::Files& files, const Backup
                                                   const std::string& dir) {
     std::vector<ArchiveInfo> archives = backup.snapshot().archives;
     if (plan.restore_point) archives.resize(plan.restore_point->complete_archives);
-    for (const ArchiveInfo& archive : archives) TRY_VOID(copy_archive(files, backup, archive.name(), dir, plan));
+    for (size_t number = 0; number < archives.size(); ++number) {
+        if (!backup.has_corrupt_index(number)) {
+            TRY_VOID(copy_archive(files, backup, archives[number].name(), dir, plan));
+            continue;
+        }
+        TRY(source, backup.open_archive(number));
+        TRY_VOID(source.copy_with_new_index(files, dir + "/" + archives[number].name()));
+    }
     if (!plan.restore_point || !plan.restore_point->has_partial_archive) return archives;
     TRY(partial_archive, write_partial_archive(files, backup, plan, dir));
     archives.push_back(partial_archive);
@@ -184,9 +191,9 @@ Result<NodeId> next_member_id(const BackupReader& backup) {
     return highest + 1;
 }
 
-bool is_batch_within_target(const RestoreTarget& target, const EntryHeader& header) {
-    if (header.kind != EntryKind::batch || header.record_count == 0) return false;
+bool is_within_target(const RestoreTarget& target, const EntryHeader& header) {
     if (target.by == RestoreTarget::By::time_ms) return header.timestamp_ms <= target.value;
+    if (header.kind != EntryKind::batch || header.record_count == 0) return false;
     return header.lsn_first + header.record_count - 1 <= target.value;
 }
 
@@ -200,7 +207,7 @@ Result<RestorePoint> find_restore_point(const BackupReader& backup, const Restor
                                                                          : archive.before.timestamp_ms > target.value;
         if (is_after_target) continue;
         TRY(reader, backup.open_archive(i));
-        TRY(at, find_last_kept_batch(reader, target));
+        TRY(at, find_last_kept_entry(reader, target));
         if (!at) continue;
         if (at->lsn_next <= first) break;
         if (*at == archive.end) return RestorePoint{i + 1, *at, false};

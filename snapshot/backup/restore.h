@@ -5,8 +5,8 @@
 // the saved cluster. The result depends only on the backup and the plan, so each machine can restore
 // independently. Members confirm that their results match by exchanging the genesis hash in the handshake.
 //
-// A point-in-time restore ends the log at an earlier batch boundary, rewrites the last archive and drops all
-// producers and cursors from the state. Topics are kept as of that boundary. All I/O blocks. Not thread-safe.
+// A restore turns the retention policy off. A point-in-time restore also ends the log at an earlier entry, rewrites
+// the last archive and drops all producers and cursors. Topics are kept as of that entry. Blocks. Not thread-safe.
 #pragma once
 
 #include <functional>
@@ -21,16 +21,18 @@ struct RestoreTarget {
     enum class By : uint8_t { lsn, time_ms } by = By::lsn;
     uint64_t value = 0;
 };
-/// Returns true if the entry is a non-empty batch that lies entirely at or before `target`.
-bool is_batch_within_target(const RestoreTarget& target, const EntryHeader& header);
+/// Returns true if a log that is restored to `target` may end with this entry. For an LSN, the entry must be a
+/// non-empty batch that lies entirely at or before the LSN. For a time, it can be any entry up to that time, so that
+/// commands such as the deletion of a topic are restored too.
+bool is_within_target(const RestoreTarget& target, const EntryHeader& header);
 /// The position in a backup at which a point-in-time restore ends the log.
 struct RestorePoint {
     size_t complete_archives = 0;      // number of archives that are kept unchanged
-    LogPoint at;                       // log position after the last batch that is kept
+    LogPoint at;                       // log position after the last entry that is kept
     bool has_partial_archive = false;  // true if `at` is inside the following archive
 };
-/// Returns the end of the last complete batch at or before `target`. A time after the end of the backup
-/// selects the last batch. Errors: not_found if the target was trimmed, is an LSN beyond the end of the
+/// Returns the end of the last entry for which is_within_target() is true. A time after the end of the backup
+/// selects the last entry. Errors: not_found if the target was trimmed, is an LSN beyond the end of the
 /// backup or precedes the end of every batch; damaged; too_new; io.
 Result<RestorePoint> find_restore_point(const BackupReader& backup, const RestoreTarget& target);
 
@@ -44,6 +46,9 @@ struct RestorePlan {
     std::string cluster_name;
     std::vector<GenesisMember> members;  // sorted by ID; IDs start at next_member_id()
     std::optional<RestorePoint> restore_point;
+    /// Set only if the caller copies log entries after the snapshot, because the effect of their trims depends on the
+    /// retention policy. The caller must then end the log with a command that turns the policy off.
+    bool keeps_policy = false;
     int compression_level = 1;  // zstd level for a rewritten last archive
     /// Called periodically. If the callback returns false, the restore stops with Errc::failed.
     std::function<bool()> should_continue = [] { return true; };
@@ -54,8 +59,8 @@ struct RestoreResult {
     SnapshotManifest snapshot;
 };
 /// Creates and syncs the data directory of member `self` from `backup`. `data_dir` must be empty or not
-/// exist, and backup.verify() must have succeeded. The caller must then create the log, which starts after
-/// RestoreResult::snapshot.at, in the same term.
+/// exist, and backup.verify() or verify_entries() must have succeeded. The caller must then create the log, which
+/// starts after RestoreResult::snapshot.at, in the same term.
 ///
 /// Errors: conflict if the directory is not empty, bad_input if `self` is not in the plan or a member ID was
 /// used before, failed if interrupted, damaged, io.

@@ -69,6 +69,16 @@ Result<void> roll_back_state(const BackupReader& backup, const LogPoint& at, uin
     return {};
 }
 
+/// Removes the limits of the retention policy. Otherwise, the new cluster would delete records as soon as it starts,
+/// because they have aged since the backup or because the holds that protected them were dropped.
+Result<void> turn_policy_off(const BackupReader& backup, RestoredState& state) {
+    std::string& value = state.keys[std::string(kRetentionKey)];
+    const std::optional<RetentionRecord> record = decode_retention_record(value);
+    if (!record) return corrupt_state_error(backup, "the retention record is missing or invalid");
+    value = encode_retention_record({record->first_lsn, 0, 0, 0});
+    return {};
+}
+
 /// Reconstructs the topics at a restore point from the final topic table and the entries after that point.
 class TopicRollback {
 public:
@@ -166,6 +176,7 @@ Result<RestoredState> build_restored_state(const BackupReader& backup, const Res
             backup, at, total_content_bytes(backup.snapshot().archives) - total_content_bytes(archives), state));
     if (plan.restore_point && header->feature_level >= kTopicsFeatureLevel)
         TRY_VOID(roll_back_topics(backup, plan, state));
+    if (!plan.keeps_policy) TRY_VOID(turn_policy_off(backup, state));
     ClusterConfig config;
     for (const GenesisMember& member : plan.members) {
         config.membership.current.push_back({.id = member.id, .learner = member.learner, .priority = member.priority});

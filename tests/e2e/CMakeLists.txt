@@ -49,7 +49,7 @@ raftd_e2e_programs(e2e/cli append_tail completion config confirm debug follow he
 raftd_e2e_programs(e2e/records checkpoint consumer data exactly_once kv lag retention tail time topics)
 raftd_e2e_programs(e2e/membership apply churn feature member member_change member_limits member_mistakes readdress
     recover)
-raftd_e2e_programs(e2e/storage backup catch_up directories disk_format fsck repair snapshot state verify)
+raftd_e2e_programs(e2e/storage backup catch_up directories disk_format fsck repair restore snapshot state verify)
 raftd_e2e_programs(e2e/daemon bounded graceful_stop hostnames limit_alarms limits metrics reload service)
 raftd_e2e_programs(e2e/kafka confluent_kafka kafka_clients kafka_limits kafka_requests kcat)
 raftd_e2e_programs(e2e/security malformed_input names ownership tls tls_files)

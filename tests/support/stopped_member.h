@@ -15,8 +15,9 @@ struct StoppedMember {
     LogPoint at;                  // the end of the snapshot, or the genesis
     std::vector<std::byte> tail;  // the entries after `at`
 
-    explicit StoppedMember(LogLayout log, const std::vector<uint64_t>& members = {1, 2, 3, 8},
-                           BackupSource archived_part = BackupSource())
+    explicit StoppedMember(
+        LogLayout log, const std::vector<uint64_t>& members = {1, 2, 3, 8}, BackupSource archived_part = BackupSource(),
+        const std::function<void(BackupSource&)>& add_last_entries = [](BackupSource&) {})
         : cluster(std::move(archived_part)) {
         const LogPoint genesis = snapshot::genesis_point(cluster.genesis);
         at = log == LogLayout::no_snapshot ? genesis : cluster.log.end;
@@ -29,6 +30,7 @@ struct StoppedMember {
         for (int i = 0; i < 30; ++i) cluster.write_records(3, 0, 0);
         cluster.apply_entry(cluster.log.change_members(members));
         cluster.apply_entry(cluster.log.set_cursor("late", 100));
+        add_last_entries(cluster);
         const ByteView all(cluster.entries);
         tail.assign(all.begin() + static_cast<std::ptrdiff_t>(archived), all.end());
         wal::Options options;

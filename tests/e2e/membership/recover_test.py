@@ -127,7 +127,7 @@ class Recover(unittest.TestCase):
             cluster.run("stop")
             archive = sorted((cluster.dir / "n1" / "data" / "snapshot").glob("*.zst"))[0]
             content = bytearray(archive.read_bytes())
-            content[len(content) // 2] ^= 1
+            content[40] ^= 1
             archive.write_bytes(content)
             done = cluster.run("recover", "--force-new-cluster", cluster.dir / "n1" / "data", "--into",
                                cluster.work / "fifth", "--yes", check=8)

@@ -555,7 +555,8 @@ class Incremental(unittest.TestCase):
                 if content is not None:
                     archive.write_bytes(content)
                 self.assertNotIn(f"{directory}  good", cluster.run("snapshot", "verify", directory, check=8).stdout)
-                restore(cluster, directory, cluster.work / "new", check=8)
+                has_entries = content == good[:-1]  # only the index is truncated
+                restore(cluster, directory, cluster.work / "new", "--dry-run", check=0 if has_entries else 8)
                 done = cluster.run("snapshot", "save", "--into", directory, "-q")
                 self.assertEqual(archive.name in done.stderr, content is not None)
                 self.assertEqual(archive.read_bytes(), good)
@@ -605,12 +606,12 @@ class Incremental(unittest.TestCase):
             cluster.run("start")
             cluster.run("append", "--batch", 1, *"abcdefgh")
             save_into(cluster, directory)
-            self.assert_refused(cluster, cluster.dir / "n1/data/snapshot", "is not a backup directory")
-            for foreign in (other, directory):
-                foreign.mkdir(exist_ok=True)
-                (foreign / "notes.tmp").write_text("notes")
-                self.assert_refused(cluster, foreign, "it contains notes.tmp")
-                (foreign / "notes.tmp").unlink()
+            for name in (".", "n1", "n1/data", "n1/data/snapshot", "n1/data/wal", "n1/data/state"):
+                done = cluster.run("snapshot", "save", "--into", cluster.dir / name, check=7)
+                self.assertIn("is not a backup directory", done.stderr)
+                self.assertFalse((cluster.dir / name / "BACKUP").exists())
+            self.assertFalse((cluster.dir / "n1/data/snapshot/LOCK").exists())
+            other.mkdir()
             for flags in (["--force"], ["file.tar"]):
                 self.assert_refused(cluster, directory, "cannot be used together", *flags, code=2)
             cluster.run("snapshot", "save", "--into", "cluster.toml", check=7)
@@ -675,7 +676,7 @@ class Incremental(unittest.TestCase):
             for to, last in (("4", 2), ("5", 5), ("@2100-01-01", 5)):
                 done = restore_from_stdin(cluster, content, directory, "--to", to, "--dry-run")
                 self.assertIn(f"the last restored record is LSN {last}\n", done.stderr.decode())
-                self.assertIn("omit 3 records" if last == 2 else "nothing would be lost", done.stdout.decode())
+                self.assertIn(f"omit {5 - last} records and all", done.stdout.decode())
             self.assertEqual(set(cluster.work.iterdir()), before)
             done = restore_from_stdin(cluster, content, directory, "--to", "4", "-o", "json")
             self.assertEqual(json.loads(done.stdout)["lsn"], 2)

@@ -144,6 +144,7 @@ TEST(Recover, RefusesCorruptionInAnyFile) {
         SCOPED_TRACE(path);
         sim::SimStorage storage = intact.storage;
         ASSERT_TRUE(storage.flip_bit(path, log ? wal::kFirstGroupOffset + 300 : 20, 2));
+        ASSERT_TRUE(!path.ends_with("CURRENT") || storage.flip_bit(path, 21, 2));  // one byte can be corrected
         sim::SimFiles files(storage);
         auto member = open_and_verify(files, "/old/data");
         ASSERT_FALSE(member);
@@ -155,6 +156,151 @@ TEST(Recover, RefusesCorruptionInAnyFile) {
         EXPECT_FALSE(open_and_verify(files, "/old/data"));
     }
     EXPECT_GE(cases, 7u);
+}
+
+// Indexes and CURRENT can be derived from intact data, so their corruption must not prevent a recovery.
+TEST(Recover, RebuildsDerivedData) {
+    StoppedMember intact(LogLayout::after_archives), old(LogLayout::after_archives);
+    uint64_t corrupted = 0;
+    for (const std::string& path : old.storage.paths())
+        if (path.ends_with(".zst") || path.ends_with("CURRENT"))
+            corrupted += old.storage.flip_bit(path, old.storage.size_of(path) - 10, 2);
+    sim::SimFiles files(old.storage), intact_files(intact.storage);
+    EXPECT_EQ(open_and_verify(files, "/old/data").value().warnings.size(), corrupted);
+    ASSERT_TRUE(recover(files, restore_plan(1)) && recover(intact_files, restore_plan(1)));
+    EXPECT_FALSE(old.storage.has_unsynced());
+    EXPECT_TRUE(read_tree(old.storage, "/new") == read_tree(intact.storage, "/new"));
+}
+
+/// Returns the state of the first new member after it has applied its entire log.
+daemon::State replay_recovered(io::Files& files) {
+    const RestoreSource member = open_and_verify(files, "/new/m1/data").value();
+    daemon::State state = member.backup ? load_snapshot_state(files, member.dir)
+                                        : daemon::State(backup_source().limits, member.dir.base, 1, member.config);
+    EXPECT_TRUE(for_each_log_chunk(files, member, [&](ByteView entries) {
+        EntryCursor cursor(entries);
+        while (const EntryHeader* header = cursor.next()) state.apply(*header, cursor.body());
+        return Result<void>();
+    }));
+    return state;
+}
+
+// The trims in the log must have their original effect, which depends on the policy, but no later trim may have any.
+TEST(Recover, TurnsThePolicyOffAfterReplayingTheLog) {
+    for (const LogLayout log : kLogLayouts) {
+        for (const bool is_policy_archived : {false, true}) {
+            BackupSource archived(1);
+            if (is_policy_archived) archived.apply_entry(archived.log.keep_records(10));
+            archived.apply_entry(archived.log.set_cursor("billing", 4, true));
+            archived.add_archives(1);
+            StoppedMember old(log, {1, 2, 3}, std::move(archived), [&](BackupSource& cluster) {
+                if (!is_policy_archived) cluster.apply_entry(cluster.log.keep_records(10));
+                cluster.apply_entry(cluster.log.advance_cursor("billing", 8));
+                cluster.apply_entry(cluster.log.trim(20, daemon::TrimReason::records));
+                cluster.apply_entry(cluster.log.remove_cursor("billing"));
+            });
+            sim::SimFiles files(old.storage);
+            const SourceRetention retention =
+                read_source_retention(files, open_and_verify(files, "/old/data").value()).value();
+            EXPECT_TRUE(retention.state.first_lsn == 8 && retention.state.records == 10 && retention.holds.empty());
+            ASSERT_TRUE(recover(files, restore_plan(1)));
+            EXPECT_EQ(read_cluster_spec(files, "/new").config_index, raw(old.cluster.log.end.index) + 1);
+            daemon::State state = replay_recovered(files);
+            EXPECT_FALSE(state.retention().policy().is_bounded());
+            daemon::StateLog leader;
+            leader.end = state.point(), leader.term = state.point().term;
+            daemon::apply(state, leader.trim(50, daemon::TrimReason::records));
+            EXPECT_EQ(state.first_lsn(), Lsn{8});
+        }
+    }
+}
+
+TEST(Recover, TargetInsideFirstBatchOfTheLogKeepsTheSnapshot) {
+    BackupSource archived(1);
+    archived.apply_entry(archived.log.keep_records(10));
+    archived.add_archives(1);
+    const StoppedMember old(LogLayout::after_archives, {1, 2, 3}, std::move(archived));
+    for (const RestoreTarget& upto : {RestoreTarget{RestoreTarget::By::lsn, raw(old.at.lsn_next) + 1},
+                                      RestoreTarget{RestoreTarget::By::time_ms, old.at.timestamp_ms + 1}}) {
+        sim::SimStorage storage = old.storage;
+        sim::SimFiles files(storage);
+        const auto genesis = recover(files, restore_plan(1), "/old/data", upto);
+        ASSERT_TRUE(genesis) << genesis.error().message;
+        const daemon::State state = replay_recovered(files);
+        EXPECT_EQ(state.point(), old.at);
+        EXPECT_NE(state.find("job"), nullptr);
+        EXPECT_FALSE(state.retention().policy().is_bounded());
+    }
+}
+
+TEST(Recover, RefusesTargetBeforeTheFirstRecord) {
+    StoppedMember old(LogLayout::no_snapshot);
+    sim::SimFiles files(old.storage);
+    for (const RestoreTarget& upto :
+         {RestoreTarget{RestoreTarget::By::lsn, 1},
+          RestoreTarget{RestoreTarget::By::time_ms, old.cluster.records.at(1).timestamp_ms - 1}})
+        EXPECT_EQ(recover(files, restore_plan(1), "/old/data", upto).error().code, Errc::not_found);
+}
+
+// The hint of the error must lead to a recovery, but must not hide corruption among the records that are kept.
+TEST(Recover, KeepsTheRecordsBeforeCorruption) {
+    StoppedMember old(LogLayout::after_archives);
+    const std::string segment = "/old/data/wal/" + wal::segment_name(1);
+    ASSERT_TRUE(old.storage.flip_bit(segment, wal::kFirstGroupOffset + 300, 2));
+    sim::SimFiles files(old.storage);
+    const Error failure = open_and_verify(files, "/old/data").error();
+    const Lsn last_intact = old.at.lsn_next + 2;  // the corruption is in the second batch
+    EXPECT_NE(failure.hint.find("--to " + std::to_string(raw(last_intact)) + " "), std::string::npos) << failure.hint;
+    for (const Lsn lsn : {old.at.lsn_next - 1, last_intact, last_intact + 1}) {
+        RestoreSource member = open_member_source(files, "/old/data").value();
+        ignore_log_after(files, member, lsn);
+        EXPECT_EQ(verify_source(files, member).has_value(), lsn <= last_intact);
+    }
+}
+
+/// Replaces the member's log with an empty log at the genesis, like an old copy of wal/.
+void roll_back_log(StoppedMember& member) {
+    for (const std::string& path : member.storage.paths())
+        if (path.ends_with(".wal")) member.storage.remove(path);
+    wal::Options options;
+    options.dir = "/old/data/wal";
+    options.cluster_id = member.cluster.genesis.cluster_id;
+    options.incarnation = member.cluster.genesis.members[0].incarnation;
+    options.base = snapshot::genesis_point(member.cluster.genesis);
+    options.first_segment_bytes = options.segment_bytes = 64 << 10;
+    sim::SimFiles files(member.storage);
+    wal::OfflineWriter writer(files, options, {Term{9}, NodeId{2}});
+    EXPECT_TRUE(writer.finish());
+}
+
+TEST(Recover, WarnsIfOnlyTheSnapshotIsLeft) {
+    StoppedMember old(LogLayout::after_archives);
+    sim::SimFiles files(old.storage);
+    const RestoreSource verified = open_and_verify(files, "/old/data").value();
+    roll_back_log(old);
+    snapshot::BootState boots;
+    boots.durable_end = DurableEnd{};
+    boots.durable_end->last = old.cluster.log.end;
+    ASSERT_TRUE(snapshot::write_boots(files, "/old/data", boots));
+    const auto member = open_and_verify(files, "/old/data");
+    ASSERT_TRUE(member) << member.error().message;
+    EXPECT_EQ(member->last, old.at);
+    ASSERT_EQ(member->warnings.size(), 1u);
+    EXPECT_TRUE(member->warnings[0].ends_with("will reuse their LSNs"));
+    RestoredCluster cluster = restore_plan(1);
+    renumber_members(cluster.spec, verified.next_id);
+    EXPECT_FALSE(create_restored_cluster(files, verified, cluster)) << "the log shrank after it was verified";
+}
+
+// Skipping the entry could reuse a member ID.
+TEST(Recover, RefusesInvalidMembershipEntry) {
+    StoppedMember old(LogLayout::after_archives, {1, 2, 3}, BackupSource(), [](BackupSource& cluster) {
+        cluster.apply_entry(cluster.log.add(EntryKind::membership, std::vector<std::byte>(8, std::byte{0xff})));
+    });
+    sim::SimFiles files(old.storage);
+    const auto member = open_and_verify(files, "/old/data");
+    ASSERT_FALSE(member);
+    EXPECT_NE(member.error().message.find("cannot decode the membership entry"), std::string::npos);
 }
 
 TEST(Recover, ReportsLeftoverStagingDirectory) {

@@ -80,6 +80,25 @@ TEST(Restore, RestorePointMustKeepAnUntrimmedRecord) {
     EXPECT_EQ(rig.restore_and_load().value().first_lsn(), Lsn{first});
 }
 
+// Otherwise the new cluster would delete records a second after it starts.
+TEST(Restore, TurnsThePolicyOffAtEveryFeatureLevel) {
+    for (const uint32_t level : {1u, 2u, 3u}) {
+        RestoreRig rig;
+        pb::RetentionChange change;
+        change.set_bytes(1), change.set_age_ms(1), change.set_records(1);
+        rig.cluster.apply_entry(rig.cluster.log.raise_feature(level));
+        rig.cluster.apply_entry(rig.cluster.log.change_retention(change));
+        rig.cluster.apply_entry(rig.cluster.log.trim(3));
+        rig.make_backup();
+        for (const bool has_point : {false, true}) {
+            ASSERT_TRUE(!has_point || rig.set_restore_point(rig.last_lsn()));
+            const daemon::State state = rig.restore_and_load().value();
+            EXPECT_FALSE(state.retention().policy().is_bounded()) << level;
+            EXPECT_EQ(state.first_lsn(), Lsn{3});
+        }
+    }
+}
+
 // Real archives have hundreds of frames. A restore point can be inside a frame or at its end.
 TEST(Restore, TruncatesMultiFrameArchiveAtEachBatch) {
     RestoreRig rig;
@@ -106,9 +125,9 @@ TEST(Restore, TruncatesMultiFrameArchiveAtEachBatch) {
 TEST(Restore, EmptyBatchIsNotARestorePoint) {
     EntryHeader header = make_batch_header(1, {});
     header.lsn_first = 5;
-    EXPECT_TRUE(is_batch_within_target({RestoreTarget::By::lsn, 5}, header));
+    EXPECT_TRUE(is_within_target({RestoreTarget::By::lsn, 5}, header));
     header.record_count = 0;
-    EXPECT_FALSE(is_batch_within_target({RestoreTarget::By::lsn, 5}, header));
+    EXPECT_FALSE(is_within_target({RestoreTarget::By::lsn, 5}, header));
 }
 
 // If an unreadable archive were treated as having no batches, the restore point would be too early.
@@ -265,6 +284,61 @@ TEST(Restore, RejectsInvalidState) {
         EXPECT_NE(result.error().message.find(message), std::string::npos) << result.error().message;
         EXPECT_FALSE(inspect_data_dir(rig.files, rig.data_dir()));
     }
+}
+
+// Each file is valid, but belongs to another position in the log.
+TEST(Restore, RejectsFilesThatDoNotMatchTheManifest) {
+    RestoreRig rig;
+    rig.make_backup();
+    SnapshotManifest manifest = rig.backup->snapshot();
+    const std::string path = "/member/" + manifest.archives[0].name(), intact = rig.files.content(path);
+    const auto verify = [&] { return rig.backup->verify_entries([](size_t) { return true; }); };
+    rig.files.put(path, rig.files.content("/member/" + manifest.archives[1].name()));
+    EXPECT_TRUE(verify().error().message.ends_with("the archive does not match the manifest"));
+    rig.files.put(path, intact);
+    LogPoint other = manifest.at;
+    other.chain ^= 1;
+    manifest.state = write_state_file(rig.files, "/member", other, MemoryStore()).value();
+    rig.publish_manifest(manifest);
+    EXPECT_TRUE(verify().error().message.ends_with("the state does not match the snapshot"));
+}
+
+TEST(Restore, RejectsInvalidPolicyAndTopicTable) {
+    RestoreRig rig;
+    rig.cluster.apply_entry(rig.cluster.log.raise_feature(kTopicsFeatureLevel));
+    rig.make_backup([](StateKeys& keys) { keys["t"] = "?"; });
+    EXPECT_TRUE(rig.restore().error().message.ends_with("the retention record is missing or invalid"));
+    rig.make_backup([](StateKeys& keys) { keys[state_key(kTopicKeys, 1)] = "?"; });
+    ASSERT_TRUE(rig.set_restore_point(rig.last_lsn()));
+    EXPECT_TRUE(rig.restore().error().message.ends_with("the topic table is invalid"));
+}
+
+// If an unreadable archive were skipped, topics would keep the positions of records that the restore dropped.
+TEST(Restore, TopicRollbackReportsIoErrorsAndInterruption) {
+    RestoreRig rig;
+    rig.cluster.apply_entry(rig.cluster.log.raise_feature(kTopicsFeatureLevel));
+    rig.make_backup();
+    ASSERT_TRUE(rig.set_restore_point(rig.cluster.batch_ends.front()));
+    EXPECT_GT(rig.files.fail_each_call([&] { return rig.restore(); }), 40u);
+    uint64_t polls = 0;
+    rig.plan.should_continue = [&] { return ++polls != 2; };  // the first poll is in the partial archive
+    EXPECT_EQ(rig.restore().error().message, "interrupted; nothing was created");
+}
+
+TEST(Restore, RebuildsCorruptIndexAndReportsEveryIoError) {
+    RestoreRig rig;
+    rig.make_backup();
+    const std::string name = rig.backup->snapshot().archives.front().name();
+    const std::string intact = rig.files.content("/member/" + name);
+    const uint64_t genesis = genesis_hash(rig.restore().value().genesis);
+    rig.files.put("/member/" + name, intact.substr(0, intact.size() - 1));
+    EXPECT_EQ(rig.backup->verify().error().code, Errc::damaged);
+    ASSERT_EQ(rig.backup->verify_entries([](size_t) { return true; }).value().size(), 1u);
+    EXPECT_GT(rig.files.fail_each_call([&] { return rig.restore(); }), 40u);
+    EXPECT_EQ(genesis_hash(rig.restore().value().genesis), genesis);
+    EXPECT_EQ(rig.files.content(rig.data_dir() + "/snapshot/" + name), intact);
+    ASSERT_TRUE(rig.set_restore_point(rig.cluster.batch_ends.front()));
+    EXPECT_TRUE(rig.restore_and_load());
 }
 
 // A restore validates only the keys that it needs. Other invalid keys must be preserved so that startup

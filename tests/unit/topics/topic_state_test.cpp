@@ -228,5 +228,38 @@ TEST_F(TopicState, RestoreKeepsTopicsAsOfEachBatch) {
     }
 }
 
+// A topic may have been created or deleted between the last batch and the time.
+TEST_F(TopicState, RestoreKeepsTopicsAsOfEachTime) {
+    std::map<uint64_t, Positions> expected;  // by time
+    for (int step = 0; step < 40; ++step) {
+        const std::string name(1, static_cast<char>('a' + step % 3));
+        const TopicRecord* topic = state.topics().find(name);
+        if (topic == nullptr)
+            create(name);
+        else if (step % 4 == 0)
+            append(topic->id);
+        else
+            remove(topic->id);
+        expected.emplace(log.end.timestamp_ms + 1, next_positions(state));
+    }
+    cluster.add_archives(1);
+    fakes::MemoryFiles files;
+    files.create_dir("/member");
+    cluster.write_snapshot(files, "/member");
+    const BackupReader backup = BackupReader::open_directory(files, "/member").value();
+    for (const auto& [ms, then] : expected) {
+        const RestorePlan plan{.cluster_id = {7, 8},
+                               .cluster_name = "other",
+                               .members = {{NodeId{7}, "m1", "h:1", "h:2", {5, 6}, false, 0}},
+                               .restore_point = find_restore_point(backup, {RestoreTarget::By::time_ms, ms}).value()};
+        const std::string dir = "/restored" + std::to_string(ms);
+        const RestoreResult result = restore_data_dir(files, dir, backup, plan, NodeId{7}).value();
+        const auto restored = daemon::State::load(
+            cluster.limits, StateFile::open(files, dir + "/snapshot", result.snapshot.state).value());
+        ASSERT_TRUE(restored) << restored.error().message;
+        EXPECT_EQ(next_positions(*restored), then) << ms;
+    }
+}
+
 }  // namespace
 }  // namespace raftd::snapshot
