@@ -128,6 +128,7 @@ void Simulation::set_retention() {
     call.restart(cluster_->committed_addresses());
     pb::Request request;
     request.mutable_change_retention()->set_bytes(knobs_.retention_bytes);
+    log_operator_->allow_trims();
     call.send(request);
     wait_for(recovery_timeout(), "cannot set the retention policy", [&] {
         const std::optional<pb::Response> response = call.is_pending() ? std::nullopt : call.take_response();
@@ -140,6 +141,7 @@ void Simulation::set_retention() {
 void Simulation::restore_from_source() {
     source_ = std::make_unique<SourceCluster>(context_, knobs_.cluster, knobs_.source_members, knobs_.cluster.members,
                                               knobs_.load.topics);
+    source_->set_policy(knobs_.has_restore_point);
     if (!source_->run_until_backup(knobs_.one_uses_other_backup))
         fail_liveness("the source cluster did not take a snapshot");
     source_->shut_down();
@@ -167,6 +169,7 @@ void Simulation::run_fault_phase() {
         }
     }
     kernel_.run_until(started_at_ + schedule_.end);
+    log_operator_->check_trims();
     progress_->stop();
     if (!schedule_.events.empty() || (profile_ != Profile::quiet && profile_ != Profile::speed)) return;
     if (cluster_->checker().elections() > 2) fail_liveness("more than two elections in a run without faults");
@@ -396,6 +399,7 @@ void Simulation::run() {
     oracle_->check_complete(cluster_->checker().committed_lsn_end());
     check_stable_leader();
     for (const auto& client : clients_) client->check_caught_up();
+    log_operator_->check_trims();
     if (source_ && !source_->has_no_new_acks())
         fail_run("the restored cluster acknowledged an append that was sent to the source cluster");
     for (uint32_t i : all) {

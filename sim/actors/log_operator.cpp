@@ -55,7 +55,19 @@ void LogOperator::send(Phase phase, pb::Request request) {
     event_->description = kPhaseNames[static_cast<size_t>(phase)];
     phase_ = phase;
     deadline_ = kernel_.now() + kLogOperatorTimeout;
+    if (request.has_trim() || request.change_retention().records() != 0) allow_trims();
     client_.send(std::move(request));
+}
+
+void LogOperator::check_trims() const {
+    const Lsn first = cluster_.checker().first_lsn();
+    if (!are_trims_allowed_ && first != Lsn{1})
+        fail_run("the records before LSN {} were deleted, but no operator has trimmed the log or set a policy", first);
+}
+
+void LogOperator::allow_trims() {
+    check_trims();
+    are_trims_allowed_ = true;
 }
 
 /// P5, P7: checks that no record protected by a hold has been trimmed.

@@ -24,6 +24,11 @@ public:
     void start_operation(Schedule::Event& event);
     /// Makes the operator abandon its current operation and stop at its next poll.
     void stop() { is_stopped_ = true; }
+    /// Throws Violation if records were deleted although no trim or policy has been requested. In particular, a
+    /// restored cluster must not continue the policy in its backup.
+    void check_trims() const;
+    /// Calls check_trims() for the last time. Must be called before a trim or a policy is requested.
+    void allow_trims();
 
     void fire(uint32_t kind, uint64_t data) override;
 
@@ -48,7 +53,7 @@ private:
     Random random_{0};
     ControlClient client_;
     Schedule::Event* event_ = nullptr;
-    bool is_stopped_ = false, ticking_ = false;
+    bool is_stopped_ = false, ticking_ = false, are_trims_allowed_ = false;
     Phase phase_ = Phase::idle;
     Instant deadline_{};
 

@@ -1,12 +1,14 @@
 #include "sim/actors/source_cluster.h"
 
 #include "sim/actors/backup.h"
+#include "sim/actors/control_client.h"
 #include "snapshot/archive_reader.h"
 
 namespace raftd::sim {
 namespace {
 
 constexpr uint64_t kRecordsMin = 20;  // the minimum number of records in the backup
+constexpr Duration kSourceLifetime = seconds(60), kSourceCallTimeout = seconds(10);
 
 ClusterOptions source_options(ClusterOptions options, uint32_t members) {
     options.members = members;
@@ -33,6 +35,7 @@ std::string entries_of(const snapshot::BackupReader& backup) {
 SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members,
                              uint32_t restored_members, uint32_t topics)
     : kernel_(context.kernel),
+      network_(context.network),
       cluster_(std::make_unique<Cluster>(context, source_options(options, members))),
       oracle_(std::make_unique<ClientOracle>(cluster_->checker(), context.coverage)) {
     std::vector<std::string> names;
@@ -50,9 +53,36 @@ SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options,
     for (auto& client : clients_) client->start();
 }
 
+void SourceCluster::call(const pb::Request& request) {
+    ControlClient client(kernel_, network_, 199);
+    client.restart(cluster_->committed_addresses());
+    client.send(request);
+    for (const Instant until = kernel_.now() + kSourceCallTimeout; kernel_.now() < until;) {
+        kernel_.run_until(kernel_.now() + milliseconds(20));
+        const std::optional<pb::Response> response = client.is_pending() ? std::nullopt : client.take_response();
+        if (response && !response->has_error()) return;
+    }
+    throw Violation(FailureKind::liveness, "cannot set a hold or a policy in the source cluster");
+}
+
+void SourceCluster::set_policy(bool with_hold) {
+    pb::Request hold, policy;
+    if (with_hold) {
+        hold.mutable_change_cursor()->set_name("billing");
+        hold.mutable_change_cursor()->set_lsn(1);
+        hold.mutable_change_cursor()->set_hold(true);
+        call(hold);
+        policy.mutable_change_retention()->set_records(kernel_.random.between(1, kRecordsMin));
+    } else {
+        downtime_ = kSourceLifetime + kSourceCallTimeout * 2;  // more than the age of any record in this cluster
+        policy.mutable_change_retention()->set_age_ms(static_cast<uint64_t>(downtime_.ns / 1'000'000));
+    }
+    call(policy);
+}
+
 bool SourceCluster::run_until_backup(bool take_second) {
     Index snapshot_index{};
-    const Instant until = kernel_.now() + seconds(60);
+    const Instant until = kernel_.now() + kSourceLifetime;
     while (kernel_.now() < until) {
         if (topic_operator_) {
             Schedule::Event event{{}, Schedule::Group::topic, static_cast<uint32_t>(kernel_.random.next())};
@@ -109,7 +139,7 @@ void SourceCluster::replay(TopicChecker& checker) const {
 void SourceCluster::shut_down() {
     topic_operator_.reset();
     for (uint32_t i = 1; i <= cluster_->count(); ++i) cluster_->kill(i);
-    kernel_.run_until(kernel_.now() + milliseconds(100));
+    kernel_.run_until(kernel_.now() + downtime_);
     for (const auto& client : clients_) acked_at_shutdown_ += client->acked();
 }
 

@@ -22,6 +22,10 @@ public:
     SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members, uint32_t restored_members,
                   uint32_t topics = 0);
 
+    /// Sets a retention policy that deletes nothing from this cluster, but would delete records from the restored
+    /// cluster. If `with_hold` is true, the records are protected only by a hold, which a restore to a point drops.
+    /// Otherwise they expire during a downtime, which shut_down() then adds.
+    void set_policy(bool with_hold);
     /// Runs the simulation until the cluster has a snapshot that contains records, and saves it as backup().
     /// If `take_second` is true, also tries to save a later snapshot as later_backup(). Returns false if no
     /// backup was taken within 60 virtual seconds.
@@ -47,7 +51,11 @@ public:
     static constexpr uint32_t kFirstClient = 70;
 
 private:
+    void call(const pb::Request& request);
+
     Kernel& kernel_;
+    SimNetwork& network_;
+    Duration downtime_ = milliseconds(100);
     std::unique_ptr<Cluster> cluster_;
     std::unique_ptr<ClientOracle> oracle_;
     std::vector<std::unique_ptr<SimClient>> clients_;
