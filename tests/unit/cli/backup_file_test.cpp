@@ -7,6 +7,7 @@
 #include "sim/world/machine.h"
 #include "snapshot/backup/backup_reader.h"
 #include "tests/support/backup_source.h"
+#include "tests/unit/snapshot/short_io_files.h"
 
 namespace raftd::cli {
 namespace {
@@ -230,6 +231,105 @@ TEST(BackupDir, KeepsBackupIfSnapshotIsOlderDifferentOrCorrupt) {
         renamed[i].first = "../" + renamed[i].first;
         incomplete.erase(incomplete.begin() + static_cast<std::ptrdiff_t>(i));
         for (const BackupContents& contents : {corrupt, renamed, incomplete}) expect_failure(contents, Errc::damaged);
+    }
+}
+
+// A save that ignored an error would report a backup that is incomplete or not durable.
+TEST(BackupFile, ReportsEveryFailedOrShortWrite) {
+    fakes::ShortIoFiles files;
+    files.create_dir("/backup");
+    // With force, the first call only tests whether the file exists.
+    EXPECT_GT(files.fail_each_call([&] { return save_test_backup(files, sample_backup_files(), true); }, 1), 30u);
+    const std::string complete = files.content("/backup/save");
+    files.short_write_at = 3;
+    EXPECT_TRUE(save_test_backup(files, sample_backup_files(), true).error().message.ends_with(std::strerror(ENOSPC)));
+    files.fails_at = 1;  // a file that cannot be opened may still exist
+    EXPECT_EQ(save_test_backup(files, sample_backup_files()).error().code, Errc::conflict);
+    EXPECT_TRUE(files.content("/backup/save") == complete);
+}
+
+TEST(BackupDir, FailedCallOrShortWriteLeavesAUsableBackup) {
+    const BackupContents previous = grown_backup_files(1, 0), next = grown_backup_files(1, 2);
+    for (const auto countdown : {&fakes::ShortIoFiles::short_write_at,
+                                 static_cast<uint64_t fakes::ShortIoFiles::*>(&fakes::ShortIoFiles::fails_at)}) {
+        for (uint64_t nth = 1;; ++nth) {
+            SCOPED_TRACE(nth);
+            fakes::ShortIoFiles files;
+            files.create_dir("/backup");
+            ASSERT_TRUE(save_into_test_dir(files, previous));
+            files.*countdown = nth;
+            const bool is_saved = save_into_test_dir(files, next).has_value();
+            const bool has_failed = std::exchange(files.*countdown, 0) == 0;
+            const std::string line = verified_current_line(files);
+            ASSERT_TRUE(line == next.front().second || (!is_saved && line == previous.front().second)) << line;
+            files.power_cut();
+            ASSERT_TRUE(!is_saved || files.content("/backup/CURRENT") == next.front().second);
+            if (!has_failed) break;
+        }
+    }
+}
+
+TEST(BackupDir, WritesNothingIfInterruptedOrOutOfSpace) {
+    const BackupContents next = grown_backup_files(1, 2);
+    sim::SimStorage storage = empty_backup_disk();
+    sim::SimFiles files(storage);
+    ASSERT_TRUE(save_into_test_dir(files, grown_backup_files(1, 0)));
+    const std::vector<std::string> before = list_backup_dir(storage);
+    uint64_t needed = 0;
+    BackupDirWriter writer(files, "/backup", [&](uint64_t bytes) {
+        needed = bytes;
+        return Result<void>(error(Errc::io, "full"));
+    });
+    EXPECT_EQ(writer.open(std::nullopt, [] { return false; }).error().code, Errc::failed);
+    ASSERT_TRUE(writer.open(std::nullopt, [] { return true; }));
+    ASSERT_TRUE(writer.begin_file(next[0].first, next[0].second.size()) && writer.write(as_bytes(next[0].second)));
+    ASSERT_TRUE(writer.begin_file(next[1].first, next[1].second.size()));
+    EXPECT_EQ(writer.write(as_bytes(next[1].second)).error().message, "full");
+    // The manifest, the state file and the two new archives.
+    EXPECT_EQ(needed, next[1].second.size() + next[3].second.size() + next[next.size() - 2].second.size() +
+                          next.back().second.size());
+    EXPECT_EQ(list_backup_dir(storage), before);
+}
+
+// The two histories end at the same index, so comparing only their lengths would replace the backup.
+TEST(BackupDir, RefusesDifferentHistoryOfTheSameLength) {
+    sim::SimStorage storage = empty_backup_disk();
+    sim::SimFiles files(storage);
+    ASSERT_TRUE(save_into_test_dir(files, grown_backup_files(1, 1)));
+    snapshot::BackupSource other(1);
+    other.log.now_ms += 1;
+    other.add_archives(1);
+    storage.make_dir("/member");
+    other.write_snapshot(files, "/member");
+    const auto result = save_into_test_dir(files, snapshot::backup_files(files, "/member"));
+    ASSERT_FALSE(result);
+    EXPECT_NE(result.error().message.find("different history"), std::string::npos) << result.error().message;
+}
+
+// A valid archive must not be stored under the name of another archive.
+TEST(BackupDir, RefusesSwappedArchive) {
+    BackupContents contents = grown_backup_files(1, 1);
+    contents.back().second = contents[contents.size() - 2].second;
+    sim::SimStorage storage = empty_backup_disk();
+    sim::SimFiles files(storage);
+    EXPECT_EQ(save_into_test_dir(files, contents).error().code, Errc::damaged);
+    EXPECT_EQ(std::ranges::count(list_backup_dir(storage), contents.back().first), 0);
+}
+
+TEST(BackupDir, RefusesNewerCorruptOrForeignLabel) {
+    sim::SimStorage storage = empty_backup_disk();
+    sim::SimFiles files(storage);
+    ASSERT_TRUE(save_into_test_dir(files, sample_backup_files()));
+    const std::string other_id(32, '1');
+    const std::tuple<std::string, Errc, Errc> cases[] = {
+        {"raftd backup directory 2\n", Errc::too_new, Errc::too_new},
+        {"raftd backup directory 1\ncluster 1\n", Errc::damaged, Errc::damaged},
+        {"notes", Errc::damaged, Errc::damaged},
+        {"raftd backup directory 1\ncluster " + other_id + "\ntls off\n", Errc::damaged, Errc::conflict}};
+    for (const auto& [label, read_code, save_code] : cases) {
+        snapshot::put_file(files, "/backup/BACKUP", label);
+        EXPECT_EQ(open_backup_dir(files, "/backup").error().code, read_code) << label;
+        EXPECT_EQ(save_into_test_dir(files, sample_backup_files()).error().code, save_code) << label;
     }
 }
 
