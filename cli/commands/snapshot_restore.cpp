@@ -373,7 +373,7 @@ Json add_retention_json(Json json, const SuspendedRetention& retention) {
     return json.add("resume_retention", null_if_empty(retention.resume_command)).add("dropped_holds", holds);
 }
 
-/// Prints a warning even with -q, which must not hide a loss of records or a log that grows without a limit.
+/// Prints a warning even with -q, which must not hide a loss of records.
 void warn_about_restore(Context context, const std::string& warning) {
     context.quiet = false;
     print_note(context, "warning: " + warning);
@@ -388,14 +388,14 @@ void warn_about_retention(const Context& context, const SuspendedRetention& rete
             names += fmt::format("{}{} (LSN {})", count == 1 ? "" : ", ", escape_unprintable(name), lsn);
     if (count > kNamesMax) names += fmt::format(" and {} more", count - kNamesMax);
     if (count != 0)
-        warn_about_restore(context, fmt::format("the new cluster lacks {}: {}. Before you delete records, protect "
-                                                "them again with raftctl cursor set NAME LSN --hold",
-                                                format_count(count, "hold"), names));
+        print_note(context, fmt::format("warning: the new cluster lacks {}: {}. Before you delete records, protect "
+                                        "them again with raftctl cursor set NAME LSN --hold",
+                                        format_count(count, "hold"), names));
     if (!retention.resume_command.empty())
-        warn_about_restore(context,
-                           "the retention policy is off in the new cluster, so that no restored record is deleted. To "
-                           "resume retention, run this command in the new cluster: " +
-                               retention.resume_command);
+        print_note(context,
+                   "warning: the retention policy is off in the new cluster, so that no restored record is deleted. To "
+                   "resume retention, run this command in the new cluster: " +
+                       retention.resume_command);
 }
 
 /// Warns if the member's log has a trim or a topic deletion that the original cluster may never have executed. The

@@ -53,7 +53,7 @@ class Retention(unittest.TestCase):
             cluster.run("stop")
             command = ("snapshot", "restore", "../backup.tar", "../new", "--to", 90)
             planned = document(cluster, *command, "--dry-run")
-            notes = cluster.run(*command, "-q").stderr
+            notes = cluster.run(*command).stderr
             self.start_without_policy(cluster, cluster.work / "new", 1, 90)
             self.assertEqual(planned["dropped_holds"], [{"name": "billing", "lsn": 1}])
             self.assertIn("billing (LSN 1)", notes)
