@@ -32,7 +32,8 @@ Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& op
     TRY(configs, recover_configs(dir.current, recovered));
     snapshot::AddressHints addresses = address_hints_of(options.cluster_spec, configs.back());
     const std::vector<ConfigEntry> core_configs = to_core_configs(configs);
-    TRY(state, load_state({world.log, world.files, options, dir}, *recovered.wal, recovered.last));
+    TRY(state,
+        load_state({world.log, world.files, options, dir, world.disk.free_bytes()}, *recovered.wal, recovered.last));
     const Index commit = recover_commit_index(dir, recovered, state.committed);
     dir.boots.durable_end = recovered.wal->durable_end();  // start() writes this before any write to the log
     dir.boots.durable_end->commit = commit;

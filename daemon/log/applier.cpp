@@ -17,6 +17,7 @@ constexpr uint64_t kReadBytes = 4u << 20;
 constexpr Duration kReadRetryDelay = seconds(1);
 
 constexpr Duration kSaveStagger = milliseconds(20);  // a save takes a few syncs
+constexpr size_t kPendingSavesMax = 8;               // each holds an encoded state in memory
 
 constexpr Duration kWriteRetryDelay = seconds(1);
 constexpr uint32_t kWriteRetryDoublings = 5;  // the retry delay grows from 1 s to 32 s
@@ -116,7 +117,7 @@ Applier::Applier(Context& context, LogReader& reader, snapshot::StoreFactory* fa
     // The state is at an archive boundary, but the process exited before the snapshot was published, and
     // startup removed the snapshot's files. Save the state again.
     if (state_.applied() > context_.dir.base.index && state_.archives().open().entries == 0)
-        pending_save_ = capture_state();
+        pending_saves_.push_back(capture_state());
 }
 
 Applier::~Applier() = default;
@@ -172,18 +173,27 @@ void Applier::apply(ByteView entries, Index upto) {
     }
 }
 
-/// Schedules a save of the current state. An earlier save that has not started is replaced, because the newer
-/// snapshot covers everything that the older snapshot would have.
+/// Schedules a save of the current state. The newer snapshot covers everything that an older one would have, so it
+/// replaces a save that has not started, unless the disk lacks the space for the archives of both.
 void Applier::on_archive_end(const EntryHeader& header, ByteView body) {
     const bool after_snapshot = state_.applied() > context_.dir.base.index;
     if (state_.applied() == skipped_save_ || store_factory_ == nullptr || !after_snapshot) return;
     if (is_awaited_boundary(header, body)) {
         awaited_boundary_ = state_.applied();
         save_due_at_ = context_.now;
-    } else if (!pending_save_) {
+    } else if (pending_saves_.empty()) {
         save_due_at_ = context_.now + stagger_delay();
     }
-    pending_save_ = capture_state();
+    PendingSave save = capture_state();
+    if (!pending_saves_.empty()) {
+        const uint64_t archives = pending_saves_.back().archives + 1;
+        if (save_failures_ != 0 || pending_saves_.size() >= kPendingSavesMax ||
+            can_combine_archives(context_.options, context_.world.disk.free_bytes(), archives)) {
+            save.archives = archives;
+            pending_saves_.pop_back();
+        }
+    }
+    pending_saves_.push_back(std::move(save));
 }
 
 /// Captures the state for a snapshot. Requires that the last applied entry ended an archive.
@@ -253,15 +263,16 @@ bool Applier::is_flushed() const {
 /// after a failure.
 Instant Applier::next_write_at() const {
     // A snapshot does not wait for the next attempt to reopen the store.
+    const bool has_save = !pending_saves_.empty();
     if (write_retry_at_ != kNever)
-        return pending_save_ && save_failures_ == 0 ? std::min(write_retry_at_, save_due_at_) : write_retry_at_;
+        return has_save && save_failures_ == 0 ? std::min(write_retry_at_, save_due_at_) : write_retry_at_;
     if (!is_flushed()) return context_.now;
-    return pending_save_ ? save_due_at_ : kNever;
+    return has_save ? save_due_at_ : kNever;
 }
 
 void Applier::write_if_due() {
     if (store_factory_ == nullptr || job_in_flight_ || context_.now < next_write_at()) return;
-    const bool is_retry = write_retry_at_ != kNever && !(pending_save_ && save_failures_ == 0);
+    const bool is_retry = write_retry_at_ != kNever && (pending_saves_.empty() || save_failures_ != 0);
     if (is_retry && context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve) {
         write_retry_at_ = context_.now + kWriteRetryDelay;
         return;
@@ -269,11 +280,11 @@ void Applier::write_if_due() {
     auto job = std::make_unique<StoreJob>();
     job->factory = store_factory_;
     job->store = std::move(store_);
-    if (pending_save_) {
-        job->content = std::move(pending_save_->content);
-        job->snapshot_point = std::move(pending_save_->point);
+    if (!pending_saves_.empty()) {
+        job->content = std::move(pending_saves_.front().content);
+        job->snapshot_point = std::move(pending_saves_.front().point);
         job->dir = context_.dir.path + "/snapshot";
-        pending_save_.reset();
+        pending_saves_.pop_front();
     } else {
         job->content = encode_state();
         job->flush = stopping_;
@@ -288,7 +299,7 @@ void Applier::replace(State state) {
     state_ = std::move(state);
     target_ = std::max(target_, state_.applied());
     last_progress_at_ = context_.now;
-    pending_save_.reset();
+    pending_saves_.clear();
 }
 
 void Applier::on_write_done(StoreJob& job) {
@@ -296,8 +307,8 @@ void Applier::on_write_done(StoreJob& job) {
     store_ = std::move(job.store);
     // Compaction receives the failure through take_saved_state() and raises the alarm.
     const bool save_failed = job.saved && !job.saved->file && !stopping_;
-    if (save_failed && !pending_save_ && job.saved->point.at.index != skipped_save_)
-        pending_save_ = PendingSave{job.saved->point, job.content};
+    if (save_failed && pending_saves_.empty() && job.saved->point.at.index != skipped_save_)
+        pending_saves_.push_back({job.saved->point, job.content});
     if (job.saved) saved_ = std::move(job.saved);
     if (job.error) {
         write_retry_at_ = context_.now + kWriteRetryDelay * (1 << std::min(store_failures_, kWriteRetryDoublings));

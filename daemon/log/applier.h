@@ -5,6 +5,7 @@
 // See also daemon/state/state.h and snapshot/state/store.h.
 #pragma once
 
+#include <deque>
 #include <memory>
 #include <string>
 #include <vector>
@@ -28,6 +29,7 @@ struct StartupContext {
     io::Files& files;
     const NodeOptions& options;
     const snapshot::DataDir& dir;
+    uint64_t free_bytes = UINT64_MAX;  // on the disk of the data directory
     LogLine log(LogLevel level, std::string_view event) const { return LogLine(sink, level, event); }
 };
 /// Loads the replicated state from the store if the store is readable, belongs to this data directory and
@@ -39,6 +41,13 @@ struct StartupContext {
 /// Must run before the Raft core is created: member IDs are never reused, and only the state remembers the
 /// IDs from configurations that are no longer in the log.
 Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, const LogPoint& log_end);
+
+/// Returns true if one snapshot may cover `archives` archives on a disk with `free_bytes`. The log's segments are
+/// removed only when the snapshot is complete, so all of its archives must fit while clients continue to append.
+inline bool can_combine_archives(const NodeOptions& options, uint64_t free_bytes, uint64_t archives) {
+    const uint64_t spare_bytes = free_bytes - std::min(free_bytes, 2 * options.settings.log.disk_free_min);
+    return archives <= std::max<uint64_t>(spare_bytes / options.state_limits.archive.bytes, 1);
+}
 
 /// An archive boundary, with the parts of the state that the manifest of a snapshot at that point records.
 struct SnapshotPoint {
@@ -69,7 +78,7 @@ public:
                         state_.applied() < target_ ? context_.now - last_progress_at_ : Duration{});
     }
     /// Returns true while committed entries wait to be applied, or a state is being saved.
-    bool is_busy() const { return state_.applied() < target_ || pending_save_ || job_in_flight_; }
+    bool is_busy() const { return state_.applied() < target_ || !pending_saves_.empty() || job_in_flight_; }
     /// Applies a bounded number of entries up to `upto` and starts any store write that is due. `upto` must
     /// be committed and durable on this member. Returns true if more entries are ready, in which case the
     /// caller should run another turn immediately.
@@ -88,7 +97,7 @@ public:
         stopping_ = true;
         if (std::exchange(save_failures_, 0) != 0) {
             // Shutdown does not wait for a failed state file to be retried.
-            pending_save_.reset();
+            pending_saves_.clear();
             write_retry_at_ = kNever;
         }
         write_if_due();
@@ -113,6 +122,7 @@ private:
     struct PendingSave {
         SnapshotPoint point;
         snapshot::StoreBatch content;
+        uint64_t archives = 1;  // the number of archives since the previous save
     };
     void apply_from_memory(Index upto, uint32_t entries_max);
     void apply(ByteView entries, Index upto);
@@ -139,10 +149,10 @@ private:
     Instant read_retry_at_{};
     bool caught_up_ = false;  // has caught up at least once since startup
 
-    std::unique_ptr<snapshot::Store> store_;   // null while a job owns it, or after a failure
-    Index stored_index_;                       // the last index written to the store
-    std::optional<Index> flushed_index_;       // the last index synced during shutdown
-    std::optional<PendingSave> pending_save_;  // the latest state not yet written
+    std::unique_ptr<snapshot::Store> store_;  // null while a job owns it, or after a failure
+    Index stored_index_;                      // the last index written to the store
+    std::optional<Index> flushed_index_;      // the last index synced during shutdown
+    std::deque<PendingSave> pending_saves_;   // the states not yet written, oldest first
     Instant save_due_at_{};
     Index awaited_boundary_{};
     std::optional<SavedState> saved_;

@@ -74,14 +74,17 @@ State load_base_state(const StartupContext& startup) {
 
 /// Returns true if the state should be rebuilt because it has passed an archive boundary that has no
 /// snapshot. A snapshot can be taken only while the state is exactly at the boundary. If many archives would
-/// have to be replayed, it is cheaper to wait for the next boundary, unless the log is idle.
+/// have to be replayed, it is cheaper to wait for the next boundary, unless the log is idle or the disk lacks the
+/// space for a snapshot of that many archives.
 bool has_missed_snapshot(const StartupContext& startup, const State& state, const LogPoint& log_end) {
     const OpenArchive& open = state.archives().open();
-    if (open.entries == 0) return false;
     const bool quiet = open.changes == 0 && log_end.index < state.applied() + kQuietEntries;
     const auto& marks = state.archives().marks();
     const auto ended =
         std::ranges::count_if(marks, [&](const ArchiveMark& mark) { return mark.first > startup.dir.base.index + 1; });
+    const uint64_t next_archives = static_cast<uint64_t>(ended) + (open.entries != 0);
+    if (!can_combine_archives(startup.options, startup.free_bytes, next_archives)) return true;
+    if (open.entries == 0) return false;
     return ended > 0 && (ended <= kReplayArchivesMax || quiet);
 }
 

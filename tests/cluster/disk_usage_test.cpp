@@ -183,5 +183,38 @@ TEST(DiskUse, AnInstallationLeavesTheReserveFree) {
     world.run_until([&] { return world.coverage[CoveragePoint::snapshot_installed] == 1; });
 }
 
+// Segments are removed only when a snapshot is complete, so a single snapshot of a long backlog needs its space twice.
+TEST(DiskUse, BacklogOnASmallDiskIsArchivedOneArchiveAtATime) {
+    for (const bool is_store_lost : {true, false}) {
+        ClusterOptions options = no_log_kept();
+        options.members = 1;
+        options.state.archive = {.bytes = 128u << 10, .entries = 1024};
+        DiskUsageWorld world(8, options);
+        world.start_all();
+        world.cluster.disk(1).archive_delay = seconds(60);
+        world.start_writer({.appends_per_second = 30,
+                            .batch_max = 1,
+                            .bytes_max = 16'000,
+                            .reads_per_second = 0,
+                            .follow = false,
+                            .is_incompressible = true});
+        world.run_until([&] { return world.state(1).archives().marks().size() > 6; });
+        world.writer->kill();
+        world.run_for(seconds(1));
+        world.cluster.kill(1);
+        if (is_store_lost) world.cluster.store(1).delete_all();
+        world.cluster.reset_disk(1);
+        world.cluster.storage(1).set_free_bytes(3 * options.state.archive.bytes);
+        const Index boundary = Index{world.cluster.checker().committed()};
+        world.cluster.start(1);
+        world.run_until([&] { return world.state(1).applied() >= boundary; });
+        const Index archived = world.state(1).archives().open_first() - 1;
+        world.run_until([&] {
+            const auto* snapshot = world.cluster.node(1)->snapshot();
+            return snapshot != nullptr && snapshot->at.index >= archived;
+        });
+    }
+}
+
 }  // namespace
 }  // namespace raftd::sim
