@@ -128,8 +128,9 @@ Slice Appender::make_close_frame() const {
     return make_request_frame(0, close_producer_request(producer_.id(), producer_.epoch()));
 }
 
+/// Returns the batch that has `stream` in the current run, or nullptr if the stream belongs to an earlier attempt.
 Appender::Pending* Appender::find_pending(uint32_t stream) {
-    auto index = (stream - static_cast<uint32_t>(first_ticket_)) & 0x7fffffff;
+    const uint32_t index = (stream - stream_of(first_ticket_)) & kAppendStreamMask;
     return index < window_.size() ? &window_[index] : nullptr;
 }
 
@@ -373,6 +374,7 @@ void Appender::rewind(Instant now) {
     skip_done();
     stalled_ = false;
     new_run_ = true;
+    stream_offset_ += window_.size();
     first_refused_ticket_ = UINT64_MAX;
     if (std::exchange(must_switch_conn_, false)) conn_ = io::kNoConn;
     if (renumber_from_ != 0) renumber();
@@ -615,8 +617,7 @@ void Appender::combine_waiting() {
 }
 
 void Appender::add_frame(Pending& pending) {
-    SendParams params{static_cast<uint32_t>(pending.result.ticket) & 0x7fffffff,
-                      std::exchange(new_run_, false) ? proto::kAppendResume : 0};
+    SendParams params{stream_of(pending.result.ticket), std::exchange(new_run_, false) ? proto::kAppendResume : 0};
     if (pending.sequence() != 0) {
         params.producer = producer_.id();
         params.epoch = producer_.epoch();

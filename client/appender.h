@@ -101,6 +101,7 @@ private:
     };
 
     bool has_unsent() const { return next_unsent_ < window_.size(); }
+    uint32_t stream_of(uint64_t ticket) const { return (ticket + stream_offset_) & kAppendStreamMask; }
     Pending* find_pending(uint32_t stream);
     void finish(Pending& pending, Outcome outcome, Instant now);
     void refuse(Pending& pending, std::shared_ptr<const Error> cause, Instant now);
@@ -155,6 +156,9 @@ private:
     std::map<uint64_t, InDoubtBatch> in_doubt_;  // by first ticket
     std::deque<Pending> window_;                 // window_[i] has ticket first_ticket_ + i
     uint64_t first_ticket_ = 1;
+    // Grows with each rewind, so that no two attempts share a stream ID. Otherwise a late response to an earlier
+    // attempt could refuse a batch that the current attempt commits (H10).
+    uint64_t stream_offset_ = 0;
     size_t next_unsent_ = 0;  // earlier batches are sent, deferred or done; the rest are queued or done
     uint64_t bytes_ = 0;
     uint32_t in_flight_ = 0;  // batches sent on conn_ that await a response

@@ -14,6 +14,9 @@
 
 namespace raftd::client {
 
+/// Selects the bits of an append's stream ID. The stream IDs of tails have the top bit set.
+inline constexpr uint32_t kAppendStreamMask = 0x7fffffff;
+
 /// The header fields of one attempt to send a batch. The last three are 0 if there is no producer.
 struct SendParams {
     uint32_t stream = 0, flags = 0;

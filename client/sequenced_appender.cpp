@@ -11,8 +11,6 @@ namespace {
 
 using proto::AppendCode;
 
-constexpr uint32_t kStreamMask = 0x7fffffff;
-
 std::string describe_response(const proto::AppendResponseItem& item, uint64_t producer, const Batch& batch) {
     const std::string label = "producer " + std::to_string(producer), value = std::to_string(item.lsn_first);
     switch (item.code) {
@@ -98,9 +96,9 @@ bool SequencedAppender::has_pending_predecessor(const Pending& pending) const {
 
 void SequencedAppender::on_result(const proto::AppendResponseItem& item, uint64_t position, NodeId leader,
                                   Instant now) {
-    const uint64_t distance = (last_ticket_ - item.stream) & kStreamMask;
-    const PendingIterator it = pending_.find(last_ticket_ - distance);
-    if (it == pending_.end() || !it->second.sent) return;
+    const auto attempt = attempts_.extract(item.stream);
+    const PendingIterator it = attempt ? pending_.find(attempt.mapped()) : pending_.end();
+    if (it == pending_.end()) return;
     Pending& pending = it->second;
     AppendResult& result = pending.result;
     const AppendCodeInfo info = classify_append_code(item.code);
@@ -151,6 +149,7 @@ void SequencedAppender::handle(io::Event& event) {
 /// resend.
 void SequencedAppender::on_connection_lost(Instant now) {
     conn_ = io::kNoConn;
+    attempts_.clear();
     for (auto& [ticket, pending] : pending_) {
         if (!pending.sent) continue;
         pending.is_in_doubt = true;
@@ -185,8 +184,10 @@ void SequencedAppender::send(ConnectionPool::Link& link, Instant now) {
     for (auto& [ticket, pending] : pending_) {
         if (queued >= io::Network::kHighWaterBytes) break;
         if (pending.sent || now < pending.retry_at) continue;
-        pending.batch.append_frame(send_buffers_, {static_cast<uint32_t>(ticket) & kStreamMask, proto::kAppendResume,
-                                                   pending.id.producer, pending.id.epoch, pending.id.sequence});
+        last_stream_ = (last_stream_ + 1) & kAppendStreamMask;
+        attempts_[last_stream_] = ticket;
+        pending.batch.append_frame(send_buffers_, {last_stream_, proto::kAppendResume, pending.id.producer,
+                                                   pending.id.epoch, pending.id.sequence});
         pending.sent = true;
         queued += pending.batch.frame.size();
     }
@@ -208,10 +209,11 @@ Instant SequencedAppender::run(Instant now) {
         if (link == nullptr && !pool_.is_leader_pending()) link = pool_.next_ready();
         // Keep the old connection until its in-flight batches have a response or are lost.
         const bool has_in_flight = std::ranges::any_of(pending_, [](const auto& entry) { return entry.second.sent; });
+        if (!has_in_flight) attempts_.clear();  // their batches were canceled or have timed out
         if (link != nullptr && !has_in_flight) conn_ = link->conn;
         if (ConnectionPool::Link* chosen = pool_.find_ready(conn_)) {
             if (leader == nullptr || leader == chosen) send(*chosen, now);  // otherwise let it drain
-            pool_.watch(*chosen, pool_.silence_timeout());
+            pool_.watch(*chosen);
         }
         for (const auto& [ticket, pending] : pending_) {
             earliest = std::min(earliest, pending.deadline);

@@ -73,6 +73,10 @@ private:
     const ClientOptions options_;
     ConnectionPool pool_;
     std::map<uint64_t, Pending> pending_;  // by ticket, so batches are sent in submission order
+    // The tickets of the attempts that await a response, by stream ID. Each attempt has its own stream ID, so that a
+    // late response to an earlier attempt cannot refuse a batch that the current attempt commits (H10).
+    std::map<uint32_t, uint64_t> attempts_;
+    uint32_t last_stream_ = 0;
     std::vector<AppendResult> finished_;
     uint64_t last_ticket_ = 0, bytes_ = 0;
     io::ConnId conn_ = io::kNoConn;

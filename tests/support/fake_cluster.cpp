@@ -163,10 +163,14 @@ uint64_t FakeCluster::unacknowledged_bytes(io::ConnId conn) {
 
 void FakeCluster::respond(FakeMember& member, io::ConnId conn, const Slice& frame) {
     if (member.mute) return;
-    schedule([this, conn, frame] {
+    proto::FrameHeader sent_header;
+    std::memcpy(&sent_header, frame.data(), sizeof sent_header);
+    Instant& delayed_until = delayed_until_[conn];
+    if (static_cast<FrameType>(sent_header.type) == FrameType::tail_data)
+        delayed_until = std::max(delayed_until, now_) + tail_data_delay;
+    queue_.emplace(std::max(delayed_until, now_) + latency, [this, conn, frame, sent_header] {
         if (!conns_.contains(conn)) return;
-        proto::FrameHeader header;
-        std::memcpy(&header, frame.data(), sizeof header);
+        proto::FrameHeader header = sent_header;
         if (edit_frame) {
             ByteView sent = frame.view().subspan(sizeof header);
             std::vector<std::byte> payload(sent.begin(), sent.end());
@@ -229,6 +233,7 @@ void FakeCluster::on_request(FakeMember& to, io::ConnId conn, uint32_t stream, B
         ++to.pings;
         response.mutable_status()->set_node_id(to.id);
         response.mutable_status()->set_leader(to.leader);
+        for (const std::string& alarm : to.alarms) response.mutable_status()->add_alarms(alarm);
     } else if (request.has_list_members()) {
         response.mutable_member_list()->set_leader(to.leader);
         response.mutable_member_list()->set_next_id(to.id);  // identifies the responder
@@ -334,6 +339,7 @@ Slice FakeCluster::make_hello_accept(const FakeMember& to) const {
 void FakeCluster::send_append_done(FakeMember& to, io::ConnId conn, const proto::AppendResponseItem& item) {
     if (to.responses_left == 0) return;
     --to.responses_left;
+    to.last_response = item;
     std::vector<std::byte> fixed(sizeof(proto::AppendResponse) + sizeof item);
     proto::AppendResponse head{static_cast<uint32_t>(fixed.size()), 1, to.leader, 0};
     std::memcpy(fixed.data(), &head, sizeof head);
@@ -343,6 +349,7 @@ void FakeCluster::send_append_done(FakeMember& to, io::ConnId conn, const proto:
 
 void FakeCluster::on_append(FakeMember& to, io::ConnId conn, uint32_t stream, ByteView payload) {
     ++to.appends;
+    if (const auto stale = to.last_response; stale && to.repeats_responses) send_append_done(to, conn, *stale);
     proto::AppendRequest append;
     if (!proto::read_fixed(payload, append)) std::abort();
     ByteView body = payload.subspan(proto::fixed_size(payload));

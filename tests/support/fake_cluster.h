@@ -39,6 +39,8 @@ struct FakeMember {
     std::optional<proto::TailCode> tail_code;       // if set, every tail ends at once with this code
     uint64_t tail_lsn = 0;                          // the LSN sent with tail_code, except for `end`
     uint64_t record_bytes_max = 1u << 20;
+    bool repeats_responses = false;        // each append response is sent again when the next append arrives
+    std::vector<std::string> alarms;       // reported in the status
     bool holds_responses = false;          // appends are committed, but responses wait for release()
     uint64_t frame_bytes_max = 64u << 10;  // limit for one TailData frame
     /// If set, modifies the entries of each TailData frame before it is sent.
@@ -61,6 +63,7 @@ struct FakeMember {
     };
     std::vector<Tail> streams;
     std::vector<std::pair<io::ConnId, proto::AppendResponseItem>> held;
+    std::optional<proto::AppendResponseItem> last_response;
     std::map<io::ConnId, bool> run_ended;
 };
 
@@ -99,7 +102,8 @@ public:
     void announce_members(uint64_t id);
     size_t connections(uint64_t id) const;
     Duration latency = microseconds(100);
-    uint64_t bytes_per_second = 0;                      // client upload rate per connection; 0 is unlimited
+    Duration tail_data_delay{};     // extra time for a TailData frame, which later frames of its connection wait for
+    uint64_t bytes_per_second = 0;  // client upload rate per connection; 0 is unlimited
     uint64_t leader_term = 0, election_timeout_ms = 0;  // sent in the handshake; 0 means not sent
     /// If set, modifies each frame that a member sends.
     std::function<void(uint16_t& type, uint32_t& stream, std::vector<std::byte>& payload)> edit_frame;
@@ -141,7 +145,8 @@ private:
     uint64_t last_conn_ = 0;
     std::map<io::ConnId, uint64_t> conns_;  // the member ID of each connection
     std::map<io::ConnId, std::pair<uint64_t, Duration>> late_conns_;
-    std::map<io::ConnId, Instant> send_done_at_;  // when the last rate-limited byte is sent
+    std::map<io::ConnId, Instant> send_done_at_;   // when the last rate-limited byte is sent
+    std::map<io::ConnId, Instant> delayed_until_;  // when the last delayed TailData frame arrives
     std::multimap<Instant, std::function<void()>> queue_;
 };
 

@@ -211,5 +211,18 @@ TEST_F(ClientSlowLink, StalledTransferTimesOut) {
     EXPECT_LT(cluster.now() - disconnected_at, seconds(1));
 }
 
+// H10: if the repeated rejection counted for the second attempt, the client would send a third attempt, mistake the
+// duplicate for another sender's batch, and report a committed batch as refused.
+TEST(ClientProducerFaults, ResponseToAnEarlierAttemptIsIgnored) {
+    FakeCluster cluster(3);
+    Writer writer(cluster, {});
+    cluster.member(1).repeats_responses = true;
+    cluster.member(1).scripted_codes = {AppendCode::busy};
+    writer.submit("r1");
+    ASSERT_TRUE(writer.wait_for(1));
+    EXPECT_EQ(writer.results[0].outcome, Outcome::committed);
+    EXPECT_EQ(cluster.member(1).appends, 2u);
+}
+
 }  // namespace
 }  // namespace raftd::client

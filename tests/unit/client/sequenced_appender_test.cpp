@@ -54,6 +54,15 @@ TEST_F(SequencedAppend, CommitsInOrderExactlyOnce) {
     EXPECT_EQ(cluster.log().records().size(), 20u);
 }
 
+// A repeated rejection of the first attempt must not refuse the batch that the second attempt commits.
+TEST_F(SequencedAppend, ResponseToAnEarlierAttemptIsIgnored) {
+    cluster.member(1).repeats_responses = true;
+    cluster.member(1).scripted_codes = {AppendCode::out_of_order};
+    submit(1, "1");
+    EXPECT_EQ(wait_for_result(1).outcome, Outcome::committed);
+    EXPECT_EQ(cluster.log().records(), Strings{"1"});
+}
+
 // The kernel of a frozen leader keeps acknowledging small appends, which must not count as a sign of life.
 TEST_F(SequencedAppend, LeavesAFrozenLeaderWhileAppendsKeepArriving) {
     submit(1, "1");
