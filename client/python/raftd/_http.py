@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import http.client
+import io
 import json
 import math
 import os
@@ -14,12 +15,14 @@ import ssl
 import threading
 import time
 import traceback
+import types
 import urllib.parse
 
 from ._types import Record, Refused
 
 _ATTEMPT_S = 12  # After this time without a response, the next gateway is tried. A gateway gives up after 10 s.
 _STREAM_IDLE_S = 40  # A stream has a heartbeat every 15 s.
+_SILENCE_S = 1.0  # After this time without a byte, a gateway has as long again to respond to a health check.
 PAUSE_MIN_S, PAUSE_MAX_S = 0.05, 1.0
 _LOOKUP_S, _FRESH_LOOKUP_S = 2.0, 0.1  # wait for a name without, and with, a last known address
 
@@ -134,10 +137,41 @@ def refusal_from(document) -> Refused:
     return Refused(about.pop("code"), about.pop("message"), about.pop("hint", None), about)
 
 
-def _is_readable(sock):
+def _is_readable(sock, wait=0):
     with selectors.DefaultSelector() as selector:
         selector.register(sock, selectors.EVENT_READ)
-        return bool(selector.select(0))
+        return bool(selector.select(wait))
+
+
+class _MonitoredReader(io.RawIOBase):
+    """Reads a response from `sock`. While no bytes arrive, calls check(seconds of silence) before each wait of at most
+    _SILENCE_S. check() raises OSError to give up. The socket's own timeout still applies."""
+
+    def __init__(self, sock, check):
+        self._sock, self._check = sock, check
+        self._file = sock.makefile("rb", buffering=0)  # keeps the socket open if http.client closes the connection
+
+    def readable(self):
+        return True
+
+    def close(self):
+        self._file.close()
+        super().close()
+
+    def readinto(self, buffer):
+        timeout, start = self._sock.gettimeout(), time.monotonic()
+        try:
+            self._sock.setblocking(False)
+            while True:
+                with contextlib.suppress(BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
+                    return self._sock.recv_into(buffer)
+                if start + timeout - time.monotonic() <= _SILENCE_S:
+                    self._sock.settimeout(max(start + timeout - time.monotonic(), 0.001))
+                    return self._sock.recv_into(buffer)
+                self._check(time.monotonic() - start)
+                _is_readable(self._sock, _SILENCE_S)
+        finally:
+            self._sock.settimeout(timeout)
 
 
 class Gateways:
@@ -150,6 +184,8 @@ class Gateways:
         self._shared = shared  # Log._shared
         self._state = state  # Log._state
         self._current = 0  # the index of the preferred target
+        self._hung = set()  # the indexes of targets that have failed a health check since their last request began
+        self._failures = 0  # attempts without a response since the last response
         self._idle = []  # pairs of index and connection
         self._reading = set()  # the sockets of GET requests in progress
 
@@ -197,6 +233,48 @@ class Gateways:
         connection.connect()
         return connection
 
+    def _get_patience(self):
+        """Returns how long a gateway may take to accept a connection or to respond to a health check. The time doubles
+        whenever all gateways have failed, so that a slow network does not make all of them unusable."""
+        if len(self._targets) == 1:
+            return _ATTEMPT_S
+        return min(_SILENCE_S * 2 ** min(self._failures // len(self._targets), 8), _ATTEMPT_S)
+
+    def _check_alive(self, index, silence_s):
+        """Raises OSError if the gateway hangs. Only a second connection can tell that from a slow request or an idle
+        stream, because the kernel keeps the connections of a paused process open."""
+        if index in self._hung:
+            raise ConnectionError("the gateway stopped responding")
+        if silence_s < _SILENCE_S:
+            return
+        url, headers = self._targets[index]
+        connection = None
+        try:
+            connection = self._connect(index, self._get_patience())
+            connection.sock.settimeout(self._get_patience())
+            connection.response_class = http.client.HTTPResponse
+            connection.request("GET", url.path.rstrip("/") + "/healthz", headers=headers)
+            with connection.getresponse() as response:  # Any status will do, because a proxy may deny the path.
+                response.read()
+            if not response.will_close and not self.is_closed:
+                self._idle.append((index, connection))
+                connection = None
+        except (OSError, http.client.HTTPException):
+            self._hung.add(index)
+            raise
+        finally:
+            if connection:
+                connection.close()
+
+    def _monitor(self, connection, index):
+        """Makes the next response on `connection` fail if the gateway hangs."""
+        def make_response(sock, **options):
+            reader = io.BufferedReader(_MonitoredReader(sock, lambda silence_s: self._check_alive(index, silence_s)))
+            return http.client.HTTPResponse(types.SimpleNamespace(makefile=lambda _: reader), **options)
+
+        self._hung.discard(index)
+        connection.response_class = make_response
+
     @contextlib.contextmanager
     def request(self, method, path, body, timeout, headers=None):
         """Makes one attempt and yields its response. Raises _NoResponse if the connection fails."""
@@ -205,7 +283,9 @@ class Gateways:
         connection = sock = response = None
         is_reusable = False
         try:
-            connection = self._connect(index, min(timeout, _ATTEMPT_S))
+            connection = self._connect(index, min(timeout, self._get_patience()))
+            if len(self._targets) > 1:
+                self._monitor(connection, index)
             sock = connection.sock
             sock.settimeout(timeout)
             if method == "GET":
@@ -214,6 +294,7 @@ class Gateways:
                     raise OSError("the Log is closed")
             connection.request(method, url.path.rstrip("/") + path, body, {**common_headers, **(headers or {})})
             response = connection.getresponse()
+            self._failures = 0
             response.sock = sock  # lets stream() change the timeout
             if cluster := response.headers.get("Raftd-Cluster"):  # Only responses to reads have this header.
                 self.check_cluster(cluster)
@@ -225,6 +306,7 @@ class Gateways:
             if _is_from_signal_handler(reason):
                 raise
             self._current = (index + 1) % len(self._targets)
+            self._failures += 1
             raise _NoResponse(reason, url.netloc.rpartition("@")[2], was_sent=connection is not None) from reason
         finally:
             self._reading.discard(sock)

@@ -118,6 +118,30 @@ class Failover(unittest.TestCase):
                 self.assertEqual([text for _, text in cluster.records(name)], texts)
             print(f"{len(texts)} records")
 
+    @long_tier
+    def test_a_paused_gateway_is_left_before_any_timeout_expires(self):
+        with Cluster(3, start=False) as cluster, concurrent.futures.ThreadPoolExecutor() as threads:
+            urls = start_with_gateways(cluster)
+            tail_log, consumer, reader, writer = (raftd.Log(*urls, timeout=1000) for _ in range(4))
+            self.enterContext(unittest.mock.patch.multiple(raftd._http, _ATTEMPT_S=1000, _STREAM_IDLE_S=1000))
+            writer.append("one")
+            records, consumed = tail_log.tail(follow=True), []
+            self.assertEqual([next(records).data, reader.get(1).data], [b"one", b"one"])
+            pid = int((cluster.dir / "n1/raftgate.pid").read_text())
+            try:
+                threads.submit(consumer.consume, "c", consumed.append)
+                until(lambda: reader.cursor("c") == 2, "the consumer has caught up")
+                os.kill(pid, signal.SIGSTOP)
+                calls = [threads.submit(next, records), threads.submit(reader.get, 1),
+                         threads.submit(writer.append, "two")]
+                until(lambda: len(consumed) == 2 and all(call.done() for call in calls), "all calls have failed over")
+                self.assertEqual([call.result().data for call in calls[:2]], [b"two", b"one"])
+            finally:
+                os.kill(pid, signal.SIGCONT)
+                for log in (tail_log, consumer, reader, writer):
+                    log.close()
+            self.assertEqual(cluster.records("n1"), [(1, "one"), (2, "two")])
+
     def test_another_cluster_at_the_address_is_refused(self):
         """After a restore from a backup, resuming by LSN alone would skip records or mix two logs."""
         with Cluster(1) as cluster:
