@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/alarm.h"
 #include "base/uuid.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
@@ -19,6 +20,17 @@ constexpr uint32_t kFailFastRefusals = 3;                   // per endpoint, bef
 
 ClusterId decode_cluster_id(const pb::Id128& id) { return {id.high(), id.low()}; }
 
+/// Returns true if the member that reported `status` cannot be expected to learn of new commits.
+bool is_stale(const pb::Status& status) {
+    if (status.leader() == 0) return true;
+    const auto stops_replication = [](const std::string& alarm) {
+        const std::string_view name = std::string_view(alarm).substr(0, alarm.find(' '));
+        return name == alarm_name(AlarmKind::disk_full) || name == alarm_name(AlarmKind::disk_stalled);
+    };
+    return status.leader() != status.node_id() &&
+           (status.has_install() || std::ranges::any_of(status.alarms(), stops_replication));
+}
+
 }  // namespace
 
 ConnectionPool::ConnectionPool(io::Network& network, const ClientOptions& options)
@@ -28,6 +40,8 @@ ConnectionPool::ConnectionPool(io::Network& network, const ClientOptions& option
         link.address = address;
         link.is_seed = true;
     }
+    if (options.starts_at_random_endpoint && !links_.empty())
+        next_ready_index_ = next_idle_index_ = random_.below(links_.size());
 }
 
 ConnectionPool::~ConnectionPool() {
@@ -76,10 +90,10 @@ bool ConnectionPool::has_member(std::string_view name) const {
     return std::ranges::any_of(links_, [&](const Link& link) { return link.name == name; });
 }
 
-ConnectionPool::Link* ConnectionPool::next_ready() {
+ConnectionPool::Link* ConnectionPool::next_ready(const std::function<bool(const Link&)>& is_suitable) {
     for (size_t i = 0; i < links_.size(); ++i) {
         Link& link = links_[next_ready_index_++ % links_.size()];
-        if (link.state == State::ready) return &link;
+        if (link.state == State::ready && (!is_suitable || is_suitable(link))) return &link;
     }
     return nullptr;
 }
@@ -148,14 +162,30 @@ void ConnectionPool::send_hello(Link& link) {
     link.state = State::handshaking;
 }
 
-void ConnectionPool::send_ping(Link& link) {
+void ConnectionPool::send_ping(Link& link, Instant now) {
     pb::Request request;
     request.mutable_status();
     Slice frame =
         proto::make_message_frame(proto::FrameType::request, kPingStream, as_bytes(request.SerializeAsString()));
+    link.bytes_until_ping = network_.unacknowledged_bytes(link.conn);
     network_.send(link.conn, {&frame, 1});
     link.pinged = true;
-    link.bytes_until_ping = network_.unacknowledged_bytes(link.conn);
+    link.pinged_at = now;
+}
+
+void ConnectionPool::ping_if_due(Link& link, Instant heard_at, Instant now) {
+    if (link.state == State::ready && !link.pinged && now >= std::max(heard_at, link.pinged_at) + silence_timeout() / 4)
+        send_ping(link, now);
+}
+
+bool ConnectionPool::watch_pinged() {
+    bool has_pinged = false;
+    for (Link& link : links_) {
+        if (link.state != State::ready || !link.pinged) continue;
+        watch(link);
+        has_pinged = true;
+    }
+    return has_pinged;
 }
 
 void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) {
@@ -173,7 +203,7 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
     genesis_ = accept.genesis();
     link.state = State::ready;
     link.supports_topics = accept.version() == proto::kClientProtocolVersion;
-    link.leaderless_pongs = 0;
+    link.stale_pongs = 0;
     link.id = NodeId{accept.node_id()};
     link.name = accept.name();
     link.last_active_at = now;
@@ -231,7 +261,7 @@ void ConnectionPool::on_pong(Link& link, ByteView payload) {
     pb::Response response;
     ByteView message = proto::extract_message(payload);
     if (!response.ParseFromArray(message.data(), static_cast<int>(message.size())) || !response.has_status()) return;
-    link.leaderless_pongs = response.status().leader() == 0 ? link.leaderless_pongs + 1 : 0;
+    link.stale_pongs = is_stale(response.status()) ? link.stale_pongs + 1 : 0;
 }
 
 void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) {
@@ -297,8 +327,8 @@ Duration ConnectionPool::silence_timeout() const {
                                      : std::min(upper_bound, std::max(election_timeout_ * 2, kSilenceTimeoutMin));
 }
 
-/// Counts acknowledged bytes as activity until the ping has reached the member. Later bytes prove nothing, because the
-/// kernel also acknowledges data for a process that is frozen.
+/// Counts acknowledged bytes as activity while they hold up the ping. The ping and later bytes prove nothing, because
+/// the kernel also acknowledges data for a process that is frozen.
 void ConnectionPool::record_transfer_progress(Link& link, Instant now) {
     // Nothing was sent since the last turn, so a lower count means that the member acknowledged data.
     const uint64_t acked = link.unacked_bytes - std::min(link.unacked_bytes, network_.unacknowledged_bytes(link.conn));
@@ -314,10 +344,10 @@ void ConnectionPool::expire(Instant now) {
         const bool was_silent = is_silent(link, now);
         if (link.unacked_bytes != 0) record_transfer_progress(link, now);
         if (!was_silent) continue;
-        if (now >= link.last_active_at + link.silence_timeout)
+        if (!link.pinged)
+            send_ping(link, now);
+        else if (now >= close_at(link))
             fail(link, now, Errc::unreachable, "stopped responding");
-        else if (!link.pinged)
-            send_ping(link);
     }
 }
 
@@ -338,7 +368,7 @@ Instant ConnectionPool::update_deadline(Link& link, Instant now, bool is_satisfi
     link.silence_timeout = std::exchange(link.requested_timeout, kNoTimeout);
     if (!link.watched) return kNever;
     link.unacked_bytes = link.pinged || is_silent(link, now) ? network_.unacknowledged_bytes(link.conn) : 0;
-    return link.last_active_at + (link.pinged ? link.silence_timeout : link.silence_timeout / 4);
+    return link.pinged ? close_at(link) : link.last_active_at + link.silence_timeout / 4;
 }
 
 void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {

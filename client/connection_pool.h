@@ -6,6 +6,7 @@
 // connection attempt ends within ClientOptions::dial_timeout.
 #pragma once
 
+#include <functional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -50,14 +51,15 @@ public:
         Instant deadline = kDistantPast;
         Instant last_active_at{};       // when a frame last arrived or the member acknowledged bytes
         uint64_t unacked_bytes = 0;     // while silent, the unacknowledged bytes after the last turn
-        uint64_t bytes_until_ping = 0;  // while `pinged`, the unacknowledged bytes up to the end of the ping
+        uint64_t bytes_until_ping = 0;  // while `pinged`, the unacknowledged bytes that precede the ping
         bool watch_requested = false;   // watch() was called in this turn
         bool watched = false;           // watch() was called in the previous turn
-        bool pinged = false;
+        bool pinged = false;            // no frame has arrived since the last ping
+        Instant pinged_at = kDistantPast;
         bool supports_topics = false;             // according to the protocol version in the handshake
         Duration requested_timeout = kNoTimeout;  // shortest timeout passed to watch() in this turn
         Duration silence_timeout = kNoTimeout;    // the same value from the previous turn
-        uint32_t leaderless_pongs = 0;            // consecutive ping responses that named no leader
+        uint32_t stale_pongs = 0;                 // consecutive ping responses of a member that receives no entries
         bool is_seed = false;                     // configured by the user rather than discovered
         uint32_t refused_connects = 0;            // consecutive refused connection attempts
         Duration backoff{};
@@ -84,10 +86,21 @@ public:
     /// connection is pinged, and is closed after `timeout` (at most ClientOptions::timeout). A connection
     /// does not count as silent while the member keeps acknowledging bytes, because sending a large batch may
     /// take longer than the timeout.
-    void watch(Link& link, Duration timeout = kNoTimeout) {
+    void watch(Link& link, Duration timeout) {
         link.watch_requested = true;
         link.requested_timeout = std::min(link.requested_timeout, std::min(timeout, options_.timeout));
     }
+    /// Monitors `link` with silence_timeout(), which suits every request that can be repeated on another member.
+    void watch(Link& link) { watch(link, silence_timeout()); }
+    /// Pings the member on `link`, unless `heard_at` or the last ping is more recent than a quarter of
+    /// silence_timeout(). Does nothing if the link is not ready or still awaits a response to a ping.
+    void ping_if_due(Link& link, Instant heard_at, Instant now);
+    /// Pings all connections that have been idle. Such a connection stays open even if its member is paused.
+    void ping_idle(Instant now) {
+        for (Link& link : links_) ping_if_due(link, link.last_active_at, now);
+    }
+    /// Calls watch() for all connections that await a response to a ping. Returns true if there are any.
+    bool watch_pinged();
     /// Starts the connection attempts that `demand` requires and the backoff allows. Call at the end of each
     /// turn.
     void dial(Instant now, const ConnectionDemand& demand);
@@ -100,8 +113,9 @@ public:
     /// Returns the link to the presumed leader if it is ready, and otherwise nullptr.
     Link* ready_leader();
     Link* find_ready_by_name(std::string_view name);
-    /// Returns the next ready link in round-robin order, or nullptr if there is none.
-    Link* next_ready();
+    /// Returns the next ready link in round-robin order, or nullptr if there is none. If `is_suitable` is set, skips
+    /// the links for which it returns false.
+    Link* next_ready(const std::function<bool(const Link&)>& is_suitable = {});
     /// Returns true if any connection other than `exclude` is ready.
     bool has_ready(io::ConnId exclude = io::kNoConn) const;
     bool has_member(std::string_view name) const;
@@ -146,7 +160,7 @@ private:
     void on_pong(Link& link, ByteView payload);
     void on_hello_reject(Link& link, Instant now, ByteView payload);
     void mark_rejected(Link& link, Errc code, std::string description);
-    void send_ping(Link& link);
+    void send_ping(Link& link, Instant now);
     void record_transfer_progress(Link& link, Instant now);
     void on_frame(Link& link, io::Frame& frame, Instant now, bool& should_forward);
     void update_members(NodeId self, const pb::HelloAccept& accept);
@@ -154,6 +168,11 @@ private:
     Instant update_deadline(Link& link, Instant now, bool is_satisfied);
     bool is_silent(const Link& link, Instant now) const {
         return now >= link.last_active_at + link.silence_timeout / 4;
+    }
+    /// Returns when a pinged link is closed. The member gets time to respond even if the ping was late, because the
+    /// application did not call the client for a while.
+    static Instant close_at(const Link& link) {
+        return std::max(link.last_active_at, link.pinged_at - link.silence_timeout / 4) + link.silence_timeout;
     }
 
     io::Network& network_;

@@ -233,7 +233,7 @@ void LeaderCall::run(Instant now) {
         conn_ = io::kNoConn;
         record_lost_attempt();
     }
-    if (conn_ != io::kNoConn) return pool_.watch(*pool_.find_ready(conn_), pool_.silence_timeout());
+    if (conn_ != io::kNoConn) return pool_.watch(*pool_.find_ready(conn_));
     if (now < retry_at_) return;
     retry_at_ = kDistantPast;
     ConnectionPool::Link* link = pool_.ready_leader();
@@ -245,7 +245,7 @@ void LeaderCall::run(Instant now) {
     sent_at_ = now;
     Slice frame = make_request_frame(stream_, request_ + precondition_);
     network_.send(conn_, {&frame, 1});
-    pool_.watch(*link, pool_.silence_timeout());
+    pool_.watch(*link);
 }
 
 Instant LeaderCall::deadline() const {

@@ -92,6 +92,7 @@ Result<client::ClientOptions> to_internal_options(const ClientOptions& options) 
     if (options.producer == "") return error(Errc::bad_input, "producer must not be an empty string");
     client::ClientOptions converted;
     converted.endpoints = options.endpoints;
+    converted.starts_at_random_endpoint = true;
     converted.tls_dir = options.tls_dir.value_or("");
     converted.cluster = options.cluster;
     converted.timeout = to_bounded_duration(options.timeout);

@@ -12,8 +12,8 @@ namespace {
 
 using proto::TailCode;
 
-constexpr uint32_t kLeaderlessPongsMax = 2;  // ping responses without a leader before switching members
-constexpr uint32_t kInvalidFramesMax = 3;    // consecutive, from any members
+constexpr uint32_t kStalePongsMax = 2;     // a single one may be caused by an election
+constexpr uint32_t kInvalidFramesMax = 3;  // consecutive, from any members
 
 constexpr Duration kMissingTopicPollInterval = milliseconds(500);
 
@@ -63,19 +63,27 @@ void TailStream::add_demand(ConnectionDemand& demand) const {
     demand.exclude = avoid_conn_;
     demand.leader |= needs_leader_;
     demand.all |= backoff_ > options_.backoff_min;  // after two failures, connect to all members
+    demand.all |= awaits_pong_;
     if (!tail_options_.member.empty()) demand.member = tail_options_.member;
 }
 
+/// Returns the most promising link, or nullptr if the tail has to wait. Never returns a link that awaits a response to
+/// a ping, because its member may be paused.
+ConnectionPool::Link* TailStream::select_any_link() {
+    using Link = ConnectionPool::Link;
+    const auto is_other = [this](const Link& link) { return !link.pinged && link.conn != avoid_conn_; };
+    const auto is_current = [&](const Link& link) { return is_other(link) && link.stale_pongs < kStalePongsMax; };
+    if (Link* leader = pool_.ready_leader(); needs_leader_ && leader != nullptr && is_current(*leader)) return leader;
+    if (Link* link = pool_.next_ready(is_current)) return link;
+    if (Link* link = pool_.next_ready(is_other)) return link;
+    if (Link* link = pool_.find_ready(avoid_conn_); link != nullptr && !link->pinged && avoid_until_ == kDistantPast)
+        return link;
+    awaits_pong_ = pool_.watch_pinged() && was_open_;
+    return nullptr;
+}
+
 ConnectionPool::Link* TailStream::select_link() {
-    if (tail_options_.member.empty()) {
-        if (ConnectionPool::Link* leader = pool_.ready_leader();
-            needs_leader_ && leader != nullptr && leader->conn != avoid_conn_)
-            return leader;
-        ConnectionPool::Link* link = pool_.next_ready();
-        if (link != nullptr && link->conn == avoid_conn_) link = pool_.next_ready();
-        bool is_other_member = link != nullptr && link->conn != avoid_conn_;
-        return is_other_member || avoid_until_ == kDistantPast ? link : nullptr;
-    }
+    if (tail_options_.member.empty()) return select_any_link();
     if (ConnectionPool::Link* link = pool_.find_ready_by_name(tail_options_.member)) return link;
     if (pool_.has_connected() && !pool_.has_member(tail_options_.member))
         finish(error(Errc::not_found, Reason::unknown_member, "no member is named `" + tail_options_.member + "`",
@@ -89,6 +97,8 @@ void TailStream::open(ConnectionPool::Link& link) {
     conn_ = link.conn;
     is_open_ = was_open_ = true;
     caught_up_ = false;
+    has_entries_ = awaits_pong_ = false;
+    stale_pongs_at_open_ = link.stale_pongs;
     avoid_conn_ = io::kNoConn;
     consumed_bytes_ = 0;
     proto::TailOpen params{};
@@ -160,6 +170,7 @@ void TailStream::fail_trimmed(Lsn first) {
 void TailStream::retry(Instant now, Errc code, std::string message) {
     avoid_conn_ = conn_;
     close();
+    pool_.ping_idle(now);
     last_error_ = error(code, std::move(message));
     backoff_ = std::clamp(backoff_ * 2, options_.backoff_min, options_.backoff_max);
     retry_at_ = now + backoff_;
@@ -178,6 +189,8 @@ void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
         topic_id_ != 0 ? on_topic_data(std::move(frame.bytes), now) : on_data(std::move(frame.bytes), now);
     else
         on_end(frame.bytes.view(), now);
+    if (caught_up_ || (has_entries_ && now < heard_at_ + pool_.silence_timeout())) is_link_slow_ = false;
+    heard_at_ = now;
 }
 
 const char* TailStream::check_position(const proto::TailData& data) {
@@ -333,6 +346,7 @@ void TailStream::enqueue(QueuedFrame frame, uint64_t commit_lsn, uint32_t flags,
     commit_lsn_ = commit_lsn;
     caught_up_ = (flags & proto::kTailCaughtUp) != 0;
     if (frame.entries.empty()) return;
+    has_entries_ = true;
     invalid_frames_ = 0;
     backoff_ = {};
     needs_leader_ = false;
@@ -457,29 +471,40 @@ bool TailStream::check_timeout(Instant now) {
     return true;
 }
 
+void TailStream::on_link_lost(Instant now) {
+    // On a slow link, a large frame looks like silence. Without more patience, the tail would never receive that frame.
+    is_link_slow_ |= !has_entries_ && !caught_up_ && now >= heard_at_ + pool_.silence_timeout();
+    close();
+    pool_.ping_idle(now);
+}
+
+/// Leaves a member that is silent or that would never send new records, unless the caller has named the member.
+void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
+    const bool can_move = tail_options_.member.empty();
+    pool_.watch(link, can_move && !is_link_slow_ ? pool_.silence_timeout() : ConnectionPool::kNoTimeout);
+    if (!can_move || !tail_options_.follow) return;
+    pool_.ping_if_due(link, heard_at_, now);  // other traffic on the connection says nothing about the member's log
+    stale_pongs_at_open_ = std::min(stale_pongs_at_open_, link.stale_pongs);
+    if (link.stale_pongs < std::max(kStalePongsMax, stale_pongs_at_open_ + 1)) return;
+    needs_leader_ = true;
+    retry(now, Errc::unavailable, display_name(&link) + " is not receiving entries from the leader");
+}
+
 void TailStream::run(Instant now) {
     if (finished_) return;
     if (progress_at_ == kDistantPast || !queue_.empty() || std::exchange(has_delivered_, false)) progress_at_ = now;
-    if (is_open_ && pool_.find_ready(conn_) == nullptr) {
-        is_open_ = false;
-        conn_ = io::kNoConn;
-    }
+    if (is_open_ && pool_.find_ready(conn_) == nullptr) on_link_lost(now);
     if (check_timeout(now)) return;
     if (now >= retry_at_) retry_at_ = kDistantPast;
     if (now >= avoid_until_) avoid_until_ = kDistantPast;
     if (!is_open_ && retry_at_ <= now && resolve_topic(now)) {
         if (ConnectionPool::Link* link = select_link()) open(*link);
+        heard_at_ = now;
     }
     if (!is_open_) return;
     ConnectionPool::Link& link = *pool_.find_ready(conn_);
-    // A member that responds but is partitioned from the leader would never send new records.
-    if (tail_options_.follow && tail_options_.member.empty() && link.leaderless_pongs >= kLeaderlessPongsMax) {
-        link.leaderless_pongs = 0;
-        needs_leader_ = true;
-        return retry(now, Errc::unavailable, display_name(&link) + " has lost contact with the leader");
-    }
     grant_credit(link);
-    pool_.watch(link);
+    monitor(link, now);
 }
 
 Instant TailStream::deadline() const {

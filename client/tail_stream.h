@@ -4,6 +4,9 @@
 // verifies the body, position and hash chain of every entry itself, so a diverging history is always reported
 // as an error (H24). TailOptions::window_bytes bounds the unconsumed data.
 //
+// A tail moves to another member if its member stops responding, or responds but receives no new entries
+// (docs/decisions/0038-paused-processes.md).
+//
 // A tail of one topic receives only that topic's entries. The client then verifies each entry's body and chain value,
 // and detects gaps by position. In such a tail, positions take the place of LSNs (see TailOptions).
 #pragma once
@@ -103,6 +106,9 @@ private:
     Instant timeout_at() const;
     bool check_timeout(Instant now);
     ConnectionPool::Link* select_link();
+    ConnectionPool::Link* select_any_link();
+    void on_link_lost(Instant now);
+    void monitor(ConnectionPool::Link& link, Instant now);
 
     io::Network& network_;
     ConnectionPool& pool_;
@@ -118,6 +124,11 @@ private:
     io::ConnId conn_ = io::kNoConn;
     io::ConnId avoid_conn_ = io::kNoConn;  // the connection that failed last
     bool needs_leader_ = false;            // a follower may be partitioned, so use the leader
+    bool awaits_pong_ = false;             // after a failure, the connected members have yet to respond to a ping
+    bool has_entries_ = false;             // entries have arrived since the stream was opened
+    bool is_link_slow_ = false;            // a frame may take longer than ConnectionPool::silence_timeout()
+    uint32_t stale_pongs_at_open_ = 0;
+    Instant heard_at_{};  // when the stream was opened or last received a frame
     uint32_t& last_stream_;
     uint32_t stream_ = 0;
     bool is_open_ = false;        // the request was sent on conn_

@@ -62,7 +62,10 @@ struct ClientOptions {
     std::string producer = {};
     /// The maximum memory in bytes for remembering the IDs of topic names.
     uint64_t topic_cache_bytes = 32u << 20;
-    uint64_t seed = 1;  // random seed for the backoff jitter
+    /// If true, the client tries a random endpoint first, so that readers spread over the members. Otherwise it tries
+    /// the endpoints in order.
+    bool starts_at_random_endpoint = false;
+    uint64_t seed = 1;  // random seed for the first endpoint and the backoff jitter
     /// If set, is called every 50 ms during a control request to the leader. Returning true cancels the
     /// request.
     std::function<bool()> should_cancel = {};

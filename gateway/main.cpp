@@ -266,9 +266,14 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
     options.settings = std::move(settings);
     options.settings.has_kafka_listener = !arguments.kafka.empty();
     for (const std::string& host : arguments.hosts) options.settings.hosts.push_back(host);
+    options.session.seed = static_cast<uint64_t>(::getpid());
+    options.session.starts_at_random_endpoint = arguments.config.empty();
     if (!arguments.cluster.empty()) {
         TRY(spec, conf::load_cluster_spec(cluster_file(arguments)));
-        for (const conf::MemberSpec& member : spec.members) options.session.endpoints.push_back(member.client);
+        std::vector<std::string>& endpoints = options.session.endpoints;
+        // A member's gateway tries that member first, so that reads stay on the machine.
+        for (const conf::MemberSpec& member : spec.members)
+            endpoints.insert(member.name == arguments.member_name ? endpoints.begin() : endpoints.end(), member.client);
         if (spec.id != ClusterId{}) options.session.cluster = spec.id;
         options.spec = std::move(spec);
         options.monitor = monitor_options(arguments, cluster_file(arguments));

@@ -430,6 +430,7 @@ Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
     // Use a separate clock, so that usage errors are reported before connecting.
     TRY(range, parse_tail_range(context, options, client::make_asio_runner({})->clock().wall_ms()));
     client::ClientOptions session;
+    session.starts_at_random_endpoint = !options.local;
     bool can_cancel = true;  // becomes false, because the cursor must still be committed after Ctrl-C
     session.should_cancel = [&can_cancel] { return can_cancel && is_interrupted(); };
     const Requirement requirement = options.follow  ? Requirement::starting_member

@@ -348,5 +348,36 @@ TEST(SimGateway, ARetryDoesNotOverwriteANewerChange) {
     EXPECT_TRUE(retention.cursors().at("audit").hold);
 }
 
+// All streams of a gateway depend on its connections to the members. Bounded streams have their own tails.
+TEST(SimGateway, StreamsContinueWithinThreeSecondsIfAMemberIsPausedOrCutOff) {
+    for (uint32_t run = 0; run < 12; ++run) {
+        GatewayWorld world(1 + run / 6);
+        world.gateway.reset();
+        world.gateway = std::make_unique<GatewayProcess>(world, kGatewayHost, 1, seconds(10));
+        GatewayProcess &gateway = *world.gateway, writer(world, kGatewayHost + 1, 2, seconds(10));
+        const auto append = [&](const std::string& text) {
+            const io::HttpId id = writer.send("POST", "/v1/records?topic=t", text);
+            world.run_until([&] { return writer.response(id).is_finished(); });
+            ASSERT_EQ(writer.response(id).status, 200);
+        };
+        append("one");
+        std::vector<io::HttpId> streams;
+        for (const std::string query : {"", "&topic=t", "&count=9", "&count=8", "&count=7", "&topic=t&count=9"})
+            streams.push_back(gateway.send("GET", "/v1/records?from=first&follow&format=lines" + query));
+        const auto have_received = [&](const std::string& body) {
+            return std::ranges::all_of(streams, [&](io::HttpId id) { return gateway.response(id).body == body; });
+        };
+        world.run_until([&] { return have_received("one\n"); });
+        world.run_for(seconds(1));
+        const uint32_t member = 1 + run % 3;
+        run % 6 < 3 ? world.cluster.set_paused(member, true) : world.isolate(member, true);
+        const Instant failed_at = world.kernel.now();
+        streams.push_back(gateway.send("GET", "/v1/records?from=first&follow&format=lines&topic=t"));
+        append("two");
+        world.run_until([&] { return have_received("one\ntwo\n"); });
+        EXPECT_LE((world.kernel.now() - failed_at).ns, seconds(3).ns) << "run " << run;
+    }
+}
+
 }  // namespace
 }  // namespace raftd::sim

@@ -162,6 +162,19 @@ TEST_F(ClientApi, LongPauseBetweenCallsDoesNotTimeOut) {
     EXPECT_EQ(results[0].outcome, Outcome::committed);
 }
 
+// A consumer's handler may take longer than the time after which a silent member is abandoned.
+TEST_F(ClientApi, SlowReaderKeepsItsConnection) {
+    Client client = open();
+    client.append("a");
+    Tail tail = client.tail({.follow = true});
+    Record record;
+    ASSERT_EQ(tail.next({&record, 1}, seconds(1)), 1u);
+    cluster.advance_clock(seconds(30));
+    EXPECT_EQ(tail.next({&record, 1}, seconds(1)), 0u);
+    EXPECT_EQ(cluster.member(1).tails, 1u);
+    EXPECT_EQ(cluster.member(2).hellos + cluster.member(3).hellos, 0u);
+}
+
 TEST_F(ClientApi, ConnectReportsMembersAndLimits) {
     cluster.member(1).reachability = FakeMember::Reachability::refuses;
     Client client = open();
@@ -207,6 +220,26 @@ TEST_F(ClientResolve, NextBatchIsNotMistakenForLostBatch) {
     EXPECT_EQ(next.sequence, lost.sequence);
     EXPECT_EQ(client.resolve(lost).value().status, Status::aborted);
     EXPECT_EQ(client.resolve(next).error().code, Errc::bad_input);
+}
+
+// The lost batch is remembered under its first ticket only. The next batch has the same number and the same bytes.
+TEST_F(ClientResolve, EveryAppendOfALostCombinedBatchIsAborted) {
+    Client client = open();
+    client.submit("tick");
+    ASSERT_EQ(client.append("tock").outcome, Outcome::committed);
+    std::array<AppendResult, 2> lost;
+    ASSERT_EQ(client.poll(lost, Duration{}), 1u);
+    cluster.member(1).scripted_codes = {proto::AppendCode::unknown};
+    client.submit("tick");
+    client.submit("tock");
+    while (!cluster.member(1).scripted_codes.empty()) client.poll(lost, microseconds(10));
+    for (uint64_t id : {1, 2, 3}) cluster.disconnect(id);
+    ASSERT_EQ(client.poll(lost, seconds(600)), 2u);
+    ASSERT_EQ(lost[1].offset, 1u);
+    for (uint64_t id : {1, 2, 3}) cluster.member(id).reachability = FakeMember::Reachability::up;
+    client.submit("tick");
+    ASSERT_EQ(client.append("tock").sequence, lost[1].sequence);
+    for (const AppendResult& result : lost) EXPECT_EQ(client.resolve(result).value().status, Status::aborted);
 }
 
 TEST_F(ClientResolve, BatchOfAnotherProcessIsNotMistakenForLostBatch) {

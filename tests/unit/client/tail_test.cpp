@@ -443,6 +443,105 @@ TEST_F(ClientTail, FollowLeavesMemberWithoutLeader) {
     expect_records(1, 10);
 }
 
+// The kernel keeps the connection of a paused member open, so only the silence reveals the pause.
+TEST_F(ClientTail, LeavesPausedMemberWithinThreeSeconds) {
+    cluster.election_timeout_ms = 1000;
+    fill(400);
+    cluster.member(1).frame_bytes_max = 1000;
+    for (const bool follow : {false, true}) {
+        texts.clear(), lsns.clear();
+        cluster.member(1).mute = false;
+        start({.follow = follow, .window_bytes = 4000});
+        ASSERT_TRUE(read(1));
+        cluster.member(1).mute = true;
+        ASSERT_TRUE(read(1200, seconds(3)));
+        expect_records(1, 1200);
+    }
+}
+
+// The kernel of a paused member acknowledges the ping. An idle client notices that only at its next deadline.
+TEST_F(ClientTail, AcknowledgedPingIsNoSignOfLife) {
+    cluster.election_timeout_ms = 1000;
+    fill(3);
+    start({.follow = true});
+    ASSERT_TRUE(read(9));
+    cluster.bytes_per_second = 1'000'000;
+    cluster.member(1).mute = true;
+    ASSERT_TRUE(cluster.run_until([&] { return session->pool().links().front().pinged; }));
+    cluster.advance_clock(milliseconds(1500));
+    cluster.log().add_text({"t10"});
+    EXPECT_TRUE(read(10, milliseconds(500)));
+}
+
+// An idle connection may lead to a member that is paused as well.
+TEST_F(ClientTail, DoesNotMoveToAnotherPausedMember) {
+    cluster.election_timeout_ms = 1000;
+    cluster.set_leader(2);
+    fill(3);
+    start({.follow = true});
+    session->require_connection(true, true);
+    ASSERT_TRUE(read(9));
+    cluster.run_for(seconds(1));
+    session->require_connection(false);
+    ASSERT_EQ(cluster.connections(2), 1u);
+    cluster.member(1).mute = cluster.member(2).mute = true;
+    cluster.log().add_text({"t10"});
+    EXPECT_TRUE(read(10, seconds(3)));
+}
+
+// A gateway has many tails on one connection, and its other requests keep that connection from falling silent.
+TEST_F(ClientTail, AllTailsOfABusyConnectionLeaveMemberWithoutLeader) {
+    cluster.election_timeout_ms = 1000;
+    fill(3);
+    start({.follow = true});
+    for (int i = 0; i < 9; ++i) session->open_tail({.follow = true});
+    ASSERT_TRUE(read(9));
+    ASSERT_EQ(cluster.member(1).streams.size(), 10u);
+    cluster.set_leader(2);
+    cluster.member(1).leader = 0;
+    for (int i = 0; i < 20; ++i) {
+        const TailId local_read = session->open_tail({.linearizable = false, .member = "n1"});
+        cluster.run_for(milliseconds(100));
+        session->close_tail(local_read);
+    }
+    EXPECT_EQ(cluster.member(2).streams.size() + cluster.member(3).streams.size(), 10u);
+}
+
+// Such a follower knows the leader, but accepts no entries.
+TEST_F(ClientTail, FollowLeavesFollowerWhoseDiskIsFullOrStalled) {
+    cluster.set_leader(2);
+    for (const char* alarm : {"disk_full", "disk_full no_inodes", "disk_stalled"}) {
+        cluster.member(1).alarms = {"clock_skew member=n3"};
+        start({.follow = true});
+        cluster.run_for(seconds(5));
+        ASSERT_EQ(cluster.member(1).streams.size(), 1u);
+        cluster.member(1).alarms = cluster.member(2).alarms = {alarm};
+        cluster.run_for(seconds(5));
+        EXPECT_EQ(cluster.member(2).streams.size(), 1u) << alarm;
+        session.reset();
+    }
+}
+
+// If the link is too slow for the short timeout, reconnecting again and again would never deliver a record.
+TEST_F(ClientTail, WaitsLongerForAFrameAfterAnAttemptWithoutProgress) {
+    cluster.election_timeout_ms = 1000;
+    cluster.tail_data_delay = seconds(3);
+    fill(3);
+    start({});
+    ASSERT_TRUE(read(9));
+    expect_records(1, 9);
+}
+
+TEST_F(ClientTail, ReadersSpreadOverTheMembers) {
+    options.starts_at_random_endpoint = true;
+    fill(1);
+    for (options.seed = 1; options.seed <= 60; ++options.seed) {
+        start({});
+        ASSERT_TRUE(read_to_end());
+    }
+    for (uint64_t member = 1; member <= 3; ++member) EXPECT_GE(cluster.member(member).tails, 10u);
+}
+
 TEST_F(ClientTail, IdleFollowPingsItsMember) {
     fill(1);
     start({.from = StartPosition::first, .follow = true});
