@@ -147,6 +147,12 @@ Result<pb::Response> receive_response(MemberConnection& connection) {
                  result.endpoint + (result.is_wrong_cluster ? " belongs to another cluster: " : ": ") + result.failure);
 }
 
+std::vector<std::string> put_hung_last(std::vector<std::string> endpoints) {
+    std::stable_partition(endpoints.begin(), endpoints.end(),
+                          [](const std::string& endpoint) { return !hung_endpoints.contains(endpoint); });
+    return endpoints;
+}
+
 Result<std::string> find_responsive_endpoint(const std::vector<std::string>& endpoints,
                                              std::optional<ClusterId> cluster_id, Duration timeout) {
     std::optional<Error> first_error;

@@ -71,6 +71,8 @@ Result<MemberConnection> connect_to_member(const std::string& endpoint, std::opt
 Result<pb::Response> receive_response(MemberConnection& connection);
 /// Sends `request` on `connection` and waits for the next response. Returns the errors of receive_response().
 Result<pb::Response> query_member(MemberConnection& connection, const pb::Request& request);
+/// Moves the endpoints at which a request of this command has timed out to the end.
+std::vector<std::string> put_hung_last(std::vector<std::string> endpoints);
 /// Returns the first of `endpoints` at which a member responds. Each endpoint first gets at most one second,
 /// and the full `timeout` only if none responds. If all attempts fail, returns the first error from
 /// connect_to_member().

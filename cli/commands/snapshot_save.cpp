@@ -38,7 +38,7 @@ constexpr Duration kBackupPollInterval = milliseconds(100), kFirstBackupTimeout 
 /// Returns the client address of `node`, or all endpoints if `node` is empty.
 Result<std::vector<std::string>> backup_endpoints(const Context& context, const LocatedCluster& cluster,
                                                   const std::string& node) {
-    if (node.empty()) return cluster.endpoints;
+    if (node.empty()) return put_hung_last(cluster.endpoints);
     TRY(address, find_client_address(context, cluster, node));
     return std::vector{address};
 }
