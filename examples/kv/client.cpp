@@ -18,6 +18,7 @@ using Clock = std::chrono::steady_clock;
 
 constexpr size_t kUnsentBytesMax = 256u << 10;
 constexpr int kRetryMs = 50;
+constexpr double kFirstReadTimeoutS = 2;
 
 /// Owns a socket descriptor and closes it on destruction. -1 means no socket.
 struct Socket {
@@ -111,10 +112,12 @@ std::optional<std::string> encode_command(const std::string& op, const std::stri
 
 Response send_command(const std::string& servers, const std::string& line, bool is_write, double timeout_s) {
     const auto deadline = Clock::now() + std::chrono::duration<double>(timeout_s);
-    for (;;) {
+    for (double read_timeout_s = kFirstReadTimeoutS;; read_timeout_s *= 2) {
         for (const std::string& server : split(servers)) {
             const double remaining = std::chrono::duration<double>(deadline - Clock::now()).count();
-            const Response response = send_to_server(server, line, std::max(remaining, 0.01));
+            // A read can be repeated, so a server that hangs must leave time to try the others.
+            const double limit = is_write ? remaining : std::min(remaining, read_timeout_s);
+            const Response response = send_to_server(server, line, std::max(limit, 0.01));
             const bool should_retry =
                 response.kind == Response::Kind::unavailable || (response.kind == Response::Kind::unknown && !is_write);
             if (!should_retry) return response;
