@@ -49,6 +49,7 @@ private:
     SimClient& add_idle_client(const std::set<uint32_t>& healed);
     void check_stable_leader();
     void expect_append(const std::set<uint32_t>& members, const std::string& description);
+    void check_reader_failover(const std::set<uint32_t>& all);
     void check_dns_outage(const std::set<uint32_t>& all);
     std::string pending_cleanup(uint32_t member) const;
     template <class Done>
@@ -338,6 +339,37 @@ std::string Simulation::pending_cleanup(uint32_t member) const {
     return leftovers->empty() ? "" : "did not remove " + leftovers->front();
 }
 
+/// Requires that a following reader leaves a member that is paused or cut off within three election timeouts. Among the
+/// other faults, a long pause of a reader's member rarely coincides with a majority that ProgressChecker calls stable.
+void Simulation::check_reader_failover(const std::set<uint32_t>& all) {
+    Random random(kernel_.random.next());
+    const uint32_t failing = *std::next(all.begin(), static_cast<ptrdiff_t>(random.below(all.size())));
+    std::set<uint32_t> others = all;
+    others.erase(failing);
+    const auto is_available = [&](NodeId id) { return others.contains(static_cast<uint32_t>(raw(id))); };
+    if (!ConfigChecker::has_quorum(committed_membership(), is_available)) return;
+    SimClient& reader = add_idle_client({failing});
+    reader.follow_from(cluster_->checker().committed_lsn_end());
+    const Duration timeout = knobs_.cluster.election_timeout;
+    kernel_.run_until(kernel_.now() + timeout + random_below(random, timeout));
+    const bool is_paused = random.chance(0.7);
+    if (is_paused) cluster_->set_paused(failing, true);
+    for (uint32_t i : others) {
+        context_.network.block_link(failing, i, !is_paused);
+        context_.network.block_link(i, failing, !is_paused);
+    }
+    const Instant deadline = kernel_.now() + timeout * 3;
+    const std::string description = fmt::format("while n{} is {}", failing, is_paused ? "paused" : "cut off");
+    expect_append(others, description);
+    wait_for(std::max(deadline - kernel_.now(), timeout), description + ": a following reader has stalled", [&] {
+        const auto position = reader.follow_position({});
+        return position && position->next == cluster_->checker().committed_lsn_end();
+    });
+    cluster_->set_paused(failing, false);
+    context_.network.heal_all();
+    wait_for(recovery_timeout(), fmt::format("n{} did not catch up", failing), [&] { return have_converged(all); });
+}
+
 /// L9: a lasting outage of name lookups does not stop a majority, and all members recover from it without a
 /// restart. Among the other faults, an outage rarely lasts long enough for ProgressChecker to detect a stall.
 void Simulation::check_dns_outage(const std::set<uint32_t>& all) {
@@ -413,6 +445,7 @@ void Simulation::run() {
             if (kernel_.now() >= until) fail_liveness(fmt::format("n{} {}", i, problem));
         cluster_->check_recovery(i);
     }
+    if (knobs_.process) check_reader_failover(all);
     if (knobs_.topology) check_dns_outage(all);
 }
 

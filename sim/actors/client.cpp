@@ -32,6 +32,7 @@ void SimClient::start() {
     if (has_seen_producer_ && (!load_.restarts_often || random_.chance(0.5))) options.producer = load_.producer;
     is_named_ = !options.producer.empty();
     options.seed = random_.next();
+    options.starts_at_random_endpoint = true;
     // An idempotent producer resends an append until its outcome is known. Both modes are exercised.
     options.exactly_once = random_.chance(load_.producer_chance) || is_named_;
     options.automatic_batching = options.seed % 2 == 0;
@@ -77,6 +78,14 @@ void SimClient::check_deadline(Instant now) const {
                                     number_, waited.ns / 1'000'000));
 }
 
+std::optional<SimClient::FollowPosition> SimClient::follow_position(const std::vector<std::string>& addresses) const {
+    if (!tail_ || !tail_opened_at_ || machine_->is_paused() || session_->tail(*tail_).has_ended()) return std::nullopt;
+    for (const std::string& address : addresses)
+        if (std::ranges::count(session_->pool().links(), address, &client::ConnectionPool::Link::address) == 0)
+            return std::nullopt;
+    return FollowPosition{tail_next_, *tail_opened_at_};
+}
+
 Duration SimClient::random_interval(double per_second) {
     if (per_second <= 0) return seconds(1'000'000);
     return {static_cast<int64_t>(random_.below(static_cast<uint64_t>(2e9 / per_second)) + 1)};
@@ -100,6 +109,7 @@ void SimClient::end_turn(Instant now) {
         if (window_.size() < load_.window) has_new_work |= submit(false);
     }
     size_t tails = tail_.has_value() + read_.has_value() + full_read_.has_value();
+    has_new_work |= tail_ && session_->tail(*tail_).queued_bytes() != 0;  // consuming these bytes frees credit
     run_tail(now);
     run_read(now);
     if (topic_reader_) {
@@ -254,6 +264,20 @@ void SimClient::probe() {
     machine_->io().clock.wake_at(machine_->io().clock.now());
 }
 
+void SimClient::follow_from(Lsn first) {
+    load_.follow = true;
+    appending_ = false;
+    names_.clear();  // a tail that is reopened after a trim must not be tied to a member either
+    tail_ = session_->open_tail({.from = client::StartPosition::lsn,
+                                 .value = raw(first),
+                                 .follow = true,
+                                 .with_topic_names = load_.topics != 0});
+    tail_next_ = first;
+    tail_opened_at_ = kernel_.now();
+    tail_until_ = machine_->io().clock.now() + seconds(1'000'000);
+    machine_->io().clock.wake_at(machine_->io().clock.now());
+}
+
 /// Tails the log and checks each record. Periodically reopens the stream, possibly on another member.
 void SimClient::run_tail(Instant now) {
     if (!load_.follow) return;
@@ -276,8 +300,9 @@ void SimClient::run_tail(Instant now) {
         options.follow = true;
         options.window_bytes = random_.chance(0.3) ? 4096 : 1u << 20;
         if (options.window_bytes == 4096) options.max_lag_ms = 50;
-        if (random_.chance(0.7)) options.member = random_member_name();
+        if (!names_.empty() && random_.chance(0.5)) options.member = random_member_name();
         tail_ = session_->open_tail(options);
+        tail_opened_at_ = options.member.empty() ? std::optional(kernel_.now()) : std::nullopt;
         tail_until_ = now + load_.tail_lifetime / 2 + random_below(random_, load_.tail_lifetime);
         return;
     }

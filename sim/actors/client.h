@@ -69,11 +69,22 @@ public:
     void check_caught_up() const {
         if (topic_reader_) topic_reader_->check_caught_up();
     }
+    /// The position of a tail that follows the log.
+    struct FollowPosition {
+        Lsn next{};
+        Instant opened_at{};
+        bool operator==(const FollowPosition&) const = default;
+    };
+    /// Returns the position of the tail that follows the log, if the client is running, the tail may use any member,
+    /// and the session knows all of `addresses`.
+    std::optional<FollowPosition> follow_position(const std::vector<std::string>& addresses) const;
     uint32_t number() const { return number_; }
 
     /// Submits a one-record append to test liveness, unless an earlier probe is still pending.
     void probe();
     uint64_t probes_acked() const { return probes_acked_; }
+    /// Starts following the log at `first`, with one tail that may use any member. Requires a load without `follow`.
+    void follow_from(Lsn first);
     /// Starts reading the whole log from the member `name`, and retries until the read succeeds. If the load has
     /// topics, first reads one entire topic from that member.
     void read_all(const std::string& name);
@@ -134,6 +145,7 @@ private:
     Instant last_outcome_at_{};  // when the current wait for an outcome began
     std::optional<client::TailId> tail_, read_, full_read_;
     Lsn tail_next_{1}, read_lsn_{};
+    std::optional<Instant> tail_opened_at_;  // empty if tail_ is tied to a member
     bool read_seen_ = false;
     std::string full_read_member_;
     int64_t full_read_end_ = -1, full_read_lsn_ = 0;

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <bit>
 
+#include "base/format.h"
+
 namespace raftd::sim {
 
 ProgressChecker::ProgressChecker(SimContext& context, Cluster& cluster,
@@ -59,12 +61,13 @@ void ProgressChecker::check() {
         for (size_t j = i + 1; j < machines.size(); ++j) update_link(machines[i], machines[j], true);
         for (const auto& client : clients_) update_link(machines[i], 100 + client->number(), client->is_running());
     }
+    for (const auto& client : clients_) check_reader(*client);
     if (now - last_check_ < window_) return;
     const Instant cutoff = now - window_;
     const InvariantChecker& checker = cluster_.checker();
     if (checker.last_commit_at() >= cutoff && all_healthy) return;  // fast path for the common case
     configs_ = cluster_.possible_configs();
-    if (!has_stable_majority(cutoff)) return;
+    if (!can_extend_to_quorum(0, stable_members(cutoff), cutoff)) return;
     last_check_ = now;
     if (!all_healthy) coverage_.hit(CoveragePoint::majority_whole);
     if (checker.last_commit_at() < cutoff && !checker.is_leader_idle())
@@ -73,16 +76,40 @@ void ProgressChecker::check() {
             "no entry was committed for 10 election timeouts although a majority was healthy and connected");
 }
 
+void ProgressChecker::check_reader(const SimClient& client) {
+    const Instant now = kernel_.now(), cutoff = now - window_;
+    const uint32_t leader = cluster_.checker().leader();
+    const auto position = client.follow_position(cluster_.committed_addresses());
+    Reader& reader = readers_[client.number()];
+    if (position && reader.position && position->next > reader.position->next)
+        coverage_.hit(CoveragePoint::reader_passed_pause, std::ranges::any_of(members_, [&](const auto& member) {
+                          return cluster_.is_paused(member.first);
+                      }));
+    const bool is_behind = position && leader != 0 && cluster_.node(leader)->state().point().lsn_next > position->next;
+    if (!is_behind || position != reader.position || leader != reader.leader) reader = {position, leader, now};
+    if (now - reader.since <= window_ / 2) return;
+    MemberSet candidates = stable_members(cutoff);
+    for (const auto& [number, member] : members_)
+        if (!is_connected(number, 100 + client.number(), cutoff)) candidates &= ~(MemberSet{1} << (number - 1));
+    const MemberSet group = MemberSet{1} << (leader - 1);
+    configs_ = cluster_.possible_configs();
+    if ((candidates & group) != 0 && can_extend_to_quorum(group, candidates & ~group, cutoff))
+        throw Violation(FailureKind::liveness,
+                        fmt::format("client {} did not receive LSN {} for 5 election timeouts although it could reach "
+                                    "a healthy majority",
+                                    client.number(), position->next));
+}
+
 bool ProgressChecker::is_connected(uint32_t a, uint32_t b, Instant cutoff) const {
     auto link = links_.find({std::min(a, b), std::max(a, b)});
     return link != links_.end() && link->second <= cutoff;
 }
 
-bool ProgressChecker::has_stable_majority(Instant cutoff) const {
+ProgressChecker::MemberSet ProgressChecker::stable_members(Instant cutoff) const {
     MemberSet candidates = 0;
     for (const auto& [number, member] : members_)
         if (member.healthy_since <= cutoff && cluster_.is_reachable(number)) candidates |= MemberSet{1} << (number - 1);
-    return can_extend_to_quorum(0, candidates, cutoff);
+    return candidates;
 }
 
 /// Returns true if members from `candidates` can extend `group` to a fully connected quorum that a client can

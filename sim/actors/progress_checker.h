@@ -4,6 +4,9 @@
 // committed in that time, or the leader must have no uncommitted entries. A healthy member is up, is not
 // paused and has a working disk. A connected majority has links in both directions among its members and to
 // at least one client. The majority must be a quorum of every configuration in Cluster::possible_configs().
+//
+// If such a majority includes the leader, then a reader that follows the log and can reach the majority must not wait
+// for more than 5 election timeouts for a record that the leader has applied, whatever happens to the other members.
 #pragma once
 
 #include <map>
@@ -15,8 +18,8 @@
 
 namespace raftd::sim {
 
-/// Throws Violation if a healthy, connected majority stops committing or a client's append exceeds its
-/// deadline. Runs four times per election timeout.
+/// Throws Violation if a healthy, connected majority stops committing, a following reader stalls, or a client's append
+/// exceeds its deadline. Runs four times per election timeout.
 class ProgressChecker : public SimActor {
 public:
     /// Creates the checker. The slowest member clock runs at a rate of 1 - `spread`, which extends the time
@@ -38,11 +41,18 @@ private:
         Since healthy_since = kNever;
         uint64_t start_count = 0;
     };
+    /// The state of a following reader. `since` is when the reader last made progress or had no record to wait for.
+    struct Reader {
+        std::optional<SimClient::FollowPosition> position;
+        uint32_t leader = 0;
+        Instant since{};
+    };
     /// A bit mask in which bit i - 1 represents machine i.
     using MemberSet = uint64_t;
     bool is_healthy(uint32_t member) const;
     void check();
-    bool has_stable_majority(Instant cutoff) const;
+    void check_reader(const SimClient& client);
+    MemberSet stable_members(Instant cutoff) const;
     bool can_extend_to_quorum(MemberSet group, MemberSet candidates, Instant cutoff) const;
     bool is_quorum(MemberSet group) const;
     bool is_reachable_by_client(MemberSet group, Instant cutoff) const;
@@ -54,6 +64,7 @@ private:
     std::map<uint32_t, Member> members_;
     std::map<std::pair<uint32_t, uint32_t>, Since> links_;  // keyed by (lower host, higher host)
     std::vector<const Configuration*> configs_;             // the configurations that need a quorum
+    std::map<uint32_t, Reader> readers_;                    // by client number
     Instant last_check_{};
     bool checks_members_ = false;
 };

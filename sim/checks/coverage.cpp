@@ -72,6 +72,7 @@ constexpr PointInfo kPoints[] = {
     {"store_spoiled", kCrashProfiles},
     {"client_frame_doubled", kSwarm},
     {"append_acked_while_cut", kNetwork},
+    {"reader_passed_pause", kCrashProfiles},
     {"tail_moved", kFaultProfiles},
     {"read_confirmed", kAllProfiles},
     {"frame_stray", kNetwork},

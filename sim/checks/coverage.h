@@ -72,6 +72,7 @@ enum class CoveragePoint : uint8_t {
     store_spoiled,              // the state store was deleted, rolled back, corrupted or swapped
     client_frame_doubled,
     append_acked_while_cut,  // an append was acknowledged while a link was blocked
+    reader_passed_pause,     // a following reader was served while a member was paused
     tail_moved,              // a reader reopened its stream, possibly on another member
     read_confirmed,
     frame_stray,
