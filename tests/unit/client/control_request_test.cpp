@@ -1,7 +1,9 @@
 // Tests control requests to the leader, to one member and to all members of an in-memory cluster.
 #include <gtest/gtest.h>
 
+#include "client/backup_fetcher.h"
 #include "client/client.h"
+#include "client/leader_call.h"
 #include "client/member_call.h"
 #include "tests/unit/client/fake_runner.h"
 
@@ -114,6 +116,82 @@ TEST_F(ClientControlRequest, CallLeaderAcceptsOnlyLeadersMemberList) {
     const Instant started_at = cluster.now();
     EXPECT_EQ(open(cluster, options).call_leader(list).error().code, Errc::unavailable);
     EXPECT_EQ(cluster.now() - started_at, options.timeout);
+}
+
+/// Replaces the leader's responses with `responses`. The last one is repeated.
+struct ClientLostChange : ClientControlRequest {
+    ClientLostChange() {
+        cluster.edit_frame = [this](uint16_t& type, uint32_t&, std::vector<std::byte>& payload) {
+            if (static_cast<proto::FrameType>(type) != proto::FrameType::response) return;
+            const std::string message = responses[std::min(attempts++, responses.size() - 1)].SerializeAsString();
+            const Slice frame = proto::make_message_frame(proto::FrameType::response, 0, as_bytes(message));
+            payload.assign(frame.view().begin() + proto::kFrameHeaderBytes, frame.view().end());
+        };
+    }
+    pb::Error& add_error(Errc code) {
+        pb::Error& added = *responses.emplace_back().mutable_error();
+        added.set_code(static_cast<uint32_t>(code));
+        return added;
+    }
+    std::vector<pb::Response> responses;
+    size_t attempts = 0;
+};
+
+// Another attempt would undo the other client's newer change.
+TEST_F(ClientLostChange, IsNotRepeatedAfterANewerChange) {
+    add_error(Errc::conflict).mutable_precondition();
+    add_error(Errc::unknown);
+    pb::Error& superseded = add_error(Errc::conflict);
+    superseded.mutable_precondition();
+    superseded.set_superseded(true);
+    responses.emplace_back().mutable_retained();
+    const auto changed = open(cluster, options).set_retention({.records = 5});
+    ASSERT_FALSE(changed);
+    EXPECT_EQ(changed.error().code, Errc::unknown);
+    EXPECT_EQ(attempts, 3u);
+}
+
+// `unavailable` would promise that nothing was changed.
+TEST_F(ClientLostChange, IsUnknownIfNoLaterAttemptSucceeds) {
+    add_error(Errc::conflict).mutable_precondition();
+    add_error(Errc::unknown);
+    add_error(Errc::unavailable);
+    EXPECT_EQ(open(cluster, options).set_retention({.records = 5}).error().code, Errc::unknown);
+
+    attempts = 0;
+    responses[0].mutable_topics()->add_topics()->set_name("t");
+    const std::string names[] = {"t"};
+    EXPECT_EQ(open(cluster, options).delete_topics(names).error().code, Errc::unknown);
+}
+
+// Without the totals, reporting a batch as aborted could make the application append it twice.
+TEST(ClientResolveSequence, EvictedProducerIsResolvedOnlyFromItsTotals) {
+    LeaderResponse response;
+    EXPECT_EQ(resolve_sequence(response, 4).status, Resolution::Status::forgotten);
+    response.producer.last_sequence = response.producer.records = 3;
+    EXPECT_EQ(resolve_sequence(response, 3).status, Resolution::Status::committed);
+    EXPECT_EQ(resolve_sequence(response, 4).status, Resolution::Status::aborted);
+}
+
+// An incomplete backup must not be reported as saved.
+TEST(ClientBackupFetcher, RejectsResponsesThatDoNotMatchTheRequests) {
+    struct DiscardingSink : BackupSink {
+        Result<void> begin_file(std::string_view, uint64_t) override { return {}; }
+        Result<void> write(ByteView) override { return {}; }
+    } sink;
+    pb::BackupStarted info;
+    info.set_files(1);
+    for (const int files : {0, 1, 2}) {
+        BackupFetcher fetcher(info, sink);
+        pb::Response listing, chunk;
+        for (int i = 0; i < files; ++i) listing.mutable_backup_files()->add_files()->set_bytes(4);
+        ASSERT_TRUE(fetcher.next_request());
+        EXPECT_EQ(fetcher.on_response(listing).has_value(), files == 1);
+        if (files != 1) continue;
+        ASSERT_TRUE(fetcher.next_request());
+        chunk.mutable_backup_chunk()->set_data("abc");
+        EXPECT_FALSE(fetcher.on_response(chunk));
+    }
 }
 
 }  // namespace

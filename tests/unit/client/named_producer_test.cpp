@@ -105,5 +105,25 @@ TEST_F(NamedProducer, ResumesAfterLastSequence) {
     EXPECT_EQ(only_producer().epoch, 2u);
 }
 
+// Another process has opened the name, and the cluster has forgotten the checksum, so the batch may belong to either
+// process. This holds whether or not the session mistakes that open for one of its own.
+TEST_F(NamedProducer, ForgottenBatchAfterATakeoverIsUnknown) {
+    for (const bool has_lost_open : {false, true}) {
+        start_named("job");
+        cluster.member(1).next_open_unknown = has_lost_open;
+        writer->submit("r1");
+        ASSERT_TRUE(writer->wait_for(1));
+        cluster.member(1).responses_left = 0;
+        writer->submit("r2");
+        cluster.run_for(milliseconds(5));
+        cluster.log().open_producer("job", 0)->batches.clear();
+        cluster.member(1).responses_left = UINT32_MAX;
+        cluster.disconnect(1, FakeMember::Reachability::up);
+        ASSERT_TRUE(writer->wait_for(2));
+        EXPECT_EQ(writer->results[1].outcome, Outcome::unknown);
+        EXPECT_EQ(writer->session.appender().producer().is_contested(), has_lost_open);
+    }
+}
+
 }  // namespace
 }  // namespace raftd::client

@@ -6,14 +6,17 @@
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/mount.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 
+#include <csignal>
 #include <fstream>
 #include <future>
 #include <sstream>
 
 #include "base/check.h"
 #include "base/random.h"
+#include "io/asio/direct_writer.h"
 #include "io/asio/posix.h"
 #include "tests/unit/io/test_world.h"
 
@@ -355,6 +358,25 @@ TEST_F(DiskTest, LargeWriteFromUnalignedBufferBypassesPageCache) {
         EXPECT_TRUE(file_content(path) == as_text(bytes));
     }
     if (!can_bypass_cache()) GTEST_SKIP() << "NOT TESTED: page cache bypass (not supported by this file system)";
+}
+
+// A large write takes several system calls. Here the first call succeeds and the second exceeds the file size limit.
+TEST_F(DiskTest, ErrorInTheMiddleOfADirectWriteIsReported) {
+    if (!can_bypass_cache()) GTEST_SKIP() << "NOT TESTED: direct writes (not supported by this file system)";
+    const std::string path = dir / "file";
+    std::string text = random_content(3 * kDirectAlign, 1);
+    OpenFile file(::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600), path);
+    const iovec part{text.data(), text.size()};
+    rlimit unlimited{};
+    ASSERT_EQ(::getrlimit(RLIMIT_FSIZE, &unlimited), 0);
+    const rlimit limited{kDirectAlign, unlimited.rlim_max};
+    const auto handler = std::signal(SIGXFSZ, SIG_IGN);
+    ASSERT_EQ(::setrlimit(RLIMIT_FSIZE, &limited), 0);
+    const int error_number = DirectWriter(kDirectAlign).write(file, 0, {&part, 1});
+    ::setrlimit(RLIMIT_FSIZE, &unlimited);
+    std::signal(SIGXFSZ, handler);
+    EXPECT_EQ(error_number, EFBIG);
+    EXPECT_TRUE(file_content(path) == text.substr(0, kDirectAlign));
 }
 
 TEST_F(DiskTest, DoesNotFollowLinks) {

@@ -196,6 +196,20 @@ TEST(Network, WritableFiresWhenSendQueueDrains) {
     EXPECT_EQ(pair.client.writable, 1);
 }
 
+// A paused peer must not make the sender's memory grow without bound (P7).
+TEST(Network, DropsConnectionWhoseSendQueueExceedsTheLimit) {
+    LoopOptions options;
+    options.queued_bytes_max = 1u << 20;
+    ConnectedPair pair(ConnClass::peer_control, options);
+    const std::string body = random_body(600u << 10, 1);
+    send_frame(pair.server, pair.to_client, 1, body);
+    EXPECT_GE(pair.server.world.network.unacknowledged_bytes(pair.to_client), body.size());
+    ASSERT_TRUE(pair.run([&] { return pair.server.world.network.unacknowledged_bytes(pair.to_client) == 0; }));
+    EXPECT_TRUE(pair.server.closed.empty());
+    for (uint32_t stream : {2u, 3u}) send_frame(pair.server, pair.to_client, stream, body);
+    EXPECT_TRUE(pair.run([&] { return !pair.server.closed.empty() && !pair.client.closed.empty(); }));
+}
+
 TEST(Network, ReportsResetByPeer) {
     ConnectedPair pair;
     auto raw = std::make_unique<RawSocket>(pair.server.loop.listen_addresses()[0]);

@@ -111,6 +111,20 @@ TEST(WalRecoveryFaults, ReportsFailedCallAndSucceedsOnRetry) {
     });
 }
 
+// The entries and the term are intact. A member that started with this log could vote twice in that term.
+TEST(WalRecoveryFaults, RefusesLogThatLostOnlyAVote) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    ASSERT_TRUE(rig.run_until_durable(rig.write(0, 4, {Term{2}, NodeId{}})));
+    const std::unique_ptr<WalRig> before_vote = rig.copy();
+    ASSERT_TRUE(rig.run_until_durable(rig.write(4, 0, {Term{2}, NodeId{3}})));
+    before_vote->options.durable_end = rig.wal->durable_end();
+    before_vote->crash(sim::CrashPolicy::keep_all());
+    EXPECT_FALSE(before_vote->start_unchecked());
+    EXPECT_EQ(before_vote->open_error.code, Errc::damaged) << before_vote->failure_message();
+}
+
 TEST(WalRecoveryFaults, DiscardsUnreadableSpare) {
     const std::pair<uint64_t, uint64_t> ranges[] = {{0, 1},
                                                     {kSealOffset, kSealOffset + 1},
