@@ -337,7 +337,7 @@ uint64_t State::memory_bytes_max(const StateLimits& limits) {
                                    kResultBytes + kProducerNameBytesMax + 1 + kBuckets) +
            kConfigs + ArchiveBounds::memory_bytes_max(limits.archive) +
            RetentionState::memory_bytes_max(limits.retention) + EvictedProducers::memory_bytes_max(limits.evicted_max) +
-           TopicTable::memory_bytes_for(limits.topics.topics_max, limits.topics.name_bytes_max);
+           TopicTable::memory_bytes_max(limits.topics.topics_max, limits.topics.name_bytes_max);
 }
 
 // Serialization. The store's contents are untrusted: invalid values are treated as corruption, and the state

@@ -1,6 +1,10 @@
 #include "snapshot/state/topic_table.h"
 
 #include <algorithm>
+#include <bit>
+#include <cstddef>
+#include <cstring>
+#include <utility>
 
 #include "base/codec.h"
 #include "snapshot/state/state_format.h"
@@ -9,90 +13,140 @@ namespace raftd::snapshot {
 namespace {
 
 constexpr size_t kTopicsPerBlock = 512;
+/// A page of the name index is split when it reaches twice this size.
+constexpr size_t kRowsPerNamePage = 512;
+/// The number of rows that can be copied in sequence at the cost of one random access.
+constexpr size_t kRowsCopiedPerAccess = 4;
 
 }  // namespace
 
-/// Returns the row number of the topic, or size() if the topic does not exist.
+/// Returns the row number of the topic, or rows_.size() if the topic does not exist.
 size_t TopicTable::row_of(TopicId id) const {
     const auto row = std::partition_point(rows_.begin(), rows_.end(), [id](const Row& r) { return r.record.id < id; });
-    return row != rows_.end() && row->record.id == id ? static_cast<size_t>(row - rows_.begin()) : size();
+    const bool exists = row != rows_.end() && row->record.id == id && !row->is_removed();
+    return exists ? static_cast<size_t>(row - rows_.begin()) : rows_.size();
+}
+
+/// Returns the slot of the first name that does not sort before `name`, or the end of the last page if there is no such
+/// name. Requires that the table is not empty.
+TopicTable::Slot TopicTable::slot_of(std::string_view name) const {
+    const auto is_before = [&](uint32_t row) { return name_at(row) < name; };
+    const auto page = std::partition_point(by_name_.begin(), by_name_.end() - 1,
+                                           [&](const std::vector<uint32_t>& rows) { return is_before(rows.back()); });
+    return {static_cast<size_t>(page - by_name_.begin()),
+            static_cast<size_t>(std::partition_point(page->begin(), page->end(), is_before) - page->begin())};
 }
 
 const TopicRecord* TopicTable::find(TopicId id) const {
     const size_t row = row_of(id);
-    return row == size() ? nullptr : &rows_[row].record;
+    return row == rows_.size() ? nullptr : &rows_[row].record;
 }
 
 const TopicRecord* TopicTable::find(std::string_view name) const {
-    const size_t rank = rank_of(name);
-    return rank < size() && name_at(by_name_[rank]) == name ? &rows_[by_name_[rank]].record : nullptr;
+    if (size_ == 0) return nullptr;
+    const Slot slot = slot_of(name);
+    const std::vector<uint32_t>& page = by_name_[slot.page];
+    return slot.offset < page.size() && name_at(page[slot.offset]) == name ? &rows_[page[slot.offset]].record : nullptr;
 }
 
 std::string_view TopicTable::name_of(TopicId id) const {
     const size_t row = row_of(id);
-    return row == size() ? std::string_view() : name_at(row);
+    return row == rows_.size() ? std::string_view() : name_at(row);
 }
 
 size_t TopicTable::rank_of(std::string_view name) const {
-    const auto is_before = [&](uint32_t row) { return name_at(row) < name; };
-    return static_cast<size_t>(std::partition_point(by_name_.begin(), by_name_.end(), is_before) - by_name_.begin());
+    if (size_ == 0) return 0;
+    const Slot slot = slot_of(name);
+    size_t rank = slot.offset;
+    for (size_t page = 0; page < slot.page; ++page) rank += by_name_[page].size();
+    return rank;
 }
 
-void TopicTable::add(std::span<const NamedTopic> topics) {
-    std::vector<uint32_t> added;
+NamedTopic TopicTable::at_rank(size_t rank) const {
+    auto page = by_name_.begin();
+    for (; rank >= page->size(); ++page) rank -= page->size();
+    return {rows_[(*page)[rank]].record, name_at((*page)[rank])};
+}
+
+uint64_t TopicTable::add(std::span<const NamedTopic> topics) {
     for (const NamedTopic& topic : topics) {
-        added.push_back(static_cast<uint32_t>(rows_.size()));
-        rows_.push_back({topic.record, static_cast<uint32_t>(names_.size()), static_cast<uint32_t>(topic.name.size())});
+        const Slot slot = size_ == 0 ? Slot{0, 0} : slot_of(topic.name);
+        if (size_ == 0) by_name_.emplace_back();
+        std::vector<uint32_t>& page = by_name_[slot.page];
+        page.insert(page.begin() + static_cast<ptrdiff_t>(slot.offset), static_cast<uint32_t>(rows_.size()));
+        rows_.push_back({topic.record, static_cast<uint32_t>(topic.name.size()), static_cast<uint32_t>(names_.size())});
         names_.append(topic.name);
+        ++size_;
+        name_bytes_ += topic.name.size();
+        if (page.size() < 2 * kRowsPerNamePage) continue;
+        std::vector<uint32_t> upper_half(page.begin() + kRowsPerNamePage, page.end());
+        page.resize(kRowsPerNamePage);
+        by_name_.insert(by_name_.begin() + static_cast<ptrdiff_t>(slot.page) + 1, std::move(upper_half));
     }
-    const auto is_less = [this](uint32_t a, uint32_t b) { return name_at(a) < name_at(b); };
-    std::sort(added.begin(), added.end(), is_less);
-    // Merge from the back with binary searches. std::inplace_merge would compare the name of every topic.
-    by_name_.resize(rows_.size());
-    auto unmoved_end = by_name_.end() - static_cast<ptrdiff_t>(added.size()), out = by_name_.end();
-    for (auto row = added.rbegin(); row != added.rend(); ++row) {
-        const auto after = std::upper_bound(by_name_.begin(), unmoved_end, *row, is_less);
-        out = std::move_backward(after, unmoved_end, out);
-        *--out = *row;
-        unmoved_end = after;
-    }
+    return topics.size() * std::bit_width(rows_.size());
 }
 
-void TopicTable::remove(std::span<const TopicId> ids) {
-    constexpr uint32_t kRemoved = UINT32_MAX;
-    std::vector<uint32_t> new_rows(rows_.size(), kRemoved);
+uint64_t TopicTable::remove(std::span<const TopicId> ids) {
+    uint64_t cost = ids.size() * 2 * std::bit_width(rows_.size());
+    for (TopicId id : ids) {
+        const size_t row = row_of(id);
+        if (row == rows_.size()) continue;
+        const Slot slot = slot_of(name_at(row));
+        std::vector<uint32_t>& page = by_name_[slot.page];
+        page.erase(page.begin() + static_cast<ptrdiff_t>(slot.offset));
+        if (page.empty()) by_name_.erase(by_name_.begin() + static_cast<ptrdiff_t>(slot.page));
+        rows_[row].record.next_position = 0;
+        --size_;
+        name_bytes_ -= rows_[row].name_size;
+    }
+    if (memory_bytes() > memory_bytes_max(size_, name_bytes_)) {
+        cost += rows_.size() / kRowsCopiedPerAccess;
+        compact();
+    }
+    return cost;
+}
+
+/// Frees the rows and names of removed topics, and repacks the name index.
+void TopicTable::compact() {
+    std::vector<uint32_t> new_rows(rows_.size());
     uint32_t kept = 0, name_end = 0;
-    auto next_id = ids.begin();
     for (size_t i = 0; i < rows_.size(); ++i) {
         const Row row = rows_[i];
-        while (next_id != ids.end() && *next_id < row.record.id) ++next_id;
-        if (next_id != ids.end() && *next_id == row.record.id) continue;
+        if (row.is_removed()) continue;
         std::memmove(names_.data() + name_end, names_.data() + row.name_offset, row.name_size);
         new_rows[i] = kept;
-        rows_[kept++] = {row.record, name_end, row.name_size};
+        rows_[kept++] = {row.record, row.name_size, name_end};
         name_end += row.name_size;
     }
     rows_.resize(kept);
     names_.resize(name_end);
-    for (uint32_t& row : by_name_) row = new_rows[row];
-    std::erase(by_name_, kRemoved);
+    for (const std::vector<uint32_t>& page : std::exchange(by_name_, {}))
+        for (uint32_t row : page) {
+            if (by_name_.empty() || by_name_.back().size() == kRowsPerNamePage) by_name_.emplace_back();
+            by_name_.back().push_back(new_rows[row]);
+        }
 }
 
 bool TopicTable::add_batch(TopicId id, uint64_t position, uint32_t count, Index index) {
     const size_t row = row_of(id);
-    if (row == size() || rows_[row].record.next_position != position) return false;
+    if (row == rows_.size() || rows_[row].record.next_position != position) return false;
     rows_[row].record = {id, position + count, index};
     return true;
 }
 
 void TopicTable::encode(const std::function<void(std::string key, std::string value)>& store) const {
-    for (size_t first = 0; first < size(); first += kTopicsPerBlock) {
-        ByteWriter block;
-        for (size_t row = first; row < std::min(first + kTopicsPerBlock, size()); ++row) {
-            block.put(rows_[row].record);
-            block.put_text(name_at(row));
-        }
-        store(state_key(kTopicKeys, rows_[first].record.id), std::string(as_text(block.view())));
+    std::string block;  // reused, so that it grows only once
+    TopicId first = 0;
+    size_t count = 0;
+    for (size_t row = 0; row < rows_.size(); ++row) {
+        if (rows_[row].is_removed()) continue;
+        if (count++ % kTopicsPerBlock == 0) first = rows_[row].record.id;
+        static_assert(offsetof(Row, name_size) == sizeof(TopicRecord));
+        block.append(reinterpret_cast<const char*>(&rows_[row]), sizeof(TopicRecord) + sizeof(Row::name_size));
+        block.append(name_at(row));
+        if (count % kTopicsPerBlock != 0 && count != size_) continue;
+        store(state_key(kTopicKeys, first), block);
+        block.clear();
     }
 }
 
@@ -114,12 +168,14 @@ bool TopicTable::decode_block(TopicId first, std::string_view value) {
 }
 
 bool TopicTable::is_consistent(Index applied) const {
-    const auto is_same_name = [this](uint32_t a, uint32_t b) { return name_at(a) == name_at(b); };
+    std::string_view previous;
+    for (const std::vector<uint32_t>& page : by_name_)
+        for (uint32_t row : page)
+            if (std::exchange(previous, name_at(row)) == name_at(row)) return false;
     const auto is_applied = [applied](const Row& row) {
         return creation_index(row.record.id) <= applied && row.record.last_index <= applied;
     };
-    return std::adjacent_find(by_name_.begin(), by_name_.end(), is_same_name) == by_name_.end() &&
-           std::ranges::all_of(rows_, is_applied);
+    return std::ranges::all_of(rows_, is_applied);
 }
 
 }  // namespace raftd::snapshot

@@ -1,6 +1,7 @@
 // The table of topics, which is part of the replicated state (daemon/state/state.h). A point-in-time restore edits the
 // table as well. The rows and names are stored in flat arrays, so that 100,000 topics take a few megabytes and can be
-// encoded on the event loop. Performs no I/O. Not thread-safe.
+// encoded on the event loop. Adding or removing a topic takes logarithmic amortized time. Performs no I/O. Not
+// thread-safe.
 #pragma once
 
 #include <functional>
@@ -32,13 +33,14 @@ struct NamedTopic {
 /// Finds topics by ID or by name. Adding or removing topics invalidates all pointers and views into the table.
 class TopicTable {
 public:
-    size_t size() const { return rows_.size(); }
+    size_t size() const { return size_; }
     /// Returns the total size of all names.
-    uint64_t name_bytes() const { return names_.size(); }
-    uint64_t memory_bytes() const { return memory_bytes_for(size(), name_bytes()); }
-    /// Returns the estimated memory usage of `count` topics whose names have `name_bytes` bytes in total.
-    static uint64_t memory_bytes_for(uint64_t count, uint64_t name_bytes) {
-        return count * (sizeof(Row) + sizeof(uint32_t)) + name_bytes;
+    uint64_t name_bytes() const { return name_bytes_; }
+    uint64_t memory_bytes() const { return rows_.size() * kRowBytes + names_.size(); }  // estimated
+    /// Returns an upper bound on memory_bytes() for `count` topics whose names have `name_bytes` bytes in total. A
+    /// sixteenth is added for the rows of removed topics.
+    static uint64_t memory_bytes_max(uint64_t count, uint64_t name_bytes) {
+        return (count * kRowBytes + name_bytes) * 17 / 16;
     }
 
     /// Returns the topic with this ID, or nullptr if the topic does not exist.
@@ -50,12 +52,13 @@ public:
     /// Returns the number of topics whose names sort before `name`.
     size_t rank_of(std::string_view name) const;
     /// Returns the topic at `rank` in order of name. Requires rank < size().
-    NamedTopic at_rank(size_t rank) const { return {rows_[by_name_[rank]].record, name_at(by_name_[rank])}; }
+    NamedTopic at_rank(size_t rank) const;
 
     /// Adds topics. Their names must be new and distinct, and their IDs must ascend and exceed all existing IDs.
-    void add(std::span<const NamedTopic> topics);
-    /// Removes the topics with the given IDs, which must be sorted. Ignores unknown IDs.
-    void remove(std::span<const TopicId> ids);
+    /// Returns the cost as a number of random accesses to rows.
+    uint64_t add(std::span<const NamedTopic> topics);
+    /// Removes the topics with the given IDs, and ignores unknown IDs. Returns the cost, as add() does.
+    uint64_t remove(std::span<const TopicId> ids);
     /// Records that the entry at `index` added `count` records at `position`. Returns false and changes nothing unless
     /// the topic exists and `position` is its next position.
     bool add_batch(TopicId id, uint64_t position, uint32_t count, Index index);
@@ -73,16 +76,28 @@ public:
 private:
     struct Row {
         TopicRecord record;
-        uint32_t name_offset, name_size;
+        uint32_t name_size, name_offset;
+        bool is_removed() const { return record.next_position == 0; }
+    };
+    static constexpr uint64_t kRowBytes = sizeof(Row) + sizeof(uint32_t);
+    /// A position in by_name_.
+    struct Slot {
+        size_t page, offset;
     };
     std::string_view name_at(size_t row) const {
         return {names_.data() + rows_[row].name_offset, rows_[row].name_size};
     }
     size_t row_of(TopicId id) const;
+    Slot slot_of(std::string_view name) const;
+    void compact();
 
-    std::vector<Row> rows_;          // in order of ID
-    std::string names_;              // concatenated in the order of rows_
-    std::vector<uint32_t> by_name_;  // indexes into rows_, in order of name
+    std::vector<Row> rows_;  // in order of ID; a removed topic keeps its row until compact()
+    std::string names_;      // concatenated in the order of rows_
+    /// The row numbers of the existing topics in order of name, divided into pages so that a change moves only a few
+    /// of them. Invariant: no page is empty.
+    std::vector<std::vector<uint32_t>> by_name_;
+    size_t size_ = 0;
+    uint64_t name_bytes_ = 0;
 };
 
 }  // namespace raftd::snapshot

@@ -132,6 +132,31 @@ TEST(TopicTable, MatchesModelAndSurvivesEncoding) {
     EXPECT_EQ(decoded.find("missing"), nullptr);
 }
 
+// Deleting topics one at a time must not rewrite the table each time. The table also spans many pages here.
+TEST(TopicTable, CostOfOneChangeIsLogarithmic) {
+    constexpr uint64_t kTopics = 20'000;
+    Random random(4);
+    TopicTable table;
+    TopicModel model;
+    std::vector<std::string> names;
+    uint64_t cost = 0;
+    for (TopicId id = 1; id <= kTopics; ++id) {
+        names.push_back(std::to_string(random.next()));
+        const NamedTopic topic{model[names.back()] = {id}, names.back()};
+        cost += table.add({&topic, 1});
+    }
+    for (; !names.empty(); names.pop_back()) {
+        if (names.size() % 9000 == 0) expect_table_matches(table, model);
+        std::swap(names[random.below(names.size())], names.back());
+        const TopicId id = model.extract(names.back()).mapped().id;
+        cost += table.remove({&id, 1});
+        ASSERT_LE(table.memory_bytes(), TopicTable::memory_bytes_max(table.size(), table.name_bytes()));
+    }
+    EXPECT_LT(cost / kTopics, 60u);
+    EXPECT_EQ(table.find("1"), nullptr);
+    EXPECT_EQ(table.rank_of("1"), 0u);
+}
+
 std::string encode_topic_block(const std::vector<NamedTopic>& topics) {
     ByteWriter block;
     for (const NamedTopic& topic : topics) block.put(topic.record), block.put_text(topic.name);
