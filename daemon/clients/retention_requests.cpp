@@ -24,7 +24,8 @@ uint64_t bytes_below(const State& state, Lsn lsn) {
     return bytes + static_cast<uint64_t>(fraction * static_cast<double>(next - bytes));
 }
 
-/// Returns the LSN at which the newest `keep_bytes` bytes of records begin.
+/// Returns the LSN at which the newest `keep_bytes` bytes of records begin. If other entries count toward a size limit
+/// of `keep_bytes` and would cause a trim to a later LSN, returns that LSN.
 Lsn lsn_of_newest(const State& state, uint64_t keep_bytes) {
     const uint64_t total = state.archives().record_bytes_total();
     uint64_t low = raw(state.first_lsn()), high = raw(state.point().lsn_next) + 1;
@@ -32,7 +33,7 @@ Lsn lsn_of_newest(const State& state, uint64_t keep_bytes) {
         const uint64_t middle = low + (high - low) / 2;
         (total - bytes_below(state, Lsn{middle}) >= keep_bytes ? low : high) = middle;
     }
-    return Lsn{low};
+    return std::max(Lsn{low}, state.retention().size_limit_mark(state.archives(), keep_bytes).lsn_first);
 }
 
 /// Returns the fields that identify the checkpoint, without the chunk's data.

@@ -1,5 +1,7 @@
 #include "daemon/state/archive_bounds.h"
 
+#include <algorithm>
+
 #include "daemon/state/command.h"
 
 namespace raftd::daemon {
@@ -26,38 +28,73 @@ bool ArchiveBounds::add(const EntryHeader& header, ByteView body, const LogPoint
     if (open_.bytes < limits_.bytes && open_.entries < limits_.entries && !ends_early) return false;
     marks_.push_back({after.index + 1, after.lsn_next, after.timestamp_ms, bytes_total(), record_bytes_total()});
     open_ = {};
-    if (marks_.size() > limits_.marks_max) downsample();
-    update_next_boundary();
+    count_early(marks_[marks_.size() - 2], marks_.back());
     return true;
 }
 
-/// Recomputes the rate limit from the marks alone, so that it survives leader changes. Small archives whose
-/// marks were merged by downsample() count as one.
-void ArchiveBounds::update_next_boundary() {
-    uint64_t early = 0, last_ms = 0;
-    for (size_t i = 1; i < marks_.size(); ++i) {
-        const ArchiveMark &mark = marks_[i - 1], &next = marks_[i];
-        const uint64_t bytes = next.bytes_before - mark.bytes_before, entries = next.first - mark.first;
-        if (bytes >= limits_.bytes || entries >= limits_.entries || limits_.can_fill_log(bytes, entries)) continue;
-        ++early;
-        last_ms = next.timestamp_ms;
-    }
-    next_boundary_ms_ =
-        early < kEarlyArchivesFree ? 0 : last_ms + (early - kEarlyArchivesFree + 1) * kEarlyArchiveDelayMs;
+/// Returns the number of early archives between two adjacent marks. Small archives whose marks were dropped by
+/// downsample() count as at most one.
+uint64_t ArchiveBounds::early_between(const ArchiveMark& mark, const ArchiveMark& next) const {
+    if (mark.merged_early != 0) return mark.merged_early;
+    const uint64_t bytes = next.bytes_before - mark.bytes_before, entries = next.first - mark.first;
+    return bytes < limits_.bytes && entries < limits_.entries && !limits_.can_fill_log(bytes, entries) ? 1 : 0;
 }
 
-/// Drops every other mark except the first and the last. This makes trimming less precise.
+void ArchiveBounds::count_early(const ArchiveMark& mark, const ArchiveMark& next) {
+    const uint64_t count = early_between(mark, next);
+    early_count_ += count;
+    // The end of a merged archive is unknown. Assume the earliest time, so that no request is delayed wrongly.
+    if (count != 0) last_early_ms_ = mark.merged_early != 0 ? mark.timestamp_ms : next.timestamp_ms;
+}
+
+void ArchiveBounds::recount_early() {
+    early_count_ = 0;
+    for (size_t i = 1; i < marks_.size(); ++i) count_early(marks_[i - 1], marks_[i]);
+}
+
+uint64_t ArchiveBounds::next_boundary_ms() const {
+    const uint64_t early = std::min(early_count_, limits_.marks_max);
+    return early < kEarlyArchivesFree ? 0 : last_early_ms_ + (early - kEarlyArchivesFree + 1) * kEarlyArchiveDelayMs;
+}
+
+void ArchiveBounds::drop_below(Index first) {
+    for (; marks_.size() > 1 && marks_[1].first <= first; marks_.pop_front())
+        early_count_ -= early_between(marks_[0], marks_[1]);
+}
+
+// A mark stays only if its neighbors are more than one part of the log apart, in bytes or in time. The distances
+// between neighbors cover the log twice, so fewer than two marks per part stay, plus five special marks. That frees at
+// least marks_max / 128 marks, which makes this pass rare.
+void ArchiveBounds::merge_close_marks(Lsn first_lsn) {
+    if (marks_.size() <= limits_.marks_max) return;
+    const uint64_t byte_parts = std::max<uint64_t>((limits_.marks_max - limits_.marks_max / 64 - 3) / 2, 1);
+    const uint64_t time_parts = limits_.marks_max / 256;
+    const uint64_t bytes_max = (marks_.back().bytes_before - marks_.front().bytes_before) / byte_parts;
+    // The mark of the genesis has no timestamp.
+    const uint64_t total_ms = marks_.back().timestamp_ms - marks_[1].timestamp_ms;
+    const uint64_t ms_max = time_parts == 0 ? UINT64_MAX : total_ms / time_parts;
+    auto kept = marks_.begin();
+    // The last two marks delimit the archive that has just ended.
+    const auto newest = marks_.end() - 2;
+    for (auto mark = kept + 1; mark != newest; ++mark) {
+        const ArchiveMark& next = *(mark + 1);
+        const bool starts_log = mark->lsn_first <= first_lsn && first_lsn < next.lsn_first;
+        if (starts_log || next.bytes_before - kept->bytes_before > bytes_max ||
+            next.timestamp_ms - kept->timestamp_ms > ms_max)
+            *++kept = *mark;
+        else
+            kept->merged_early = early_between(*kept, *mark) + early_between(*mark, next);
+    }
+    marks_.erase(kept + 1, newest);
+    recount_early();
+}
+
 void ArchiveBounds::downsample() {
     std::deque<ArchiveMark> kept;
     for (size_t i = 0; i < marks_.size(); ++i)
         if (i % 2 == 0 || i + 1 == marks_.size()) kept.push_back(marks_[i]);
     marks_ = std::move(kept);
-}
-
-void ArchiveBounds::drop_below(Index first) {
-    const size_t before = marks_.size();
-    while (marks_.size() > 1 && marks_[1].first <= first) marks_.pop_front();
-    if (marks_.size() != before) update_next_boundary();
+    recount_early();
 }
 
 uint64_t ArchiveBounds::memory_bytes() const { return marks_.size() * sizeof(ArchiveMark); }
@@ -67,9 +104,12 @@ uint64_t ArchiveBounds::memory_bytes_max(const ArchiveLimits& limits) {
 }
 
 void ArchiveBounds::encode_into(snapshot::StoreBatch& content) const {
+    const auto next = content.keys.lower_bound(snapshot::state_key(snapshot::kArchiveMarkKeys, 0));
     for (const ArchiveMark& mark : marks_)
-        content.keys[snapshot::state_key(snapshot::kArchiveMarkKeys, raw(mark.first))] = snapshot::encode_archive_mark(
-            {raw(mark.lsn_first), mark.timestamp_ms, mark.bytes_before, mark.record_bytes_before});
+        content.keys.emplace_hint(
+            next, snapshot::state_key(snapshot::kArchiveMarkKeys, raw(mark.first)),
+            snapshot::encode_archive_mark({raw(mark.lsn_first), mark.timestamp_ms, mark.bytes_before,
+                                           mark.record_bytes_before, mark.merged_early}));
 }
 
 std::optional<ArchiveBounds> ArchiveBounds::load(const ArchiveLimits& limits,
@@ -78,11 +118,11 @@ std::optional<ArchiveBounds> ArchiveBounds::load(const ArchiveLimits& limits,
     if (marks.empty() || marks.size() > limits.marks_max) return std::nullopt;
     ArchiveBounds bounds(limits);
     for (const auto& [first, record] : marks)
-        bounds.marks_.push_back(
-            {first, Lsn{record.lsn_first}, record.timestamp_ms, record.bytes_before, record.record_bytes_before});
+        bounds.marks_.push_back({first, Lsn{record.lsn_first}, record.timestamp_ms, record.bytes_before,
+                                 record.record_bytes_before, record.merged_early});
     bounds.open_ = open;
     if (!bounds.is_consistent(applied)) return std::nullopt;
-    bounds.update_next_boundary();
+    bounds.recount_early();
     return bounds;
 }
 

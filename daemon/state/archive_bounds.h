@@ -12,6 +12,10 @@
 
 namespace raftd::daemon {
 
+/// From this level on, close marks are merged, and all entries count toward size limits
+/// (docs/decisions/0034-size-limits.md).
+inline constexpr uint32_t kLogSizeFeatureLevel = 3;
+
 /// The position in the log at which an archive starts.
 struct ArchiveMark {
     Index first{};
@@ -19,6 +23,8 @@ struct ArchiveMark {
     uint64_t timestamp_ms = 0;         // the timestamp of the entry before `first`
     uint64_t bytes_before = 0;         // the encoded size of all earlier entries since the genesis
     uint64_t record_bytes_before = 0;  // the part of bytes_before that belongs to record batches
+    /// If later marks were merged into this one, the number of early archives up to the next mark. Otherwise 0.
+    uint64_t merged_early = 0;
     bool operator==(const ArchiveMark&) const = default;
 };
 
@@ -38,8 +44,8 @@ struct ArchiveLimits {
     /// An archive also ends after this many entries, which bounds the replay at startup. Records of 256 bytes
     /// reach the size limit first, so this limit does not cause extra snapshots under heavy load.
     uint64_t entries = 262'144;
-    /// The maximum number of archive start positions (ArchiveMark) in memory. Above this limit, every other
-    /// position is dropped.
+    /// The maximum number of archive start positions (ArchiveMark) in memory. Above this limit, the state
+    /// merges adjacent positions. Must be at least 4.
     uint64_t marks_max = 16'384;
     /// The leader ends an archive early when its entries use this many bytes of any member's log files. Block
     /// usage differs between members, so this limit is not part of the replicated state.
@@ -64,6 +70,14 @@ public:
 
     /// Discards the marks of archives that end before index `first`. Later calls must not need those marks.
     void drop_below(Index first);
+    /// If there are more than marks_max marks, merges marks that are close to each other. A merged mark covers at most
+    /// 1/8,000 of the bytes and 1/64 of the time that all marks cover, or larger fractions if marks_max is below its
+    /// default. Keeps the mark of the archive that contains `first_lsn`, because earlier archives may have been
+    /// deleted.
+    void merge_close_marks(Lsn first_lsn);
+    /// Drops every other mark except the last, as members must below kLogSizeFeatureLevel. Each call doubles the
+    /// distance between the oldest marks.
+    void downsample();
 
     /// Returns the start of each archive, oldest first. The last mark belongs to the open archive, so the
     /// result is never empty. Once marks_max has been exceeded, a mark may cover several archives.
@@ -75,13 +89,12 @@ public:
     /// archives remain until their records are trimmed, so the delay grows with their number. Continuous
     /// requests create about 1,300 archives in a day and 30,000 in a year, and one request per hour is always
     /// allowed. Archives that can fill the log (ArchiveLimits::can_fill_log) do not count as early.
-    uint64_t next_boundary_ms() const { return next_boundary_ms_; }
+    uint64_t next_boundary_ms() const;
     /// Returns the number of records in the open archive. `applied` is the point last passed to add().
     uint64_t open_records(const LogPoint& applied) const { return applied.lsn_next - marks_.back().lsn_first; }
     /// Returns the encoded size of all entries since the genesis.
     uint64_t bytes_total() const { return marks_.back().bytes_before + open_.bytes; }
-    /// Returns the encoded size of all record batches since the genesis. Retention limits use this size, so
-    /// that uploading a checkpoint does not cause records to be trimmed.
+    /// Returns the encoded size of all record batches since the genesis.
     uint64_t record_bytes_total() const { return marks_.back().record_bytes_before + open_.record_bytes; }
     uint64_t memory_bytes() const;  // estimated
     /// Returns an upper bound on memory_bytes() under `limits`.
@@ -96,14 +109,17 @@ public:
 
 private:
     explicit ArchiveBounds(const ArchiveLimits& limits) : limits_(limits) {}
-    void downsample();
-    void update_next_boundary();
+    uint64_t early_between(const ArchiveMark& mark, const ArchiveMark& next) const;
+    void count_early(const ArchiveMark& mark, const ArchiveMark& next);
+    void recount_early();
     bool is_consistent(const LogPoint& applied) const;
 
     ArchiveLimits limits_;
     std::deque<ArchiveMark> marks_;
     OpenArchive open_;
-    uint64_t next_boundary_ms_ = 0;
+    // The inputs of next_boundary_ms(). They follow from the marks alone, so the rate limit survives leader changes.
+    uint64_t early_count_ = 0;    // the number of early archives
+    uint64_t last_early_ms_ = 0;  // when the latest early archive ended
 };
 
 }  // namespace raftd::daemon

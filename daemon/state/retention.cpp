@@ -82,8 +82,28 @@ bool RetentionState::is_hold_exceeded(const Cursor& cursor, const ArchiveBounds&
     if (hold_expiry_is_final_ && cursor.lsn < first_lsn_) return true;  // already trimmed past the cursor
     // Count from the start of the next archive, so that the hold retains at least hold_bytes_max.
     auto after = archive_after(archives.marks(), std::max(cursor.lsn, first_lsn_));
-    return after != archives.marks().end() &&
-           archives.record_bytes_total() - after->record_bytes_before > cursor.hold_bytes_max;
+    return after != archives.marks().end() && counted_bytes(*after, archives) > cursor.hold_bytes_max;
+}
+
+uint64_t RetentionState::counted_bytes(const ArchiveMark& mark, const ArchiveBounds& archives) const {
+    const uint64_t record_bytes = archives.record_bytes_total() - mark.record_bytes_before;
+    if (!counts_all_entries_) return record_bytes;
+    uint64_t bytes = archives.bytes_total() - mark.bytes_before;
+    // Only the position of a checkpoint's last chunk is known. Assume that all chunks follow the mark if that one does.
+    for (const auto& [id, checkpoint] : checkpoints_)
+        if (checkpoint.touched_bytes >= mark.bytes_before) bytes -= std::min(bytes, checkpoint.received);
+    return std::max(bytes, record_bytes);
+}
+
+const ArchiveMark& RetentionState::size_limit_mark(const ArchiveBounds& archives, uint64_t bytes) const {
+    // The standard searches cannot be used, because counted_bytes() is not monotonic near a checkpoint.
+    const auto& marks = archives.marks();
+    size_t low = 0, high = marks.size();
+    while (high - low > 1) {
+        const size_t middle = low + (high - low) / 2;
+        (counted_bytes(marks[middle], archives) >= bytes ? low : high) = middle;
+    }
+    return marks[low];
 }
 
 TrimTarget RetentionState::policy_trim_target(const ArchiveBounds& archives, const LogPoint& end,
@@ -93,12 +113,14 @@ TrimTarget RetentionState::policy_trim_target(const ArchiveBounds& archives, con
         if (before > farthest.before) farthest = {reason, before};
     };
     auto is_expired = [&](uint64_t stamp_ms) { return stamp_ms <= now_ms && now_ms - stamp_ms > policy_.age_ms; };
-    for (const ArchiveMark& mark : archives.marks()) {
-        if (policy_.bytes != 0 && archives.record_bytes_total() - mark.record_bytes_before >= policy_.bytes)
-            consider(mark.lsn_first, TrimReason::bytes);
-        // A mark has the timestamp of the preceding entry, so all earlier entries are at least that old.
-        if (policy_.age_ms != 0 && is_expired(mark.timestamp_ms)) consider(mark.lsn_first, TrimReason::age);
+    if (policy_.bytes != 0) {
+        const ArchiveMark& mark = size_limit_mark(archives, policy_.bytes);
+        if (counted_bytes(mark, archives) >= policy_.bytes) consider(mark.lsn_first, TrimReason::bytes);
     }
+    // A mark has the timestamp of the preceding entry, so all earlier entries are at least that old.
+    const auto recent = std::ranges::partition_point(archives.marks(), is_expired, &ArchiveMark::timestamp_ms);
+    if (policy_.age_ms != 0 && recent != archives.marks().begin())
+        consider(std::prev(recent)->lsn_first, TrimReason::age);
     if (policy_.age_ms != 0 && is_expired(end.timestamp_ms)) consider(end.lsn_next, TrimReason::age);
     if (policy_.records != 0 && raw(end.lsn_next) > policy_.records)
         consider(Lsn{raw(end.lsn_next) - policy_.records}, TrimReason::records);

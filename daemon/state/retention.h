@@ -31,7 +31,7 @@ const char* text_of(TrimReason reason);
 
 /// The limits for automatic trimming. Records beyond any limit may be trimmed. A value of 0 disables a limit.
 struct RetentionPolicy {
-    uint64_t bytes = 0;    // the encoded size of the records to keep
+    uint64_t bytes = 0;    // the size of the log to keep; see RetentionState::counted_bytes()
     uint64_t age_ms = 0;   // the maximum age, measured in log time
     uint64_t records = 0;  // the number of records to keep
     bool is_bounded() const { return bytes != 0 || age_ms != 0 || records != 0; }
@@ -120,7 +120,10 @@ public:
     }
     /// Sets the feature level. From level 2 on, a hold that exceeded its hold_bytes_max stays inactive once a
     /// trim has passed its cursor (lib/base/features.h).
-    void set_feature_level(uint32_t feature_level) { hold_expiry_is_final_ = feature_level >= 2; }
+    void set_feature_level(uint32_t feature_level) {
+        hold_expiry_is_final_ = feature_level >= 2;
+        counts_all_entries_ = feature_level >= kLogSizeFeatureLevel;
+    }
 
     /// Applies the next log entry and returns its effect. `command` is empty if the entry is not a command.
     /// `archives`, `end` and `topics` describe the log before the entry.
@@ -149,6 +152,13 @@ public:
     uint64_t checkpoint_id_of(const pb::CheckpointChunk& chunk) const;
     /// Returns the complete checkpoint with the highest LSN, or nullptr if there is none.
     const Checkpoint* latest_checkpoint() const;
+    /// Returns the size of the log from `mark` on, as the size limits of the policy and of holds count it. From
+    /// kLogSizeFeatureLevel on, everything counts except the data of the current checkpoints and uploads. Below that
+    /// level, only record batches count.
+    uint64_t counted_bytes(const ArchiveMark& mark, const ArchiveBounds& archives) const;
+    /// Returns the mark at which a size limit of `bytes` lets the log start. That mark has at least `bytes` counted
+    /// bytes and the next mark has fewer. Returns the first mark if the log is smaller than the limit.
+    const ArchiveMark& size_limit_mark(const ArchiveBounds& archives, uint64_t bytes) const;
     /// Returns how far the policy would trim a log ending at `end` at log time `now_ms`, ignoring holds. The
     /// size and age limits trim only whole archives, so they keep at least the configured amount. There is
     /// nothing to trim if `before` is at most first_lsn().
@@ -156,7 +166,7 @@ public:
     /// Returns the highest LSN to which the log can be trimmed: the position of the lowest cursor whose hold
     /// is still within its byte limit, or else `lsn_next`, the end of the log.
     TrimFloor trim_floor(const ArchiveBounds& archives, Lsn lsn_next) const;
-    /// Returns true if the cursor's hold no longer prevents trimming, because the records after the cursor's
+    /// Returns true if the cursor's hold no longer prevents trimming, because the counted_bytes() after the cursor's
     /// archive exceed hold_bytes_max or, from feature level 2 on, a trim has already passed the cursor.
     /// Returns false if the cursor has no hold or the hold has no limit.
     bool is_hold_exceeded(const Cursor& cursor, const ArchiveBounds& archives) const;
@@ -200,6 +210,7 @@ private:
     std::map<uint64_t, Checkpoint> checkpoints_;
     uint64_t uploads_ = 0, cursor_count_ = 0, name_bytes_ = 0;
     bool hold_expiry_is_final_ = true;
+    bool counts_all_entries_ = true;
 };
 
 }  // namespace raftd::daemon

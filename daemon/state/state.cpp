@@ -70,7 +70,16 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
     point_ = point_after(header);
     if (header.index % prune_interval(limits_) == 0) prune_results();
     effects.ends_archive = archives_.add(header, body, point_);
+    if (effects.ends_archive && archives_.marks().size() > limits_.archive.marks_max) limit_marks();
     return effects;
+}
+
+void State::limit_marks() {
+    if (feature_level_ < kLogSizeFeatureLevel) return archives_.downsample();
+    // Archives without records are deleted even without a trim. The snapshot needs the mark of the newest archive.
+    const auto& marks = archives_.marks();
+    archives_.drop_below(std::min(first_index(), marks[marks.size() - 2].first));
+    archives_.merge_close_marks(first_lsn());
 }
 
 void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {

@@ -188,6 +188,7 @@ private:
     bool remove_producer(uint64_t id);
     void add_result(Producer& producer, const BatchResult& result);
     void prune_results();
+    void limit_marks();
     snapshot::StateHeader header() const;
 
     LogPoint point_;

@@ -25,6 +25,7 @@ struct Compaction::ArchiveBuilder {
             LogPoint before = std::exchange(at, point_after(*header));
             if (!writer) writer.emplace(dir, before, level);
             if (!bounds.add(*header, cursor.body(), at)) continue;
+            bounds.drop_below(bounds.open_first());
             TRY_VOID(writer->add(files, entries.subspan(from, cursor.offset() - from)));
             TRY(info, writer->finish(files));
             finished.push_back(info);

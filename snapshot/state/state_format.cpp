@@ -1,5 +1,7 @@
 #include "snapshot/state/state_format.h"
 
+#include <cstddef>
+
 #include "base/codec.h"
 
 namespace raftd::snapshot {
@@ -39,12 +41,16 @@ std::optional<StateHeader> decode_state_header(std::string_view value) {
     return header;
 }
 
-std::string encode_archive_mark(const ArchiveMarkRecord& record) { return encode_struct(record); }
+std::string encode_archive_mark(const ArchiveMarkRecord& record) {
+    std::string value = encode_struct(record);
+    if (record.merged_early == 0) value.resize(offsetof(ArchiveMarkRecord, merged_early));
+    return value;
+}
 
 std::optional<ArchiveMarkRecord> decode_archive_mark(std::string_view value) {
-    ByteReader reader(as_bytes(value));
-    auto record = reader.get<ArchiveMarkRecord>();
-    if (!reader.is_at_end() || record.lsn_first == 0) return std::nullopt;
+    ArchiveMarkRecord record{};
+    value.copy(reinterpret_cast<char*>(&record), sizeof record);
+    if (record.lsn_first == 0 || encode_archive_mark(record) != value) return std::nullopt;
     return record;
 }
 

@@ -94,8 +94,9 @@ static_assert(sizeof(EvictedProducerRecord) == 72);
 /// The LSN, timestamp and cumulative byte counts at the start of an archive.
 struct ArchiveMarkRecord {
     uint64_t lsn_first, timestamp_ms, bytes_before, record_bytes_before;
+    uint64_t merged_early = 0;  // see daemon/state/archive_bounds.h; not stored if it is 0
 };
-static_assert(sizeof(ArchiveMarkRecord) == 32);
+static_assert(sizeof(ArchiveMarkRecord) == 40);
 
 /// The stored retention policy and the oldest LSN that has not been trimmed.
 struct RetentionRecord {

@@ -120,6 +120,14 @@ public:
         draft.record_count = count;
         return add(EntryKind::batch, std::vector<std::byte>(body_bytes), draft);
     }
+    /// Adds a batch of one record whose header claims `body_bytes`. The state does not need the body.
+    LoggedEntry large_record(uint32_t body_bytes) {
+        EntryHeader header = make_batch_header(1, {});
+        header.body_bytes = body_bytes;
+        finalize_header(header, end, term, now_ms);
+        end = point_after(header);
+        return {header, {}};
+    }
     LoggedEntry change_members(const std::vector<uint64_t>& ids) {
         ClusterConfig config = configuration(ids);
         return add(EntryKind::membership, encode_cluster_config(config.membership, config.infos));

@@ -195,6 +195,18 @@ class Retention(unittest.TestCase):
         self.assertEqual(json.loads(self.run_("snapshot", "take", "-o", "json").stdout)["identical"], True)
         self.assertTrue(json.loads(self.run_("snapshot", "verify", "-o", "json").stdout)["good"])
 
+    def test_topic_commands_count_toward_the_size_limit(self):
+        self.run_("append", "old")
+        for part in range(2):
+            self.run_("topic", "create", *(f"{part}-{n}-{'x' * 200}" for n in range(500)))
+            self.run_("snapshot", "take")
+        self.run_("append", "new")
+        self.assertIn("LSN 1", self.run_("retention", "set", "--bytes", "64KiB", "--dry-run").stdout)
+        self.run_("retention", "set", "--bytes", "64KiB", "--yes")
+        self.first_everywhere(2)
+        self.assertEqual(self.run_("tail", "-n", "all").stdout, "new\n")
+        until(lambda: len(list(self.cluster.dir.glob("*/data/snapshot/*.zst"))) == 3, "one archive on each member")
+
     def test_policy_trims_automatically(self):
         shown = self.document("retention", "show")
         self.assertEqual([shown[name] for name in ("bytes", "age_ms", "records")], [None, None, None])

@@ -256,12 +256,22 @@ TEST(RetentionState, TrimKeepsEntriesOfLiveCheckpoint) {
     EXPECT_EQ(fixture.state.first_index(), Index{5});
 }
 
-/// A reference model that tracks individual batches and ignores archives.
+/// A reference model that tracks the individual entries that count toward size limits, and ignores archives.
 struct BatchModel {
     struct Batch {
-        uint64_t lsn, records, bytes, time_ms;
+        uint64_t index, lsn, records, bytes, time_ms;
     };
     std::deque<Batch> batches;
+    const State& state;
+
+    /// Applies `entry` to `to`, which must be `state`.
+    ApplyResult add(State& to, const LoggedEntry& entry) {
+        const EntryHeader& header = entry.header;
+        if (header.kind == EntryKind::batch || state.feature_level() >= kLogSizeFeatureLevel)
+            batches.push_back(
+                {header.index, header.lsn_first, header.record_count, encoded_bytes(header), header.timestamp_ms});
+        return apply(to, entry);
+    }
 
     uint64_t bytes_from(uint64_t lsn) const {
         uint64_t bytes = 0;
@@ -269,12 +279,14 @@ struct BatchModel {
             if (batch.lsn >= lsn) bytes += batch.bytes;
         return bytes;
     }
-    /// Returns the lowest LSN that `policy` must keep. `slack` is the number of extra bytes that the byte
-    /// limit may keep.
+    /// Returns the lowest LSN that `policy` must keep. `slack` is the number of extra bytes of records that the
+    /// byte limit may keep.
     uint64_t trim_bound(const RetentionPolicy& policy, uint64_t end, uint64_t now_ms, uint64_t slack = 0) const {
         uint64_t bound = policy.records != 0 && end > policy.records ? end - policy.records : 1, newer = 0;
         for (auto batch = batches.rbegin(); batch != batches.rend() && policy.bytes != 0; ++batch) {
-            newer += batch->bytes;
+            const auto& checkpoints = state.retention().checkpoints();
+            if (slack == 0 || batch->records != 0) newer += batch->bytes;
+            if (slack == 0 && checkpoints.contains(batch->index)) newer -= checkpoints.at(batch->index).received;
             if (newer >= policy.bytes + slack) {
                 bound = std::max(bound, batch->lsn);
                 break;
@@ -295,10 +307,11 @@ TEST(RetentionState, PolicyKeepsAtLeastItsLimitAndLittleMore) {
         Random random(seed);
         StateLimits limits = kLimits;
         limits.archive.entries = 1 + random.below(12);
+        limits.archive.marks_max = 2000;
         const uint64_t slack = 2 * limits.archive.bytes + 2 * 700;
         StateLog log;
-        State state(limits, LogPoint{}, 3);
-        BatchModel model;
+        State state(limits, LogPoint{}, seed % 2 == 0 ? 2 : 3);
+        BatchModel model{{}, state};
         const auto due = [&] {
             return state.retention().policy_trim_target(state.archives(), state.point(), log.now_ms);
         };
@@ -313,23 +326,19 @@ TEST(RetentionState, PolicyKeepsAtLeastItsLimitAndLittleMore) {
                     if (random.below(2) == 0) change.set_bytes(random.below(3) * random.below(6000));
                     if (random.below(2) == 0) change.set_age_ms(random.below(3) * random.below(4000));
                     if (random.below(2) == 0) change.set_records(random.below(3) * random.below(40));
-                    apply(state, log.change_retention(change));
+                    model.add(state, log.change_retention(change));
                     break;
                 }
                 case 1:
-                    apply(state, log.set_cursor(name, first + random.below(end - first + 1), true,
-                                                random.below(2) * random.below(3000)));
+                    model.add(state, log.set_cursor(name, first + random.below(end - first + 1), true,
+                                                    random.below(2) * random.below(3000)));
                     break;
                 case 2:
-                case 3: apply(state, log.remove_cursor(name)); break;
-                case 4: apply(state, log.put_checkpoint(std::max<uint64_t>(end, 2) - 1, 5000, 0, 5000)); break;
-                default: {
-                    const LoggedEntry entry = log.records(1 + static_cast<uint32_t>(random.below(3)),
-                                                          static_cast<uint32_t>(random.below(600)));
-                    model.batches.push_back({entry.header.lsn_first, entry.header.record_count,
-                                             encoded_bytes(entry.header), entry.header.timestamp_ms});
-                    apply(state, entry);
-                }
+                case 3: model.add(state, log.remove_cursor(name)); break;
+                case 4: model.add(state, log.put_checkpoint(std::max<uint64_t>(end, 2) - 1, 5000, 0, 5000)); break;
+                default:
+                    model.add(state, log.records(1 + static_cast<uint32_t>(random.below(3)),
+                                                 static_cast<uint32_t>(random.below(600))));
             }
             // Trim as the leader does, sometimes with a target computed before the last entry.
             const bool stale = random.below(4) == 0;
@@ -337,7 +346,7 @@ TEST(RetentionState, PolicyKeepsAtLeastItsLimitAndLittleMore) {
             const uint64_t bound = model.trim_bound(state.retention().policy(), raw(log.end.lsn_next), log.now_ms);
             const auto cursors = state.retention().cursors();
             if (raw(trim.before) <= first) continue;
-            const RetentionResult effects = *apply(state, log.trim(raw(trim.before), trim.reason)).retention;
+            const RetentionResult effects = *model.add(state, log.trim(raw(trim.before), trim.reason)).retention;
             const uint64_t now_first = raw(state.first_lsn());
             ASSERT_LE(now_first, std::max(bound, first)) << "seed " << seed << ", step " << i;
             for (const auto& [cursor_name, cursor] : cursors) {
@@ -386,6 +395,7 @@ TEST(RetentionState, NeverFreesEntryThatIsStillNeeded) {
         StateLimits limits = kLimits;
         limits.archive.entries = 1 + random.below(12);
         limits.retention.upload_idle_bytes_max = 2000 + random.below(20'000);
+        if (seed % 2 == 0) limits.archive.marks_max = 4 + seed / 4;
         StateLog log;
         State state(limits, LogPoint{}, 3);
         EntryModel model;
