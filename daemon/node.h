@@ -37,6 +37,9 @@ struct NodeOptions {
     bool prefer_archives = false;                     // simulator only: read archives even if segments exist
     bool rebuild_topic_rows = true;            // simulator only: if false, readers scan as they do during a rebuild
     uint32_t transfer_chunk_bytes = 1u << 20;  // bytes per request when fetching snapshot files
+    /// A turn stops applying entries at this total of ApplyResult::work, which takes about 5 ms. The limit must allow
+    /// io::kTurnEventsMax batches, or the state could fall behind the appends.
+    uint64_t turn_work_max = 50'000;
     bool black_box = true;  // record the core's recent events; simulations can replay from a seed instead
 };
 

@@ -12,6 +12,7 @@ constexpr size_t kChangesMax = 8192;
 /// be throttled first.
 constexpr uint64_t kChangeBytesMax = 4u << 20, kSmallChangeBytes = 4096;
 constexpr uint64_t kResponseBytesPerTurn = 1u << 20;
+constexpr size_t kQueriesPerTurn = 16;  // even a query with a short response may scan all cursors
 constexpr size_t kSubjectsMax = 4096;
 
 }  // namespace
@@ -150,7 +151,7 @@ void PendingRequests::refuse_unknown(const PendingChange& change) {
 // the response bytes per turn, so that the leader still sends its heartbeats on time.
 void PendingRequests::end_turn() {
     const uint64_t upto = clients_.response_bytes() + kResponseBytesPerTurn;
-    while (!ready_.empty() && clients_.response_bytes() < upto) {
+    for (size_t count = 0; count < kQueriesPerTurn && !ready_.empty() && clients_.response_bytes() < upto; ++count) {
         const PendingQuery query = std::move(ready_.front());
         ready_.pop_front();
         // Only bytes that are sent count toward the limit, so queries from closed connections must be

@@ -11,8 +11,7 @@
 namespace raftd::daemon {
 namespace {
 
-// Limits the duration of a turn. The remaining entries are applied in later turns.
-constexpr uint32_t kEntriesPerTurn = 8192;
+constexpr uint32_t kMemoryReadEntries = 8192;  // about as many as the cheapest entries allow in one turn
 constexpr uint64_t kReadBytes = 4u << 20;
 constexpr Duration kReadRetryDelay = seconds(1);
 
@@ -91,6 +90,8 @@ struct Applier::StoreJob {
             auto file = snapshot::write_state_file(files, dir, snapshot_point->at, ContentView(content));
             saved = SavedState{std::move(*snapshot_point), std::move(file)};
         }
+        // Freeing a large state takes too long for the event loop. A failed save needs the content for its retry.
+        if (!saved || saved->file) content.keys.clear();
     }
     Result<void> write() {
         if (!store) {
@@ -115,8 +116,7 @@ Applier::Applier(Context& context, LogReader& reader, snapshot::StoreFactory* fa
     if (store_factory_ != nullptr && !store_) write_retry_at_ = context_.now;
     // The state is at an archive boundary, but the process exited before the snapshot was published, and
     // startup removed the snapshot's files. Save the state again.
-    if (state_.applied() > context_.dir.base.index && state_.archives().open().entries == 0)
-        pending_save_ = capture_state();
+    if (state_.applied() > context_.dir.base.index && state_.archives().open().entries == 0) encoding_.emplace();
 }
 
 Applier::~Applier() = default;
@@ -124,11 +124,13 @@ Applier::~Applier() = default;
 bool Applier::turn(Index upto) {
     if (state_.applied() == target_) last_progress_at_ = context_.now;
     target_ = std::max(target_, upto);
-    if (!reading_ && state_.applied() < target_ && context_.now >= read_retry_at_)
-        apply_from_memory(target_, kEntriesPerTurn);
+    continue_encoding();
+    apply_from_files();
+    if (read_entries_.empty() && can_read()) apply_from_memory();
+    turn_work_ = 0;
     if (!caught_up_ && upto > context_.dir.base.index && state_.applied() >= upto) mark_caught_up();
     write_if_due();
-    return !reading_ && state_.applied() < target_ && context_.now >= read_retry_at_;
+    return encoding_ || !read_entries_.empty() || can_read();
 }
 
 void Applier::mark_caught_up() {
@@ -137,25 +139,37 @@ void Applier::mark_caught_up() {
         "producers", state_.producer_count())("ms", (context_.now - context_.started_at).ns / 1'000'000);
 }
 
-void Applier::apply_from_memory(Index upto, uint32_t entries_max) {
-    const Index first = state_.applied() + 1;
+void Applier::apply_from_memory() {
+    const Index first = state_.applied() + 1, upto = std::min(target_, first + (kMemoryReadEntries - 1));
+    if (!reader_.read_from_memory(first, upto, UINT64_MAX, slices_)) return read(first);
+    for (const Slice& slice : slices_) apply(slice.view());
     slices_.clear();
-    auto last = reader_.read_from_memory(first, std::min(upto, first + (entries_max - 1)), UINT64_MAX, slices_);
-    if (!last) return read(first, upto);
-    for (const Slice& slice : slices_) apply(slice.view(), *last);
-    slices_.clear();
-    CHECK_EQ(state_.applied(), *last);
 }
 
-void Applier::apply(ByteView entries, Index upto) {
+void Applier::apply_from_files() {
+    // Read ahead while the last range is applied.
+    if (read_entries_.size() == 1 && can_read() && read_upto_ < target_ && !reader_.is_in_memory(read_upto_ + 1))
+        read(read_upto_ + 1);
+    while (!read_entries_.empty() && can_apply()) {
+        Slice& entries = read_entries_.front();
+        entries = entries.suffix(static_cast<uint32_t>(apply(entries.view())));
+        if (entries.empty()) read_entries_.pop_front();
+    }
+}
+
+/// Applies the encoded `entries` until the turn's budget is used up. Returns the number of bytes consumed.
+uint64_t Applier::apply(ByteView entries) {
     last_progress_at_ = context_.now;
     EntryCursor cursor(entries);
-    while (const EntryHeader* header = cursor.next()) {
-        if (Index{header->index} > upto) return;
+    while (can_apply()) {
+        const EntryHeader* header = cursor.next();
+        if (header == nullptr) return entries.size();
+        CHECK_LE(header->index, raw(target_));  // an uncommitted entry must never be applied
         check_continues(state_.point(), *header);
         if (header->kind != EntryKind::batch) check_supported(*header, cursor.body());
         if (context_.options.simulated && header->kind == EntryKind::command) check_evictions(*header, cursor.body());
         ApplyResult effects = state_.apply(*header, cursor.body());
+        turn_work_ += effects.work;
         if (effects.producer == ApplyResult::ProducerChange::unknown && header->kind == EntryKind::batch) {
             // A leader appends only batches that are in sequence, so this indicates a bug in raftd.
             CHECK(!context_.options.simulated);
@@ -170,6 +184,7 @@ void Applier::apply(ByteView entries, Index upto) {
         if (effects.ends_archive) on_archive_end(*header, cursor.body());
         for (LogListener* listener : context_.listeners) listener->on_applied(*header, effects);
     }
+    return cursor.offset();
 }
 
 /// Schedules a save of the current state. An earlier save that has not started is replaced, because the newer
@@ -183,16 +198,22 @@ void Applier::on_archive_end(const EntryHeader& header, ByteView body) {
     } else if (!pending_save_) {
         save_due_at_ = context_.now + stagger_delay();
     }
-    pending_save_ = capture_state();
+    encoding_.emplace();
+    continue_encoding();
 }
 
-/// Captures the state for a snapshot. Requires that the last applied entry ended an archive.
-Applier::PendingSave Applier::capture_state() const {
+/// Encodes the state at an archive boundary, as far as the turn's budget allows.
+void Applier::continue_encoding() {
+    if (!encoding_) return;
+    last_progress_at_ = context_.now;
+    while (!encoding_->is_complete() && has_budget()) turn_work_ += state_.encode_step(*encoding_);
+    if (!encoding_->is_complete()) return;
     const auto& marks = state_.archives().marks();
     CHECK_GE(marks.size(), 2u);
-    return {{state_.point(), state_.feature_level(), state_.configs(), state_.used_ids(), state_.first_index(),
-             marks[marks.size() - 2].first},
-            encode_state()};
+    pending_save_ = PendingSave{{state_.point(), state_.feature_level(), state_.configs(), state_.used_ids(),
+                                 state_.first_index(), marks[marks.size() - 2].first},
+                                with_identity(std::move(encoding_->content))};
+    encoding_.reset();
 }
 
 /// Returns this member's delay before a save. Archives end at the same entry on all members. If all members
@@ -202,8 +223,7 @@ Duration Applier::stagger_delay() const {
     return kSaveStagger * std::distance(members.begin(), members.lower_bound(context_.dir.identity.id));
 }
 
-snapshot::StoreBatch Applier::encode_state() const {
-    snapshot::StoreBatch content = state_.encode();
+snapshot::StoreBatch Applier::with_identity(snapshot::StoreBatch content) const {
     content.marker.cluster_id = context_.dir.identity.cluster_id;
     content.marker.incarnation = context_.dir.identity.incarnation;
     return content;
@@ -221,21 +241,23 @@ void Applier::check_evictions(const EntryHeader& header, ByteView body) const {
     }
 }
 
-void Applier::read(Index first, Index upto) {
+void Applier::read(Index first) {
     reading_ = true;
-    reader_.read_from_files({wal::ReadRequest::By::index, raw(first), kReadBytes, upto}, ReadFrom::segments_or_archives,
+    reader_.read_from_files({wal::ReadRequest::By::index, raw(first), kReadBytes, target_},
+                            ReadFrom::segments_or_archives,
                             [this](const wal::ReadResult& result) { on_read_done(result); });
 }
 
 void Applier::on_read_done(const wal::ReadResult& result) {
     reading_ = false;
-    if (result.code != wal::ReadCode::ok || result.first != state_.applied() + 1) {
+    if (result.code != wal::ReadCode::ok ||
+        result.first != (read_entries_.empty() ? state_.applied() : read_upto_) + 1) {
         read_retry_at_ = context_.now + kReadRetryDelay;
         return;
     }
-    // Read ahead while this range is applied.
-    if (result.last < target_ && !reader_.is_in_memory(result.last + 1)) read(result.last + 1, target_);
-    apply(result.entries.view(), target_);
+    read_entries_.push_back(result.entries);
+    read_upto_ = result.last;
+    apply_from_files();
 }
 
 Instant Applier::deadline() const {
@@ -275,7 +297,7 @@ void Applier::write_if_due() {
         job->dir = context_.dir.path + "/snapshot";
         pending_save_.reset();
     } else {
-        job->content = encode_state();
+        job->content = with_identity(state_.encode());
         job->flush = stopping_;
     }
     job_in_flight_ = true;
@@ -286,6 +308,8 @@ void Applier::write_if_due() {
 void Applier::replace(State state) {
     CHECK_GE(state.applied(), state_.applied());
     state_ = std::move(state);
+    read_entries_.clear();
+    encoding_.reset();
     target_ = std::max(target_, state_.applied());
     last_progress_at_ = context_.now;
     pending_save_.reset();
@@ -294,10 +318,11 @@ void Applier::replace(State state) {
 void Applier::on_write_done(StoreJob& job) {
     job_in_flight_ = false;
     store_ = std::move(job.store);
+    const Index written = job.content.marker.applied.index;
     // Compaction receives the failure through take_saved_state() and raises the alarm.
     const bool save_failed = job.saved && !job.saved->file && !stopping_;
     if (save_failed && !pending_save_ && job.saved->point.at.index != skipped_save_)
-        pending_save_ = PendingSave{job.saved->point, job.content};
+        pending_save_ = PendingSave{job.saved->point, std::move(job.content)};
     if (job.saved) saved_ = std::move(job.saved);
     if (job.error) {
         write_retry_at_ = context_.now + kWriteRetryDelay * (1 << std::min(store_failures_, kWriteRetryDoublings));
@@ -305,7 +330,7 @@ void Applier::on_write_done(StoreJob& job) {
         context_.log(LogLevel::warn, "state_store_failed")("why", job.error->message)("failures", store_failures_)(
             "hint", "no data was lost, because the state can be rebuilt from the log; the write will be retried");
     } else {
-        stored_index_ = job.content.marker.applied.index;
+        stored_index_ = written;
         if (job.flush) flushed_index_ = stored_index_;
         if (store_failures_ != 0) context_.log(LogLevel::info, "state_store_opened")("failures", store_failures_);
         store_failures_ = 0;

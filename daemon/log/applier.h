@@ -5,6 +5,7 @@
 // See also daemon/state/state.h and snapshot/state/store.h.
 #pragma once
 
+#include <deque>
 #include <memory>
 #include <string>
 #include <vector>
@@ -69,10 +70,10 @@ public:
                         state_.applied() < target_ ? context_.now - last_progress_at_ : Duration{});
     }
     /// Returns true while committed entries wait to be applied, or a state is being saved.
-    bool is_busy() const { return state_.applied() < target_ || pending_save_ || job_in_flight_; }
-    /// Applies a bounded number of entries up to `upto` and starts any store write that is due. `upto` must
-    /// be committed and durable on this member. Returns true if more entries are ready, in which case the
-    /// caller should run another turn immediately.
+    bool is_busy() const { return state_.applied() < target_ || encoding_ || pending_save_ || job_in_flight_; }
+    /// Applies entries up to `upto` until the work since the last call reaches NodeOptions::turn_work_max, and starts
+    /// any store write that is due. `upto` must be committed and durable on this member. Returns true if more entries
+    /// are ready, in which case the caller should run another turn immediately.
     bool turn(Index upto);
     Instant deadline() const override;
     void add_alarms(std::vector<std::string>& alarms) const override {
@@ -114,16 +115,20 @@ private:
         SnapshotPoint point;
         snapshot::StoreBatch content;
     };
-    void apply_from_memory(Index upto, uint32_t entries_max);
-    void apply(ByteView entries, Index upto);
+    bool has_budget() const { return turn_work_ < context_.options.turn_work_max; }
+    bool can_apply() const { return has_budget() && !encoding_; }
+    bool can_read() const { return !reading_ && state_.applied() < target_ && context_.now >= read_retry_at_; }
+    void apply_from_memory();
+    void apply_from_files();
+    uint64_t apply(ByteView entries);
     void on_archive_end(const EntryHeader& header, ByteView body);
-    PendingSave capture_state() const;
+    void continue_encoding();
     Duration stagger_delay() const;
     void check_evictions(const EntryHeader& header, ByteView body) const;
-    void read(Index first, Index upto);
+    void read(Index first);
     void mark_caught_up();
     void on_read_done(const wal::ReadResult& result);
-    snapshot::StoreBatch encode_state() const;
+    snapshot::StoreBatch with_identity(snapshot::StoreBatch content) const;
     Instant next_write_at() const;
     void write_if_due();
     void on_write_done(StoreJob& job);
@@ -134,7 +139,10 @@ private:
     std::vector<Slice> slices_;  // scratch
 
     Index target_{};
-    Instant last_progress_at_{};  // when an entry was last applied, or none was waiting
+    Instant last_progress_at_{};      // when an entry was last applied, or none was waiting
+    uint64_t turn_work_ = 0;          // since the last call of turn()
+    std::deque<Slice> read_entries_;  // the unapplied parts of up to two reads from files
+    Index read_upto_{};               // the last entry in read_entries_
     bool reading_ = false;
     Instant read_retry_at_{};
     bool caught_up_ = false;  // has caught up at least once since startup
@@ -142,6 +150,7 @@ private:
     std::unique_ptr<snapshot::Store> store_;   // null while a job owns it, or after a failure
     Index stored_index_;                       // the last index written to the store
     std::optional<Index> flushed_index_;       // the last index synced during shutdown
+    std::optional<StateEncoding> encoding_;    // for a snapshot; no entry is applied until it is complete
     std::optional<PendingSave> pending_save_;  // the latest state not yet written
     Instant save_due_at_{};
     Index awaited_boundary_{};

@@ -62,8 +62,9 @@ void EvictedProducers::encode_into(StateHeader& header) const {
 }
 
 void EvictedProducers::encode_into(StoreBatch& content) const {
+    const auto next = content.keys.lower_bound(state_key(kEvictedProducerKeys, 0));
     for (const auto& [number, name] : names_)
-        content.keys[state_key(kEvictedProducerKeys, number)] = encode_evicted_producer(name);
+        content.keys.emplace_hint(next, state_key(kEvictedProducerKeys, number), encode_evicted_producer(name));
 }
 
 bool EvictedProducers::load(const StateHeader& header, const std::map<uint64_t, EvictedProducer>& names) {

@@ -16,6 +16,18 @@ constexpr uint64_t kProducerNodeBytes = 48 + 32 + 16 + 64;
 constexpr uint64_t kResultBytes = 61, kResultBlockBytes = 528, kEmptyResultsBytes = 80 + kResultBlockBytes;
 constexpr uint64_t kSetEntryBytes = 64;  // estimated size of a node in a set or map
 
+// Costs in the unit of ApplyResult::work. `scripts/bench state` shows whether they are accurate.
+constexpr uint64_t kEntryWork = 6, kTopicBatchWork = 3, kProducerBatchWork = 2;
+constexpr uint64_t kCommandWork = 100;  // includes a response and a log line
+constexpr uint64_t kProducerWork = 2, kCursorWork = 6, kResultsPerWork = 4;
+constexpr uint64_t kKeyWork = 4, kEncodedBytesPerWork = 48;
+
+/// Returns the cost of decoding a command and processing the items that it lists. Only the data of a checkpoint or long
+/// names make a command larger than 16 KiB, and those bytes are merely copied.
+uint64_t command_work(uint64_t body_bytes) {
+    return kCommandWork + std::min<uint64_t>(body_bytes, 16u << 10) + body_bytes / 128;
+}
+
 /// Returns the number of entries between calls of prune_results().
 uint64_t prune_interval(const StateLimits& limits) { return std::max<uint64_t>(limits.results_total_max / 8, 1); }
 
@@ -24,19 +36,19 @@ using namespace snapshot;
 /// Encodes the results in blocks aligned by sequence number, so that full blocks do not change between saves.
 void encode_results(const Producer& producer, StoreBatch& content) {
     const std::deque<BatchResult>& results = producer.results;
+    BatchResultRecord records[kResultsPerBlock]{};
+    auto result = results.begin();
     for (size_t at = 0; at < results.size();) {
         const uint64_t sequence = producer.last_sequence - (results.size() - 1 - at);
         const size_t end = std::min(results.size(), at + kResultsPerBlock - sequence % kResultsPerBlock);
-        std::string block;
-        block.reserve((end - at) * sizeof(BatchResultRecord));
         uint64_t positions[kResultsPerBlock], count = 0;
         bool has_positions = false;
-        for (; at < end; ++at) {
-            const BatchResultRecord& record = results[at];
-            block.append(reinterpret_cast<const char*>(&record), sizeof record);
-            has_positions |= (positions[count++] = results[at].position) != 0;
+        for (; at < end; ++at, ++result) {
+            records[count] = *result;
+            has_positions |= (positions[count++] = result->position) != 0;
         }
-        content.keys[results_key(producer.id, sequence / kResultsPerBlock)] = std::move(block);
+        content.keys[results_key(producer.id, sequence / kResultsPerBlock)] =
+            as_text(std::as_bytes(std::span(records, count)));
         if (has_positions)
             content.keys[results_key(producer.id, sequence / kResultsPerBlock, kPositionKeys)] =
                 as_text(std::as_bytes(std::span(positions, count)));
@@ -61,6 +73,8 @@ State::State(const StateLimits& limits, const LogPoint& base, uint32_t feature_l
 ApplyResult State::apply(const EntryHeader& header, ByteView body) {
     CHECK_EQ(header.index, raw(point_.index) + 1);
     ApplyResult effects;
+    effects.work = header.kind == EntryKind::batch ? kEntryWork : command_work(body.size());
+    const uint64_t results_before = result_count_, cursors_before = retention_.cursor_count();
     if (header.kind == EntryKind::batch) apply_batch(header, effects);
     if (header.kind == EntryKind::membership) apply_membership(header, body);
     if (header.kind == EntryKind::command)
@@ -68,9 +82,17 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
     else
         apply_command(header, pb::Command::default_instance(), effects);
     point_ = point_after(header);
-    if (header.index % prune_interval(limits_) == 0) prune_results();
+    if (header.index % prune_interval(limits_) == 0) {
+        prune_results();
+        effects.work += producers_.size() * kProducerWork;
+    }
+    effects.work += (results_before - std::min(results_before, result_count_)) / kResultsPerWork +
+                    (cursors_before - std::min(cursors_before, retention_.cursor_count())) * kCursorWork;
     effects.ends_archive = archives_.add(header, body, point_);
-    if (effects.ends_archive && archives_.marks().size() > limits_.archive.marks_max) limit_marks();
+    if (effects.ends_archive && archives_.marks().size() > limits_.archive.marks_max) {
+        effects.work += archives_.marks().size();
+        limit_marks();
+    }
     return effects;
 }
 
@@ -83,6 +105,7 @@ void State::limit_marks() {
 }
 
 void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {
+    effects.work += (header.topic != 0 ? kTopicBatchWork : 0) + (header.producer != 0 ? kProducerBatchWork : 0);
     if (header.topic != 0)
         effects.has_invalid_position =
             !topics_.add_batch(header.topic, header.position, header.record_count, Index{header.index});
@@ -130,16 +153,18 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
         request.has_open_producer() ? open_producer(header, command, effects)
                                     : close_producer(request.close_producer(), effects);
         evicted_.enforce_limit();
+        effects.work += effects.evicted.size() * kCommandWork;
     }
     if (request.raise_feature().to() > feature_level_) {
         effects.feature_level = feature_level_ = request.raise_feature().to();
         retention_.set_feature_level(feature_level_);
     }
-    if (request.has_create_topics()) create_topics(header, request.create_topics());
+    if (request.has_create_topics()) create_topics(header, request.create_topics(), effects);
     if (request.has_delete_topics()) delete_topics(request.delete_topics(), effects);
     if (request.has_commit_offsets() && !can_commit(request.commit_offsets())) return;
     if (!retention_.is_affected_by(request)) return;
     effects.retention = retention_.apply(header, command, archives_, point_, topics_);
+    if (request.has_trim()) effects.work += retention_.cursors().size() * kCursorWork;
     if (effects.retention->trimmed_to != Lsn{} || !effects.retention->dropped.empty())
         archives_.drop_below(retention_.first_index(archives_));
 }
@@ -234,12 +259,12 @@ Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopic
                  "raftctl topic delete NAME");
 }
 
-void State::create_topics(const EntryHeader& header, const pb::CreateTopics& params) {
+void State::create_topics(const EntryHeader& header, const pb::CreateTopics& params, ApplyResult& effects) {
     const auto names = plan_creation(params);
     if (!names) return;
     std::vector<NamedTopic> added;
     for (std::string_view name : *names) added.push_back({{make_topic_id(Index{header.index}, added.size())}, name});
-    topics_.add(added);
+    effects.work += 3 * topics_.add(added);  // the plan and the response also search for each name
 }
 
 void State::delete_topics(const pb::DeleteTopics& params, ApplyResult& effects) {
@@ -247,7 +272,7 @@ void State::delete_topics(const pb::DeleteTopics& params, ApplyResult& effects) 
     for (const pb::TopicInfo& topic : params.topics())
         if (topics_.find(topic.id()) != nullptr) ids.insert(topic.id());
     effects.deleted_topics.assign(ids.begin(), ids.end());
-    topics_.remove(effects.deleted_topics);
+    effects.work += topics_.remove(effects.deleted_topics);
     for (TopicId id : ids) retention_.remove_cursors_of(id);
 }
 
@@ -378,23 +403,53 @@ StateHeader State::header() const {
 }
 
 StoreBatch State::encode() const {
-    StoreBatch content;
-    content.marker.applied = point_;
-    content.keys[std::string(kStateHeaderKey)] = encode_state_header(header());
-    for (const auto& [id, producer] : producers_) {
-        content.keys[state_key(kProducerKeys, id)] =
-            encode_producer_record({producer.last_sequence, producer.records, producer.opened_index,
-                                    producer.last_used_ms, producer.epoch, producer.history_unknown},
-                                   producer.name);
-        encode_results(producer, content);
+    StateEncoding encoding;
+    while (!encoding.is_complete()) encode_step(encoding);
+    return std::move(encoding.content);
+}
+
+uint64_t State::encode_step(StateEncoding& encoding) const {
+    using Part = StateEncoding::Part;
+    StoreBatch& content = encoding.content;
+    switch (encoding.next_part) {
+        case Part::header:
+            content.marker.applied = point_;
+            content.keys[std::string(kStateHeaderKey)] = encode_state_header(header());
+            for (NodeId id : used_ids_) content.keys[state_key(kUsedIdKeys, raw(id))] = "";
+            for (const auto& [index, body] : configs_) content.keys[state_key(kConfigKeys, raw(index))] = body;
+            archives_.encode_into(content);
+            encoding.next_part = Part::retention;
+            return content.keys.size() * kKeyWork;
+        case Part::retention:
+            retention_.encode_into(content);
+            encoding.next_part = Part::evicted;
+            return retention_.cursor_count() * 2 * kKeyWork;
+        case Part::evicted:
+            evicted_.encode_into(content);
+            encoding.next_part = Part::topics;
+            return evicted_.size() * kKeyWork;
+        case Part::topics:
+            topics_.encode(
+                [&](std::string key, std::string value) { content.keys[std::move(key)] = std::move(value); });
+            encoding.next_part = Part::producers;
+            return topics_.memory_bytes() / kEncodedBytesPerWork;
+        case Part::producers:
+        case Part::none: break;
     }
-    for (NodeId id : used_ids_) content.keys[state_key(kUsedIdKeys, raw(id))] = "";
-    for (const auto& [index, body] : configs_) content.keys[state_key(kConfigKeys, raw(index))] = body;
-    archives_.encode_into(content);
-    retention_.encode_into(content);
-    evicted_.encode_into(content);
-    topics_.encode([&](std::string key, std::string value) { content.keys[std::move(key)] = std::move(value); });
-    return content;
+    const auto next = producers_.lower_bound(encoding.next_producer);
+    if (next == producers_.end()) {
+        encoding.next_part = Part::none;
+        return 0;
+    }
+    const Producer& producer = next->second;
+    content.keys[state_key(kProducerKeys, producer.id)] =
+        encode_producer_record({producer.last_sequence, producer.records, producer.opened_index, producer.last_used_ms,
+                                producer.epoch, producer.history_unknown},
+                               producer.name);
+    encode_results(producer, content);
+    encoding.next_producer = producer.id + 1;
+    if (std::next(next) == producers_.end()) encoding.next_part = Part::none;
+    return 5 * kKeyWork + producer.results.size() * sizeof(BatchResult) / kEncodedBytesPerWork;
 }
 
 /// Decodes the store's keys in order, then validates them and assembles a State.

@@ -101,6 +101,18 @@ struct ApplyResult {
     std::optional<RetentionResult> retention;  // set if the entry could affect retention
     std::vector<TopicId> deleted_topics;       // sorted
     bool has_invalid_position = false;         // the batch does not continue its topic; a leader never appends one
+    /// The cost of the entry for the state and the listeners, in random memory accesses of about 0.1 microseconds. Any
+    /// step that loops over a table must add to it, because the applier limits its turns by this count.
+    uint64_t work = 0;
+};
+
+/// A partly encoded state. See State::encode_step().
+struct StateEncoding {
+    enum class Part : uint8_t { header, retention, evicted, topics, producers, none };
+    snapshot::StoreBatch content;
+    Part next_part = Part::header;
+    uint64_t next_producer = 0;  // the lowest ID that may remain to be encoded
+    bool is_complete() const { return next_part == Part::none; }
 };
 
 /// The replicated state machine: producers, topics, recent configurations, archive boundaries and retention.
@@ -169,6 +181,9 @@ public:
     /// Encodes the complete state as keys and values for the store. The caller must fill in the cluster ID
     /// and incarnation of the marker.
     snapshot::StoreBatch encode() const;
+    /// Adds the next part of encode()'s result to `encoding`, and returns the cost in the unit of ApplyResult::work.
+    /// The state must not change until the encoding is complete.
+    uint64_t encode_step(StateEncoding& encoding) const;
     /// Returns a checksum of the encoded state, for comparing members at the same applied index.
     uint64_t digest() const { return encode().digest(); }
 
@@ -179,7 +194,7 @@ private:
     void apply_command(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
     void open_producer(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
     void close_producer(const pb::CloseProducer& params, ApplyResult& effects);
-    void create_topics(const EntryHeader& header, const pb::CreateTopics& params);
+    void create_topics(const EntryHeader& header, const pb::CreateTopics& params, ApplyResult& effects);
     void delete_topics(const pb::DeleteTopics& params, ApplyResult& effects);
     /// Returns true if nothing is remembered about a producer with this name after its removal.
     bool is_disposable(std::string_view producer_name) const;

@@ -13,6 +13,8 @@ constexpr int64_t kClockJumpMinMs = 1000;
 /// Archives are deleted as a unit, so an age limit is divided into this many archives.
 constexpr uint64_t kArchivesPerMaxAge = 8;
 constexpr uint64_t kBoundaryIntervalMinMs = 1000;
+/// One trim can pass thousands of holds. A line for each would stall the event loop and displace all other events.
+constexpr size_t kLoggedHoldsMax = 32;
 
 }  // namespace
 
@@ -135,9 +137,13 @@ void AutoTrimmer::on_applied(const EntryHeader& header, const ApplyResult& effec
     const RetentionResult& retention = *effects.retention;
     log_trim(retention, header.index);
     for (uint64_t id : retention.dropped) context_.log(LogLevel::info, "checkpoint_dropped")("id", id);
-    for (const std::string& name : retention.exceeded_holds)
+    const std::span holds(retention.exceeded_holds);
+    for (const std::string& name : holds.first(std::min(holds.size(), kLoggedHoldsMax)))
         context_.log(LogLevel::warn, "hold_over")("cursor", name)("hint",
                                                                   "the hold exceeds its byte limit and is now ignored");
+    if (holds.size() > kLoggedHoldsMax)
+        context_.log(LogLevel::warn, "hold_over")("others", holds.size() - kLoggedHoldsMax)(
+            "hint", "raftctl cursor list shows all holds that exceed their limits");
     if (const Checkpoint* newest = state_.retention().latest_checkpoint())
         if (newest->committed == Index{header.index})
             context_.log(LogLevel::info, "checkpoint")("upto", raw(newest->upto))("bytes", newest->size);

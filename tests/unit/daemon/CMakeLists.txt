@@ -53,4 +53,5 @@ raftd_add_unit_tests(daemon START_EARLY
         state_mismatch_test.cpp
         state_test.cpp
         tail_requests_test.cpp
+        turn_work_test.cpp
     LINK raftd_daemon raftd_sim raftd_long_log)

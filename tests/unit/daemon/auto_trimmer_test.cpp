@@ -21,10 +21,10 @@ struct AutoTrimTest : testing::Test {
         policy.mutable_change_retention()->set_age_ms(age_ms);
         ASSERT_FALSE(harness.rpc(policy).has_error());
     }
-    void set_hold(uint64_t lsn, uint64_t bytes_max = 0) {
+    void set_hold(uint64_t lsn, uint64_t bytes_max = 0, const std::string& name = "reader") {
         pb::Request request;
         pb::CursorChange& change = *request.mutable_change_cursor();
-        change.set_name("reader"), change.set_lsn(lsn), change.set_hold(true);
+        change.set_name(name), change.set_lsn(lsn), change.set_hold(true);
         change.set_hold_bytes_max(bytes_max);
         ASSERT_FALSE(harness.rpc(request).has_error());
     }
@@ -132,6 +132,19 @@ TEST_F(AutoTrimTest, ExceededHoldLogsEvent) {
     harness.append_records(30, std::string(1000, 'a'));
     ASSERT_TRUE(harness.run_until([&] { return harness.node().state().first_lsn() > Lsn{1}; }));
     EXPECT_EQ(harness.count_events("hold_over cursor=reader"), 1);
+}
+
+// Otherwise one trim could write 10,000 lines in one turn.
+TEST_F(AutoTrimTest, ManyExceededHoldsAreSummarized) {
+    lead();
+    harness.append_records(1);
+    for (int i = 0; i < 40; ++i) set_hold(1, 1, "reader" + std::to_string(i));
+    harness.take_snapshot();
+    harness.append_records(2);
+    set_retention(1);
+    ASSERT_TRUE(harness.run_until([&] { return harness.node().state().first_lsn() > Lsn{1}; }));
+    EXPECT_EQ(harness.count_events("hold_over cursor="), 32);
+    EXPECT_EQ(harness.count_events("hold_over others=8"), 1);
 }
 
 // Otherwise the leader would create a new archive every second.

@@ -9,18 +9,20 @@
 
 namespace raftd::daemon {
 
-/// Returns the replica of a single-voter cluster with an empty log.
-inline Replica single_voter_replica(Term term = {}) {
+/// Returns the replica of a single-voter cluster with an empty log. Its log buffer starts after `buffer_base`.
+inline Replica single_voter_replica(Term term = {}, const LogPoint& buffer_base = {}) {
     const std::vector<ConfigEntry> configs{{Index{0}, StateLog::configuration({1}).membership}};
     const raft::RecoveredState restart{
         .hard = {term, {}}, .base = {}, .runs = {}, .last = {}, .configs = configs, .health = {}, .boot = 1};
-    return {raft::Core(raft::Options{}, NodeId{1}, restart, 7, Instant{0}), LogPoint{},
+    return {raft::Core(raft::Options{}, NodeId{1}, restart, 7, Instant{0}), buffer_base,
             ConfigHistory({StateLog::configuration({1})}), kChunkBytes, false};
 }
 
 class LogComponents {
 public:
-    LogComponents() {
+    LogComponents() : LogComponents(LogPoint{}) {}
+    /// Creates components whose in-memory log starts after `base`.
+    explicit LogComponents(const LogPoint& base) : replica(single_voter_replica(base.term, base)) {
         rig.init();
         EXPECT_TRUE(rig.start()) << rig.failure_message();
         rig.storage.make_dir("d/snapshot");
@@ -91,7 +93,7 @@ public:
     snapshot::DataDir dir;
     StateLog log;
     LogPoint end;  // the last entry written
-    Replica replica = single_voter_replica();
+    Replica replica;
     std::optional<Context> context;
     std::optional<LogReader> reader;
     std::optional<Applier> applier;

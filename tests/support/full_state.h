@@ -1,0 +1,182 @@
+// An applier whose state has every table at its default limit, and the most expensive workload for each kind of entry.
+// A unit test counts the work of its turns, and tests/bench/state.cpp measures their CPU time.
+#pragma once
+
+#include <functional>
+
+#include "base/features.h"
+#include "base/format.h"
+#include "base/random.h"
+#include "daemon/log/topic_index.h"
+#include "tests/unit/daemon/log_components.h"
+
+namespace raftd::daemon {
+
+/// Fills a state, and then proposes workloads that keep the tables full for as long as possible.
+class FullState {
+public:
+    struct Workload {
+        const char* name;
+        void (FullState::*propose)();
+    };
+    /// Returns the workloads in the order in which they must run.
+    static std::vector<Workload> workloads() {
+        return {{"batches", &FullState::propose_batches},
+                {"cursor updates", &FullState::propose_cursor_updates},
+                {"offset commits", &FullState::propose_commits},
+                {"trims", &FullState::propose_trims},
+                {"checkpoint chunks", &FullState::propose_chunks},
+                {"membership changes", &FullState::propose_membership_changes},
+                {"archive boundaries", &FullState::propose_boundaries},
+                {"single topics", &FullState::propose_single_topics},
+                {"topic lists", &FullState::propose_topic_lists},
+                {"evictions", &FullState::propose_evictions}};
+    }
+
+    FullState() {
+        State full(kLimits, LogPoint{}, feature_level_max());
+        emit_ = [&](const LoggedEntry& entry) { apply(full, entry); };
+        fill();
+        parts_.emplace(log_.end);
+        // Without a store, the applier does not encode the state at archive boundaries.
+        parts_->applier.emplace(*parts_->context, *parts_->reader, nullptr, LoadedState{std::move(full), nullptr});
+        topic_index_.emplace(*parts_->context, state(), *parts_->reader);
+        emit_ = [this](const LoggedEntry& entry) {
+            parts_->replica.propose({}, entry.header, entry.body, LogTime{log_.now_ms});
+        };
+    }
+
+    const State& state() const { return parts_->applier->state(); }
+    Context& context() { return *parts_->context; }
+    /// Runs one turn of the applier. Returns true if proposed entries remain.
+    bool turn() { return parts_->applier->turn(log_.end.index); }
+
+private:
+    static constexpr StateLimits kLimits{};
+    static constexpr uint64_t kGroupCursors = 250;  // as many as a request of 4 KiB can list
+    static constexpr uint64_t kHolds = kLimits.retention.cursors_max - kGroupCursors;
+
+    /// Returns a distinct name for each number. Comparisons are slow, because the names differ only at the end.
+    static std::string name_of(uint64_t number, size_t bytes) {
+        return fmt::format("{}{:08x}", std::string(bytes - 8, 'x'), static_cast<uint32_t>(number * 2654435761u));
+    }
+    uint64_t last_index() const { return raw(log_.end.index); }
+
+    void fill() {
+        while (last_index() < kLimits.archive.marks_max - 10) emit_(log_.large_record(64u << 20));
+        while (topics_.size() < kLimits.topics.topics_max)
+            create_topics(std::min<uint64_t>(kTopicsPerCommandMax, kLimits.topics.topics_max - topics_.size()));
+        for (uint64_t i = 0; i < kLimits.evicted_max; ++i) {
+            emit_(log_.open_producer(std::to_string(i)));
+            const uint64_t id = last_index();
+            emit_(log_.batch(id, 1, 1));
+            emit_(log_.close_producer(id, 1));
+        }
+        for (uint64_t i = 0; i < kLimits.producers_max; ++i) {
+            emit_(log_.open_producer(name_of(i, kProducerNameBytesMax)));
+            producers_.push_back({last_index(), 0});
+        }
+        commit_offsets(1);
+        // Every trim has to examine all of these holds, because each exceeds its limit.
+        for (uint64_t i = 0; i < kHolds; ++i)
+            emit_(log_.set_cursor(name_of(i, kCursorNameBytesMax), 100 + random_.below(10'000), true, 1));
+        const uint64_t complete = kLimits.retention.checkpoints_max;
+        for (uint64_t i = 0; i < complete + kLimits.retention.uploads_max; ++i)
+            emit_(log_.put_checkpoint(20'000 + i, i < complete ? 1 : 1u << 30, 0, 1));
+        append_batches(kLimits.results_total_max);
+    }
+    void create_topics(uint64_t count) {
+        pb::Request request;
+        const uint64_t name_bytes = kLimits.topics.name_bytes_max / kLimits.topics.topics_max;
+        for (uint64_t i = 0; i < count; ++i) {
+            request.mutable_create_topics()->add_names(name_of(++created_, name_bytes));
+            topics_.push_back({make_topic_id(log_.end.index + 1, i)});
+        }
+        emit_(log_.add_request(request));
+    }
+    void delete_topics(uint64_t count) {
+        pb::Request request;
+        for (; count > 0; --count) {
+            std::swap(topics_[random_.below(topics_.size())], topics_.back());
+            pb::TopicInfo& topic = *request.mutable_delete_topics()->add_topics();
+            topic.set_id(topics_.back().id);
+            topic.set_name(name_of(0, kLimits.topics.name_bytes_max / kLimits.topics.topics_max));
+            topics_.pop_back();
+        }
+        emit_(log_.add_request(request));
+    }
+    void commit_offsets(uint64_t position) {
+        pb::Request request;
+        pb::CommitOffsets& commit = *request.mutable_commit_offsets();
+        commit.set_name("kafka/group");
+        commit.set_producer(producers_.front().id);
+        commit.set_epoch(1);
+        for (uint64_t i = 0; i < kGroupCursors; ++i) {
+            pb::CommitOffsets::Cursor& cursor = *commit.add_cursors();
+            cursor.set_topic(topics_[i * (topics_.size() / kGroupCursors)].id);
+            cursor.set_lsn(position);
+        }
+        emit_(log_.add_request(request));
+    }
+    void append_batches(uint64_t count) {
+        for (; count > 0; --count) {
+            snapshot::TopicRecord& topic = topics_[random_.below(topics_.size())];
+            Writer& producer = producers_[random_.below(producers_.size())];
+            EntryHeader draft{};
+            draft.record_count = draft.producer_epoch = 1;
+            draft.producer = producer.id;
+            draft.sequence = ++producer.sequence;
+            draft.topic = topic.id;
+            draft.position = topic.next_position++;
+            emit_(log_.add(EntryKind::batch, {}, draft));
+        }
+    }
+
+    void propose_batches() { append_batches(kLimits.results_total_max / 4); }
+    void propose_cursor_updates() {
+        for (uint64_t i = 0; i < kHolds; ++i) emit_(log_.advance_cursor(name_of(i, kCursorNameBytesMax), 100));
+    }
+    void propose_commits() {
+        for (uint64_t position = 2; position < 200; ++position) commit_offsets(position);
+    }
+    void propose_trims() {
+        for (uint64_t lsn = 2; lsn < 6; ++lsn) emit_(log_.trim(lsn));
+    }
+    void propose_chunks() {
+        for (uint64_t i = 0; i < 32; ++i) emit_(log_.put_checkpoint(30'000, 1u << 30, i << 20, 1u << 20));
+    }
+    void propose_membership_changes() {
+        for (uint64_t id = 10; id < 2000; ++id) emit_(log_.change_members({1, 2, 3, 4, 5, 6, 7, 8, id}));
+    }
+    void propose_boundaries() {
+        for (int i = 0; i < 2000; ++i) emit_(log_.records(1)), emit_(log_.take_snapshot());
+    }
+    void propose_single_topics() {
+        for (int i = 0; i < 30'000; ++i) delete_topics(1), create_topics(1);
+    }
+    void propose_topic_lists() {
+        for (int i = 0; i < 30; ++i) delete_topics(kTopicsPerCommandMax), create_topics(kTopicsPerCommandMax);
+    }
+    void propose_evictions() {
+        while (producers_.size() >= kEvictionsPerCommandMax) {
+            std::vector<uint64_t> victims;
+            for (; victims.size() < kEvictionsPerCommandMax; producers_.pop_back())
+                victims.push_back(producers_.back().id);
+            emit_(log_.open_producer({}, victims));
+        }
+    }
+
+    struct Writer {
+        uint64_t id, sequence;
+    };
+    Random random_{1};
+    StateLog log_;
+    std::function<void(const LoggedEntry&)> emit_;
+    std::vector<snapshot::TopicRecord> topics_;
+    std::vector<Writer> producers_;
+    uint64_t created_ = 0;
+    std::optional<LogComponents> parts_;
+    std::optional<TopicIndex> topic_index_;
+};
+
+}  // namespace raftd::daemon
