@@ -206,6 +206,23 @@ void randomize_disks(Knobs& knobs, Profile profile, uint64_t seed) {
                          (5 + cluster.disk_free_min) * cluster.segment_bytes;
 }
 
+/// Chooses limits that make the state merge archive marks and spread a few entries over several turns. Merged marks
+/// would need larger disks than those of the profile `bounded`.
+void randomize_state_limits(Knobs& knobs, Profile profile, uint64_t seed) {
+    Random random(seed ^ 0x3a2c5);
+    if (random.chance(0.2)) knobs.cluster.turn_work_max = random.between(1, 200);
+    if (random.chance(0.4) && profile != Profile::bounded)
+        knobs.cluster.state.archive.marks_max = random.between(7, 12);
+}
+
+/// Calls `number` with the name and the value of each limit on archives and turns.
+void describe_state_limits(const ClusterOptions& cluster, const auto& number) {
+    number("archive_bytes", static_cast<double>(cluster.state.archive.bytes));
+    number("archive_entries", static_cast<double>(cluster.state.archive.entries));
+    number("marks_max", static_cast<double>(cluster.state.archive.marks_max));
+    number("turn_work_max", static_cast<double>(cluster.turn_work_max));
+}
+
 /// Calls `number` with the name and the value of each network fault parameter.
 void describe_network(const NetModel& net, const auto& number) {
     number("delay_ms", static_cast<double>(net.delay_spread.ns) / 1e6);
@@ -275,6 +292,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     randomize_segment_growth(knobs, seed);
     randomize_disks(knobs, profile, seed);
     randomize_topics(knobs, profile, seed);
+    randomize_state_limits(knobs, profile, seed);
     return knobs;
 }
 
@@ -297,8 +315,7 @@ std::string Knobs::text() const {
     number("one_name", shared_names);
     if (cluster.state.results_each_max < 128)
         number("answers_each_max", static_cast<double>(cluster.state.results_each_max));
-    number("archive_bytes", static_cast<double>(cluster.state.archive.bytes));
-    number("archive_entries", static_cast<double>(cluster.state.archive.entries));
+    describe_state_limits(cluster, number);
     number("wal_keep_bytes", static_cast<double>(cluster.wal_keep_bytes));
     flag("archives_first", cluster.archives_first);
     if (few_producers) number("producers_max", static_cast<double>(cluster.state.producers_max));

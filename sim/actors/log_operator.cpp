@@ -109,6 +109,8 @@ void LogOperator::choose_operation(const pb::RetentionInfo& retention) {
         }
         case 3:
             request.mutable_change_retention()->set_records(random_.chance(0.4) ? 0 : random_.between(20, 400));
+            request.mutable_change_retention()->set_bytes(
+                random_.chance(0.5) ? 0 : random_.below(retention.kept_bytes() + 1));
             return send(Phase::policy, std::move(request));
         case 4:
         case 5:

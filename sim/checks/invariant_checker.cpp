@@ -159,6 +159,7 @@ void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
     if (core.commit() != member.commit) track_commit(number, member, node, core.commit(), previous_leader_term);
     if (node.state().applied() != member.applied) {
         member.applied = node.state().applied();
+        check_size_limit(number, node.state());
         // Sampling by chain value makes all members choose the same indexes.
         if (node.state().point().chain % kStateCheckInterval == 0) check_state(number, node.state());
     }
@@ -172,6 +173,26 @@ void InvariantChecker::check_state(uint32_t number, const daemon::State& state) 
     if (at->second.digest != digest)
         fail(number, "its state at entry {} differs from the state of n{}", state.applied(), at->second.member);
     if (!is_new && at->second.member != number) coverage_.hit(CoveragePoint::states_compared);
+}
+
+/// Checks what the policy's size limit would keep, or a pseudorandom limit if the policy has none. Apart from
+/// checkpoints, the excess may be one archive or a fixed fraction of the largest size that the log has had.
+void InvariantChecker::check_size_limit(uint32_t number, const daemon::State& state) {
+    const daemon::ArchiveBounds& archives = state.archives();
+    const uint64_t total = archives.bytes_total(), start = archives.marks().front().bytes_before;
+    retained_bytes_max_ = std::max(retained_bytes_max_, total - std::min(total, trimmed_bytes_));
+    trimmed_bytes_ = std::max(trimmed_bytes_, start);
+    const daemon::RetentionState& retention = state.retention();
+    const uint64_t limit =
+        retention.policy().bytes != 0 ? retention.policy().bytes : 1 + state.point().chain % (total - start + 1);
+    const uint64_t kept = total - retention.size_limit_mark(archives, limit).bytes_before;
+    const daemon::ArchiveLimits& limits = state.limits().archive;
+    const uint64_t parts = std::max<uint64_t>((limits.marks_max - limits.marks_max / 64 - 3) / 2, 1);
+    uint64_t excess_max = std::max(limits.bytes + entry_bytes_max_, retained_bytes_max_ / parts);
+    for (const auto& [id, checkpoint] : retention.checkpoints()) excess_max += checkpoint.received;
+    if (kept < std::min(limit, total - start) || kept > limit + excess_max)
+        fail(number, "a size limit of {} bytes keeps {} bytes, but the excess must be between 0 and {} bytes", limit,
+             kept, excess_max);
 }
 
 void InvariantChecker::check_archives(uint32_t number, const std::vector<snapshot::ArchiveInfo>& archives) {
@@ -218,7 +239,11 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
     for (uint64_t at = keep + 1; at <= last; ++at) {
         std::optional<LogPoint> point = at == last ? end : node.log_at(Index{at});
         if (!point) fail(number, "a new entry is not in memory");
-        if (topics && !find_version(at, point->chain)) topics->on_created(node.log_entry(Index{at}).view());
+        if (!find_version(at, point->chain)) {
+            const Slice entry = node.log_entry(Index{at});
+            entry_bytes_max_ = std::max<uint64_t>(entry_bytes_max_, entry.size());
+            if (topics) topics->on_created(entry.view());
+        }
         record_entry(number, *point, member.chains.back());
         member.chains.push_back(point->chain);
     }

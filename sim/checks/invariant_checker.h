@@ -11,6 +11,7 @@
 // - Reads: a leader confirms a follower's read only with responses to messages sent after the read arrived.
 // - Stale disks: a member that runs on an old disk image never votes or acknowledges entries.
 // - State: members with the same applied index have the same replicated state.
+// - Retention: a size limit keeps at least its amount, and not much more (P7).
 // - Configurations: see sim/checks/config_checker.h. Only a committed configuration can make a member
 //   consider itself removed.
 // - Topics: see sim/checks/topic_checker.h.
@@ -149,6 +150,7 @@ private:
     const EntryVersion* find_version(uint64_t index, uint64_t chain) const;
     void track_log(uint32_t number, Member& member, const daemon::Node& node, const LogPoint& end);
     void record_entry(uint32_t number, const LogPoint& point, uint64_t chain_before);
+    void check_size_limit(uint32_t number, const daemon::State& state);
     void check_new_leader(uint32_t number, const Member& member);
     void track_commit(uint32_t number, Member& member, const daemon::Node& node, Index commit,
                       Term previous_leader_term);
@@ -180,6 +182,8 @@ private:
     ReadIndexChecker reads_;
     Lsn lsn_end_{1}, first_lsn_{1};
     Term term_max_{};
+    uint64_t entry_bytes_max_ = 8u << 10;                  // initially a bound for the entries of a restored backup
+    uint64_t trimmed_bytes_ = 0, retained_bytes_max_ = 0;  // the size of the log before and after the first mark
     struct StateDigest {
         uint64_t digest;
         uint32_t member;  // the first member that reached this index
