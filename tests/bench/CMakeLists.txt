@@ -22,3 +22,7 @@ target_link_libraries(bench_reads PRIVATE raftd_client_asio raftd_long_log)
 # Measures the archiving throughput of one thread.
 add_executable(bench_archive EXCLUDE_FROM_ALL archive.cpp)
 target_link_libraries(bench_archive PRIVATE raftd_snapshot raftd_asio)
+
+# Measures the applier's turns and the encoding of the state, with every table at its limit.
+add_executable(bench_state EXCLUDE_FROM_ALL state.cpp)
+target_link_libraries(bench_state PRIVATE raftd_daemon raftd_sim GTest::gtest fmt::fmt)
