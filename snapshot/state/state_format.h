@@ -94,8 +94,9 @@ static_assert(sizeof(EvictedProducerRecord) == 72);
 /// The LSN, timestamp and cumulative byte counts at the start of an archive.
 struct ArchiveMarkRecord {
     uint64_t lsn_first, timestamp_ms, bytes_before, record_bytes_before;
+    uint64_t merged_early = 0;  // see daemon/state/archive_bounds.h; not stored if it is 0
 };
-static_assert(sizeof(ArchiveMarkRecord) == 32);
+static_assert(sizeof(ArchiveMarkRecord) == 40);
 
 /// Identifies a change of a cursor or of the policy by the precondition of its request. The serial is UINT64_MAX if
 /// there was none. Both fields are 0 for a change below feature level 3. Each precondition is issued once, and a change
