@@ -12,7 +12,7 @@
 
 namespace raftd::daemon {
 
-/// From this level on, close marks are merged, and all entries count toward size limits
+/// From this level on, close marks are merged, and size limits also apply to entries other than records
 /// (docs/decisions/0034-size-limits.md).
 inline constexpr uint32_t kLogSizeFeatureLevel = 3;
 

@@ -94,11 +94,11 @@ bool RetentionState::is_hold_exceeded(const Cursor& cursor, const ArchiveBounds&
 uint64_t RetentionState::counted_bytes(const ArchiveMark& mark, const ArchiveBounds& archives) const {
     const uint64_t record_bytes = archives.record_bytes_total() - mark.record_bytes_before;
     if (feature_level_ < kLogSizeFeatureLevel) return record_bytes;
-    uint64_t bytes = archives.bytes_total() - mark.bytes_before;
+    uint64_t other_bytes = archives.bytes_total() - mark.bytes_before - record_bytes;
     // Only the position of a checkpoint's last chunk is known. Assume that all chunks follow the mark if that one does.
     for (const auto& [id, checkpoint] : checkpoints_)
-        if (checkpoint.touched_bytes >= mark.bytes_before) bytes -= std::min(bytes, checkpoint.received);
-    return std::max(bytes, record_bytes);
+        if (checkpoint.touched_bytes >= mark.bytes_before) other_bytes -= std::min(other_bytes, checkpoint.received);
+    return std::max(other_bytes, record_bytes);
 }
 
 const ArchiveMark& RetentionState::size_limit_mark(const ArchiveBounds& archives, uint64_t bytes) const {

@@ -157,9 +157,9 @@ public:
     uint64_t checkpoint_id_of(const pb::CheckpointChunk& chunk) const;
     /// Returns the complete checkpoint with the highest LSN, or nullptr if there is none.
     const Checkpoint* latest_checkpoint() const;
-    /// Returns the size of the log from `mark` on, as the size limits of the policy and of holds count it. From
-    /// kLogSizeFeatureLevel on, everything counts except the data of the current checkpoints and uploads. Below that
-    /// level, only record batches count.
+    /// Returns the size of the log from `mark` on, as the size limits of the policy and of holds count it. This is the
+    /// size of the record batches or, from kLogSizeFeatureLevel on, the size of all other entries if that is larger.
+    /// The data of the current checkpoints and uploads never counts.
     uint64_t counted_bytes(const ArchiveMark& mark, const ArchiveBounds& archives) const;
     /// Returns the mark at which a size limit of `bytes` lets the log start. That mark has at least `bytes` counted
     /// bytes and the next mark has fewer. Returns the first mark if the log is smaller than the limit.

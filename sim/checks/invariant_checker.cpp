@@ -175,8 +175,9 @@ void InvariantChecker::check_state(uint32_t number, const daemon::State& state) 
     if (!is_new && at->second.member != number) coverage_.hit(CoveragePoint::states_compared);
 }
 
-/// Checks what the policy's size limit would keep, or a pseudorandom limit if the policy has none. Apart from
-/// checkpoints, the excess may be one archive or a fixed fraction of the largest size that the log has had.
+/// Checks what the policy's size limit would keep, or a pseudorandom limit if the policy has none. The limit
+/// applies to the records and to the other entries separately. Apart from checkpoints, the excess may be one archive or
+/// a fixed fraction of the largest size that the log has had.
 void InvariantChecker::check_size_limit(uint32_t number, const daemon::State& state) {
     const daemon::ArchiveBounds& archives = state.archives();
     const uint64_t total = archives.bytes_total(), start = archives.marks().front().bytes_before;
@@ -185,12 +186,14 @@ void InvariantChecker::check_size_limit(uint32_t number, const daemon::State& st
     const daemon::RetentionState& retention = state.retention();
     const uint64_t limit =
         retention.policy().bytes != 0 ? retention.policy().bytes : 1 + state.point().chain % (total - start + 1);
-    const uint64_t kept = total - retention.size_limit_mark(archives, limit).bytes_before;
+    const daemon::ArchiveMark& mark = retention.size_limit_mark(archives, limit);
+    const uint64_t kept_records = archives.record_bytes_total() - mark.record_bytes_before;
+    const uint64_t kept = std::max(kept_records, total - mark.bytes_before - kept_records);
     const daemon::ArchiveLimits& limits = state.limits().archive;
     const uint64_t parts = std::max<uint64_t>((limits.marks_max - limits.marks_max / 64 - 3) / 2, 1);
     uint64_t excess_max = std::max(limits.bytes + entry_bytes_max_, retained_bytes_max_ / parts);
     for (const auto& [id, checkpoint] : retention.checkpoints()) excess_max += checkpoint.received;
-    if (kept < std::min(limit, total - start) || kept > limit + excess_max)
+    if ((kept < limit && mark.bytes_before != start) || kept > limit + excess_max)
         fail(number, "a size limit of {} bytes keeps {} bytes, but the excess must be between 0 and {} bytes", limit,
              kept, excess_max);
 }

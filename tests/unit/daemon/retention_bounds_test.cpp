@@ -172,6 +172,18 @@ TEST(OtherEntries, CannotGrowTheLogBeyondALimit) {
         }
 }
 
+// Otherwise raising the feature level would delete records from every log that has a consumer.
+TEST(OtherEntries, ConsumerDoesNotDisplaceRecords) {
+    TrimmedLog small(kSmallArchives, 3, {.bytes = 20'000});
+    const uint64_t batch_bytes = kEntryHeaderBytes + 64;  // about the size of a cursor update
+    for (int i = 0; i < 1000; ++i) {
+        small.add(small.log.records(1, 64));
+        small.add(small.log.advance_cursor("reader", raw(small.log.end.lsn_next)));
+    }
+    EXPECT_GT(small.state.first_lsn(), Lsn{1});
+    EXPECT_GE(small.log.end.lsn_next - small.state.first_lsn(), 20'000 / (batch_bytes + 8));
+}
+
 TEST(OtherEntries, CurrentCheckpointDoesNotDisplaceRecords) {
     TrimmedLog small(kSmallArchives, 3, {.bytes = 5000});
     small.add(small.log.records(2));

@@ -283,12 +283,13 @@ struct BatchModel {
     /// Returns the lowest LSN that `policy` must keep. `slack` is the number of extra bytes of records that the
     /// byte limit may keep.
     uint64_t trim_bound(const RetentionPolicy& policy, uint64_t end, uint64_t now_ms, uint64_t slack = 0) const {
-        uint64_t bound = policy.records != 0 && end > policy.records ? end - policy.records : 1, newer = 0;
+        uint64_t bound = policy.records != 0 && end > policy.records ? end - policy.records : 1;
+        uint64_t record_bytes = 0, other_bytes = 0;
         for (auto batch = batches.rbegin(); batch != batches.rend() && policy.bytes != 0; ++batch) {
             const auto& checkpoints = state.retention().checkpoints();
-            if (slack == 0 || batch->records != 0) newer += batch->bytes;
-            if (slack == 0 && checkpoints.contains(batch->index)) newer -= checkpoints.at(batch->index).received;
-            if (newer >= policy.bytes + slack) {
+            (batch->records != 0 ? record_bytes : other_bytes) += batch->bytes;
+            if (checkpoints.contains(batch->index)) other_bytes -= checkpoints.at(batch->index).received;
+            if (record_bytes >= policy.bytes + slack || (slack == 0 && other_bytes >= policy.bytes)) {
                 bound = std::max(bound, batch->lsn);
                 break;
             }
