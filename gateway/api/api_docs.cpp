@@ -187,7 +187,7 @@ cursor back or fence a producer's newer user. The `precondition` parameter preve
    its code is `superseded`, another client has made a change in the meantime, and continuing would overwrite it.
 
 A compare-and-set that is repeated with the same value succeeds again if it made the cursor's latest change. If an
-earlier attempt got no response, `condition_failed` can also mean that the attempt succeeded and the cursor has moved on.
+earlier attempt got no response, `condition_failed` can also mean that it succeeded and the cursor has moved on.
 
 The Python and C++ clients do this automatically.
 
