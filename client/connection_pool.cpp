@@ -24,7 +24,7 @@ ClusterId decode_cluster_id(const pb::Id128& id) { return {id.high(), id.low()};
 bool is_stale(const pb::Status& status) {
     if (status.leader() == 0) return true;
     const auto stops_replication = [](const std::string& alarm) {
-        const std::string_view name = std::string_view(alarm).substr(0, alarm.find(' '));
+        const std::string_view name = split_alarm(alarm).name;
         return name == alarm_name(AlarmKind::disk_full) || name == alarm_name(AlarmKind::disk_stalled);
     };
     return status.leader() != status.node_id() &&
