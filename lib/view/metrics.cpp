@@ -153,9 +153,7 @@ public:
 
 private:
     void add_counter(const std::string& key, std::string name, std::string help);
-    Labels member_labels(const MemberView& member) const {
-        return {{"cluster", escape_unprintable(view_.name)}, {"member", escape_unprintable(member.name)}};
-    }
+    Labels member_labels(const MemberView& member) const { return {{"cluster", view_.name}, {"member", member.name}}; }
 
     const ClusterView& view_;
     std::vector<const MemberView*> members_;
@@ -167,7 +165,7 @@ void MetricsBuilder::add_build_info() {
     for (const MemberView* member : members_) {
         if (!member->status) continue;
         Labels labels = member_labels(*member);
-        labels.emplace_back("version", escape_unprintable(member->status->version()));
+        labels.emplace_back("version", member->status->version());
         family.samples.push_back({std::move(labels), 1});
     }
     families_.push_back(std::move(family));
@@ -182,8 +180,8 @@ void MetricsBuilder::add_alarms() {
         const auto count_alarm = [&](const std::string& alarm) {
             const AlarmParts parts = split_alarm(alarm);
             Labels labels = member_labels(*member);
-            labels.emplace_back("name", escape_unprintable(parts.name));
-            if (is_limit_alarm(alarm)) labels.emplace_back("limit", escape_unprintable(parts.detail));
+            labels.emplace_back("name", std::string(parts.name));
+            if (is_limit_alarm(alarm)) labels.emplace_back("limit", std::string(parts.detail));
             ++counts[labels];
         };
         if (member->status) std::ranges::for_each(member->status->alarms(), count_alarm);
@@ -200,7 +198,7 @@ void MetricsBuilder::add_per_limit(std::string name, std::string help, uint64_t 
         if (!member->status) continue;
         for (const pb::LimitStatus& limit : member->status->limits()) {
             Labels labels = member_labels(*member);
-            labels.emplace_back("limit", escape_unprintable(limit.name()));
+            labels.emplace_back("limit", limit.name());
             family.samples.push_back({std::move(labels), to_double((limit.*value)())});
         }
     }
@@ -212,7 +210,7 @@ void MetricsBuilder::add_per_cursor(std::string name, std::string help,
     MetricFamily family{std::move(name), std::move(help), false, {}};
     for (const MemberView* member : members_) {
         if (!member->status) continue;
-        std::set<Labels> seen;  // two names can have the same escaped form, and a series must be unique
+        std::set<Labels> seen;  // if two names have the same escaped form, every family reports the same cursor
         for (const pb::CursorInfo& cursor : member->status->slowest_cursors()) {
             Labels labels = member_labels(*member);
             labels.emplace_back("cursor", escape_unprintable(cursor.name()));
