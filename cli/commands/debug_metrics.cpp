@@ -43,7 +43,7 @@ void add_debug_metrics(Command& debug) {
                               .summary = "print the members' metrics in Prometheus format",
                               .examples = "raftctl debug metrics\nraftctl debug metrics n1 --cluster demo"});
     command.add_string("NODE", command.set_handler(debug_metrics).node,
-                       "report only the availability of the other members");
+                       "member name; for the others, print only their availability; default: all");
 }
 
 }  // namespace raftd::cli
