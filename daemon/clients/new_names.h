@@ -1,5 +1,5 @@
-// The rules for names that do not exist yet. A name is part of a URL's path, and HTTP clients and proxies normalize
-// paths, so a request for `a/../b` or `/b` can reach `b`.
+// The rules for the names of new topics and cursors. Such a name is part of a URL's path, and HTTP clients and proxies
+// normalize paths, so a request for `a/../b` or `/b` can reach `b`.
 //
 // Only the leader applies these rules, before it proposes a command. The replicated state still accepts such names,
 // because earlier versions could create them.

@@ -17,9 +17,9 @@ struct RestoredState final : Store {
         const std::function<void(std::string_view key, std::string_view value)>& visit) const override;
 };
 
-/// Returns the backup's state with the membership of `plan` and without a retention policy, rolled back to the plan's
-/// restore point if there is one. `archives` are the archives that the new cluster starts with. Errors: damaged,
-/// too_new, io.
+/// Returns the backup's state with the membership of `plan`, rolled back to the plan's restore point if there is one.
+/// Turns the retention policy off unless `plan.keeps_policy` is set. `archives` are the archives that the new cluster
+/// starts with. Errors: damaged, too_new, io.
 Result<RestoredState> build_restored_state(const BackupReader& backup, const RestorePlan& plan,
                                            const std::vector<ArchiveInfo>& archives);
 /// Returns the LSN of the oldest record in the backup that has not been trimmed.
