@@ -233,8 +233,8 @@ bool RetentionRequests::has_made_last_change(const pb::Request& request) const {
     if (precondition_of(request).serial == 0) return false;
     const ChangeId last = state_.retention().cursor_changed_by(params.topic(), params.name());
     if (last != ChangeId{}) return last == precondition_of(request);
-    // The change was made below kChangeIdFeatureLevel. If this leader does not remember it, only an advance gets the
-    // benefit of the doubt, because a consumer loop would otherwise stop at a leader change.
+    // The change was made below kChangeIdFeatureLevel. If this leader does not remember the change, only an advance
+    // counts as a retry, because a consumer loop would otherwise stop at a leader change.
     return pending_.is_latest_change(request, subject_of(params)).value_or(params.op() == pb::CursorChange::ADVANCE);
 }
 
