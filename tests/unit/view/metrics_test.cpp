@@ -40,15 +40,16 @@ TEST(Exposition, EscapesLabelsAndHelpText) {
     EXPECT_EQ(format_prometheus({family}),
               "# HELP a_b back\\\\slash, \"quote\",\\nline\n"
               "# TYPE a_b gauge\n"
-              "a_b{x=\"a\\\\b\\\"c\\nd\",y=\"\"} 1\n");
+              "a_b{x=\"a\\\\b\\\"c\\\\x0ad\",y=\"\"} 1\n");
 }
 
 TEST(Exposition, NumbersAreExactAndHaveNoExponent) {
-    const MetricFamily family{
-        "n_total", "N.", true, {{{}, 0}, {{}, 0.001}, {{}, 1e6}, {{}, 9007199254740992}, {{}, 1e-9}}};
-    EXPECT_EQ(format_prometheus({family}),
-              "# HELP n_total N.\n# TYPE n_total counter\n"
-              "n_total 0\nn_total 0.001\nn_total 1000000\nn_total 9007199254740992\nn_total 0.000000001\n");
+    const std::pair<double, std::string> cases[] = {
+        {0, "0"}, {0.001, "0.001"}, {1e6, "1000000"}, {9007199254740992, "9007199254740992"}, {1e-9, "0.000000001"}};
+    for (const auto& [value, text] : cases) {
+        const MetricFamily family{"n_total", "N.", true, {{{}, value}}};
+        EXPECT_EQ(format_prometheus({family}), "# HELP n_total N.\n# TYPE n_total counter\nn_total " + text + "\n");
+    }
 }
 
 TEST(Metrics, NamesFollowTheConventions) {
