@@ -351,7 +351,7 @@ class Topics(OneMember):
             until(lambda: sys._current_frames()[main].f_code.co_name == "readinto", "the tail reads its socket")
             signal.pthread_kill(main, signal.SIGUSR1)
 
-        self.addCleanup(signal.signal, signal.SIGUSR1, signal.SIG_DFL)
+        self.addCleanup(signal.signal, signal.SIGUSR1, signal.SIG_IGN)  # a late signal must not kill the process
         for installed in (handler, functools.partial(handler)):
             signal.signal(signal.SIGUSR1, installed)
             records = self.log().tail("end", follow=True, timeout=10)

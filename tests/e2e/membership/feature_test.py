@@ -15,7 +15,7 @@ from cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, until
 
 NEWER = BUILD / "newer"
 TOO_NEW = 24
-NEXT = 3  # must match tests/CMakeLists.txt
+NEXT = 4  # must match tests/CMakeLists.txt
 
 
 class Mixed(Cluster):
