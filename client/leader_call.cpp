@@ -187,7 +187,9 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
                             "upgrade all members, then run raftctl feature raise");
         // The leader stepped down with the request in its log, so the request may still take effect.
         if (failure->code == Errc::unknown) record_lost_attempt();
-        if (failure->code == Errc::unavailable || failure->code == Errc::unknown)
+        // Waiting does not free a cursor slot, but a lost attempt may still create the cursor.
+        const bool is_final = failure->reason == Reason::cursor_limit && !is_in_doubt_;
+        if ((failure->code == Errc::unavailable && !is_final) || failure->code == Errc::unknown)
             return redirect(link, NodeId{wire_error.leader()}, std::move(*failure), now);
     }
     // Every member can list the membership, but only the leader's list is authoritative.

@@ -99,8 +99,9 @@ Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) c
                                "run raftctl checkpoint put again");
         case Rejection::no_topic: return deleted_topic_error({});
         case Rejection::full:
-            return error(Errc::unavailable,
-                         fmt::format("all {} cursor slots are in use", state_.limits().retention.cursors_max),
+            return error(Errc::unavailable, Reason::cursor_limit,
+                         fmt::format("all cursor slots are in use: the cluster has {} cursors",
+                                     state_.retention().cursor_count()),
                          "raftctl cursor delete NAME");
         case Rejection::held:
             return error(Errc::denied, "cursor " + cursor.name + " has a hold, so only an admin may change it");

@@ -276,6 +276,9 @@ class FullCursorTable(unittest.TestCase):
             site.curl("/v1/cursors/k[1-9899]?lsn=1", *put, "--parallel", "--parallel-max", "8")
             self.assertEqual(len(cluster.run("cursor", "list", "-o", "jsonl").stdout.splitlines()), 9900)
             self.assertEqual(site.curl("/v1/cursors/c?topic=t&position=2", *put)[0], 204)
+            status, body = site.curl("/v1/cursors/new?lsn=1", *put)
+            self.assertEqual(status, 503)
+            self.assertIn("all cursor slots are in use: the cluster has 9900 cursors", body)
 
 
 if __name__ == "__main__":
