@@ -351,8 +351,8 @@ std::string format_survivor(const RestoreSource& member) {
 
 /// What the operator must do before the new cluster can safely delete records again.
 struct SuspendedRetention {
-    std::string resume_command;                     // empty if there was no policy
-    std::map<std::string, uint64_t> dropped_holds;  // LSNs by cursor name
+    std::string resume_command;  // empty if there was no policy
+    std::map<std::string, snapshot::CursorRecord> dropped_holds;
 };
 
 /// Returns the command that sets `policy`, or an empty string if the policy has no limit.
@@ -369,7 +369,11 @@ std::string format_retention_command(const snapshot::RetentionRecord& policy) {
 
 Json add_retention_json(Json json, const SuspendedRetention& retention) {
     Json holds = Json::array();
-    for (const auto& [name, lsn] : retention.dropped_holds) holds.add(Json::object().add("name", name).add("lsn", lsn));
+    for (const auto& [name, hold] : retention.dropped_holds)
+        holds.add(Json::object()
+                      .add("name", name)
+                      .add("lsn", hold.lsn)
+                      .add("hold_max_bytes", null_if_empty(hold.hold_bytes_max)));
     return json.add("resume_retention", null_if_empty(retention.resume_command)).add("dropped_holds", holds);
 }
 
@@ -383,9 +387,11 @@ void warn_about_retention(const Context& context, const SuspendedRetention& rete
     constexpr size_t kNamesMax = 10;
     std::string names;
     size_t count = 0;
-    for (const auto& [name, lsn] : retention.dropped_holds)
+    for (const auto& [name, hold] : retention.dropped_holds)
         if (++count <= kNamesMax)
-            names += fmt::format("{}{} (LSN {})", count == 1 ? "" : ", ", escape_unprintable(name), lsn);
+            names += fmt::format(
+                "{}{} (LSN {}{})", count == 1 ? "" : ", ", escape_unprintable(name), hold.lsn,
+                hold.hold_bytes_max == 0 ? "" : " with --hold-max " + conf::format_bytes(hold.hold_bytes_max));
     if (count > kNamesMax) names += fmt::format(" and {} more", count - kNamesMax);
     if (count != 0)
         print_note(context, fmt::format("warning: the new cluster lacks {}: {}. Before you delete records, protect "
@@ -420,7 +426,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
         TRY_VOID(truncate_source(files, source, *upto));
         TRY(truncated, read_source_retention(files, source));
         for (const auto& [name, hold] : retention.holds)
-            if (!truncated.holds.contains(name)) suspended.dropped_holds.emplace(name, hold.lsn);
+            if (!truncated.holds.contains(name)) suspended.dropped_holds.emplace(name, hold);
         retention = std::move(truncated);
     }
     const uint64_t last = raw(source.last.lsn_next) - 1;

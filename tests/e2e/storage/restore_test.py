@@ -55,7 +55,7 @@ class Retention(unittest.TestCase):
             planned = document(cluster, *command, "--dry-run")
             notes = cluster.run(*command).stderr
             self.start_without_policy(cluster, cluster.work / "new", 1, 90)
-            self.assertEqual(planned["dropped_holds"], [{"name": "billing", "lsn": 1}])
+            self.assertEqual(planned["dropped_holds"], [{"name": "billing", "lsn": 1, "hold_max_bytes": None}])
             self.assertIn("billing (LSN 1)", notes)
             self.assertIn(planned["resume_retention"] + "\n", notes)
             resumed = document(cluster, *shlex.split(planned["resume_retention"])[1:], "--yes")
