@@ -92,11 +92,13 @@ groups:
           summary: "The consumer {{ $labels.cursor }} of {{ $labels.cluster }} is {{ $value }} records behind"
           description: "Run `raftctl cursor list` repeatedly to see whether the consumer is catching up."
       - alert: RaftdConsumerTrimmed
-        expr: max by (cluster, cursor) (raftd_cursor_trimmed) == 1
+        expr: max by (cluster, cursor, topic) (raftd_cursor_trimmed) == 1
         labels: {severity: critical}
         annotations:
           summary: "Records of {{ $labels.cluster }} were trimmed before {{ $labels.cursor }} processed them"
-          description: "Move the cursor with `raftctl cursor set`. Use `--hold` to protect records in the future."
+          description: >-
+            Move the cursor with `raftctl cursor set{{ with $labels.topic }} --topic {{ . }}{{ end }}`. A cursor of the
+            entire log with `--hold` protects records in the future.
       - alert: RaftdSlowDisk
         expr: max by (cluster, member) (raftd_sync_p99_seconds) > 0.1  # assumes an election_timeout of 1 s
         for: 5m
