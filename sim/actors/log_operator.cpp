@@ -55,7 +55,8 @@ void LogOperator::send(Phase phase, pb::Request request) {
     event_->description = kPhaseNames[static_cast<size_t>(phase)];
     phase_ = phase;
     deadline_ = kernel_.now() + kLogOperatorTimeout;
-    if (request.has_trim() || request.change_retention().records() != 0) allow_trims();
+    const pb::RetentionChange& policy = request.change_retention();
+    if (request.has_trim() || policy.records() != 0 || policy.bytes() != 0) allow_trims();
     client_.send(std::move(request));
 }
 
