@@ -87,7 +87,7 @@ Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
 
 /// Returns whether the original cluster used TLS, or std::nullopt if that cannot be determined.
 std::optional<bool> source_uses_tls(const RestoreSource& source) {
-    if (source.has_log) {
+    if (!source.dir.path.empty()) {  // a member, even if the restore ends before its log
         if (const auto settings = load_member_settings(source)) return !settings->tls.folder.empty();
     } else if (source.backup_has_tls) {
         return source.backup_has_tls;

@@ -118,6 +118,14 @@ class RestorePoints(unittest.TestCase):
             self.assertEqual(document(cluster, *RECOVER, "--to", 4, "--dry-run")["last_lsn"], 2)
             self.assertIn("the last record is 5", cluster.run(*RECOVER, "--to", 6, "--dry-run", check=6).stderr)
 
+    def test_recover_within_the_archives_reports_that_tls_stays_on(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            append_singly(cluster, 2)
+            cluster.run("snapshot", "take")
+            cluster.run("stop")
+            done = raftctl("recover", "--force-new-cluster", "demo/n1/data", "--to", 1, "--yes", cwd=cluster.work)
+            self.assertIn("the original cluster used TLS, so", done.stderr)
+
 
 @long_tier
 class DerivedData(unittest.TestCase):
