@@ -28,7 +28,8 @@ constexpr AlarmInfo kAlarms[] = {
      "the member repairs the file automatically from the other members; if the alarm persists, see raftctl "
      "logs NAME",
      nullptr, true,
-     "no other member has a copy; create a new cluster from a backup with raftctl snapshot restore FILE DIR"},
+     "no other member has a copy, so only an archive's index is repaired automatically; if the corruption remains, "
+     "create a new cluster from a backup with raftctl snapshot restore FILE DIR"},
     {AlarmKind::repair_waits, "has a corrupt file and not enough disk space to repair it",
      "free up disk space; the repair resumes automatically", nullptr, true},
     {AlarmKind::snapshot, "cannot write its snapshot, so its log keeps growing",
