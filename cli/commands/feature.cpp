@@ -1,4 +1,6 @@
 // `raftctl feature` shows the feature levels that the members support and raises the cluster's level.
+#include <algorithm>
+
 #include "base/topic.h"
 #include "cli/cluster/confirm.h"
 #include "cli/framework/flags.h"
@@ -8,6 +10,8 @@
 
 namespace raftd::cli {
 namespace {
+
+constexpr uint32_t kLogSizeFeatureLevel = 3;  // see daemon/state/archive_bounds.h
 
 struct FeatureOptions {
     uint32_t to = 0;  // --to; 0 means the highest level that all members support
@@ -53,6 +57,28 @@ void warn_about_old_clients(const Context& context, const pb::Features& features
                    "level cannot be lowered again");
 }
 
+/// Returns true if the retention policy or a hold has a size limit. Returns false if a query fails.
+bool has_size_limit(const Context& context, const LocatedCluster& cluster) {
+    pb::Request policy_request, cursors_request;
+    policy_request.mutable_retention();
+    cursors_request.mutable_cursors();
+    const auto policy = query_leader(context, cluster, policy_request);
+    if (policy && policy->retained().bytes() != 0) return true;
+    const auto cursors = query_leader(context, cluster, cursors_request);
+    return cursors && std::ranges::any_of(cursors->retained().cursors(),
+                                          [](const pb::CursorInfo& cursor) { return cursor.hold_bytes_max() != 0; });
+}
+
+/// Prints a warning if raising the feature level to `target` could make an existing size limit delete records.
+void warn_about_size_limits(const Context& context, const LocatedCluster& cluster, const pb::Features& features,
+                            uint32_t target) {
+    if (features.level() < kLogSizeFeatureLevel && target >= kLogSizeFeatureLevel && has_size_limit(context, cluster))
+        print_note(context,
+                   "warning: at feature level 3, `retention set --bytes` and `cursor set --hold-max` also limit topic "
+                   "commands, cursor updates and dropped checkpoints. If these exceed a limit, the oldest records are "
+                   "deleted immediately");
+}
+
 Result<ExitCode> feature_show(const Context& context) {
     TRY(cluster, find_cluster(context));
     pb::Request request;
@@ -68,6 +94,7 @@ Result<ExitCode> feature_show(const Context& context) {
                 (member.level_max() == 0 ? "not connected" : "up to " + std::to_string(member.level_max())) + "\n";
     write_stdout(text);
     warn_about_old_clients(context, features, highest_common_level(features));
+    warn_about_size_limits(context, cluster, features, highest_common_level(features));
     if (highest_common_level(features) > features.level()) print_hint(context, "raftctl feature raise");
     return finish_output(ExitCode::success);
 }
@@ -78,10 +105,13 @@ Result<ExitCode> feature_raise(const Context& context, const FeatureOptions& opt
     pb::Request request;
     request.mutable_features();
     // If permission is denied, the error of the change itself names the required permission.
-    if (const auto before = query_features(context, cluster, request))
-        warn_about_old_clients(context, *before, options.to != 0 ? options.to : before->level_max());
-    else if (before.error().code != Errc::denied)
+    if (const auto before = query_features(context, cluster, request)) {
+        const uint32_t target = options.to != 0 ? options.to : before->level_max();
+        warn_about_old_clients(context, *before, target);
+        warn_about_size_limits(context, cluster, *before, target);
+    } else if (before.error().code != Errc::denied) {
         return before.error();
+    }
     request.mutable_raise_feature()->set_to(options.to);
     TRY(features, query_features(context, cluster, request));
     if (context.output != Output::text)

@@ -342,8 +342,13 @@ class Topics(unittest.TestCase):
             warning = "version 0.1.0 can no longer connect"
             self.assertIn(warning, cluster.run("feature", "show").stderr)
             self.assertNotIn(warning, cluster.run("feature", "raise", "--to", 1).stderr)
-            self.assertIn(warning, cluster.run("feature", "raise").stderr)
-            self.assertNotIn(warning, cluster.run("feature", "raise").stderr)
+            cluster.run("retention", "set", "--bytes", "1TiB", "--yes")
+            size_warning = "the oldest records are deleted"
+            self.assertIn(size_warning, cluster.run("feature", "show").stderr)
+            notes = cluster.run("feature", "raise").stderr
+            self.assertIn(warning, notes)
+            self.assertIn(size_warning, notes)
+            self.assertNotIn("warning", cluster.run("feature", "raise").stderr)
             self.assertEqual(append(cluster, "t", "x"), [1])
             cluster.run("snapshot", "take")
             cluster.run("restart")
