@@ -47,8 +47,11 @@ uint64_t LimitMonitor::count_active_producers() const {
 
 /// A consumer group creates the cursors of all its partitions at once, so it can be refused long before the last slot
 /// is in use.
-void LimitMonitor::on_applied(const EntryHeader&, const ApplyResult& effects) {
+void LimitMonitor::on_applied(const EntryHeader& header, const ApplyResult& effects) {
     if (!effects.retention || effects.retention->rejection != RetentionResult::Rejection::full) return;
+    // A member that restarts or catches up also applies refusals from long ago.
+    const int64_t age_ms = context_.world.clock.wall_ms() - static_cast<int64_t>(header.timestamp_ms);
+    if (age_ms > kCursorRefusalMemory.ns / 1'000'000) return;
     cursors_refused_at_ = context_.now;
     cursors_at_refusal_ = state_.retention().cursor_count();
 }
