@@ -3,7 +3,9 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "client/locate.h"
+#include "view/records.h"
 
 namespace raftd::cli {
 namespace {
@@ -107,6 +109,7 @@ std::string format_overtaken_cursors(const std::vector<client::Cursor>& cursors)
 
 Json cursor_to_brief_json(const client::Cursor& cursor) {
     Json json = Json::object().add("name", cursor.name).add("lsn", null_if_empty(raw(cursor.lsn)));
+    if (!is_utf8(cursor.name)) json.add("name_base64", view::encode_base64(as_bytes(cursor.name)));
     if (!cursor.topic.empty()) json.add("topic", cursor.topic).add("position", cursor.position);
     return json;
 }

@@ -116,7 +116,8 @@ const ObjectSchema kTopicListSchema{"TopicList",
 
 const ObjectSchema kCursorSchema{
     "Cursor",
-    {{"name", kString, R"("reader")", "The cursor's name."},
+    {{"name", kString, R"("reader")", "The cursor's name. Bytes that are not UTF-8 appear as U+FFFD."},
+     {"name_base64", kString, "", "The name in Base64, if it is not UTF-8.", kOptional},
      {"topic", kString, "", "The topic to which the cursor belongs, if any.", kOptional},
      {"position", kInteger, "", "The position of the next record to read in `topic`.", kOptional},
      {"lsn", kInteger, "1", "The LSN of the next record to read; null for the cursor of a topic.", kNullable},

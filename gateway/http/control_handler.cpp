@@ -1,6 +1,7 @@
 // Serves the cursor, topic, producer and retention routes by forwarding each request to the leader and converting
 // the response to JSON.
 #include "base/format.h"
+#include "base/text.h"
 #include "conf/units.h"
 #include "gateway/backend/append_queue.h"
 #include "gateway/backend/quotas.h"
@@ -18,6 +19,7 @@ using client::Resolution;
 
 view::Json to_json(const pb::CursorInfo& cursor) {
     view::Json json = view::Json::object().add("name", cursor.name());
+    if (!is_utf8(cursor.name())) json.add("name_base64", view::encode_base64(as_bytes(cursor.name())));
     if (cursor.topic() != 0)
         json.add("topic", cursor.topic_name()).add("position", cursor.lsn()).add_null("lsn");
     else
@@ -411,7 +413,8 @@ private:
     bool respond_cursor(const LeaderResponse& response) {
         if (response.retention && !response.retention->cursors().empty())
             return respond_with_cluster(to_json(response.retention->cursors(0)));
-        return respond_error(error(Errc::not_found, fmt::format("cursor {} does not exist", request_.path_param),
+        return respond_error(error(Errc::not_found,
+                                   fmt::format("cursor {} does not exist", escape_invalid_utf8(request_.path_param)),
                                    "GET /v1/cursors lists all cursors"));
     }
 
@@ -466,8 +469,9 @@ private:
         if (info.id != 0 && sequence == 0)
             return request_.has("batches") ? respond_batches(response) : respond_json(to_json(info));
         if (info.id == 0 && (sequence == 0 || parse_id(request_.path_param) == 0))
-            return respond_error(error(Errc::not_found, fmt::format("producer {} does not exist", request_.path_param),
-                                       "POST /v1/producers?name=NAME opens a producer"));
+            return respond_error(error(
+                Errc::not_found, fmt::format("producer {} does not exist", escape_invalid_utf8(request_.path_param)),
+                "POST /v1/producers?name=NAME opens a producer"));
         const Resolution resolution = client::resolve_sequence(response, sequence);
         view::Json json = view::Json::object()
                               .add("producer", info.id == 0 ? parse_id(request_.path_param) : info.id)

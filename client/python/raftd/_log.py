@@ -1,5 +1,6 @@
 """The blocking client."""
 
+import base64
 import contextlib
 import copy
 import hashlib
@@ -47,6 +48,15 @@ def _check_text(name, value):
         raise TypeError(f"{name} must be a string, got {type(value).__name__}")
     if not value:
         raise ValueError(f"{name} must not be empty")
+
+
+def _cursor_path(name):
+    return "/v1/cursors/" + urllib.parse.quote(name, safe="", errors="surrogateescape")
+
+
+def _cursor_name(document):
+    encoded = document.get("name_base64")
+    return base64.b64decode(encoded).decode(errors="surrogateescape") if encoded else document["name"]
 
 
 def _condition_query(topic, expect_lsn, expect_position):
@@ -607,10 +617,13 @@ class Log:
         return Consumer(self, cursor, follow, skip_trimmed, topic)
 
     def cursors(self, *, topic: str | Topic | None = None) -> dict[str, int]:
-        """Returns the LSN of each cursor that has no topic, or the position of each cursor of `topic`, by name."""
+        """Returns the LSN of each cursor that has no topic, or the position of each cursor of `topic`, by name.
+
+        In the name of a cursor, a byte that is not UTF-8 is a surrogate, as with the error handler `surrogateescape`.
+        """
         key = "lsn" if topic is None else "position"
         found = self._get("/v1/cursors", topic_query(topic))["cursors"]
-        return {cursor["name"]: cursor[key] for cursor in found if cursor.get(key) is not None}
+        return {_cursor_name(cursor): cursor[key] for cursor in found if cursor.get(key) is not None}
 
     def cursor(self, name: str, *, topic: str | Topic | None = None) -> int | None:
         """Returns the LSN or position of the consumer's next record, or None if there is no such cursor."""
@@ -621,7 +634,7 @@ class Log:
         """Returns the position and lag of a cursor, or None if there is no such cursor."""
         _check_text("the cursor name", name)
         try:
-            found = self._get("/v1/cursors/" + urllib.parse.quote(name, safe=""), topic_query(topic))
+            found = self._get(_cursor_path(name), topic_query(topic))
         except Refused as refusal:
             if refusal.code == "not_found":
                 return None
@@ -670,8 +683,7 @@ class Log:
     def _change_cursor(self, gateways, method, name, query):
         _check_text("the cursor name", name)
         status, document, lost = gateways.change(
-            method, "/v1/cursors/" + urllib.parse.quote(name, safe=""), query, time.monotonic() + self._timeout,
-            is_overwrite="advance" not in query)
+            method, _cursor_path(name), query, time.monotonic() + self._timeout, is_overwrite="advance" not in query)
         if status >= 300 and not (lost and method == "DELETE" and document["error"]["code"] == "not_found"):
             raise _change_error(document, lost)
 

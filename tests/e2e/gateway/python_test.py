@@ -189,6 +189,15 @@ class Outcomes(OneMember):
         found = [item.data for item in log.tail(first.first_lsn, follow=False)]
         self.assertEqual(found, [b"", "Gr\u00fc\u00dfe".encode(), b"\xff\x00\n", b"one"])
 
+    def test_cursor_names_that_are_not_utf8_stay_distinct(self):
+        log, names = self.log(), {"caf\udce8", "caf\udce9"}
+        for name in names:
+            log.set_cursor(name, 1)
+        self.assertLessEqual(names, set(log.cursors()))
+        for name in names:
+            self.assertEqual(log.cursor(name), 1)
+            log.delete_cursor(name)
+
     def test_refused_append_raises_with_code(self):
         log = self.log()
         for code, records, options in (("condition_failed", ["x"], {"expect_lsn": 1 << 40}),

@@ -40,6 +40,12 @@ class Names(unittest.TestCase):
         self.assertEqual(self.request("DELETE", "/v1/cursors/%C3")[0], 404)
         self.assertIn(r"caf\xe9 does not exist", self.cluster.run("cursor", "delete", LATIN_1, check=6).stderr)
 
+    def test_a_listed_cursor_has_its_exact_name(self):
+        self.assertIn(r"cursor \\xfe\\xff does not exist", self.request("GET", "/v1/cursors/%FE%FF")[1])
+        self.assertEqual(self.request("PUT", "/v1/cursors/%FE%FF?lsn=1")[0], 204)
+        for text in (self.request("GET", "/v1/cursors")[1], self.cluster.run("cursor", "list", "-o", "json").stdout):
+            self.assertIn("/v8=", [cursor.get("name_base64") for cursor in json.loads(text)["cursors"]])
+
     def test_requests_can_name_a_member_that_is_not_utf8(self):
         done = self.cluster.run("fault", "disconnect", "n1", "--to", LATIN_1, check=False)
         self.assertIn("fault injection is disabled", done.stderr)  # the member has parsed the request
