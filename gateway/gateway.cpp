@@ -42,10 +42,20 @@ bool is_health_check(const io::HttpRequest& request) {
     return path == "/healthz" || path == "/readyz";
 }
 
+/// Returns true if a member is connected, responds to pings and receives new entries.
+bool has_current_member(const client::ConnectionPool& pool, Instant now) {
+    return std::ranges::any_of(pool.links(), [&](const client::ConnectionPool::Link& link) {
+        const bool is_silent = link.pinged && now >= link.pinged_at + pool.silence_timeout() / 2;
+        const bool is_stale = link.stale_pongs > 1;  // a single such response may be caused by an election
+        return link.state == client::ConnectionPool::State::ready && !is_silent && !is_stale;
+    });
+}
+
 /// Returns the headers for /healthz, which is how raftctl and the other gateways learn of this gateway's alarms. That
 /// request is exempt from quotas, so it also succeeds while a limit is reached.
-io::HttpHeaders health_headers(const std::vector<std::string>& alarms) {
+io::HttpHeaders health_headers(const std::vector<std::string>& alarms, bool is_isolated) {
     io::HttpHeaders headers{{"Content-Type", "text/plain"}};
+    if (is_isolated) headers.emplace_back("Raftd-Isolated", "true");
     for (const std::string& alarm : alarms) headers.emplace_back("Raftd-Alarm", alarm);
     return headers;
 }
@@ -184,8 +194,10 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request) {
     ++context_.request_counts[parsed.route];
     if (parsed.route->operation == Operation::dashboard)
         return http_.respond(id, {200, dashboard_headers()}, kPageHtml);
-    if (parsed.route->operation == Operation::healthz)
-        return http_.respond(id, {200, health_headers(alarms())}, "ok\n");
+    if (parsed.route->operation == Operation::healthz) {
+        const bool is_isolated = !has_current_member(session_.pool(), clock_.now());
+        return http_.respond(id, {200, health_headers(alarms(), is_isolated)}, "ok\n");
+    }
     if (parsed.route->operation == Operation::openapi)
         return http_.respond(id, {200, {{"Content-Type", "application/json"}}}, openapi_document());
     HandlerPtr handler = make_handler(id, parsed, request, caller);

@@ -283,7 +283,8 @@ const std::vector<Route> kRoutes{
      Operation::healthz,
      kPublic,
      "Liveness check. Returns 200 while the gateway is running, regardless of the state of the cluster. The "
-     "response has a `Raftd-Alarm` header for each limit of the gateway that is nearly or completely used up.",
+     "response has a `Raftd-Alarm` header for each limit of the gateway that is nearly or completely used up. "
+     "It has the header `Raftd-Isolated` while the gateway's streams cannot receive new records from any member.",
      {},
      "URL/healthz"},
     {"GET",

@@ -5,6 +5,7 @@ import concurrent.futures
 import contextlib
 import functools
 import inspect
+import threading
 import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from types import EllipsisType
@@ -33,6 +34,21 @@ def _in_thread(method: Callable[Concatenate[Log, _P], _T],
         return await asyncio.get_running_loop().run_in_executor(self._writer if is_ordered else None, call)
 
     return run
+
+
+def _start_daemon(action: Callable[[], _T]) -> concurrent.futures.Future[_T]:
+    """Runs `action` in a thread that, unlike the thread of an executor, does not keep the interpreter from exiting."""
+    future: concurrent.futures.Future[_T] = concurrent.futures.Future()
+
+    def run() -> None:
+        try:
+            future.set_result(action())
+        except Exception as error:
+            future.set_exception(error)
+
+    future.set_running_or_notify_cancel()
+    threading.Thread(target=run, daemon=True).start()
+    return future
 
 
 class AsyncLog:
@@ -77,7 +93,8 @@ class AsyncLog:
         """
         resources = contextlib.ExitStack()
         reader, thread = resources.enter_context(self._open_reader())
-        started = thread.submit(reader.tail, start, follow, last=last, to=to, timeout=timeout, topic=topic)
+        # Nothing cancels this call if the program ends before the iteration begins.
+        started = _start_daemon(lambda: reader.tail(start, follow, last=last, to=to, timeout=timeout, topic=topic))
         self._starts.add(started)
         started.add_done_callback(self._starts.discard)
 

@@ -183,7 +183,7 @@ class Gateways:
         self._tls = tls
         self._shared = shared  # Log._shared
         self._state = state  # Log._state
-        self._current = 0  # the index of the preferred target
+        self._current = shared.get("target", 0)  # the index of the preferred target
         self._hung = set()  # the indexes of targets that have failed a health check since their last request began
         self._failures = 0  # attempts without a response since the last response
         self._idle = []  # pairs of index and connection
@@ -240,9 +240,12 @@ class Gateways:
             return _ATTEMPT_S
         return min(_SILENCE_S * 2 ** min(self._failures // len(self._targets), 8), _ATTEMPT_S)
 
-    def _check_alive(self, index, silence_s):
+    def _check_alive(self, index, silence_s, is_stream):
         """Raises OSError if the gateway hangs. Only a second connection can tell that from a slow request or an idle
-        stream, because the kernel keeps the connections of a paused process open."""
+        stream, because the kernel keeps the connections of a paused process open.
+
+        A stream also leaves a gateway that is cut off from the cluster. Any other request waits for the gateway's
+        error, which tells whether the request had an effect."""
         if index in self._hung:
             raise ConnectionError("the gateway stopped responding")
         if silence_s < _SILENCE_S:
@@ -265,11 +268,14 @@ class Gateways:
         finally:
             if connection:
                 connection.close()
+        if is_stream and "Raftd-Isolated" in response.headers:
+            raise ConnectionError("the gateway is cut off from the cluster")
 
-    def _monitor(self, connection, index):
+    def _monitor(self, connection, index, is_stream):
         """Makes the next response on `connection` fail if the gateway hangs."""
         def make_response(sock, **options):
-            reader = io.BufferedReader(_MonitoredReader(sock, lambda silence_s: self._check_alive(index, silence_s)))
+            raw = _MonitoredReader(sock, lambda silence_s: self._check_alive(index, silence_s, is_stream))
+            reader = io.BufferedReader(raw)
             return http.client.HTTPResponse(types.SimpleNamespace(makefile=lambda _: reader), **options)
 
         self._hung.discard(index)
@@ -285,7 +291,7 @@ class Gateways:
         try:
             connection = self._connect(index, min(timeout, self._get_patience()))
             if len(self._targets) > 1:
-                self._monitor(connection, index)
+                self._monitor(connection, index, is_stream=bool(headers))
             sock = connection.sock
             sock.settimeout(timeout)
             if method == "GET":
@@ -295,6 +301,8 @@ class Gateways:
             connection.request(method, url.path.rstrip("/") + path, body, {**common_headers, **(headers or {})})
             response = connection.getresponse()
             self._failures = 0
+            if response.status < 500:
+                self._shared["target"] = index  # A new reader must not wait for a gateway that is known to hang.
             response.sock = sock  # lets stream() change the timeout
             if cluster := response.headers.get("Raftd-Cluster"):  # Only responses to reads have this header.
                 self.check_cluster(cluster)

@@ -9,6 +9,7 @@ import pathlib
 import pickle
 import signal
 import socket
+import subprocess
 import sys
 import threading
 import time
@@ -141,6 +142,31 @@ class Failover(unittest.TestCase):
                 for log in (tail_log, consumer, reader, writer):
                     log.close()
             self.assertEqual(cluster.records("n1"), [(1, "one"), (2, "two")])
+
+    def test_only_a_stream_leaves_a_gateway_that_is_cut_off(self):
+        with Cluster(1) as cluster, raftd.Log(cluster.url(), cluster.url()) as log:
+            def is_isolated():
+                with urllib.request.urlopen(cluster.url() + "/healthz", timeout=TIMEOUT) as response:
+                    return "Raftd-Isolated" in response.headers
+
+            self.enterContext(unittest.mock.patch.object(raftd._http, "_SILENCE_S", TIMEOUT))
+            gateways = log._get_producer().gateways
+            until(lambda: not is_isolated(), "the gateway has connected")
+            gateways._check_alive(0, TIMEOUT, is_stream=True)
+            cluster.kill("n1")
+            until(is_isolated, "the gateway reports that it is cut off")
+            gateways._check_alive(0, TIMEOUT, is_stream=False)
+            self.assertRaisesRegex(ConnectionError, "cut off", gateways._check_alive, 0, TIMEOUT, is_stream=True)
+
+    def test_a_new_reader_starts_at_the_gateway_that_responded_last(self):
+        with Cluster(1) as cluster, raftd.Log(f"http://127.0.0.1:{BASE_PORT + 299}", cluster.url()) as log:
+            log.append("one")
+            with log._create_reader() as reader:
+                self.assertEqual(reader._get_producer().gateways._current, 1)
+
+    def test_an_unused_async_tail_lets_the_program_exit_during_an_outage(self):
+        program = f"import raftd; tail = raftd.AsyncLog('http://127.0.0.1:{BASE_PORT + 299}').tail('end', follow=True)"
+        subprocess.run([sys.executable, "-B", "-c", program], cwd=ROOT / "client/python", timeout=TIMEOUT, check=True)
 
     def test_another_cluster_at_the_address_is_refused(self):
         """After a restore from a backup, resuming by LSN alone would skip records or mix two logs."""
