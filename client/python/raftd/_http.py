@@ -23,6 +23,7 @@ from ._types import Record, Refused
 _ATTEMPT_S = 12  # After this time without a response, the next gateway is tried. A gateway gives up after 10 s.
 _STREAM_IDLE_S = 40  # A stream has a heartbeat every 15 s.
 _SILENCE_S = 1.0  # After this time without a byte, a gateway has as long again to respond to a health check.
+_MONITORED_BYTES_MAX = 64 << 10  # On a slow link, a larger body looks like silence and also delays the health check.
 PAUSE_MIN_S, PAUSE_MAX_S = 0.05, 1.0
 _LOOKUP_S, _FRESH_LOOKUP_S = 2.0, 0.1  # wait for a name without, and with, a last known address
 
@@ -185,7 +186,7 @@ class Gateways:
         self._state = state  # Log._state
         self._current = shared.get("target", 0)  # the index of the preferred target
         self._hung = set()  # the indexes of targets that have failed a health check since their last request began
-        self._failures = 0  # attempts without a response since the last response
+        self._response_s = 0.0  # the duration of the latest response, or a lower bound after a timeout
         self._idle = []  # pairs of index and connection
         self._reading = set()  # the sockets of GET requests in progress
 
@@ -234,15 +235,15 @@ class Gateways:
         return connection
 
     def _get_patience(self):
-        """Returns how long a gateway may take to accept a connection or to respond to a health check. The time doubles
-        whenever all gateways have failed, so that a slow network does not make all of them unusable."""
+        """Returns how long a gateway may take to accept a connection or to respond to a health check. The time follows
+        the latest response and doubles with each timeout, so that a slow link does not make all gateways unusable."""
         if len(self._targets) == 1:
             return _ATTEMPT_S
-        return min(_SILENCE_S * 2 ** min(self._failures // len(self._targets), 8), _ATTEMPT_S)
+        return min(max(_SILENCE_S, 2 * self._response_s), _ATTEMPT_S)
 
-    def _check_alive(self, index, silence_s, is_stream):
-        """Raises OSError if the gateway hangs. Only a second connection can tell that from a slow request or an idle
-        stream, because the kernel keeps the connections of a paused process open.
+    def _check_alive(self, index, sock, silence_s, is_stream):
+        """Raises OSError if the gateway hangs while `sock` is silent. Only a second connection can tell that from a
+        slow request or an idle stream, because the kernel keeps the connections of a paused process open.
 
         A stream also leaves a gateway that is cut off from the cluster. Any other request waits for the gateway's
         error, which tells whether the request had an effect."""
@@ -251,7 +252,7 @@ class Gateways:
         if silence_s < _SILENCE_S:
             return
         url, headers = self._targets[index]
-        connection = None
+        connection, start = None, time.monotonic()
         try:
             connection = self._connect(index, self._get_patience())
             connection.sock.settimeout(self._get_patience())
@@ -259,10 +260,15 @@ class Gateways:
             connection.request("GET", url.path.rstrip("/") + "/healthz", headers=headers)
             with connection.getresponse() as response:  # Any status will do, because a proxy may deny the path.
                 response.read()
+            self._response_s = time.monotonic() - start
             if not response.will_close and not self.is_closed:
                 self._idle.append((index, connection))
                 connection = None
-        except (OSError, http.client.HTTPException):
+        except (OSError, http.client.HTTPException) as reason:
+            if _is_from_signal_handler(reason):
+                raise
+            if _is_readable(sock):  # The response has arrived during the check.
+                return
             self._hung.add(index)
             raise
         finally:
@@ -274,7 +280,7 @@ class Gateways:
     def _monitor(self, connection, index, is_stream):
         """Makes the next response on `connection` fail if the gateway hangs."""
         def make_response(sock, **options):
-            raw = _MonitoredReader(sock, lambda silence_s: self._check_alive(index, silence_s, is_stream))
+            raw = _MonitoredReader(sock, lambda silence_s: self._check_alive(index, sock, silence_s, is_stream))
             reader = io.BufferedReader(raw)
             return http.client.HTTPResponse(types.SimpleNamespace(makefile=lambda _: reader), **options)
 
@@ -287,10 +293,11 @@ class Gateways:
         index = self._current
         url, common_headers = self._targets[index]
         connection = sock = response = None
-        is_reusable = False
+        is_reusable, start = False, time.monotonic()
         try:
             connection = self._connect(index, min(timeout, self._get_patience()))
-            if len(self._targets) > 1:
+            connection.response_class = http.client.HTTPResponse
+            if len(self._targets) > 1 and len(body or b"") <= _MONITORED_BYTES_MAX:
                 self._monitor(connection, index, is_stream=bool(headers))
             sock = connection.sock
             sock.settimeout(timeout)
@@ -300,7 +307,7 @@ class Gateways:
                     raise OSError("the Log is closed")
             connection.request(method, url.path.rstrip("/") + path, body, {**common_headers, **(headers or {})})
             response = connection.getresponse()
-            self._failures = 0
+            self._response_s = time.monotonic() - start
             if response.status < 500:
                 self._shared["target"] = index  # A new reader must not wait for a gateway that is known to hang.
             response.sock = sock  # lets stream() change the timeout
@@ -314,7 +321,8 @@ class Gateways:
             if _is_from_signal_handler(reason):
                 raise
             self._current = (index + 1) % len(self._targets)
-            self._failures += 1
+            if isinstance(reason, TimeoutError):
+                self._response_s = self._get_patience()
             raise _NoResponse(reason, url.netloc.rpartition("@")[2], was_sent=connection is not None) from reason
         finally:
             self._reading.discard(sock)

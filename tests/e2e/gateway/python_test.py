@@ -66,6 +66,36 @@ class Lookups(unittest.TestCase):
             self.assertEqual(lookups.count("b.test"), 2)
 
 
+class SlowLinks(unittest.TestCase):
+    """On a slow link, a health check can time out although the gateway is working."""
+
+    def setUp(self):
+        self.listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        self.listener.settimeout(TIMEOUT)
+        url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
+        self.gateways = self.enterContext(raftd.Log(url, url))._get_producer().gateways
+
+    def test_a_response_that_arrives_during_a_failed_check_is_used(self):
+        def send():
+            with self.gateways.request("GET", "/", None, TIMEOUT) as response:
+                return response.status
+
+        with concurrent.futures.ThreadPoolExecutor() as threads, \
+             unittest.mock.patch.object(self.gateways, "_get_patience", lambda: TIMEOUT):
+            status = threads.submit(send)
+            request, check = (self.enterContext(self.listener.accept()[0]) for _ in range(2))
+            request.sendall(b"HTTP/1.1 204 No Content\r\n\r\n")
+            until(lambda: all(map(raftd._http._is_readable, self.gateways._reading.copy())), "the response has arrived")
+            check.close()
+            self.assertEqual(status.result(), 204)
+
+    def test_a_large_upload_is_not_monitored(self):
+        with unittest.mock.patch.object(self.gateways, "_monitor") as monitor, \
+             self.assertRaises(raftd._http._NoResponse), self.gateways.request("POST", "/", bytes(100_000), 0.01):
+            pass
+        monitor.assert_not_called()
+
+
 class Failover(unittest.TestCase):
     @long_tier
     def test_records_commit_once_and_in_order(self):
@@ -152,11 +182,12 @@ class Failover(unittest.TestCase):
             self.enterContext(unittest.mock.patch.object(raftd._http, "_SILENCE_S", TIMEOUT))
             gateways = log._get_producer().gateways
             until(lambda: not is_isolated(), "the gateway has connected")
-            gateways._check_alive(0, TIMEOUT, is_stream=True)
+            gateways._check_alive(0, None, TIMEOUT, is_stream=True)
             cluster.kill("n1")
             until(is_isolated, "the gateway reports that it is cut off")
-            gateways._check_alive(0, TIMEOUT, is_stream=False)
-            self.assertRaisesRegex(ConnectionError, "cut off", gateways._check_alive, 0, TIMEOUT, is_stream=True)
+            gateways._check_alive(0, None, TIMEOUT, is_stream=False)
+            with self.assertRaisesRegex(ConnectionError, "cut off"):
+                gateways._check_alive(0, None, TIMEOUT, is_stream=True)
 
     def test_a_new_reader_starts_at_the_gateway_that_responded_last(self):
         with Cluster(1) as cluster, raftd.Log(f"http://127.0.0.1:{BASE_PORT + 299}", cluster.url()) as log:
