@@ -341,6 +341,9 @@ void ConnectionPool::expire(Instant now) {
         bool is_connecting = link.state == State::dialing || link.state == State::handshaking;
         if (is_connecting && now >= link.deadline) fail(link, now, Errc::unreachable, "timed out");
         if (link.state != State::ready || !link.watched) continue;
+        const uint64_t partial_bytes = network_.partial_frame_bytes(link.conn);
+        if (std::exchange(link.partial_bytes, partial_bytes) != partial_bytes && partial_bytes != 0)
+            link.last_active_at = now;
         const bool was_silent = is_silent(link, now);
         if (link.unacked_bytes != 0) record_transfer_progress(link, now);
         if (!was_silent) continue;

@@ -49,9 +49,10 @@ public:
         State state = State::idle;
         io::ConnId conn = io::kNoConn;
         Instant deadline = kDistantPast;
-        Instant last_active_at{};       // when a frame last arrived or the member acknowledged bytes
+        Instant last_active_at{};       // when the member last sent or acknowledged bytes
         uint64_t unacked_bytes = 0;     // while silent, the unacknowledged bytes after the last turn
         uint64_t bytes_until_ping = 0;  // while `pinged`, the unacknowledged bytes that precede the ping
+        uint64_t partial_bytes = 0;     // Network::partial_frame_bytes() at the last check
         bool watch_requested = false;   // watch() was called in this turn
         bool watched = false;           // watch() was called in the previous turn
         bool pinged = false;            // no frame has arrived since the last ping
@@ -84,7 +85,7 @@ public:
     Duration silence_timeout() const;
     /// Monitors `link` while the caller awaits frames on it. Call in every turn of the wait. A silent
     /// connection is pinged, and is closed after `timeout` (at most ClientOptions::timeout). A connection
-    /// does not count as silent while the member keeps acknowledging bytes, because sending a large batch may
+    /// does not count as silent while the member keeps acknowledging or sending bytes, because a large frame may
     /// take longer than the timeout.
     void watch(Link& link, Duration timeout) {
         link.watch_requested = true;

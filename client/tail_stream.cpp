@@ -472,7 +472,7 @@ bool TailStream::check_timeout(Instant now) {
 }
 
 void TailStream::on_link_lost(Instant now) {
-    // On a slow link, a large frame looks like silence. With the short timeout, that frame would never arrive.
+    // A slow disk or a buffering proxy can delay a frame for so long that the short timeout would never let it arrive.
     is_link_slow_ |= !has_entries_ && !caught_up_ && now >= heard_at_ + pool_.silence_timeout();
     close();
     pool_.ping_idle(now);

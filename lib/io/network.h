@@ -90,6 +90,9 @@ public:
     /// Returns the number of queued or sent bytes that the peer has not acknowledged, or 0 if that is
     /// unknown. A falling value shows that the peer is alive during a long transfer. May make a system call.
     virtual uint64_t unacknowledged_bytes(ConnId conn) = 0;
+    /// Returns the number of received bytes of a frame that is not complete yet, or 0 if that is unknown. A changing
+    /// value shows that the peer is alive during a long transfer.
+    virtual uint64_t partial_frame_bytes(ConnId) { return 0; }
     /// Pauses or resumes reading from `conn`, to apply backpressure to the sender.
     virtual void pause_reading(ConnId conn, bool paused) = 0;
     /// Closes `conn` after a best-effort attempt to send its queued data. No further events are delivered for

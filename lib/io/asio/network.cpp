@@ -81,6 +81,11 @@ uint64_t RealNetwork::unacknowledged_bytes(ConnId id) {
     return queued_bytes(id) + static_cast<uint64_t>(in_kernel);
 }
 
+uint64_t RealNetwork::partial_frame_bytes(ConnId id) {
+    const Connection* conn = find(id);
+    return conn == nullptr ? 0 : conn->reader.pending_bytes();
+}
+
 void RealNetwork::pause_reading(ConnId id, bool paused) {
     Connection* conn = find(id);
     if (conn == nullptr || conn->state != Connection::State::open || conn->paused == paused) return;

@@ -532,6 +532,17 @@ TEST_F(ClientTail, WaitsLongerForAFrameAfterAnAttemptWithoutProgress) {
     expect_records(1, 9);
 }
 
+// Starting again would discard the part of the frame that has arrived, and the read could exceed its timeout.
+TEST_F(ClientTail, KeepsAConnectionWhileALargeFrameArrives) {
+    cluster.election_timeout_ms = 1000;
+    cluster.tail_data_delay = seconds(3);
+    cluster.is_receiving = true;
+    fill(3);
+    start({});
+    ASSERT_TRUE(read(9));
+    EXPECT_EQ(cluster.member(1).tails + cluster.member(2).tails + cluster.member(3).tails, 1u);
+}
+
 TEST_F(ClientTail, ReadersSpreadOverTheMembers) {
     options.starts_at_random_endpoint = true;
     fill(1);
