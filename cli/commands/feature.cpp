@@ -1,6 +1,7 @@
 // `raftctl feature` shows the feature levels that the members support and raises the cluster's level.
 #include <algorithm>
 
+#include "base/features.h"
 #include "base/topic.h"
 #include "cli/cluster/confirm.h"
 #include "cli/framework/flags.h"
@@ -10,8 +11,6 @@
 
 namespace raftd::cli {
 namespace {
-
-constexpr uint32_t kLogSizeFeatureLevel = 3;  // see daemon/state/archive_bounds.h
 
 struct FeatureOptions {
     uint32_t to = 0;  // --to; 0 means the highest level that all members support

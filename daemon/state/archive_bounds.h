@@ -7,14 +7,11 @@
 #include <optional>
 
 #include "base/entry.h"
+#include "base/features.h"
 #include "snapshot/state/state_format.h"
 #include "snapshot/state/store.h"
 
 namespace raftd::daemon {
-
-/// From this level on, close marks are merged, and size limits also apply to entries other than records
-/// (docs/decisions/0034-size-limits.md).
-inline constexpr uint32_t kLogSizeFeatureLevel = 3;
 
 /// The position in the log at which an archive starts.
 struct ArchiveMark {

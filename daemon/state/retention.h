@@ -24,8 +24,6 @@ namespace raftd::daemon {
 using snapshot::ChangeId;
 
 inline constexpr size_t kCursorNameBytesMax = 128;
-/// From this level on, the state stores the ChangeId of the last change of each cursor and of the policy.
-inline constexpr uint32_t kChangeIdFeatureLevel = 3;
 
 /// The cause of a trim: an explicit request (`asked`) or a limit of the retention policy. The values match
 /// those in pb::Command.

@@ -10,7 +10,13 @@ namespace raftd {
 // Level 1: version 0.1.0.
 // Level 2: topics and record metadata, which clients of version 0.1.0 cannot read. Once a trim passes a cursor whose
 //          hold exceeded its limit, that hold is released permanently. Kafka producers and committed offsets.
-// Level 3: version 0.3.0. docs/formats.md lists the changes.
+// Level 3: the changes below. docs/formats.md has the details.
+
+/// From this level on, the state stores the ChangeId of the last change of each cursor and of the policy.
+inline constexpr uint32_t kChangeIdFeatureLevel = 3;
+/// From this level on, close marks are merged, and size limits also apply to entries other than records
+/// (docs/decisions/0034-size-limits.md).
+inline constexpr uint32_t kLogSizeFeatureLevel = 3;
 
 /// Returns the highest feature level that this build supports. Tests simulate other versions by compiling
 /// features.cpp with a different RAFTD_FEATURE_LEVEL.
