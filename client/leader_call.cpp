@@ -19,6 +19,7 @@ constexpr size_t kInspectedBytesMax = 4096;
 
 bool is_overwrite(const pb::Request& request) {
     return request.has_change_retention() || request.has_change_cursor_if() || request.has_commit_offsets() ||
+           request.has_change_tokens() ||
            (request.has_change_cursor() && request.change_cursor().op() != pb::CursorChange::ADVANCE);
 }
 
@@ -26,7 +27,14 @@ bool needs_precondition(const pb::Request& request) {
     const bool acquires_name = request.open_producer().id() == 0 && !request.open_producer().name().empty();
     return !request.has_precondition() &&
            (acquires_name || request.has_change_cursor() || request.has_change_cursor_if() ||
-            request.has_commit_offsets() || request.has_change_retention() || request.has_trim());
+            request.has_commit_offsets() || request.has_change_retention() || request.has_trim() ||
+            request.has_change_tokens());
+}
+
+/// Returns true if only the leader sends a response of this kind.
+bool is_from_leader(const pb::Response& response) {
+    return response.has_producer() || response.has_retained() || response.has_topics() ||
+           response.has_gateway_lease() || response.has_gateways() || response.has_tokens();
 }
 
 /// Returns bytes that set the precondition of the serialized request that they are appended to.
@@ -168,8 +176,7 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     const pb::Response& response = *parsed_response;
     ByteView message = proto::extract_message(payload);
     bool is_valid = parsed_response->ParseFromArray(message.data(), static_cast<int>(message.size())) &&
-                    (accept_any_ || response.has_error() || response.has_producer() || response.has_retained() ||
-                     response.has_topics());
+                    (accept_any_ || response.has_error() || is_from_leader(response));
     if (!is_valid) {
         record_lost_attempt();
         last_error_ = std::make_shared<const Error>(error(Errc::failed, "a member sent a malformed response"));
@@ -196,8 +203,8 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     if (response.has_member_list() && NodeId{response.member_list().leader()} != link.id)
         return redirect(link, NodeId{response.member_list().leader()}, error(Errc::unavailable, "no leader responded"),
                         now);
-    // Only the leader sends these responses. The other members may be unable to name it, for example after a removal.
-    if (response.has_producer() || response.has_retained() || response.has_topics()) pool_.suggest_leader(link.id);
+    // The other members may be unable to name the leader, for example after a removal.
+    if (is_from_leader(response)) pool_.suggest_leader(link.id);
     response_.emplace().error = std::move(failure);
     response_->message = parsed_response;
     response_->responder = link.id;

@@ -53,7 +53,7 @@ public:
         : network_(network), pool_(pool), options_(options), last_stream_(last_stream) {}
 
     /// Cancels the current request and schedules the serialized `request` for the next turn. Only errors and
-    /// producer, retention or topic responses are accepted unless `accept_any` is true, in which case the caller
+    /// the responses that no other member sends are accepted unless `accept_any` is true, in which case the caller
     /// reads LeaderResponse::message. If `request` already has a precondition, the call does not renew it and
     /// reports the leader's refusal.
     void start(std::string request, bool accept_any = false);
@@ -66,6 +66,8 @@ public:
     /// Returns and resets the number of attempts that were sent without a definite response. Each of them may
     /// have taken effect or may still do so.
     uint32_t take_lost_attempts() { return std::exchange(lost_attempts_, 0); }
+    /// Returns when the latest attempt was sent.
+    Instant sent_at() const { return sent_at_; }
     /// Returns true if an attempt with a precondition that this call obtained may have taken effect.
     bool is_in_doubt() const { return is_in_doubt_; }
     /// Returns the error of the latest failed attempt, or nullptr if no attempt has failed.

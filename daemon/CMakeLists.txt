@@ -9,6 +9,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         clients/deferred_refusals.cpp
         clients/fault_requests.cpp
         clients/feature_requests.cpp
+        clients/gateway_service.cpp
         clients/limit_monitor.cpp
         clients/member_requests.cpp
         clients/membership_plan.cpp
@@ -48,6 +49,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         state/command.cpp
         state/config_history.cpp
         state/evicted_producers.cpp
+        state/gateway_registry.cpp
         state/producer_table.cpp
         state/retention.cpp
         state/state.cpp

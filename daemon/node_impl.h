@@ -56,15 +56,19 @@ struct Node::Impl {
     SnapshotRequests snapshot_requests{context, replica, clients, pending, reader, applier, compaction};
     BackupRequests backup_requests{context, clients, applier.state(), compaction, reader};
     FaultRequests fault_requests{context, replica, peers, clients};
+    GatewayService gateways{context, replica, applier.state(), peers, clients, pending};
     LimitMonitor limits{context, replica, applier.state(), clients};
-    StatusRequests status_requests{context,    replica,    *wal,           peers, clients, reader,
-                                   applier,    compaction, installer,      disk,  appends, follower_latencies,
-                                   cursor_lag, limits,     backup_requests};
+    StatusRequests status_requests{context,    replica,    *wal,
+                                   peers,      clients,    reader,
+                                   applier,    compaction, installer,
+                                   disk,       appends,    follower_latencies,
+                                   cursor_lag, limits,     backup_requests,
+                                   gateways};
     RequestRouter router{context,
                          replica,
                          clients,
                          {status_requests, member_requests, producers, feature_requests, fault_requests,
-                          retention_requests, snapshot_requests, verify_requests, backup_requests, topics}};
+                          retention_requests, snapshot_requests, verify_requests, backup_requests, topics, gateways}};
     ClientDispatcher dispatcher{context, replica, applier.state(), clients, appends, tails, router};
     Shutdown shutdown{context, replica, peers, pump, appends};
     bool closing = false, stopped = false;

@@ -9,6 +9,7 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         backend/gateway_monitor.cpp
         backend/history.cpp
         backend/quotas.cpp
+        backend/registration.cpp
         backend/signer.cpp
         backend/tail_fanout.cpp
         gateway.cpp

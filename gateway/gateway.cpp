@@ -87,6 +87,7 @@ Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const G
       rejections_(options.log),
       http_(http, clock, quotas_, rejections_),
       session_(network, clock, query_options(options)),
+      registration_(session_, options.self, options.log, [this] { return alarms(); }),
       append_queue_(network, clock, append_options(options)),
       poller_(session_, clock, options.session.endpoints, options.spec,
               {options.monitor.list, options.monitor.start_check, [this] { return alarms(); }},
@@ -99,8 +100,9 @@ Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const G
     session_.require_connection(true);
     context_.limits = [this] { return limits(); };
     if (!options.kafka) return;
-    kafka_.emplace(kafka::Backend{clock, session_, append_queue_, fanout_, quotas_, rejections_, auth_, settings_},
-                   *options.kafka);
+    kafka_.emplace(
+        kafka::Backend{clock, session_, registration_, append_queue_, fanout_, quotas_, rejections_, auth_, settings_},
+        *options.kafka);
     context_.kafka_metrics = [this] { return kafka_->metrics(); };
 }
 
@@ -127,6 +129,8 @@ void Gateway::stop() {
     stop_deadline_ = clock_.now() + kStopTimeout;
     // Leave time to report which records were committed.
     append_queue_.set_read_deadline(clock_.now() + kStopTimeout / 2);
+    registration_.leave(clock_.now());
+    on_registration_changed(clock_.now());
     if (kafka_) kafka_->stop();
     handlers_.merge(parked_);
     std::erase_if(handlers_, [this](const auto& entry) {
@@ -139,7 +143,26 @@ void Gateway::stop() {
     });
 }
 
+void Gateway::on_registration_changed(Instant now) {
+    const pb::TokenTable& table = registration_.tokens();
+    if (auth_ && std::exchange(tokens_version_, table.version()) != table.version()) {
+        conf::Tokens tokens;
+        for (const pb::TokenInfo& token : table.tokens())
+            tokens.push_back(
+                {token.name(), parse_permissions(token.permissions()).value_or(Permissions{}), token.hash()});
+        apply_tokens(std::move(tokens));
+    }
+    const Result<void> updated = kafka_ ? kafka_->update_registration(now) : Result<void>();
+    if (updated) return;
+    failure_ = updated.error();
+    stop();
+}
+
 void Gateway::set_tokens(Result<conf::Tokens> tokens) {
+    if (tokens_version_ == 0) apply_tokens(std::move(tokens));
+}
+
+void Gateway::apply_tokens(Result<conf::Tokens> tokens) {
     auth_->tokens = std::move(tokens);
     if (!auth_->tokens) return;
     const conf::Tokens& valid_tokens = *auth_->tokens;
@@ -276,6 +299,7 @@ bool Gateway::run_handlers(Instant now) {
 }
 
 void Gateway::end_turn(Instant now) {
+    if (registration_.run(now)) on_registration_changed(now);
     for (int round = 0; round < kRoundsMax; ++round) {
         dispatch_http_events();
         const bool finished = run_handlers(now);
@@ -285,7 +309,7 @@ void Gateway::end_turn(Instant now) {
         append_queue_.end_turn(now);
         if (round > 0 && !finished) break;
     }
-    Instant earliest = std::min(poller_.deadline(), fanout_.deadline());
+    Instant earliest = std::min({poller_.deadline(), fanout_.deadline(), registration_.deadline()});
     if (!parked_.empty()) earliest = std::min(earliest, woken_at_ + kParkTimeMax);
     for (const auto& [id, handler] : handlers_) earliest = std::min(earliest, handler->deadline());
     if (kafka_) earliest = std::min(earliest, kafka_->deadline());

@@ -10,6 +10,7 @@
 #include "gateway/backend/append_queue.h"
 #include "gateway/backend/cluster_poller.h"
 #include "gateway/backend/leader_probe.h"
+#include "gateway/backend/registration.h"
 #include "gateway/backend/tail_fanout.h"
 #include "gateway/http/auth.h"
 #include "gateway/http/middleware.h"
@@ -27,7 +28,8 @@ struct GatewayOptions {
     LogSink* log = nullptr;  // receives log lines about rejected requests; may be null
     MonitorOptions monitor = {};
     bool has_background_polls = false;                 // extend the history even while no caller requests the status
-    std::optional<kafka::ListenerOptions> kafka = {};  // requires settings.has_kafka_listener
+    std::optional<pb::GatewayInfo> self = {};          // what the gateway registers; only tests omit it
+    std::optional<kafka::ListenerOptions> kafka = {};  // requires `self` and settings.has_kafka_listener
 };
 
 /// Serves the HTTP API. Authorizes each request, creates a RequestHandler for the request, and runs the
@@ -64,8 +66,8 @@ public:
     /// Closes the gateway's own producers, so that the cluster can discard their state. Call this last during
     /// shutdown.
     void close_producers() { append_queue_.close_producers(); }
-    /// Starts a graceful shutdown: aborts the unbounded streams and gives other requests five seconds to
-    /// finish. After a second call, is_stopped() returns true immediately.
+    /// Starts a graceful shutdown: gives up the lease, aborts the unbounded streams and gives other requests five
+    /// seconds to finish. After a second call, is_stopped() returns true immediately.
     void stop();
     /// Returns true if no HTTP request or append is in progress and no Kafka connection is open.
     bool is_idle() const {
@@ -76,12 +78,18 @@ public:
     /// Returns true if the process can exit: stop() was called twice, or it was called once and the gateway
     /// is idle or the grace period has expired.
     bool is_stopped(Instant now) const {
-        return stop_requests_ > 1 || (stop_requests_ > 0 && (is_idle() || now >= stop_deadline_));
+        const bool has_left = registration_.state() == Registration::State::stopped;
+        return stop_requests_ > 1 || (stop_requests_ > 0 && ((is_idle() && has_left) || now >= stop_deadline_));
     }
+    /// Returns the error that made the gateway stop by itself, if any.
+    const std::optional<Error>& failure() const { return failure_; }
+    const Registration& registration() const { return registration_; }
     /// Returns the current use of connections and memory. Intended for tests.
     const Quotas& quotas() const { return quotas_; }
 
 private:
+    void on_registration_changed(Instant now);
+    void apply_tokens(Result<conf::Tokens> tokens);
     void dispatch_http_events();
     void on_request(io::HttpId id, const io::HttpRequest& request);
     std::optional<HttpError> parse_and_authorize(const io::HttpRequest& request, ParsedRequest& parsed,
@@ -99,6 +107,7 @@ private:
     Middleware http_;
     std::optional<AuthConfig> auth_;  // set only with TLS
     client::Session session_;
+    Registration registration_;
     AppendQueue append_queue_;
     ClusterPoller poller_;
     TailFanout fanout_;
@@ -109,7 +118,9 @@ private:
     std::map<io::HttpId, HandlerPtr> parked_;  // idle streams, possibly thousands; skipped in most turns
     /// The keys of parked_ by the topic that they wait for. May also list requests that are no longer parked.
     std::map<TopicId, std::vector<io::HttpId>> parked_by_topic_;
-    Instant woken_at_{};  // when all parked handlers last ran
+    Instant woken_at_{};           // when all parked handlers last ran
+    uint64_t tokens_version_ = 0;  // of the replicated tokens in `auth_`
+    std::optional<Error> failure_;
     uint32_t stop_requests_ = 0;
     Instant stop_deadline_{};
 };

@@ -197,50 +197,25 @@ std::string cluster_file(const Arguments& arguments) {
                                                                      : arguments.cluster;
 }
 
-/// Returns the Kafka listeners in cluster.toml that can be reached from this machine, in the order of the file.
-std::vector<kafka::Broker> list_brokers(const Arguments& arguments) {
-    std::vector<kafka::Broker> brokers;
-    if (arguments.cluster.empty()) return brokers;
-    const auto spec = conf::load_cluster_spec(cluster_file(arguments));
-    if (!spec) return brokers;
-    for (const conf::MemberSpec& member : spec->members) {
-        const auto address = view::locate_listener(member, member.kafka, cluster_directory(arguments).string());
-        const bool is_self = member.name == arguments.member_name && member.kafka == arguments.kafka;
-        if (address && member.id != NodeId{} && (address->is_reachable || is_self))
-            brokers.push_back(
-                {static_cast<int32_t>(raw(member.id)), address->address.host, address->address.port, is_self});
-    }
-    return brokers;
-}
-
-/// Starts listening for Kafka clients, and returns the options for the gateway's listener.
-Result<kafka::ListenerOptions> listen_for_kafka(const Arguments& arguments, io::asio::HttpServer& server) {
-    constexpr int32_t kUnlistedBrokerIds = 1'000'000;  // far above the IDs of members
-    constexpr auto kPort = io::asio::HttpServer::Port::streams;
-    TRY_VOID(server.listen(arguments.kafka, kPort));
-    const std::vector<kafka::Broker> listed = list_brokers(arguments);
-    const auto own_entry = std::ranges::find(listed, true, &kafka::Broker::is_self);
-    const conf::HostPort bound =
-        conf::parse_host_port(arguments.kafka).value_or(*conf::parse_host_port(server.address(kPort)));
-    kafka::Broker self = own_entry != listed.end()
-                             ? *own_entry
-                             : kafka::Broker{kUnlistedBrokerIds + bound.port, bound.host, bound.port, true};
-    if (conf::is_wildcard_host(self.host) && arguments.hosts.empty())
+/// Binds the Kafka port, and adds the address that clients are told to `self`.
+Result<kafka::ListenerOptions> bind_kafka(const Arguments& arguments, io::asio::HttpServer& server,
+                                          const GatewayOptions& options, pb::GatewayInfo& self) {
+    TRY(bound, server.bind_streams(arguments.kafka));
+    conf::HostPort address = conf::parse_host_port(arguments.kafka).value_or(*conf::parse_host_port(bound));
+    const conf::MemberSpec* member = self.is_standalone() ? nullptr : conf::find_member(*options.spec, self.name());
+    if (member != nullptr && member->kafka == arguments.kafka)
+        address = view::locate_listener(*member, member->kafka, cluster_directory(arguments).string())->address;
+    if (conf::is_wildcard_host(address.host) && arguments.hosts.empty())
         return error(
             Errc::bad_input,
             fmt::format("--kafka {}: Kafka clients must be told a host name at which they can reach the gateway",
                         arguments.kafka),
             "add --host NAME");
-    if (conf::is_wildcard_host(self.host)) self.host = arguments.hosts.front();
-    auto start_check = [uses_tls = !arguments.tls_dir.empty()](const kafka::Broker& broker) -> HealthCheck {
-        using io::asio::HealthProbe;
-        const std::string address = conf::format_host_port({broker.host, broker.port});
-        return [probe = std::make_shared<HealthProbe>(address, uses_tls, HealthProbe::Protocol::kafka)] {
-            return probe->poll();
-        };
-    };
-    return kafka::ListenerOptions{
-        &server.streams(), {self, [arguments] { return list_brokers(arguments); }, start_check}, server.address()};
+    pb::KafkaListener& listener = *self.add_listeners();
+    listener.set_name("default");
+    listener.set_host(conf::is_wildcard_host(address.host) ? arguments.hosts.front() : address.host);
+    listener.set_port(address.port);
+    return kafka::ListenerOptions{&server.streams(), {listener.name()}, server.address()};
 }
 
 Result<conf::GatewaySettings> load_settings(const Arguments& arguments) {
@@ -295,17 +270,24 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
 
 Result<void> start_listening(const Arguments& arguments, io::asio::HttpServer& server, GatewayOptions& options) {
     TRY_VOID(server.listen(arguments.listen));
+    pb::GatewayInfo& self = options.self.emplace();
+    self.set_is_standalone(arguments.config.empty());
+    self.set_name(self.is_standalone() ? server.address() : arguments.member_name);
+    if (const conf::MemberSpec* member = self.is_standalone() ? nullptr : conf::find_member(*options.spec, self.name()))
+        self.set_id(raw(member->id));
+    self.set_version(RAFTD_VERSION);
+    self.set_url((options.principal ? "https://" : "http://") + server.address());
     if (arguments.kafka.empty()) return {};
-    TRY(kafka, listen_for_kafka(arguments, server));
+    TRY(kafka, bind_kafka(arguments, server, options, self));
     options.kafka = std::move(kafka);
     return {};
 }
 
-void log_start(LogSink& log, const std::string& url, const GatewayOptions& options) {
+void log_start(LogSink& log, const pb::GatewayInfo& self) {
     LogLine line(log, LogLevel::info, "started");
-    line("version", RAFTD_VERSION)("url", url)("pid", ::getpid());
-    if (options.kafka)
-        line("kafka", conf::format_host_port({options.kafka->brokers.self.host, options.kafka->brokers.self.port}));
+    line("version", RAFTD_VERSION)("url", self.url())("pid", ::getpid());
+    for (const pb::KafkaListener& listener : self.listeners())
+        line("kafka", conf::format_host_port({listener.host(), static_cast<uint16_t>(listener.port())}));
 }
 
 /// Serves requests until the gateway is stopped or its member's directory is removed.
@@ -386,9 +368,10 @@ int run(const Arguments& arguments) {
     CredentialReloader credentials(
         loop, http, gateway, log, arguments.tls_dir, tokens_file(arguments),
         "raftctl tls gate " + arguments.member_name + (arguments.config.empty() ? " --host HOST" : ""));
-    log_start(log, (requires_auth ? "https://" : "http://") + http.address(), *options);
+    log_start(log, *options->self);
     io::asio::notify_service_manager("READY=1");
     serve(loop, http, gateway, credentials, certificate, lock);
+    if (gateway.failure()) return report_fatal(*gateway.failure());
     if (gateway.is_cluster_replaced()) {
         LogLine(log, LogLevel::error, "cluster_replaced")("why",
                                                           "the member addresses now belong to a different cluster")(

@@ -1,5 +1,7 @@
 #include "cli/files/stored_state.h"
 
+#include "proto/control.pb.h"
+
 #include "base/format.h"
 #include "cli/framework/command.h"
 
@@ -41,7 +43,8 @@ bool decode_state_entry(StoredState& state, std::string_view key, std::string_vi
         if (!snapshot::decode_checkpoint_record(value)) return false;
         state.checkpoints.push_back(*checkpoint_id);
     } else {
-        return false;
+        return key == snapshot::kGatewaysKey &&
+               pb::GatewayState().ParseFromArray(value.data(), static_cast<int>(value.size()));
     }
     return true;
 }

@@ -1,6 +1,7 @@
 #include "daemon/clients/limit_monitor.h"
 
 #include "base/topic.h"
+#include "proto/gateways.h"
 
 namespace raftd::daemon {
 namespace {
@@ -18,15 +19,19 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
     const ClientUsage largest = clients_.largest_usage();
     const Quota connections{largest.connections, clients_.count(), slots.connections_max};
     const Quota tails{largest.tails, clients_.tail_count(), slots.tails_max};
-    std::vector<LimitUsage> all{{"cursors", cursors, tables.retention.consumer_cursors_max(), is_refusing_cursors},
-                                {"topics", state_.topics().size(), tables.topics.topics_max},
-                                {"topic_name_bytes", name_bytes, tables.topics.name_bytes_max,
-                                 name_bytes + kTopicNameBytesMax > tables.topics.name_bytes_max},
-                                {"producer_names", state_.evicted_producers().size(), tables.evicted_max},
-                                {"connections", connections.total_used, connections.limit},
-                                {"client_connections", connections.own_used, own_limit(connections)},
-                                {"tails", tails.total_used, tails.limit},
-                                {"client_tails", tails.own_used, own_limit(tails)}};
+    const pb::GatewayState& shared = state_.gateways().contents(context_.dir.identity.cluster_id);
+    std::vector<LimitUsage> all{
+        {"cursors", cursors, tables.retention.consumer_cursors_max(), is_refusing_cursors},
+        {"topics", state_.topics().size(), tables.topics.topics_max},
+        {"topic_name_bytes", name_bytes, tables.topics.name_bytes_max,
+         name_bytes + kTopicNameBytesMax > tables.topics.name_bytes_max},
+        {"producer_names", state_.evicted_producers().size(), tables.evicted_max},
+        {"standalone_gateways", proto::count_standalone(shared.table()), proto::kStandaloneGatewaysMax},
+        {"tokens", static_cast<uint64_t>(shared.tokens().tokens_size()), proto::kTokensMax},
+        {"connections", connections.total_used, connections.limit},
+        {"client_connections", connections.own_used, own_limit(connections)},
+        {"tails", tails.total_used, tails.limit},
+        {"client_tails", tails.own_used, own_limit(tails)}};
     // Idleness is measured in log time, which only the leader advances.
     if (replica_.core().role() == raft::Role::leader)
         all.push_back({"producers", count_active_producers(), tables.producers_max});

@@ -25,12 +25,15 @@ void dispatch(const Handlers& handlers, const Requester& from, const ControlRequ
 
 /// Which members may handle a request.
 enum class RunsOn : uint8_t { any, leader };
+/// Which clients may send a request, if they have its permission.
+enum class Sender : uint8_t { any, gateway };
 
 struct Route {
     ControlRequest::BodyCase request;
     Permission permission;
     RunsOn runs_on;
     void (*handler)(const Handlers&, const Requester&, const ControlRequest&);
+    Sender sender = Sender::any;
 };
 
 constexpr Route kRoutes[] = {
@@ -77,6 +80,13 @@ constexpr Route kRoutes[] = {
     {ControlRequest::kPutCheckpoint, Permission::admin, RunsOn::leader,
      dispatch<&RetentionRequests::handle_put_checkpoint>},
 
+    {ControlRequest::kGatewayHeartbeat, Permission::any, RunsOn::leader, dispatch<&GatewayService::handle_heartbeat>,
+     Sender::gateway},
+    {ControlRequest::kStoreGroups, Permission::append, RunsOn::leader, dispatch<&GatewayService::handle_store_groups>,
+     Sender::gateway},
+    {ControlRequest::kTokens, Permission::admin, RunsOn::leader, dispatch<&GatewayService::handle_list_tokens>},
+    {ControlRequest::kChangeTokens, Permission::admin, RunsOn::leader, dispatch<&GatewayService::handle_change_tokens>},
+
     // Every backup starts with this request. Taking a snapshot deletes no records and is rate-limited.
     {ControlRequest::kTakeSnapshot, Permission::read, RunsOn::leader, dispatch<&SnapshotRequests::handle_take>},
     {ControlRequest::kSnapshots, Permission::read, RunsOn::any, dispatch<&SnapshotRequests::handle_list>},
@@ -106,19 +116,22 @@ bool is_topic_creation(ByteView bytes) {
     return input.ExpectAtEnd();
 }
 
+/// Returns true if the client has a gateway's certificate, or if its listener does not authenticate.
+bool may_act_as_gateway(const ClientConn& conn) { return !conn.principal || conn.principal->is_gateway; }
+
 /// Returns the permission that a client needs before its request is parsed, because parsing a large request costs time
-/// and memory. Only lists of topics, checkpoint uploads and membership changes exceed 4 KiB.
-Permission permission_to_parse(ByteView bytes) {
+/// and memory. Only lists of topics, groups or tokens, checkpoint uploads and membership changes exceed 4 KiB.
+Permission permission_to_parse(const ClientConn& conn, ByteView bytes) {
     constexpr size_t kSmallRequestBytesMax = 4096;
     if (bytes.size() <= kSmallRequestBytesMax) return Permission::any;
-    return is_topic_creation(bytes) ? Permission::append : Permission::admin;
+    return may_act_as_gateway(conn) || is_topic_creation(bytes) ? Permission::append : Permission::admin;
 }
 
 }  // namespace
 
 bool RequestRouter::on_frame(ClientConn& conn, const io::Frame& frame) {
     const ByteView bytes = proto::extract_message(frame.bytes.view());
-    if (auto err = clients_.authorize(conn, permission_to_parse(bytes))) {
+    if (auto err = clients_.authorize(conn, permission_to_parse(conn, bytes))) {
         send_error(clients_, {conn.id, frame.stream}, *err);
         return true;
     }
@@ -136,6 +149,11 @@ bool RequestRouter::on_frame(ClientConn& conn, const io::Frame& frame) {
                          "compare the versions: raftctl version, raftctl status"));
     else if (auto err = clients_.authorize(conn, route->permission))
         send_error(clients_, from, *err);
+    else if (route->sender == Sender::gateway && !may_act_as_gateway(conn))
+        send_error(
+            clients_, from,
+            error(Errc::denied, fmt::format("client {} does not have a gateway's certificate", conn.principal->name),
+                  "raftctl tls gate NAME --host HOST"));
     else if (route->runs_on == RunsOn::leader && core.role() != raft::Role::leader)
         send_error(clients_, from,
                    error(Errc::unavailable,

@@ -8,6 +8,7 @@
 #include "daemon/clients/backup_requests.h"
 #include "daemon/clients/fault_requests.h"
 #include "daemon/clients/feature_requests.h"
+#include "daemon/clients/gateway_service.h"
 #include "daemon/clients/member_requests.h"
 #include "daemon/clients/producer_service.h"
 #include "daemon/clients/retention_requests.h"
@@ -19,8 +20,9 @@
 namespace raftd::daemon {
 
 /// The objects that handle control requests.
-using Handlers = std::tuple<StatusRequests&, MemberRequests&, ProducerService&, FeatureRequests&, FaultRequests&,
-                            RetentionRequests&, SnapshotRequests&, VerifyRequests&, BackupRequests&, TopicService&>;
+using Handlers =
+    std::tuple<StatusRequests&, MemberRequests&, ProducerService&, FeatureRequests&, FaultRequests&, RetentionRequests&,
+               SnapshotRequests&, VerifyRequests&, BackupRequests&, TopicService&, GatewayService&>;
 
 /// Parses and authorizes control requests and calls their handlers.
 class RequestRouter {

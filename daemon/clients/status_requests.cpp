@@ -78,7 +78,7 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
                                const Compaction& compaction, const SnapshotInstaller& installer,
                                const DiskMonitor& disk, const AppendService& appends,
                                const FollowerLatencies& followers, CursorLag& cursor_lag, const LimitMonitor& limits,
-                               const BackupRequests& backups)
+                               const BackupRequests& backups, const GatewayService& gateways)
     : context_(context),
       replica_(replica),
       wal_(wal),
@@ -93,12 +93,14 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
       follower_latencies_(followers),
       cursor_lag_(cursor_lag),
       limits_(limits),
-      backups_(backups) {}
+      backups_(backups),
+      gateways_(gateways) {}
 
 void StatusRequests::handle_status(const Requester& from, const pb::Request& request) {
     pb::Response response;
     pb::Status& status = *response.mutable_status();
     fill_status(status);
+    if (request.status().with_gateways()) gateways_.add_gateways(status);
     if (request.status().with_metrics()) {
         encode_histogram(appends_.latencies().exported_commits, *status.mutable_append_latency());
         status.set_backup_time_ms(backups_.last_stored_ms());

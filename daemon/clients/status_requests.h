@@ -4,6 +4,7 @@
 #include "daemon/clients/append_service.h"
 #include "daemon/clients/backup_requests.h"
 #include "daemon/clients/cursor_lag.h"
+#include "daemon/clients/gateway_service.h"
 #include "daemon/clients/limit_monitor.h"
 #include "daemon/clients/responses.h"
 #include "daemon/log/applier.h"
@@ -27,7 +28,7 @@ public:
                    const LogReader& reader, const Applier& applier, const Compaction& compaction,
                    const SnapshotInstaller& installer, const DiskMonitor& disk, const AppendService& appends,
                    const FollowerLatencies& followers, CursorLag& cursor_lag, const LimitMonitor& limits,
-                   const BackupRequests& backups);
+                   const BackupRequests& backups, const GatewayService& gateways);
     /// Responds with this member's role, log positions, disk usage, alarms, counters and view of its peers.
     void handle_status(const Requester& from, const pb::Request& request);
     /// Responds with the latency histograms for log writes, commits and followers.
@@ -60,6 +61,7 @@ private:
     CursorLag& cursor_lag_;
     const LimitMonitor& limits_;
     const BackupRequests& backups_;
+    const GatewayService& gateways_;
 };
 
 }  // namespace raftd::daemon

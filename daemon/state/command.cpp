@@ -36,6 +36,9 @@ bool is_supported(const pb::Command& command) {
         case pb::Request::kPutCheckpoint:
         case pb::Request::kCreateTopics:
         case pb::Request::kDeleteTopics:
+        case pb::Request::kChangeGateway:
+        case pb::Request::kStoreGroups:
+        case pb::Request::kChangeTokens:
         case pb::Request::kTakeSnapshot: return true;
         default: return false;
     }

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/codec.h"
+#include "base/features.h"
 #include "base/format.h"
 #include "proto/control.pb.h"
 
@@ -161,6 +162,8 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
     }
     if (request.has_create_topics()) create_topics(header, request.create_topics(), effects);
     if (request.has_delete_topics()) delete_topics(request.delete_topics(), effects);
+    if (command.has_cluster_id() && feature_level_ >= kGatewayFeatureLevel)
+        effects.work += gateways_.apply(Index{header.index}, command);
     if (request.has_commit_offsets() && !can_commit(request.commit_offsets())) return;
     if (!retention_.is_affected_by(request)) return;
     effects.retention = retention_.apply(header, command, archives_, point_, topics_);
@@ -170,6 +173,7 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
 }
 
 bool State::can_commit(const pb::CommitOffsets& commit) const {
+    if (feature_level_ >= kGatewayFeatureLevel) return gateways_.is_current_epoch(commit.coordinator_epoch());
     const Producer* coordinator = find(commit.producer());
     return feature_level_ >= kTopicsFeatureLevel && coordinator != nullptr && coordinator->epoch == commit.epoch();
 }
@@ -280,6 +284,7 @@ void State::apply_membership(const EntryHeader& header, ByteView body) {
     std::optional<ClusterConfig> config = decode_cluster_config(Index{header.index}, body);
     if (!config) return;
     for (const auto& [id, info] : config->infos) used_ids_.insert(id);
+    gateways_.remove_former_members(Index{header.index}, config->infos);
     configs_[Index{header.index}] = as_text(body);
     while (configs_.size() > kConfigsKept) configs_.erase(configs_.begin());
 }
@@ -360,7 +365,8 @@ uint64_t State::memory_bytes() const {
     return result_count_ * kResultBytes +
            producers_.size() * (sizeof(Producer) + kProducerNodeBytes + kEmptyResultsBytes) + names +
            by_id_.bucket_count() * sizeof(void*) + used_ids_.size() * kSetEntryBytes + configs +
-           archives_.memory_bytes() + retention_.memory_bytes() + evicted_.memory_bytes() + topics_.memory_bytes();
+           archives_.memory_bytes() + retention_.memory_bytes() + evicted_.memory_bytes() + topics_.memory_bytes() +
+           gateways_.memory_bytes();
 }
 
 uint64_t State::memory_bytes_max(const StateLimits& limits) {
@@ -371,7 +377,8 @@ uint64_t State::memory_bytes_max(const StateLimits& limits) {
                                    kResultBytes + kProducerNameBytesMax + 1 + kBuckets) +
            kConfigs + ArchiveBounds::memory_bytes_max(limits.archive) +
            RetentionState::memory_bytes_max(limits.retention) + EvictedProducers::memory_bytes_max(limits.evicted_max) +
-           TopicTable::memory_bytes_max(limits.topics.topics_max, limits.topics.name_bytes_max);
+           TopicTable::memory_bytes_max(limits.topics.topics_max, limits.topics.name_bytes_max) +
+           GatewayRegistry::memory_bytes_max();
 }
 
 // Serialization. The store's contents are untrusted: invalid values are treated as corruption, and the state
@@ -418,8 +425,9 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             for (NodeId id : used_ids_) content.keys[state_key(kUsedIdKeys, raw(id))] = "";
             for (const auto& [index, body] : configs_) content.keys[state_key(kConfigKeys, raw(index))] = body;
             archives_.encode_into(content);
+            gateways_.encode_into(content);
             encoding.next_part = Part::retention;
-            return content.keys.size() * kKeyWork;
+            return content.keys.size() * kKeyWork + gateways_.memory_bytes() / kEncodedBytesPerWork;
         case Part::retention:
             retention_.encode_into(content);
             encoding.next_part = Part::evicted;
@@ -460,6 +468,7 @@ public:
             header_ = decode_state_header(value);
             return header_.has_value();
         }
+        if (key == kGatewaysKey) return gateways_.decode(value);
         if (auto id = parse_state_key(key, kProducerKeys)) return decode_producer(*id, value);
         if (auto id = parse_results_key(key)) return decode_result_block(*id, key, value);
         if (auto id = parse_results_key(key, kPositionKeys)) return decode_positions(*id, key, value);
@@ -491,6 +500,7 @@ public:
         state.used_ids_ = std::move(used_ids_);
         state.configs_ = std::move(configs_);
         state.topics_ = std::move(topics_);
+        state.gateways_ = std::move(gateways_);
         if (!restore_archives(state) || !restore_retention(state) || !restore_producers(state) ||
             !state.evicted_.load(*header_, evicted_))
             return std::nullopt;
@@ -594,6 +604,7 @@ private:
     /// The start and size of each block within results_, by its key without the kind.
     std::map<std::string, std::pair<size_t, size_t>, std::less<>> result_blocks_;
     TopicTable topics_;
+    GatewayRegistry gateways_;
     std::set<NodeId> used_ids_;
     std::map<Index, std::string> configs_;
     std::map<Index, ArchiveMarkRecord> marks_;

@@ -20,6 +20,7 @@
 #include "daemon/state/command.h"
 #include "daemon/state/config_history.h"
 #include "daemon/state/evicted_producers.h"
+#include "daemon/state/gateway_registry.h"
 #include "daemon/state/retention.h"
 #include "snapshot/state/state_format.h"
 #include "snapshot/state/store.h"
@@ -115,7 +116,7 @@ struct StateEncoding {
     bool is_complete() const { return next_part == Part::none; }
 };
 
-/// The replicated state machine: producers, topics, recent configurations, archive boundaries and retention.
+/// The replicated state machine: producers, topics, recent configurations, archive boundaries, retention and gateways.
 class State {
 public:
     /// Creates the initial state for a log that starts after `base`, with the members in `genesis`.
@@ -167,6 +168,8 @@ public:
     const ArchiveBounds& archives() const { return archives_; }
     /// Returns the trim point, retention policy, cursors and checkpoints.
     const RetentionState& retention() const { return retention_; }
+    /// Returns the gateways, their tokens and their consumer groups.
+    const GatewayRegistry& gateways() const { return gateways_; }
     /// Returns the oldest readable LSN. Reads of lower LSNs fail with TRIMMED.
     Lsn first_lsn() const { return retention_.first_lsn(); }
     /// Returns the index of the oldest entry to keep. Files that contain only older entries may be deleted.
@@ -212,6 +215,7 @@ private:
     ArchiveBounds archives_;
     RetentionState retention_;
     snapshot::TopicTable topics_;
+    GatewayRegistry gateways_;
     std::map<uint64_t, Producer> producers_;
     std::unordered_map<uint64_t, Producer*> by_id_;
     std::map<std::string_view, Producer*> by_name_;

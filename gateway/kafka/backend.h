@@ -4,6 +4,7 @@
 #include "gateway/backend/append_queue.h"
 #include "gateway/backend/auth_config.h"
 #include "gateway/backend/quotas.h"
+#include "gateway/backend/registration.h"
 #include "gateway/backend/rejection_log.h"
 #include "gateway/backend/tail_fanout.h"
 #include "proto/control.pb.h"
@@ -14,6 +15,7 @@ namespace raftd::gateway::kafka {
 struct Backend {
     io::Clock& clock;
     client::Session& session;  // for all requests except appends
+    Registration& registration;
     AppendQueue& append_queue;
     TailFanout& fanout;
     Quotas& quotas;

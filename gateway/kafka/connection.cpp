@@ -101,12 +101,13 @@ const Connection::Api* Connection::find_api(int16_t key) {
 }
 
 Connection::Connection(Services& services, io::Stream& streams, const io::StreamEvent& opened,
-                       const std::string& http_address, RequestCounts& counts)
+                       std::string_view listener, const std::string& http_address, RequestCounts& counts)
     : services_(services),
       backend_(services.backend),
       streams_(streams),
       id_(opened.id),
       peer_(opened.peer),
+      origin_{listener, backend_.registration.table().epoch()},
       http_address_(http_address),
       counts_(counts),
       client_(std::make_unique<Client>(backend_, "")),
@@ -260,7 +261,7 @@ bool Connection::receive_request(Instant now) {
     int32_t size = 0;
     Codec::decoder(input_)(size);
     if (!incoming_) {
-        incoming_ = std::make_unique<Exchange>(services_, *client_, peer_);
+        incoming_ = std::make_unique<Exchange>(services_, *client_, peer_, origin_);
         if (!check_prefix(*incoming_, size)) {
             incoming_.reset();
             drain();
@@ -335,6 +336,9 @@ void Connection::dispatch(Exchange& exchange) {
     const int16_t key = exchange.header.api_key;
     may_use_sasl_ &= key == kApiVersionsKey || key == kSaslHandshakeKey || key == kSaslAuthenticateKey;
     ++counts_[exchange.api_name];
+    // Clients conclude from an unanswered ApiVersions that the broker is very old.
+    if (key != kApiVersionsKey && backend_.registration.state() != Registration::State::live)
+        return exchange.disconnect("kafka_unavailable", "the gateway has no lease from the cluster's leader");
     find_api(key)->start(*this, exchange);
 }
 

@@ -18,13 +18,15 @@ using RequestCounts = std::map<std::string_view, uint64_t>;
 class Connection {
 public:
     /// `opened` is the stream's first event. `http_address` appears in the log if a client uses the wrong port.
-    Connection(Services& services, io::Stream& streams, const io::StreamEvent& opened, const std::string& http_address,
-               RequestCounts& counts);
+    Connection(Services& services, io::Stream& streams, const io::StreamEvent& opened, std::string_view listener,
+               const std::string& http_address, RequestCounts& counts);
 
     /// Handles a later event of the connection's stream.
     void on_event(io::StreamEvent& event);
     /// Stops reading requests, and closes the connection once the requests in progress are finished.
     void drain();
+    /// Closes the connection immediately, and abandons its requests.
+    void close();
     /// Closes the connection immediately if it was authenticated with a token that is not in `tokens`.
     void close_if_revoked(const conf::Tokens& tokens);
 
@@ -58,13 +60,13 @@ private:
     void check_timeouts(Instant now);
     void account_for_output(Instant now);
     void drop(std::string_view reason, const std::string& detail);
-    void close();
 
     Services& services_;
     const Backend& backend_;
     io::Stream& streams_;
     const io::StreamId id_;
     const std::string peer_;
+    const Origin origin_;
     const std::string& http_address_;
     RequestCounts& counts_;
 

@@ -1,41 +1,35 @@
 #include "gateway/kafka/coordinator.h"
 
+#include "base/check.h"
+
 namespace raftd::gateway::kafka {
 namespace {
 
-constexpr size_t kGroupsMax = 1000, kGroupMembersMax = 10'000;
-constexpr Duration kGroupSweepInterval = milliseconds(100), kTakeoverRetryDelay = seconds(1);
-/// How often the coordinator checks whether a gateway that precedes it has returned.
-constexpr Duration kRoleCheckInterval = seconds(2);
+constexpr Duration kGroupSweepInterval = milliseconds(100), kStoreRetryDelay = milliseconds(500);
+/// The largest encoding of a pb::StoredGroup::Member, and of everything else in a command that stores one group.
+constexpr uint64_t kStoredMemberBytes = 31, kStoreOverheadBytes = 256;
 
 }  // namespace
 
-std::optional<ErrorCode> Coordinator::check_role(Instant now) {
-    if (lease_ && brokers_.coordinator().is_self) {
-        brokers_.refresh(now, kRoleCheckInterval);
-        return ErrorCode::none;
+void Coordinator::update_role(Instant now) {
+    Registration& registration = backend_.registration;
+    const bool was_active = is_active_;
+    is_active_ = registration.state() == Registration::State::live && registration.coordinator_epoch() != 0;
+    // The previous coordinator may confirm heartbeats until its lease ends, and the members of this gateway's own
+    // groups could not send any while it had no lease.
+    const Duration grace = milliseconds(static_cast<int64_t>(registration.lease().lease_ms())) * 5 / 4;
+    if (std::exchange(epoch_, registration.coordinator_epoch()) == epoch_) {
+        if (is_active_ && !was_active)
+            for (auto& [name, group] : groups_) group.extend_timeouts(now);
+        return;
     }
-    if (takeover_) return std::nullopt;
-    resign();
-    if (now < retry_at_) return ErrorCode::coordinator_not_available;
-    if (!brokers_.refresh(now)) return std::nullopt;
-    if (!brokers_.coordinator().is_self) return ErrorCode::not_coordinator;
-    pb::Request request;
-    request.mutable_open_producer()->set_name(std::string(kCoordinatorProducer));
-    takeover_.emplace(backend_, std::string(kCoordinatorProducer), request);
-    return std::nullopt;
-}
-
-void Coordinator::on_fenced(const Lease& lease) {
-    if (lease_ != lease) return;
-    resign();
-    brokers_.invalidate();
-}
-
-void Coordinator::resign() {
-    for (auto& [name, group] : groups_) group.fail_replies(ErrorCode::not_coordinator);
+    store_.reset();
+    storing_.clear();
     groups_.clear();
-    lease_.reset();
+    if (epoch_ == 0) return;
+    for (const pb::StoredGroup& stored : registration.take_groups())
+        groups_[stored.name()].restore(stored, now + grace);
+    ++takeover_count_;
 }
 
 Group* Coordinator::find(const std::string& name) {
@@ -49,20 +43,32 @@ size_t Coordinator::count_members() const {
     return members;
 }
 
+size_t Coordinator::group_size_max() const {
+    return (backend_.session.pool().lowest_limits().batch_bytes_max - kStoreOverheadBytes) / kStoredMemberBytes;
+}
+
 void Coordinator::add_limits(std::vector<LimitUsage>& limits) const {
-    limits.push_back({"kafka_groups", groups_.size(), kGroupsMax});
-    limits.push_back({"kafka_group_members", count_members(), kGroupMembersMax});
+    limits.push_back({"kafka_groups", groups_.size(), proto::kGroupsMax});
+    limits.push_back({"kafka_group_members", count_members(), proto::kGroupMembersMax});
 }
 
 Group* Coordinator::find_or_create(const std::string& name, bool adds_member) {
-    if ((adds_member && count_members() >= kGroupMembersMax) ||
-        (groups_.size() >= kGroupsMax && !groups_.contains(name)))
+    if ((adds_member && count_members() >= proto::kGroupMembersMax) ||
+        (groups_.size() >= proto::kGroupsMax && !groups_.contains(name)))
         return nullptr;
     return &groups_[name];
 }
 
+bool Coordinator::request_stored(const std::string& name) {
+    const auto found = groups_.find(name);
+    if (found == groups_.end() || !found->second.has_unstored_change()) return !storing_.contains(name);
+    if (store_at_ == kNever) store_at_ = kDistantPast;
+    return false;
+}
+
 Coordinator::CommitTicket Coordinator::queue_commit(const std::string& group) {
-    CommitTicket ticket = std::make_shared<const Lease>(*lease_);
+    CHECK(is_active_);
+    CommitTicket ticket = std::make_shared<const uint64_t>(epoch_);
     commits_[group].push_back(ticket);
     return ticket;
 }
@@ -74,27 +80,60 @@ bool Coordinator::is_next(const std::string& group, const CommitTicket& ticket) 
 }
 
 Instant Coordinator::run(Instant now) {
-    if (const std::optional<QueryResult> opened = takeover_ ? takeover_->poll(now) : std::nullopt) {
-        takeover_.reset();
-        if (*opened) {
-            lease_ = Lease{(**opened)->producer().id(), (**opened)->producer().epoch()};
-        } else {
-            retry_at_ = now + kTakeoverRetryDelay;
-            backend_.rejections.add(now,
-                                    {.reason = "kafka_coordinator", .peer = "-", .detail = opened->error().message});
-        }
-        return now;
-    }
+    if (!is_active_) return kNever;
+    bool has_progress = false;  // requests may be waiting for the outcome
     if (now >= sweep_at_) {
-        sweep_at_ = now + kGroupSweepInterval;
-        for (auto& [name, group] : groups_) group.expire(now);
-        std::erase_if(groups_, [](const auto& entry) { return entry.second.member_count() == 0; });
-        std::erase_if(commits_, [](const auto& entry) {
-            return std::ranges::all_of(entry.second, [](const auto& ticket) { return ticket.expired(); });
-        });
-        if (!groups_.empty()) return now;  // requests may be waiting for the outcome
+        sweep(now);
+        has_progress = !groups_.empty();
     }
-    return takeover_ ? takeover_->deadline() : groups_.empty() ? kNever : sweep_at_;
+    if (!store_ && now >= store_at_) start_store();
+    if (const std::optional<QueryResult> result = store_ ? store_->poll(now) : std::nullopt) {
+        finish_store(*result, now);
+        has_progress = true;
+    }
+    CHECK_EQ(store_.has_value(), !storing_.empty());
+    if (has_progress) return now;
+    return groups_.empty() ? kNever : sweep_at_;
+}
+
+void Coordinator::sweep(Instant now) {
+    sweep_at_ = now + kGroupSweepInterval;
+    for (auto& [name, group] : groups_) group.expire(now);
+    std::erase_if(
+        groups_, [this](const auto& entry) { return request_stored(entry.first) && entry.second.member_count() == 0; });
+    std::erase_if(commits_, [](const auto& entry) {
+        return std::ranges::all_of(entry.second, [](const auto& ticket) { return ticket.expired(); });
+    });
+}
+
+/// Sends the changed groups that fit in one command.
+void Coordinator::start_store() {
+    store_at_ = kNever;
+    pb::Request request;
+    pb::StoreGroups& params = *request.mutable_store_groups();
+    params.set_epoch(epoch_);
+    params.set_serial(++last_serial_);
+    size_t members = 0;
+    for (auto& [name, group] : groups_) {
+        if (!group.has_unstored_change()) continue;
+        const size_t size = group.member_count() + kStoreOverheadBytes / kStoredMemberBytes;
+        if (members != 0 && members + size > group_size_max()) continue;
+        members += size;
+        *params.add_groups() = group.take_record(name);
+        storing_.insert(name);
+    }
+    // No caller has this name, so no caller can delay the request.
+    if (!storing_.empty()) store_.emplace(backend_, "/coordinator", request);
+}
+
+void Coordinator::finish_store(const QueryResult& result, Instant now) {
+    if (!result) {
+        for (const std::string& name : storing_) groups_.at(name).mark_unstored();
+        store_at_ = now + kStoreRetryDelay;
+        backend_.rejections.add(now, {.reason = "kafka_coordinator", .peer = "-", .detail = result.error().message});
+    }
+    storing_.clear();
+    store_.reset();
 }
 
 }  // namespace raftd::gateway::kafka

@@ -1,38 +1,32 @@
-// The coordinator of all consumer groups, which runs in the first reachable gateway of cluster.toml.
+// The coordinator of all consumer groups, which runs in the gateway that the replicated state names.
 //
-// Gateways can disagree about which of them is the coordinator. A gateway that takes over therefore opens the producer
-// kCoordinatorProducer, and every commit carries the resulting epoch, so the cluster refuses the commits of the
-// previous coordinator. Group membership exists only in memory, so consumers join again after a takeover.
-// Single-threaded.
+// A gateway may learn late that it has lost the role, so every commit carries the coordinator's epoch, and the cluster
+// refuses those of earlier epochs. The coordinator stores the members of a group before it lets them consume. Its
+// successor therefore knows which consumers still own partitions, and waits for them. Single-threaded.
 #pragma once
 
 #include <deque>
 
 #include "gateway/kafka/backend.h"
-#include "gateway/kafka/brokers.h"
 #include "gateway/kafka/group.h"
 
 namespace raftd::gateway::kafka {
 
-/// Decides whether this gateway is the coordinator, and holds the groups while it is.
+/// Holds the groups while this gateway is the coordinator.
 class Coordinator {
 public:
-    /// The producer and epoch under which this gateway commits. A lease ends by being fenced, and has no timeout.
-    struct Lease {
-        uint64_t producer = 0;
-        uint32_t epoch = 0;
-        bool operator==(const Lease&) const = default;
-    };
-    /// A slot in the queue of a group's commits. Destroying the last copy releases the slot.
-    using CommitTicket = std::shared_ptr<const Lease>;
+    /// A slot in the queue of a group's commits, and the epoch in which the commit was accepted. Destroying the last
+    /// copy releases the slot.
+    using CommitTicket = std::shared_ptr<const uint64_t>;
 
-    Coordinator(const Backend& backend, Brokers& brokers) : backend_(backend), brokers_(brokers) {}
+    explicit Coordinator(const Backend& backend) : backend_(backend) {}
 
-    /// Returns ErrorCode::none if this gateway is the coordinator, taking over if necessary, and otherwise the error
-    /// for a group request. Returns std::nullopt if the caller must try again in a later turn.
-    std::optional<ErrorCode> check_role(Instant now);
-    /// Drops all groups if `lease` is the current lease. Call this when the cluster has refused that lease.
-    void on_fenced(const Lease& lease);
+    /// Takes over, suspends or gives up the role according to the registration. Call this whenever that has changed.
+    void update_role(Instant now);
+    /// Returns the epoch in which this gateway may act as the coordinator now, or 0.
+    uint64_t epoch() const { return is_active_ ? epoch_ : 0; }
+    /// Returns how often this gateway has become the coordinator.
+    uint64_t takeover_count() const { return takeover_count_; }
 
     /// Returns the group, or nullptr if it has no members.
     Group* find(const std::string& name);
@@ -40,29 +34,37 @@ public:
     /// `adds_member` is true and there are too many members.
     Group* find_or_create(const std::string& name, bool adds_member);
     const std::map<std::string, Group>& groups() const { return groups_; }
+    /// Returns the most members that a group can have, so that it fits in one log entry.
+    size_t group_size_max() const;
     /// Appends the use of the limits on groups and their members to `limits`.
     void add_limits(std::vector<LimitUsage>& limits) const;
+    /// Returns true if the cluster has stored all changes of the group. Otherwise makes the next run() store them.
+    bool request_stored(const std::string& name);
 
     /// Queues a commit of `group`. Commits are sent one at a time, so that an earlier one never overwrites a later one.
-    /// Requires that check_role() has returned ErrorCode::none in this turn.
+    /// Requires that epoch() is not 0.
     CommitTicket queue_commit(const std::string& group);
     /// Returns true if all earlier commits of `group` have finished.
     bool is_next(const std::string& group, const CommitTicket& ticket);
 
-    /// Completes a takeover and expires members. Call this in each turn. Returns the time of the next required call.
+    /// Expires members and stores groups. Call this in each turn. Returns the time of the next required call.
     Instant run(Instant now);
 
 private:
-    void resign();
     size_t count_members() const;
+    void sweep(Instant now);
+    void start_store();
+    void finish_store(const QueryResult& result, Instant now);
 
     const Backend& backend_;
-    Brokers& brokers_;
-    std::optional<Lease> lease_;
-    std::optional<Query> takeover_;
-    Instant retry_at_ = kDistantPast, sweep_at_ = kDistantPast;
+    uint64_t epoch_ = 0;      // the epoch to which `groups_` belongs; 0 if this gateway is not the coordinator
+    bool is_active_ = false;  // `epoch_` is not 0, and the gateway holds a lease
+    uint64_t takeover_count_ = 0, last_serial_ = 0;
+    Instant sweep_at_ = kDistantPast, store_at_ = kNever;
     std::map<std::string, Group> groups_;
-    std::map<std::string, std::deque<std::weak_ptr<const Lease>>> commits_;
+    std::optional<Query> store_;
+    std::set<std::string> storing_;  // the groups in `store_`; all are in `groups_`
+    std::map<std::string, std::deque<std::weak_ptr<const uint64_t>>> commits_;
 };
 
 }  // namespace raftd::gateway::kafka

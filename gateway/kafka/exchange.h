@@ -113,9 +113,14 @@ struct Client {
 /// The components that all requests share.
 struct Services {
     const Backend backend;
-    Brokers brokers;
-    Coordinator coordinator{backend, brokers};
+    Coordinator coordinator{backend};
     Random random{backend.session.options().seed};
+};
+
+/// Where and when a connection was opened.
+struct Origin {
+    std::string_view listener = {};  // the name of the Kafka listener
+    uint64_t epoch = 0;              // the coordinator's epoch, as far as the gateway knew
 };
 
 /// One request and the work that leads to its response.
@@ -124,11 +129,12 @@ public:
     /// Polled in each turn until it returns true. May call await() again before it returns true.
     using Step = std::function<bool(Instant now)>;
 
-    Exchange(Services& services_in, Client& client_in, const std::string& peer_in)
+    Exchange(Services& services_in, Client& client_in, const std::string& peer_in, const Origin& origin_in)
         : services(services_in),
           backend(services.backend),
           client(client_in),
           peer(peer_in),
+          origin(origin_in),
           usage(backend.quotas, caller()) {}
 
     // For request handlers
@@ -179,6 +185,7 @@ public:
     const Backend& backend;
     Client& client;
     const std::string& peer;
+    const Origin origin;
     Quotas::Usage usage;
     std::string_view api_name;
     RequestHeader header;

@@ -3,6 +3,9 @@
 #include <algorithm>
 #include <map>
 
+#include "base/check.h"
+#include "base/checksum.h"
+
 namespace raftd::gateway::kafka {
 namespace {
 
@@ -25,6 +28,19 @@ void complete(Reply<Response>& reply, Response response) {
     if (reply) *std::exchange(reply, nullptr) = std::move(response);
 }
 
+uint64_t hash_of(const std::string& id) { return std::max<uint64_t>(checksum(as_bytes(id)), 1); }
+
+uint32_t to_stored_ms(Duration time) { return static_cast<uint32_t>(time.ns / 1'000'000); }
+
+/// Returns the topics in a consumer's subscription, which starts with a version and their names. The remaining fields
+/// change with each restart.
+std::set<std::string> subscribed_topics(const Bytes& subscription) {
+    int16_t version = 0;
+    std::vector<std::string> topics;
+    Codec::decoder(subscription.data)(version, topics);
+    return {topics.begin(), topics.end()};
+}
+
 }  // namespace
 
 const NamedBytes* Group::Member::find_protocol(const std::string& name) const {
@@ -37,14 +53,55 @@ void Group::Member::fail_replies(ErrorCode error) {
     complete(sync_reply, {.error = error});
 }
 
-void Group::fail_replies(ErrorCode error) {
-    for (Member& member : members_) member.fail_replies(error);
+void Group::restore(const pb::StoredGroup& record, Instant start) {
+    CHECK(members_.empty());
+    for (const pb::StoredGroup::Member& stored : record.members()) {
+        Member& member = members_.emplace_back(Member{stored.id_hash(), stored.instance_hash(), true});
+        member.session_timeout = milliseconds(stored.session_timeout_ms());
+        member.rebalance_timeout = milliseconds(stored.rebalance_timeout_ms());
+    }
+    assigned_generation_ = generation_ = record.generation();
+    is_restored_ = true;
+    phase_ = Phase::joining;
+    extend_timeouts(start);
+}
+
+void Group::extend_timeouts(Instant now) {
+    for (Member& member : members_) {
+        member.expires_at = std::max(member.expires_at, now + member.session_timeout);
+        phase_deadline_ = std::max(phase_deadline_, now + member.rebalance_timeout);
+    }
+}
+
+pb::StoredGroup Group::take_record(const std::string& name) {
+    has_unstored_change_ = false;
+    pb::StoredGroup record;
+    record.set_name(name);
+    if (!assigned_generation_) return record;
+    record.set_generation(*assigned_generation_);
+    for (const Member& member : members_) {
+        if (member.is_pending()) continue;
+        pb::StoredGroup::Member& stored = *record.add_members();
+        stored.set_id_hash(member.id_hash);
+        stored.set_instance_hash(member.instance_hash);
+        stored.set_session_timeout_ms(to_stored_ms(member.session_timeout));
+        stored.set_rebalance_timeout_ms(to_stored_ms(member.rebalance_timeout));
+    }
+    return record;
+}
+
+/// Call this after removing a member or changing its ID.
+void Group::on_members_changed() {
+    has_unstored_change_ |= assigned_generation_.has_value();
+    if (!std::ranges::all_of(members_, &Member::is_pending)) return;
+    phase_ = Phase::empty;
+    assigned_generation_.reset();
 }
 
 /// Finds a member by its instance ID if one is given, so the member ID of the result may differ from `member_id`.
 Group::Member* Group::find(const std::string& member_id, const std::optional<std::string>& instance_id) {
-    const auto found = instance_id ? std::ranges::find(members_, instance_id, &Member::instance_id)
-                                   : std::ranges::find(members_, member_id, &Member::id);
+    const auto found = instance_id ? std::ranges::find(members_, hash_of(*instance_id), &Member::instance_hash)
+                                   : std::ranges::find(members_, hash_of(member_id), &Member::id_hash);
     return found == members_.end() ? nullptr : &*found;
 }
 
@@ -52,41 +109,66 @@ Group::Member* Group::find(const std::string& member_id, const std::optional<std
 ErrorCode Group::check_member(const MemberIdentity& sender, Instant now, Member*& member) {
     member = find(sender.member_id, sender.instance_id);
     if (member == nullptr || member->is_pending()) return ErrorCode::unknown_member_id;
-    if (member->id != sender.member_id) return ErrorCode::fenced_instance_id;
-    if (sender.generation != generation_) return ErrorCode::illegal_generation;
-    member->expires_at = now + member->session_timeout;
+    if (member->id_hash != hash_of(sender.member_id)) return ErrorCode::fenced_instance_id;
+    // The previous coordinator may have started later generations, but has distributed no assignments for them.
+    if (is_restored_ ? sender.generation < generation_ : sender.generation != generation_)
+        return ErrorCode::illegal_generation;
+    member->expires_at = std::max(member->expires_at, now + member->session_timeout);
     return ErrorCode::none;
 }
 
 bool Group::is_supported_by_all(const std::string& protocol, const Member* except) const {
     return std::ranges::all_of(members_, [&](const Member& member) {
-        return &member == except || member.is_pending() || member.find_protocol(protocol) != nullptr;
+        return &member == except || !member.has_joined() || member.find_protocol(protocol) != nullptr;
     });
 }
 
 /// Returns true if `request` has a protocol that all members other than `member` support.
 bool Group::is_compatible(const JoinGroupRequest& request, const Member* member) const {
-    if (request.protocol_type.empty() || (phase_ != Phase::empty && request.protocol_type != protocol_type_))
-        return false;
+    const bool has_type = phase_ != Phase::empty && !protocol_type_.empty();
+    if (request.protocol_type.empty() || (has_type && request.protocol_type != protocol_type_)) return false;
     return std::ranges::any_of(request.protocols,
                                [&](const NamedBytes& protocol) { return is_supported_by_all(protocol.name, member); });
+}
+
+/// Returns true if `request` needs no rebalance. A leader joins a stable group in order to compute new assignments.
+/// Other members may have missed a response.
+bool Group::keeps_generation(const JoinGroupRequest& request, const Member& member, bool is_restart) const {
+    if (!is_restart)
+        return member.protocols == request.protocols &&
+               (phase_ == Phase::syncing || (phase_ == Phase::stable && member.id != leader_id_));
+    const auto requested = std::ranges::find(request.protocols, protocol_, &NamedBytes::name);
+    if (phase_ != Phase::stable || requested == request.protocols.end()) return false;
+    const Bytes& previous = member.find_protocol(protocol_)->bytes;
+    return protocol_type_ == "consumer" ? subscribed_topics(requested->bytes) == subscribed_topics(previous)
+                                        : requested->bytes == previous;
 }
 
 Reply<JoinGroupResponse> Group::join(JoinGroupRequest request, Joiner joiner, Instant now) {
     const bool has_id = !request.member_id.empty();
     Member* member = find(request.member_id, request.instance_id);
     if (has_id && member == nullptr) return join_error(ErrorCode::unknown_member_id, request.member_id);
-    if (has_id && member->id != request.member_id) return join_error(ErrorCode::fenced_instance_id, request.member_id);
+    if (has_id && member->id_hash != hash_of(request.member_id))
+        return join_error(ErrorCode::fenced_instance_id, request.member_id);
     if (!is_compatible(request, member)) return join_error(ErrorCode::inconsistent_group_protocol, request.member_id);
+    if (member == nullptr && members_.size() >= joiner.group_size_max)
+        return join_error(ErrorCode::group_max_size_reached, request.member_id);
     const bool is_restart = !has_id && member != nullptr;  // a static member replaces its previous process
-    if (member == nullptr) member = &members_.emplace_back(Member{joiner.new_member_id, request.instance_id});
+    if (member == nullptr)
+        member =
+            &members_.emplace_back(Member{.instance_hash = request.instance_id ? hash_of(*request.instance_id) : 0});
+    member->fail_replies(is_restart ? ErrorCode::fenced_instance_id : ErrorCode::rebalance_in_progress);
+    const bool is_leader = member->has_joined() && member->id == leader_id_;
+    const bool needs_rebalance = !keeps_generation(request, *member, is_restart);
+    member->id = has_id ? request.member_id : joiner.new_member_id;
+    member->id_hash = hash_of(member->id);
+    if (request.instance_id) member->instance_id = request.instance_id;
     member->memory = std::move(joiner.memory);
     if (!has_id && !request.instance_id && joiner.can_retry_with_id) {
         member->expires_at = now + kPendingMemberTimeout;
         return join_error(ErrorCode::member_id_required, member->id);
     }
-    member->fail_replies(is_restart ? ErrorCode::fenced_instance_id : ErrorCode::rebalance_in_progress);
-    const bool is_leader = member->id == leader_id_, is_unchanged = member->protocols == request.protocols;
+    member->is_restored = false;
     member->protocols = std::move(request.protocols);
     member->client_id = std::move(joiner.client_id);
     member->host = std::move(joiner.host);
@@ -95,12 +177,8 @@ Reply<JoinGroupResponse> Group::join(JoinGroupRequest request, Joiner joiner, In
         request.rebalance_timeout_ms < 0 ? member->session_timeout : milliseconds(request.rebalance_timeout_ms);
     member->expires_at = now + member->session_timeout;
     protocol_type_ = std::move(request.protocol_type);
-    if (is_restart) member->id = joiner.new_member_id;
-    // A leader joins a stable group in order to compute new assignments. Other members may have missed a response.
-    const bool keeps_generation =
-        is_restart ? phase_ == Phase::stable && member->find_protocol(protocol_) != nullptr
-                   : is_unchanged && (phase_ == Phase::syncing || (phase_ == Phase::stable && !is_leader));
-    if (keeps_generation) {
+    if (is_restart) on_members_changed();
+    if (!needs_rebalance) {
         // A restarted leader is told its old ID as the leader's, so that it keeps the current assignments.
         auto reply = make_reply<JoinGroupResponse>(join_response(*member));
         if (is_leader) leader_id_ = member->id;
@@ -115,7 +193,7 @@ JoinGroupResponse Group::join_response(const Member& member) const {
     JoinGroupResponse response{ErrorCode::none, generation_, protocol_, leader_id_, member.id};
     if (member.id != leader_id_) return response;
     for (const Member& other : members_)
-        if (!other.is_pending())
+        if (other.has_joined())
             response.members.push_back({other.id, other.instance_id, other.find_protocol(protocol_)->bytes});
     return response;
 }
@@ -140,20 +218,22 @@ void Group::start_rebalance(Instant now) {
 /// have not joined stay in the group until their sessions expire.
 void Group::try_start_generation(Instant now) {
     if (phase_ != Phase::joining || now < join_until_) return;
-    const auto has_joined = [](const Member& member) { return member.join_reply != nullptr; };
-    if (now < phase_deadline_ && !std::ranges::all_of(members_, has_joined)) return;
-    members_.remove_if([](const Member& member) { return !member.join_reply && !member.instance_id; });
-    if (members_.empty()) phase_ = Phase::empty;
-    const auto first = std::ranges::find_if(members_, has_joined);
+    const auto is_waiting = [](const Member& member) { return member.join_reply != nullptr; };
+    if (now < phase_deadline_ && !std::ranges::all_of(members_, is_waiting)) return;
+    const auto is_overdue = [](const Member& member) { return !member.join_reply && !member.instance_id; };
+    if (members_.remove_if(is_overdue) != 0) on_members_changed();
+    const auto first = std::ranges::find_if(members_, is_waiting);
     if (first == members_.end()) return;
-    if (const Member* leader = find(leader_id_, {}); leader == nullptr || !has_joined(*leader)) leader_id_ = first->id;
+    if (const Member* leader = find(leader_id_, {}); leader == nullptr || !is_waiting(*leader)) leader_id_ = first->id;
+    DCHECK(std::ranges::all_of(members_, &Member::has_joined));
     ++generation_;
+    is_restored_ = false;
     choose_protocol();
     start_phase(Phase::syncing, now);
     assignment_memory_.reset();
     for (Member& member : members_) {
         member.assignment = {};
-        if (!has_joined(member)) continue;
+        if (!is_waiting(member)) continue;
         member.expires_at = now + member.session_timeout;
         complete(member.join_reply, join_response(member));
     }
@@ -181,6 +261,8 @@ Reply<SyncGroupResponse> Group::sync(SyncGroupRequest request, std::unique_ptr<Q
     if (phase_ == Phase::stable) complete(member->sync_reply, {.assignment = member->assignment});
     if (phase_ == Phase::stable || member->id != leader_id_) return reply;
     phase_ = Phase::stable;
+    assigned_generation_ = generation_;
+    has_unstored_change_ = true;
     assignment_memory_ = std::move(memory);
     std::map<std::string, Bytes> assignments;
     for (NamedBytes& assignment : request.assignments) assignments[assignment.name] = std::move(assignment.bytes);
@@ -209,7 +291,7 @@ ErrorCode Group::check_commit(const MemberIdentity& sender, Instant now) {
 ErrorCode Group::leave(const std::string& member_id, const std::optional<std::string>& instance_id, Instant now) {
     const Member* member = find(member_id, instance_id);
     if (member == nullptr) return ErrorCode::unknown_member_id;
-    if (!member_id.empty() && member->id != member_id) return ErrorCode::fenced_instance_id;
+    if (!member_id.empty() && member->id_hash != hash_of(member_id)) return ErrorCode::fenced_instance_id;
     remove_members([member](const Member& other) { return &other == member; }, now);
     return ErrorCode::none;
 }
@@ -223,7 +305,7 @@ void Group::remove_members(const std::function<bool(const Member&)>& should_remo
         needs_rebalance |= !member->is_pending();
         members_.erase(member);
     }
-    if (std::ranges::all_of(members_, &Member::is_pending)) phase_ = Phase::empty;
+    if (needs_rebalance) on_members_changed();
     if (needs_rebalance && phase_ != Phase::empty) start_rebalance(now);
     try_start_generation(now);
 }
@@ -244,7 +326,7 @@ void Group::describe(DescribeGroupsResponse::Item& out) const {
     out.protocol_type = protocol_type_;
     if (is_stable) out.protocol = protocol_;
     for (const Member& member : members_)
-        if (!member.is_pending())
+        if (member.has_joined())
             out.members.push_back({member.id, member.instance_id, member.client_id, "/" + member.host,
                                    is_stable ? member.find_protocol(protocol_)->bytes : Bytes(),
                                    is_stable ? member.assignment : Bytes()});

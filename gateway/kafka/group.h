@@ -2,7 +2,7 @@
 //
 // A rebalance has two phases. First, every member sends JoinGroup, and the responses start a new generation. Then the
 // group's leader, which is one of the clients, computes the assignments and distributes them through SyncGroup. The
-// group never interprets subscriptions or assignments. It performs no I/O and is not persisted. Single-threaded.
+// group never interprets assignments. It performs no I/O; the coordinator stores its record. Single-threaded.
 #pragma once
 
 #include <functional>
@@ -11,6 +11,7 @@
 
 #include "gateway/backend/quotas.h"
 #include "gateway/kafka/messages.h"
+#include "proto/control.pb.h"
 
 namespace raftd::gateway::kafka {
 
@@ -26,9 +27,13 @@ public:
         std::string new_member_id;  // unique; used if the request has no member ID
         bool can_retry_with_id;     // the client understands MEMBER_ID_REQUIRED
         std::string client_id, host;
+        size_t group_size_max;
         std::unique_ptr<Quotas::Usage> memory;  // accounts for the request while the group keeps it
     };
 
+    /// Starts a rebalance that waits for the members in `record`, who may commit until it ends. Their timeouts begin at
+    /// `start`. Requires a new group.
+    void restore(const pb::StoredGroup& record, Instant start);
     /// Adds or updates a member, and starts a rebalance if necessary. The reply is filled in when all members have
     /// joined or the rebalance has timed out.
     Reply<JoinGroupResponse> join(JoinGroupRequest request, Joiner joiner, Instant now);
@@ -42,8 +47,17 @@ public:
     ErrorCode check_commit(const MemberIdentity& sender, Instant now);
     /// Removes the members whose sessions have expired, and ends a phase that has timed out.
     void expire(Instant now);
-    /// Completes all outstanding replies with `error`.
-    void fail_replies(ErrorCode error);
+    /// Restarts all timeouts, after a period in which the members could not reach the group.
+    void extend_timeouts(Instant now);
+
+    /// Returns true if the record has changed since take_record(). A member must not receive a reply until the cluster
+    /// has stored the change.
+    bool has_unstored_change() const { return has_unstored_change_; }
+    /// Returns what a new coordinator must know, and resets has_unstored_change(). The record has no members if none of
+    /// them can own a partition.
+    pb::StoredGroup take_record(const std::string& name);
+    /// Sets has_unstored_change() after a failure to store the record.
+    void mark_unstored() { has_unstored_change_ = true; }
 
     size_t member_count() const { return members_.size(); }
     const std::string& protocol_type() const { return protocol_type_; }
@@ -53,10 +67,12 @@ public:
 private:
     enum class Phase : uint8_t { empty, joining, syncing, stable };
     struct Member {
-        std::string id;
+        uint64_t id_hash = 0, instance_hash = 0;  // identify the member; see pb::StoredGroup::Member
+        bool is_restored = false;                 // only the hashes and timeouts are known until the member joins
+        std::string id = {};
         std::optional<std::string> instance_id = {};
         std::string client_id = {}, host = {};
-        std::vector<NamedBytes> protocols = {};  // empty while the client has only been told its ID
+        std::vector<NamedBytes> protocols = {};  // empty until the member has joined
         Bytes assignment = {};
         Duration session_timeout{}, rebalance_timeout{};
         Instant expires_at{};
@@ -64,7 +80,9 @@ private:
         Reply<SyncGroupResponse> sync_reply = {};
         std::unique_ptr<Quotas::Usage> memory = {};
 
-        bool is_pending() const { return protocols.empty(); }
+        bool has_joined() const { return !protocols.empty(); }
+        /// Returns true if the client has only been told its ID.
+        bool is_pending() const { return !has_joined() && !is_restored; }
         const NamedBytes* find_protocol(const std::string& name) const;
         void fail_replies(ErrorCode error);
     };
@@ -73,8 +91,10 @@ private:
     ErrorCode check_member(const MemberIdentity& sender, Instant now, Member*& member);
     bool is_supported_by_all(const std::string& protocol, const Member* except = nullptr) const;
     bool is_compatible(const JoinGroupRequest& request, const Member* member) const;
+    bool keeps_generation(const JoinGroupRequest& request, const Member& member, bool is_restart) const;
     JoinGroupResponse join_response(const Member& member) const;
     void remove_members(const std::function<bool(const Member&)>& should_remove, Instant now);
+    void on_members_changed();
     void start_rebalance(Instant now);
     void try_start_generation(Instant now);
     void choose_protocol();
@@ -83,6 +103,9 @@ private:
     std::list<Member> members_;
     Phase phase_ = Phase::empty;
     int32_t generation_ = 0;
+    std::optional<int32_t> assigned_generation_;  // the last one that got assignments since the group was empty
+    bool is_restored_ = false;                    // no generation has started since restore()
+    bool has_unstored_change_ = false;
     std::string protocol_type_, protocol_, leader_id_;
     Instant phase_deadline_{};
     Instant join_until_{};  // a new group waits until then for more members

@@ -1,12 +1,12 @@
 // The requests of consumer groups. Group holds the membership. The committed offset of a partition is the cursor
 // kafka/GROUP of that partition's topic, so a group without members exists for as long as it has a cursor.
 #include "base/format.h"
+#include "gateway/kafka/brokers.h"
 #include "gateway/kafka/exchange.h"
 
 namespace raftd::gateway::kafka {
 namespace {
 
-constexpr size_t kGroupNameBytesMax = 122;  // a cursor's name has at most 128 bytes
 constexpr int32_t kSessionTimeoutMaxMs = 3'600'000;
 constexpr size_t kGroupProtocolsMax = 16, kClientIdBytesMax = 100;
 constexpr uint64_t kGroupMemberBytes = 512;  // estimated, without the contents of the member's request
@@ -19,27 +19,40 @@ std::string cursor_name(const std::string& group) { return std::string(kGroupCur
 
 ErrorCode check_group(const Exchange& exchange, const std::string& group) {
     if (!exchange.may(Permission::read)) return ErrorCode::group_authorization_failed;
-    return group.empty() || group.size() > kGroupNameBytesMax ? ErrorCode::invalid_group_id : ErrorCode::none;
+    return group.empty() || group.size() > proto::kGroupNameBytesMax ? ErrorCode::invalid_group_id : ErrorCode::none;
 }
 
-/// Calls `then` with ErrorCode::none once this gateway is the coordinator, or with the reason why the request for
-/// `group` cannot be served.
-void as_coordinator(Exchange& exchange, const std::string& group, std::function<void(ErrorCode, Instant)> then) {
-    exchange.await([&exchange, denial = check_group(exchange, group), then = std::move(then)](Instant now) {
-        const std::optional<ErrorCode> error =
-            denial != ErrorCode::none ? denial : exchange.services.coordinator.check_role(now);
-        if (error) then(*error, now);
-        return error.has_value();
-    });
+/// Returns the reason why this gateway cannot describe `group`, or ErrorCode::none.
+ErrorCode check_coordinator(const Exchange& exchange, const std::string& group) {
+    if (const ErrorCode error = check_group(exchange, group); error != ErrorCode::none) return error;
+    return exchange.services.coordinator.epoch() != 0 ? ErrorCode::none : ErrorCode::not_coordinator;
 }
 
+/// Returns the reason why the request must not change `group`, or ErrorCode::none. A request can wait in a socket for
+/// any length of time, so the connection must have been opened in the current epoch. An older connection is closed.
+ErrorCode check_change(Exchange& exchange, const std::string& group) {
+    if (const ErrorCode error = check_coordinator(exchange, group); error != ErrorCode::none) return error;
+    if (exchange.origin.epoch == exchange.services.coordinator.epoch()) return ErrorCode::none;
+    exchange.closes_connection = true;
+    return ErrorCode::not_coordinator;
+}
+
+/// Responds once the group has decided `reply` and the cluster has stored what the reply promises. Responds with
+/// `failure` instead if this gateway stops being the coordinator. The session of `sender` does not expire meanwhile.
 template <class Response>
-void respond_when_decided(Exchange& exchange, Reply<Response> reply) {
+void respond_when_stored(Exchange& exchange, const MemberIdentity& sender, Reply<Response> reply, Response failure) {
     exchange.release_request();
-    exchange.await([&exchange, reply](Instant) {
+    exchange.await([&exchange, sender, reply, failure](Instant now) {
+        Coordinator& coordinator = exchange.services.coordinator;
         exchange.is_long_poll = true;
-        if (*reply) exchange.respond(std::move(**reply));
-        return reply->has_value();
+        if (coordinator.epoch() != exchange.origin.epoch) {
+            exchange.respond(failure);
+        } else if (*reply) {
+            if (Group* group = coordinator.find(sender.group)) group->heartbeat(sender, now);
+            if ((*reply)->error != ErrorCode::none || coordinator.request_stored(sender.group))
+                exchange.respond(std::move(**reply));
+        }
+        return exchange.is_finished;
     });
 }
 
@@ -54,11 +67,8 @@ std::unique_ptr<Quotas::Usage> charge_request(Exchange& exchange) {
     return nullptr;
 }
 
-ErrorCode commit_error(Exchange& exchange, const Coordinator::Lease& lease, const Error& cause) {
-    if (cause.reason == Reason::fenced) {
-        exchange.services.coordinator.on_fenced(lease);
-        return ErrorCode::not_coordinator;
-    }
+ErrorCode commit_error(Exchange& exchange, const Error& cause) {
+    if (cause.reason == Reason::fenced) return ErrorCode::not_coordinator;
     const bool is_full = cause.reason == Reason::cursor_limit;
     exchange.log_rejection("kafka_commit",
                            cause.message + (is_full ? "; delete unused groups with a Kafka admin client, or with "
@@ -83,8 +93,7 @@ void commit_cursors(Exchange& exchange, const std::string& group, const Coordina
         pb::Request request;
         pb::CommitOffsets& commit = *request.mutable_commit_offsets();
         commit.set_name(cursor_name(group));
-        commit.set_producer(ticket->producer);
-        commit.set_epoch(ticket->epoch);
+        commit.set_coordinator_epoch(*ticket);
         for (size_t count = 0; count < kCursorsPerCommit && !changes.empty(); ++count, changes.erase(changes.begin())) {
             pb::CommitOffsets::Cursor& cursor = *commit.add_cursors();
             cursor.set_topic(changes.begin()->first);
@@ -92,7 +101,7 @@ void commit_cursors(Exchange& exchange, const std::string& group, const Coordina
         }
         exchange.query(request, [=, &exchange](const QueryResult& result) {
             result ? commit_cursors(exchange, group, ticket, changes, then)
-                   : then(commit_error(exchange, *ticket, result.error()));
+                   : then(commit_error(exchange, result.error()));
         });
         return true;
     });
@@ -116,7 +125,7 @@ void respond_to_commit(Exchange& exchange, OffsetCommitResponse response, ErrorC
 void commit_offsets(Exchange& exchange, const OffsetCommitRequest& request, const Coordinator::CommitTicket& ticket,
                     const Result<TopicListing>& listing) {
     OffsetCommitResponse response{mirror_topics<OffsetCommitResponse>(request.topics)};
-    if (!listing) return respond_to_commit(exchange, response, commit_error(exchange, *ticket, listing.error()));
+    if (!listing) return respond_to_commit(exchange, response, commit_error(exchange, listing.error()));
     CursorChanges changes;
     for (size_t t = 0; t < request.topics.size(); ++t)
         for (size_t p = 0; p < request.topics[t].partitions.size(); ++p) {
@@ -171,50 +180,48 @@ void respond_with_members(Exchange& exchange, DescribeGroupsResponse response) {
 void describe_next_group(Exchange& exchange, std::set<std::string> names, DescribeGroupsResponse response) {
     if (names.empty()) return respond_with_members(exchange, std::move(response));
     const std::string name = std::move(names.extract(names.begin()).value());
-    as_coordinator(
+    const ErrorCode error = check_coordinator(exchange, name);
+    response.groups.push_back({error, name, error == ErrorCode::none ? "Empty" : ""});
+    if (exchange.wants_operations && error == ErrorCode::none)  // the read permission allows these operations
+        response.groups.back().operations = kMayRead | kMayDescribe | kMayDelete;
+    if (error != ErrorCode::none || exchange.services.coordinator.find(name) != nullptr)
+        return exchange.await([&exchange, names = std::move(names), response = std::move(response)](Instant) mutable {
+            describe_next_group(exchange, std::move(names), std::move(response));
+            return true;
+        });
+    query_cursors(
         exchange, name,
-        [&exchange, name, names = std::move(names), response = std::move(response)](ErrorCode error, Instant) mutable {
-            response.groups.push_back({error, name, error == ErrorCode::none ? "Empty" : ""});
-            if (exchange.wants_operations && error == ErrorCode::none)  // the read permission allows these operations
-                response.groups.back().operations = kMayRead | kMayDescribe | kMayDelete;
-            if (error != ErrorCode::none || exchange.services.coordinator.find(name) != nullptr)
-                return describe_next_group(exchange, std::move(names), std::move(response));
-            query_cursors(exchange, name,
-                          [&exchange, names = std::move(names),
-                           response = std::move(response)](const QueryResult& result) mutable {
-                              const bool exists = result && !(*result)->retained().cursors().empty();
-                              DescribeGroupsResponse::Item& item = response.groups.back();
-                              item.error = result ? ErrorCode::none : ErrorCode::coordinator_not_available;
-                              item.state = exists ? "Empty" : "Dead";
-                              item.protocol_type = exists ? "consumer" : "";
-                              describe_next_group(exchange, std::move(names), std::move(response));
-                          });
+        [&exchange, names = std::move(names), response = std::move(response)](const QueryResult& result) mutable {
+            const bool exists = result && !(*result)->retained().cursors().empty();
+            DescribeGroupsResponse::Item& item = response.groups.back();
+            item.error = result ? ErrorCode::none : ErrorCode::coordinator_not_available;
+            item.state = exists ? "Empty" : "Dead";
+            item.protocol_type = exists ? "consumer" : "";
+            describe_next_group(exchange, std::move(names), std::move(response));
         });
 }
 
 void delete_group(Exchange& exchange, const std::string& name, const std::function<void(ErrorCode)>& then) {
-    as_coordinator(exchange, name, [=, &exchange](ErrorCode error, Instant) {
-        Coordinator& coordinator = exchange.services.coordinator;
-        if (error != ErrorCode::none) return then(error);
-        if (coordinator.find(name) != nullptr) return then(ErrorCode::non_empty_group);
-        query_cursors(exchange, name,
-                      [=, &exchange, ticket = coordinator.queue_commit(name)](const QueryResult& result) {
-                          if (!result) return then(ErrorCode::coordinator_not_available);
-                          CursorChanges removals;
-                          for (const pb::CursorInfo& cursor : (*result)->retained().cursors())
-                              removals[cursor.topic()] = 0;
-                          removals.empty() ? then(ErrorCode::group_id_not_found)
-                                           : commit_cursors(exchange, name, ticket, removals, then);
-                      });
+    Coordinator& coordinator = exchange.services.coordinator;
+    if (const ErrorCode error = check_change(exchange, name); error != ErrorCode::none) return then(error);
+    if (coordinator.find(name) != nullptr) return then(ErrorCode::non_empty_group);
+    query_cursors(exchange, name, [=, &exchange, ticket = coordinator.queue_commit(name)](const QueryResult& result) {
+        if (!result) return then(ErrorCode::coordinator_not_available);
+        CursorChanges removals;
+        for (const pb::CursorInfo& cursor : (*result)->retained().cursors()) removals[cursor.topic()] = 0;
+        removals.empty() ? then(ErrorCode::group_id_not_found) : commit_cursors(exchange, name, ticket, removals, then);
     });
 }
 
 /// Deletes the group at index `next` of `response`, and continues with the following groups.
 void delete_next_group(Exchange& exchange, const std::shared_ptr<DeleteResponse>& response, size_t next) {
     if (next == response->results.size()) return exchange.respond(std::move(*response));
-    delete_group(exchange, response->results[next].name, [=, &exchange](ErrorCode error) {
-        response->results[next].error = error;
-        delete_next_group(exchange, response, next + 1);
+    exchange.await([=, &exchange](Instant) {  // keeps the stack flat
+        delete_group(exchange, response->results[next].name, [=, &exchange](ErrorCode error) {
+            response->results[next].error = error;
+            delete_next_group(exchange, response, next + 1);
+        });
+        return true;
     });
 }
 
@@ -228,7 +235,8 @@ void list_groups(Exchange& exchange) {
             if (cursor.name().starts_with(kGroupCursorPrefix))
                 types[cursor.name().substr(kGroupCursorPrefix.size())] = "consumer";
         for (const auto& [name, group] : exchange.services.coordinator.groups())
-            if (group.member_count() != 0) types[name] = group.protocol_type();
+            if (group.member_count() != 0)
+                types[name] = group.protocol_type().empty() ? "consumer" : group.protocol_type();
         ListGroupsResponse response;
         for (const auto& [name, type] : types) response.groups.push_back({name, type});
         exchange.respond(std::move(response));
@@ -246,91 +254,97 @@ void handle_find_coordinator(Exchange& exchange, FindCoordinatorRequest request)
     if (!exchange.may(Permission::read))
         return exchange.respond(
             FindCoordinatorResponse{ErrorCode::group_authorization_failed, "the read permission is required"});
-    exchange.await([&exchange](Instant now) {
-        if (!exchange.services.brokers.refresh(now)) return false;
-        const Broker& broker = exchange.services.brokers.coordinator();
-        exchange.respond(FindCoordinatorResponse{ErrorCode::none, {}, broker.id, broker.host, broker.port});
-        return true;
-    });
+    const Registration& registration = exchange.backend.registration;
+    const Brokers brokers(registration, exchange.origin.listener);
+    if (const Brokers::Broker* broker = brokers.find(registration.table().coordinator()))
+        return exchange.respond(FindCoordinatorResponse{ErrorCode::none, {}, broker->id, broker->host, broker->port});
+    const std::string reason =
+        fmt::format("no gateway with the listener {} coordinates groups; run raftctl why", exchange.origin.listener);
+    exchange.log_rejection("kafka_coordinator", reason);
+    exchange.respond(FindCoordinatorResponse{ErrorCode::coordinator_not_available, reason});
 }
 
 void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
+    Coordinator& coordinator = exchange.services.coordinator;
     const std::string name = request.group;
-    as_coordinator(exchange, name, [&exchange, request = std::move(request)](ErrorCode error, Instant now) mutable {
-        const auto fail = [&](ErrorCode code) {
-            exchange.respond(JoinGroupResponse{.error = code, .member_id = request.member_id});
-        };
-        if (error != ErrorCode::none) return fail(error);
-        if (request.session_timeout_ms <= 0 || request.session_timeout_ms > kSessionTimeoutMaxMs)
-            return fail(ErrorCode::invalid_session_timeout);
-        if (request.protocols.size() > kGroupProtocolsMax) return fail(ErrorCode::inconsistent_group_protocol);
-        Group* group = exchange.services.coordinator.find_or_create(request.group, request.member_id.empty());
-        if (group == nullptr)
-            exchange.log_rejection(
-                "kafka_group_limit",
-                "cannot join the group: the limit of 1,000 groups or of 10,000 members in total was reached");
-        auto memory = group != nullptr ? charge_request(exchange) : nullptr;
-        if (!memory) return fail(ErrorCode::coordinator_not_available);
-        // The client sends the member ID back, so encoding must not change it.
-        const std::string client_id = to_kafka_string(exchange.header.client_id, kClientIdBytesMax);
-        const std::string member_id = fmt::format("{}-{:016x}", client_id, exchange.services.random.next());
-        respond_when_decided(
-            exchange,
-            group->join(std::move(request),
-                        {member_id, exchange.header.version >= 4, client_id, exchange.peer, std::move(memory)}, now));
-    });
+    const auto failure = [id = request.member_id](ErrorCode code) {
+        return JoinGroupResponse{.error = code, .member_id = id};
+    };
+    if (const ErrorCode error = check_change(exchange, name); error != ErrorCode::none)
+        return exchange.respond(failure(error));
+    if (request.session_timeout_ms <= 0 || request.session_timeout_ms > kSessionTimeoutMaxMs)
+        return exchange.respond(failure(ErrorCode::invalid_session_timeout));
+    if (request.protocols.size() > kGroupProtocolsMax)
+        return exchange.respond(failure(ErrorCode::inconsistent_group_protocol));
+    Group* group = coordinator.find_or_create(name, request.member_id.empty());
+    if (group == nullptr)
+        exchange.log_rejection(
+            "kafka_group_limit",
+            "cannot join the group: the limit of 1,000 groups or of 10,000 members in total was reached");
+    auto memory = group != nullptr ? charge_request(exchange) : nullptr;
+    if (!memory) return exchange.respond(failure(ErrorCode::coordinator_not_available));
+    // The client sends the member ID back, so encoding must not change it.
+    const std::string client_id = to_kafka_string(exchange.header.client_id, kClientIdBytesMax);
+    Group::Joiner joiner{fmt::format("{}-{:016x}", client_id, exchange.services.random.next()),
+                         exchange.header.version >= 4,
+                         client_id,
+                         exchange.peer,
+                         coordinator.group_size_max(),
+                         std::move(memory)};
+    respond_when_stored(exchange, {name},
+                        group->join(std::move(request), std::move(joiner), exchange.backend.clock.now()),
+                        failure(ErrorCode::not_coordinator));
 }
 
 void handle_sync_group(Exchange& exchange, SyncGroupRequest request) {
-    const std::string name = request.sender.group;
-    as_coordinator(exchange, name, [&exchange, request = std::move(request)](ErrorCode error, Instant now) mutable {
-        if (error != ErrorCode::none) return exchange.respond(SyncGroupResponse{error});
-        Group* group = exchange.services.coordinator.find(request.sender.group);
-        if (group == nullptr) return exchange.respond(SyncGroupResponse{ErrorCode::unknown_member_id});
-        auto memory = charge_request(exchange);
-        if (!memory) return exchange.respond(SyncGroupResponse{ErrorCode::coordinator_not_available});
-        respond_when_decided(exchange, group->sync(std::move(request), std::move(memory), now));
-    });
+    const MemberIdentity sender = request.sender;
+    if (const ErrorCode error = check_change(exchange, sender.group); error != ErrorCode::none)
+        return exchange.respond(SyncGroupResponse{error});
+    Group* group = exchange.services.coordinator.find(sender.group);
+    if (group == nullptr) return exchange.respond(SyncGroupResponse{ErrorCode::unknown_member_id});
+    auto memory = charge_request(exchange);
+    if (!memory) return exchange.respond(SyncGroupResponse{ErrorCode::coordinator_not_available});
+    respond_when_stored(exchange, sender,
+                        group->sync(std::move(request), std::move(memory), exchange.backend.clock.now()),
+                        {ErrorCode::not_coordinator});
 }
 
 void handle_heartbeat(Exchange& exchange, HeartbeatRequest request) {
-    as_coordinator(exchange, request.sender.group, [&exchange, request](ErrorCode error, Instant now) {
-        Group* group = exchange.services.coordinator.find(request.sender.group);
-        if (error == ErrorCode::none)
-            error = group != nullptr ? group->heartbeat(request.sender, now) : ErrorCode::unknown_member_id;
-        exchange.respond(HeartbeatResponse{error});
-    });
+    ErrorCode error = check_change(exchange, request.sender.group);
+    Group* group = exchange.services.coordinator.find(request.sender.group);
+    if (error == ErrorCode::none)
+        error = group != nullptr ? group->heartbeat(request.sender, exchange.backend.clock.now())
+                                 : ErrorCode::unknown_member_id;
+    exchange.respond(HeartbeatResponse{error});
 }
 
 void handle_leave_group(Exchange& exchange, LeaveGroupRequest request) {
-    as_coordinator(exchange, request.group, [&exchange, request](ErrorCode error, Instant now) {
-        if (error != ErrorCode::none) return exchange.respond(LeaveGroupResponse{error});
-        Group* group = exchange.services.coordinator.find(request.group);
-        const auto leave = [&](const std::string& id, const std::optional<std::string>& instance_id) {
-            return group != nullptr ? group->leave(id, instance_id, now) : ErrorCode::unknown_member_id;
-        };
-        LeaveGroupResponse response{exchange.header.version < 3 ? leave(request.member_id, {}) : ErrorCode::none};
-        for (const auto& [id, instance_id] : request.members)
-            response.members.push_back({id, instance_id, leave(id, instance_id)});
-        exchange.respond(std::move(response));
-    });
+    if (const ErrorCode error = check_change(exchange, request.group); error != ErrorCode::none)
+        return exchange.respond(LeaveGroupResponse{error});
+    Group* group = exchange.services.coordinator.find(request.group);
+    const auto leave = [&](const std::string& id, const std::optional<std::string>& instance_id) {
+        return group != nullptr ? group->leave(id, instance_id, exchange.backend.clock.now())
+                                : ErrorCode::unknown_member_id;
+    };
+    LeaveGroupResponse response{exchange.header.version < 3 ? leave(request.member_id, {}) : ErrorCode::none};
+    for (const auto& [id, instance_id] : request.members)
+        response.members.push_back({id, instance_id, leave(id, instance_id)});
+    exchange.respond(std::move(response));
 }
 
 void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request) {
-    as_coordinator(exchange, request.sender.group, [&exchange, request](ErrorCode error, Instant now) {
-        Coordinator& coordinator = exchange.services.coordinator;
-        Group* group = coordinator.find(request.sender.group);
-        // A group without members is checked like a new group, which accepts only commits without a generation.
-        if (error == ErrorCode::none)
-            error =
-                group != nullptr ? group->check_commit(request.sender, now) : Group().check_commit(request.sender, now);
-        if (error != ErrorCode::none)
-            return respond_to_commit(exchange, {mirror_topics<OffsetCommitResponse>(request.topics)}, error);
-        exchange.look_up(
-            topic_names(request.topics),
-            [&exchange, request, ticket = coordinator.queue_commit(request.sender.group)](
-                const Result<TopicListing>& listing) { commit_offsets(exchange, request, ticket, listing); });
-    });
+    Coordinator& coordinator = exchange.services.coordinator;
+    ErrorCode error = check_change(exchange, request.sender.group);
+    // A group without members is checked like a new group, which accepts only commits without a generation.
+    Group empty;
+    Group* group = coordinator.find(request.sender.group);
+    if (error == ErrorCode::none)
+        error = (group != nullptr ? *group : empty).check_commit(request.sender, exchange.backend.clock.now());
+    if (error != ErrorCode::none)
+        return respond_to_commit(exchange, {mirror_topics<OffsetCommitResponse>(request.topics)}, error);
+    exchange.look_up(topic_names(request.topics),
+                     [&exchange, request, ticket = coordinator.queue_commit(request.sender.group)](
+                         const Result<TopicListing>& listing) { commit_offsets(exchange, request, ticket, listing); });
 }
 
 // The cursors are read linearizably, so any gateway can respond.
@@ -343,13 +357,13 @@ void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request) {
     });
 }
 
-// Clients send this request to every broker and merge the responses, so only the coordinator lists any groups. The
-// request names no group; "any" is a placeholder that passes check_group().
+// Clients send this request to every broker and merge the responses, so only the coordinator lists any groups.
 void handle_list_groups(Exchange& exchange, EmptyRequest) {
-    as_coordinator(exchange, "any", [&exchange](ErrorCode error, Instant) {
-        if (error == ErrorCode::none) return exchange.wait_to_list([&exchange] { list_groups(exchange); });
-        exchange.respond(ListGroupsResponse{error == ErrorCode::coordinator_not_available ? error : ErrorCode::none});
-    });
+    if (!exchange.may(Permission::read)) return exchange.respond(ListGroupsResponse{});
+    if (exchange.services.coordinator.epoch() != 0)
+        return exchange.wait_to_list([&exchange] { list_groups(exchange); });
+    const bool has_coordinator = exchange.backend.registration.table().coordinator() != 0;
+    exchange.respond(ListGroupsResponse{has_coordinator ? ErrorCode::none : ErrorCode::coordinator_not_available});
 }
 
 void handle_describe_groups(Exchange& exchange, GroupsRequest request) {

@@ -5,8 +5,7 @@
 namespace raftd::gateway::kafka {
 
 struct Listener::Impl {
-    Impl(const Backend& backend, const ListenerOptions& options_in)
-        : options(options_in), services{backend, Brokers(options.brokers)} {}
+    Impl(const Backend& backend, const ListenerOptions& options_in) : options(options_in), services{backend} {}
 
     /// Makes the connection run in each turn until it can be parked again.
     void activate(io::StreamId id, const Connection& connection) {
@@ -21,6 +20,7 @@ struct Listener::Impl {
     // Each connection is in one of the following sets, so that idle connections do not slow down every turn.
     std::set<io::StreamId> active;
     std::set<std::pair<Instant, io::StreamId>> parked;  // by deadline
+    Registration::State registration_state = Registration::State::joining;
     bool is_stopping = false;
     Instant deadline = kNever;
 };
@@ -35,7 +35,8 @@ bool Listener::run(Instant now, std::span<const TopicId> woken) {
     for (io::StreamEvent event; impl.options.streams->take_event(event);) {
         if (event.kind == io::StreamEvent::Kind::opened)
             impl.connections.try_emplace(event.id, impl.services, *impl.options.streams, event,
-                                         impl.options.http_address, impl.request_counts);
+                                         impl.options.names.at(event.listener), impl.options.http_address,
+                                         impl.request_counts);
         const auto found = impl.connections.find(event.id);
         if (found == impl.connections.end()) continue;
         found->second.on_event(event);
@@ -56,12 +57,26 @@ bool Listener::run(Instant now, std::span<const TopicId> woken) {
         if (connection.is_finished()) return impl.connections.erase(id) != 0;
         return connection.can_park() && impl.parked.emplace(connection.deadline(), id).second;
     });
-    impl.deadline = std::min(
-        {has_progress ? now : impl.deadline, impl.services.brokers.run(now), impl.services.coordinator.run(now)});
+    impl.deadline = std::min(has_progress ? now : impl.deadline, impl.services.coordinator.run(now));
     return has_progress;
 }
 
 Instant Listener::deadline() const { return impl_->deadline; }
+
+Result<void> Listener::update_registration(Instant now) {
+    using State = Registration::State;
+    Impl& impl = *impl_;
+    impl.services.coordinator.update_role(now);
+    const State state = impl.services.backend.registration.state();
+    const State previous = std::exchange(impl.registration_state, state);
+    if (previous == State::live && state == State::expired)
+        for (auto& [id, connection] : impl.connections) {
+            connection.close();
+            impl.activate(id, connection);
+        }
+    const bool is_first_lease = state == State::live && (previous == State::joining || previous == State::unsupported);
+    return is_first_lease ? impl.options.streams->start_accepting() : Result<void>();
+}
 
 void Listener::close_revoked(const conf::Tokens& tokens) {
     for (auto& [id, connection] : impl_->connections) connection.close_if_revoked(tokens);
@@ -97,6 +112,10 @@ std::vector<view::MetricFamily> Listener::metrics() const {
         members.samples.push_back({{{"group", name}}, static_cast<double>(group.member_count())});
     return {requests,
             members,
+            {"raftgate_kafka_takeovers_total",
+             "Times that this gateway has become the coordinator of consumer groups.",
+             true,
+             {{{}, static_cast<double>(impl_->services.coordinator.takeover_count())}}},
             {"raftgate_kafka_connections",
              "Open connections of Kafka clients.",
              false,

@@ -5,7 +5,6 @@
 #pragma once
 
 #include "gateway/kafka/backend.h"
-#include "gateway/kafka/brokers.h"
 #include "io/stream.h"
 #include "view/metrics.h"
 
@@ -13,9 +12,9 @@ namespace raftd::gateway::kafka {
 
 /// The configuration of a Listener.
 struct ListenerOptions {
-    io::Stream* streams = nullptr;  // must outlive the listener
-    BrokerOptions brokers = {};
-    std::string http_address = {};  // is logged if a client sends HTTP to the Kafka port
+    io::Stream* streams = nullptr;        // must outlive the listener
+    std::vector<std::string> names = {};  // of the listeners, by StreamEvent::listener
+    std::string http_address = {};        // is logged if a client sends HTTP to the Kafka port
 };
 
 /// Serves the connections of Kafka clients.
@@ -30,6 +29,9 @@ public:
     /// Returns the time at which run() must be called even if no event arrives, or kNever.
     Instant deadline() const;
 
+    /// Follows a change of the registration. Starts accepting connections with the first lease, and closes all
+    /// connections when a lease expires, so that their clients go elsewhere. Fails if a port cannot be opened.
+    Result<void> update_registration(Instant now);
     /// Closes the connections that were authenticated with a token that is not in `tokens`.
     void close_revoked(const conf::Tokens& tokens);
     /// Closes each connection once its requests are finished. Does not wait for new records or for a rebalance.

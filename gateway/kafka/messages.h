@@ -255,11 +255,11 @@ struct MetadataResponse {
         ErrorCode error = ErrorCode::none;
         int32_t index = 0;
         int32_t leader_id = -1;
-        std::vector<int32_t> replicas = {};  // sent twice, because all replicas are reported as in sync
+        std::vector<int32_t> replicas = {}, in_sync_replicas = {};
         void describe(Codec& codec) {
             codec(error, index, leader_id);
             codec.constant(7, int32_t{-1});  // leader epoch
-            codec(replicas, replicas);
+            codec(replicas, in_sync_replicas);
             codec.constant(5, kEmptyArray);  // offline replicas
         }
     };

@@ -3,6 +3,7 @@
 #include <charconv>
 
 #include "base/format.h"
+#include "gateway/kafka/brokers.h"
 #include "gateway/kafka/exchange.h"
 
 namespace raftd::gateway::kafka {
@@ -20,14 +21,6 @@ Failure admin_failure(const Error& cause) {
     return {code, cause.hint.empty() ? cause.message : cause.message + "; hint: " + cause.hint};
 }
 
-/// Returns the IDs of the members, which all store every partition.
-std::vector<int32_t> replica_ids(const Exchange& exchange) {
-    std::set<int32_t> ids;
-    for (const client::ConnectionPool::Link& link : exchange.backend.session.pool().links())
-        if (link.id != NodeId{}) ids.insert(static_cast<int32_t>(raw(link.id)));
-    return {ids.begin(), ids.end()};
-}
-
 /// What a Metadata response says about a topic.
 struct TopicSummary {
     ErrorCode error = ErrorCode::none;
@@ -36,27 +29,29 @@ struct TopicSummary {
 using TopicSummaries = std::map<std::string, TopicSummary>;
 
 void send_metadata(Exchange& exchange, const TopicSummaries& topics) {
-    const Brokers& brokers = exchange.services.brokers;
-    const std::optional<ClusterId>& cluster = exchange.backend.session.pool().cluster();
-    MetadataResponse response{.cluster_id = to_hex(*cluster), .controller_id = brokers.self().id};
-    for (const Broker& broker : brokers.reachable()) response.brokers.push_back({broker.id, broker.host, broker.port});
+    const Brokers brokers(exchange.backend.registration, exchange.origin.listener);
+    if (brokers.all().empty())
+        return exchange.disconnect(
+            "kafka_unavailable",
+            fmt::format("no broker has the listener {}; a standalone gateway is a broker only if it has a broker_id",
+                        exchange.origin.listener));
+    const Brokers::Broker* self = brokers.find(exchange.backend.registration.id());
+    MetadataResponse response{brokers.all(), to_hex(*exchange.backend.session.pool().cluster()),
+                              (self != nullptr ? *self : brokers.all().front()).id};
     if (exchange.wants_cluster_operations)
         response.cluster_operations =
             exchange.authorized(kMayCreate | kMayDescribe | kMayDescribeConfigs | kMayWriteIdempotently);
-    const std::vector<int32_t> replicas = replica_ids(exchange);
     for (const auto& [name, topic] : topics) {
         response.topics.push_back({topic.error, name, name == kAllTopic});
         if (exchange.wants_operations) response.topics.back().operations = exchange.authorized(~kMayWriteIdempotently);
         for (size_t index = 0; index < topic.partitions; ++index)
-            response.topics.back().partitions.push_back(
-                {ErrorCode::none, static_cast<int32_t>(index), brokers.leader_of(name, index).id, replicas});
+            response.topics.back().partitions.push_back(brokers.describe_partition(name, static_cast<int32_t>(index)));
     }
     exchange.respond(std::move(response));
 }
 
-/// Ends a Metadata request after a failed query. A gateway that cannot reach the leader may be partitioned from the
-/// other gateways too, and its response would then replace the client's list of brokers with this gateway alone. In
-/// that case the gateway closes the connection instead of responding, so that the client tries another broker.
+/// Ends a Metadata request after a failed query. If the gateway cannot reach the leader, it closes the connection
+/// instead of responding, so that the client tries another broker.
 void fail_metadata(Exchange& exchange, TopicSummaries topics, const Error& cause) {
     const Failure failure = admin_failure(cause);
     if (failure.code == ErrorCode::request_timed_out) return exchange.disconnect("kafka_unavailable", cause.message);
@@ -267,21 +262,16 @@ pb::Request retention_request() {
 void handle_metadata(Exchange& exchange, MetadataRequest request) {
     exchange.wants_operations = request.wants_topic_operations;
     exchange.wants_cluster_operations = request.wants_cluster_operations;
-    exchange.await([&exchange, request = std::move(request)](Instant now) {
-        if (!exchange.services.brokers.refresh(now)) return false;
-        const bool may_read = exchange.may(Permission::read), may_append = exchange.may(Permission::append);
-        const bool is_list = !request.topics || (exchange.header.version == 0 && request.topics->empty());
-        TopicSummaries topics;
-        for (const std::string& name : request.topics.value_or(std::vector<std::string>()))
-            topics[name].error = !may_read && !may_append     ? ErrorCode::topic_authorization_failed
-                                 : !is_valid_topic_name(name) ? ErrorCode::invalid_topic
-                                                              : ErrorCode::none;
-        if (is_list && may_read)
-            exchange.wait_to_list([&exchange] { list_all_topics(exchange, "", {}); });
-        else
-            describe_topics(exchange, std::move(topics), request.allows_creation && may_append);
-        return true;
-    });
+    const bool may_read = exchange.may(Permission::read), may_append = exchange.may(Permission::append);
+    const bool is_list = !request.topics || (exchange.header.version == 0 && request.topics->empty());
+    if (is_list && may_read) return exchange.wait_to_list([&exchange] { list_all_topics(exchange, "", {}); });
+    TopicSummaries topics;
+    for (const std::string& name : request.topics.value_or(std::vector<std::string>())) {
+        ErrorCode& error = topics[name].error;
+        if (!is_valid_topic_name(name)) error = ErrorCode::invalid_topic;
+        if (!may_read && !may_append) error = ErrorCode::topic_authorization_failed;
+    }
+    describe_topics(exchange, std::move(topics), request.allows_creation && may_append);
 }
 
 void handle_create_topics(Exchange& exchange, CreateTopicsRequest request) {

@@ -17,6 +17,9 @@ inline constexpr uint32_t kChangeIdFeatureLevel = 3;
 /// From this level on, close marks are merged, and size limits also apply to entries other than records
 /// (docs/decisions/0034-size-limits.md).
 inline constexpr uint32_t kLogSizeFeatureLevel = 3;
+/// From this level on, the state has the gateways, their tokens and their consumer groups
+/// (docs/decisions/0039-gateways-agree-through-raft.md).
+inline constexpr uint32_t kGatewayFeatureLevel = 3;
 
 /// Returns the highest feature level that this build supports. Tests simulate other versions by compiling
 /// features.cpp with a different RAFTD_FEATURE_LEVEL.

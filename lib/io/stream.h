@@ -8,6 +8,7 @@
 #include <string>
 
 #include "base/principal.h"
+#include "base/result.h"
 
 namespace raftd::io {
 
@@ -27,6 +28,7 @@ struct StreamEvent {
     std::string bytes = {};                   // for `data`; never empty
     std::string peer = {};                    // for `opened`; see HttpRequest::peer
     std::optional<Principal> principal = {};  // for `opened`; from the TLS client certificate, if any
+    uint32_t listener = 0;                    // for `opened`; the index of the address that accepted the connection
 };
 
 /// Accepts connections and transfers their data without blocking. Calls with the ID of a closed connection are
@@ -34,6 +36,9 @@ struct StreamEvent {
 class Stream {
 public:
     virtual ~Stream() = default;
+    /// Starts accepting connections on all of the server's addresses, which refuse them until then. Fails if another
+    /// process has taken an address in the meantime.
+    virtual Result<void> start_accepting() = 0;
     /// Moves the next event to `into`. Returns false if there is none.
     virtual bool take_event(StreamEvent& into) = 0;
     /// Requests up to `bytes_max` bytes, which TLS can exceed by one record. A `data` or `closed` event follows. Only

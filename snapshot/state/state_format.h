@@ -35,6 +35,7 @@ inline constexpr char kProducerKeys = 'p', kResultKeys = 'a', kUsedIdKeys = 'u',
                       kArchiveMarkKeys = 'm', kCheckpointKeys = 'k', kEvictedProducerKeys = 'g', kPositionKeys = 'b',
                       kTopicKeys = 'o', kTopicCursorKeys = 'q';
 inline constexpr std::string_view kRetentionKey = "t";
+inline constexpr std::string_view kGatewaysKey = "w";  // holds a pb::GatewayState
 
 /// Returns the store key of the cursor `name` of `topic`, or of the entire log if `topic` is 0.
 std::string cursor_key(std::string_view name, TopicId topic = 0);

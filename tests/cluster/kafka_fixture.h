@@ -86,23 +86,30 @@ struct FakeSocket {
     bool is_stalled = false;  // `to_client` counts as not sent
 };
 
-/// A gateway process. Its number is also its broker ID.
+/// A standalone gateway process.
 class KafkaGateway final : io::Handler, io::Stream, LogSink {
 public:
     static constexpr uint32_t kFirstHost = 180;
 
-    KafkaGateway(sim::SimFixture& world, int32_t number, uint64_t seed, std::function<bool(int32_t)> is_up)
-        : machine_(world.kernel, storage_, disk_, clock_, world.network, kFirstHost + static_cast<uint32_t>(number),
-                   seed) {
+    static constexpr int32_t kFirstBrokerId = proto::kStandaloneBrokerIdMin;
+
+    KafkaGateway(sim::SimFixture& world, int32_t number, uint64_t seed, uint32_t host_offset = 0)
+        : machine_(world.kernel, storage_, disk_, clock_, world.network,
+                   kFirstHost + host_offset + static_cast<uint32_t>(number), seed) {
         GatewayOptions options{.session = {}, .settings = {.has_kafka_listener = true}, .log = this};
         for (const std::string& name : world.cluster.names()) options.session.endpoints.push_back(name + ":7002");
         options.session.timeout = seconds(5);
         options.session.seed = seed;
-        const std::vector<Broker> brokers{{0, "g0", 9092, number == 0}, {1, "g1", 9092, number == 1}};
-        const auto start_check = [=, this](const Broker& broker) -> HealthCheck {
-            return [=, this] { return can_reach_brokers && is_up(broker.id) ? "" : "unreachable"; };
-        };
-        options.kafka = {this, {brokers[static_cast<size_t>(number)], [=] { return brokers; }, start_check}, "g:7301"};
+        pb::GatewayInfo& self = options.self.emplace();
+        self.set_id(static_cast<uint64_t>(kFirstBrokerId + number));
+        self.set_is_standalone(true);
+        options.kafka = {this, {"internal", "external"}, "g:7301"};
+        for (const std::string& name : options.kafka->names) {
+            pb::KafkaListener& listener = *self.add_listeners();
+            listener.set_name(name);
+            listener.set_host(fmt::format("g{}.{}", number, name));
+            listener.set_port(9092);
+        }
         process.emplace(machine_.io().network, machine_.io().clock, http_, options);
         machine_.set_handler(this);
         wake();
@@ -111,16 +118,17 @@ public:
         for (const auto& [id, socket] : sockets_) socket->gateway = nullptr;
     }
 
-    std::shared_ptr<FakeSocket> accept(std::optional<Principal> principal) {
+    std::shared_ptr<FakeSocket> accept(std::optional<Principal> principal, uint32_t listener) {
+        EXPECT_TRUE(is_accepting);
         const io::StreamId id{++last_id_};
-        events_.push_back({io::StreamEvent::Kind::opened, id, {}, "127.0.0.1", std::move(principal)});
+        events_.push_back({io::StreamEvent::Kind::opened, id, {}, "127.0.0.1", std::move(principal), listener});
         return sockets_[id] = std::make_shared<FakeSocket>(FakeSocket{this});
     }
     void wake() { machine_.io().clock.wake_at(machine_.io().clock.now()); }
     uint64_t used(Resource resource) const { return process->quotas().used(resource); }
 
     std::string log;
-    bool can_reach_brokers = true;
+    bool is_accepting = false;
     std::function<void()> after_turn;
 
 private:
@@ -136,6 +144,10 @@ private:
         if (after_turn) after_turn();
     }
 
+    Result<void> start_accepting() override {
+        is_accepting = true;
+        return {};
+    }
     bool take_event(io::StreamEvent& into) override {
         if (events_.empty()) return false;
         into = std::move(events_.front());
@@ -178,8 +190,9 @@ public:
 /// connection closes instead.
 class TestClient {
 public:
-    TestClient(sim::SimFixture& world, KafkaGateway& gateway, std::optional<Principal> principal = {})
-        : socket(gateway.accept(std::move(principal))), world_(world) {}
+    TestClient(sim::SimFixture& world, KafkaGateway& gateway, std::optional<Principal> principal = {},
+               uint32_t listener = 0)
+        : socket(gateway.accept(std::move(principal), listener)), world_(world) {}
     ~TestClient() {
         socket->is_closed_by_client = true;
         send_bytes("");
@@ -289,7 +302,8 @@ struct KafkaWorld : sim::SimFixture {
     }
     void restart_gateway(int32_t number) {
         gateways[number].reset();
-        gateways[number].emplace(*this, number, ++starts, [this](int32_t id) { return gateways[id].has_value(); });
+        gateways[number].emplace(*this, number, ++starts);
+        run_until([&] { return gateways[number]->is_accepting; });
     }
     TestClient connect(int32_t number = 0, std::optional<Principal> principal = {}) {
         return {*this, *gateways[number], std::move(principal)};
@@ -298,13 +312,33 @@ struct KafkaWorld : sim::SimFixture {
     void block_responses(uint32_t member, int32_t number, bool is_blocked) {
         network.block_link(member, KafkaGateway::kFirstHost + static_cast<uint32_t>(number), is_blocked);
     }
-    /// Sends a request to the leader without a gateway, and expects it to succeed.
-    void administer(const pb::Request& request) {
+    /// Cuts a gateway off from all members, or reconnects it.
+    void isolate(int32_t number, bool is_isolated) {
+        for (uint32_t member = 1; member <= cluster.count(); ++member) {
+            block_responses(member, number, is_isolated);
+            network.block_link(KafkaGateway::kFirstHost + static_cast<uint32_t>(number), member, is_isolated);
+        }
+    }
+    const pb::GatewayState& shared_state() { return state(leader()).gateways().contents(cluster.id()); }
+    const Registration& registration(int32_t number) { return gateways[number]->process->registration(); }
+    void wait_for_coordinator(int32_t number) {
+        run_until([&] {
+            return registration(number).coordinator_epoch() != 0 &&
+                   registration(number).state() == Registration::State::live;
+        });
+    }
+    /// Sends a request to the leader without a gateway, and returns the response.
+    client::LeaderResponse call_leader(const pb::Request& request) {
         sim::RequestClient admin(*this, 190);
         admin.send(request);
         std::optional<client::LeaderResponse> response;
         run_until([&] { return response || (response = admin.take_response()); });
-        EXPECT_FALSE(response.value().error) << response->error->message;
+        return response.value();
+    }
+    /// Like call_leader(), but expects the request to succeed.
+    void administer(const pb::Request& request) {
+        const client::LeaderResponse response = call_leader(request);
+        EXPECT_FALSE(response.error) << response.error->message;
     }
 
     std::optional<KafkaGateway> gateways[2];

@@ -30,12 +30,7 @@ std::vector<std::string> parse_alarm_headers(std::string_view response) {
 struct HealthProbe::Request {
     static constexpr int kResponseBytesMax = 4096;
 
-    /// ApiVersions version 0, with the correlation ID "ping" and no client ID.
-    static constexpr std::string_view kKafkaRequest{"\0\0\0\12\0\22\0\0ping\377\377", 14};
-
     ~Request() { disconnect(); }
-
-    bool is_kafka_response() const { return text == kKafkaRequest && response.find("ping") == 4; }
 
     void disconnect() {
         if (socket >= 0) ::close(socket);
@@ -87,9 +82,7 @@ struct HealthProbe::Request {
         if (received > 0 && tls != nullptr) BIO_write(SSL_get_rbio(tls), buffer, static_cast<int>(received));
         if (received > 0 && tls == nullptr) response.append(buffer, static_cast<size_t>(received));
         if (tls != nullptr && !run_tls()) return EPROTO;
-        if (received == 0 || response.size() >= sizeof buffer || response.ends_with("\r\n\r\nok\n") ||
-            is_kafka_response())
-            return 0;
+        if (received == 0 || response.size() >= sizeof buffer || response.ends_with("\r\n\r\nok\n")) return 0;
         if (unsent.empty()) return EAGAIN;
         const ssize_t sent = ::send(socket, unsent.data(), unsent.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
         if (sent < 0) return errno;
@@ -107,11 +100,9 @@ struct HealthProbe::Request {
     std::string unsent, response;
 };
 
-HealthProbe::HealthProbe(const std::string& address, bool uses_tls, Protocol protocol)
-    : request_(std::make_unique<Request>()) {
+HealthProbe::HealthProbe(const std::string& address, bool uses_tls) : request_(std::make_unique<Request>()) {
     parse_address(address, request_->address);
     request_->text = "GET /healthz HTTP/1.1\r\nHost: " + address + "\r\nConnection: close\r\n\r\n";
-    if (protocol == Protocol::kafka) request_->text = Request::kKafkaRequest;
     request_->uses_tls = uses_tls;
     request_->earlier_lookups = start_lookup(request_->address).completed_lookups;
 }
@@ -130,7 +121,6 @@ std::optional<std::string> HealthProbe::poll() {
     }
     if (failure == 0) failure = request.transfer();
     if (failure == EAGAIN) return std::nullopt;
-    if (request.is_kafka_response()) return std::string();
     const std::string response = std::move(request.response);
     request.disconnect();
     if (response.starts_with("HTTP/1.1 200 ") && response.ends_with("\r\n\r\nok\n")) {

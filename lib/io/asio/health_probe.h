@@ -13,13 +13,8 @@ namespace raftd::io::asio {
 /// One health check of a gateway, driven by calls to poll().
 class HealthProbe {
 public:
-    enum class Protocol : uint8_t {
-        http,   // sends GET /healthz
-        kafka,  // sends ApiVersions
-    };
-
     /// Prepares a request to `address` (HOST:PORT).
-    HealthProbe(const std::string& address, bool uses_tls, Protocol protocol = Protocol::http);
+    HealthProbe(const std::string& address, bool uses_tls);
     ~HealthProbe();
     HealthProbe(const HealthProbe&) = delete;
     HealthProbe& operator=(const HealthProbe&) = delete;

@@ -47,6 +47,7 @@ struct HttpConnection {
     bool has_content_length = false;
     size_t read_bytes = kSmallReadBytes;  // limit of the next read from the socket
     bool is_deferred = false;             // the server resumes this connection in the next turn
+    uint32_t listener = 0;                // see StreamEvent::listener
     bool is_plain_stream = false;         // belongs to io::Stream, and stays in Phase::handling while it is open
     std::string input;                    // of a plain stream: received, but not yet delivered
     bool is_abortive = false;             // closing the socket resets the connection

@@ -22,6 +22,11 @@
 
 namespace raftd::io::asio {
 
+static Error listen_error(const std::string& address, int error_number) {
+    return error(error_number == EADDRINUSE ? Errc::conflict : Errc::io,
+                 "cannot listen on " + address + ": " + std::generic_category().message(error_number));
+}
+
 struct HttpServer::Impl final : Stream {
     using Descriptor = boost::asio::posix::stream_descriptor;
     using Ptr = std::shared_ptr<HttpConnection>;
@@ -34,15 +39,13 @@ struct HttpServer::Impl final : Stream {
 
     struct Acceptor {
         Descriptor socket;
-        bool is_waiting = false;
+        std::optional<uint32_t> listener = {};  // set for streams
+        bool is_open = false, is_waiting = false;
     };
 
-    Impl(Loop& loop_in, HttpOptions options_in)
-        : loop(loop_in),
-          options(options_in),
-          acceptors{{{Descriptor(loop.context())}, {Descriptor(loop.context())}}},
-          timer(loop.context()) {}
+    Impl(Loop& loop_in, HttpOptions options_in) : loop(loop_in), options(options_in), timer(loop.context()) {}
 
+    Result<void> start_accepting() override;
     bool take_event(StreamEvent& into) override;
     void read(StreamId id, size_t bytes_max) override { read_body(request_of(id), bytes_max); }
     void write(StreamId id, std::string bytes) override;
@@ -61,7 +64,8 @@ struct HttpServer::Impl final : Stream {
     void mark_authenticated(HttpId id, const std::string& caller);
 
     Instant now() { return loop.world().clock.now(); }
-    Acceptor& acceptor_of(Port port) { return acceptors[static_cast<size_t>(port)]; }
+    Result<Acceptor*> bind(const std::string& text);
+    Result<void> open(Acceptor& acceptor);
     void wait_to_accept(Acceptor& acceptor);
     void accept(Acceptor& acceptor);
     void set_owner(HttpConnection& conn, bool is_authenticated, const std::string& name);
@@ -97,7 +101,7 @@ struct HttpServer::Impl final : Stream {
     const HttpOptions options;
     std::shared_ptr<const TlsKeys> tls;
     std::shared_ptr<const ServerCertificate> certificate;
-    std::array<Acceptor, 2> acceptors;  // by Port
+    std::deque<Acceptor> acceptors;  // the first one is for HTTP
     boost::asio::steady_timer timer;
     bool is_listening = false, is_sweep_scheduled = false;
     std::vector<Ptr> connections;  // oldest first
@@ -364,7 +368,7 @@ void HttpServer::Impl::sweep() {
     const Instant at = now();
     for (const Ptr& conn : std::vector<Ptr>(connections)) check_timeouts(conn, at);
     for (Acceptor& acceptor : acceptors)
-        if (acceptor.socket.is_open()) accept(acceptor);  // retry after running out of descriptors
+        if (acceptor.is_open && is_listening) accept(acceptor);  // retry after running out of descriptors
     if (!connections.empty()) schedule_sweep();
 }
 
@@ -418,19 +422,42 @@ HttpServer::~HttpServer() {
     for (const Ptr& conn : std::vector<Ptr>(impl_->connections)) impl_->close_connection(conn);
 }
 
-Result<void> HttpServer::listen(const std::string& text, Port port) {
+Result<HttpServer::Impl::Acceptor*> HttpServer::Impl::bind(const std::string& text) {
     Address address;
     if (!parse_address(text, address) || address.is_unix)
         return error(Errc::bad_input, "invalid address `" + text + "`: expected HOST:PORT");
     int error_number = 0;
-    const int socket = listen_on(address, error_number);
-    if (socket < 0)
-        return error(error_number == EADDRINUSE ? Errc::conflict : Errc::io,
-                     "cannot listen on " + text + ": " + std::generic_category().message(error_number));
-    impl_->acceptor_of(port).socket.assign(socket);
-    impl_->is_listening = true;
-    impl_->wait_to_accept(impl_->acceptor_of(port));
+    const int socket = bind_to(address, error_number);
+    if (socket < 0) return listen_error(text, error_number);
+    return &acceptors.emplace_back(Acceptor{Descriptor(loop.context(), socket)});
+}
+
+Result<void> HttpServer::Impl::open(Acceptor& acceptor) {
+    const int socket = acceptor.socket.native_handle();
+    if (const int error_number = start_listening(socket); error_number != 0)
+        return listen_error(text_of(local_address(socket)), error_number);
+    acceptor.is_open = is_listening = true;
+    wait_to_accept(acceptor);
     return {};
+}
+
+Result<void> HttpServer::Impl::start_accepting() {
+    for (Acceptor& acceptor : acceptors)
+        if (acceptor.listener) TRY_VOID(open(acceptor));
+    return {};
+}
+
+Result<void> HttpServer::listen(const std::string& text) {
+    TRY(acceptor, impl_->bind(text));
+    return impl_->open(*acceptor);
+}
+
+Result<std::string> HttpServer::bind_streams(const std::string& text) {
+    const auto count =
+        std::ranges::count_if(impl_->acceptors, [](const auto& other) { return other.listener.has_value(); });
+    TRY(acceptor, impl_->bind(text));
+    acceptor->listener = static_cast<uint32_t>(count);
+    return text_of(local_address(acceptor->socket.native_handle()));
 }
 
 Stream& HttpServer::streams() { return *impl_; }
@@ -454,8 +481,8 @@ void HttpServer::set_certificate(std::shared_ptr<const ServerCertificate> certif
     impl_->certificate = std::move(certificate);
 }
 
-std::string HttpServer::address(Port port) const {
-    return text_of(local_address(impl_->acceptor_of(port).socket.native_handle()));
+std::string HttpServer::address() const {
+    return text_of(local_address(impl_->acceptors.front().socket.native_handle()));
 }
 
 void HttpServer::stop_listening() {
@@ -583,6 +610,7 @@ void HttpServer::Impl::deliver_stream_input(const Ptr& conn) {
         active_requests.emplace(conn->id, conn);
         StreamEvent& opened = add_stream_event(StreamEvent::Kind::opened, *conn);
         opened.peer = conn->peer;
+        opened.listener = conn->listener;
         if (conn->tls && !conn->tls->peer().name.empty()) opened.principal = conn->tls->peer();
     }
     conn->is_body_requested = false;
@@ -616,7 +644,7 @@ void HttpServer::Impl::close(StreamId id) {
 // The functions below accept and evict connections, and share each turn of the loop among the connections.
 
 void HttpServer::Impl::wait_to_accept(Acceptor& acceptor) {
-    if (!acceptor.socket.is_open() || std::exchange(acceptor.is_waiting, true)) return;
+    if (!acceptor.is_open || !is_listening || std::exchange(acceptor.is_waiting, true)) return;
     acceptor.socket.async_wait(Descriptor::wait_read,
                                [this, &acceptor, is_alive = alive](const boost::system::error_code& error) {
                                    if (!*is_alive) return;
@@ -649,7 +677,8 @@ void HttpServer::Impl::accept(Acceptor& acceptor) {
         if (tls) conn->tls = std::make_unique<TlsSession>(tls, TlsSession::Role::accepts_http_clients);
         if (tls && certificate) conn->tls->set_certificate(*certificate);
         conn->wait_started_at = now();
-        conn->is_plain_stream = &acceptor == &acceptor_of(Port::streams);
+        conn->is_plain_stream = acceptor.listener.has_value();
+        conn->listener = acceptor.listener.value_or(0);
         conn->peer = peer_name(address);
         set_owner(*conn, false, conn->peer);
         connections.push_back(conn);

@@ -43,13 +43,12 @@ public:
     HttpServer(Loop& loop, HttpOptions options);
     ~HttpServer() override;
 
-    /// What the connections to a port carry.
-    enum class Port : uint8_t { http, streams };
-
     /// Starts listening on `address`. Fails with bad_input if it is not HOST:PORT, with conflict if it is in
     /// use, and otherwise with io.
-    Result<void> listen(const std::string& address, Port port = Port::http);
-    /// Returns the interface to the connections of Port::streams.
+    Result<void> listen(const std::string& address);
+    /// Adds an address for streams(), and returns it with the actual port. Fails like listen().
+    Result<std::string> bind_streams(const std::string& address);
+    /// Returns the interface to the connections of the addresses of bind_streams().
     Stream& streams();
     /// Uses TLS with these keys for new connections; client certificates are optional. Existing connections
     /// were authenticated with the old keys, so they close after their next response, or immediately if no
@@ -59,7 +58,7 @@ public:
     /// set_tls_keys().
     void set_certificate(std::shared_ptr<const ServerCertificate> certificate);
     /// Returns the listening address, with the actual port if port 0 was requested.
-    std::string address(Port port = Port::http) const;
+    std::string address() const;
     /// Stops accepting new connections and requests. Responses in progress continue.
     void stop_listening();
     /// Returns true if take_event() or streams() has an event. Loop::turn() may return for this reason alone.

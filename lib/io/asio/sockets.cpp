@@ -190,6 +190,14 @@ std::string text_of(const SocketAddress& address) {
 
 int listen_on(const Address& address, int& error) {
     if (address.is_unix) return listen_unix(address.host, error);
+    const int socket = bind_to(address, error);
+    const int failure = socket < 0 ? 0 : start_listening(socket);
+    return failure == 0 ? socket : close_with_error(socket, failure, error);
+}
+
+int start_listening(int socket) { return ::listen(socket, kBacklog) == 0 ? 0 : errno; }
+
+int bind_to(const Address& address, int& error) {
     error = EADDRNOTAVAIL;
     Resolution resolution = last_resolution(address);
     if (resolution.addresses.empty()) resolution = resolve_blocking(address, kBlockingLookupWait);
@@ -197,7 +205,7 @@ int listen_on(const Address& address, int& error) {
         int socket = new_socket(candidate.storage.ss_family, error);
         if (socket < 0) continue;
         set_option(socket, SOL_SOCKET, SO_REUSEADDR, 1);
-        if (::bind(socket, candidate.get(), candidate.bytes) == 0 && ::listen(socket, kBacklog) == 0) return socket;
+        if (::bind(socket, candidate.get(), candidate.bytes) == 0) return socket;
         close_with_error(socket, errno, error);
     }
     return -1;

@@ -1,5 +1,5 @@
 // Socket helpers. Addresses have the form `HOST:PORT`, `[V6]:PORT` or `unix:PATH`, and errors are errno
-// values. Only listen_on() may block, to resolve a host name at startup.
+// values. Only listen_on() and bind_to() may block, to resolve a host name at startup.
 #pragma once
 
 #include <netinet/in.h>
@@ -47,6 +47,10 @@ std::string text_of(const SocketAddress& address);
 /// Returns a listening socket, or -1 with `error` set. A Unix socket gets mode 0600 and replaces a stale
 /// socket file.
 int listen_on(const Address& address, int& error);
+/// Returns a TCP socket that is bound to `address` and refuses connections, or -1 with `error` set.
+int bind_to(const Address& address, int& error);
+/// Makes a socket from bind_to() accept connections. Returns 0 or an errno value.
+int start_listening(int socket);
 /// Starts a non-blocking connect. Returns the socket, or -1 with `error` set.
 int begin_connect(const SocketAddress& address, int& error);
 int begin_connect_unix(const std::string& path, int& error);

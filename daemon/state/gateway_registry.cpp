@@ -1,0 +1,196 @@
+#include "daemon/state/gateway_registry.h"
+
+#include <map>
+#include <set>
+
+#include "base/check.h"
+#include "proto/gateways.h"
+#include "snapshot/state/state_format.h"
+
+namespace raftd::daemon {
+namespace {
+
+template <class Row>
+using Rows = google::protobuf::RepeatedPtrField<Row>;
+
+/// A coordinator stores additions and removals in any order, so the table has twice the capacity that it needs.
+constexpr uint64_t kStoredGroupsMax = 2 * proto::kGroupsMax, kStoredMembersMax = 2 * proto::kGroupMembersMax;
+constexpr uint64_t kMemberGatewaysMax = 128;  // a joint configuration has up to 2 x 64 members
+// Upper estimates of the memory for one row.
+constexpr uint64_t kGatewayRowBytes = 4096, kTokenRowBytes = 320, kGroupRowBytes = 256, kMemberRowBytes = 72;
+
+uint64_t key_of(const pb::GatewayInfo& gateway) { return gateway.id(); }
+std::string_view key_of(const pb::TokenInfo& token) { return token.name(); }
+std::string_view key_of(const pb::StoredGroup& group) { return group.name(); }
+
+/// Maps the key of each row that changes to the new row, or to nullptr if the row is removed.
+template <class Row>
+using RowChanges = std::map<decltype(key_of(Row())), const Row*>;
+
+template <class Row>
+bool is_strictly_sorted(const Rows<Row>& rows) {
+    return std::ranges::adjacent_find(rows, [](const Row& a, const Row& b) { return key_of(a) >= key_of(b); }) ==
+           rows.end();
+}
+
+/// Returns the sum of `weight` over the rows that would exist after merge_rows().
+template <class Row, class Weight>
+uint64_t sum_after(const Rows<Row>& rows, const RowChanges<Row>& changes, Weight weight) {
+    uint64_t sum = 0;
+    for (const Row& row : rows)
+        if (!changes.contains(key_of(row))) sum += static_cast<uint64_t>(weight(row));
+    for (const auto& [key, row] : changes)
+        if (row != nullptr) sum += static_cast<uint64_t>(weight(*row));
+    return sum;
+}
+
+/// Applies `changes` to `rows`, which stay sorted. The keys of `changes` must not point into `rows`.
+template <class Row>
+void merge_rows(Rows<Row>& rows, const RowChanges<Row>& changes) {
+    Rows<Row> merged;
+    auto next = rows.begin();
+    for (const auto& [key, row] : changes) {
+        for (; next != rows.end() && key_of(*next) <= key; ++next)
+            if (key_of(*next) != key) merged.Add(std::move(*next));
+        if (row != nullptr) merged.Add()->CopyFrom(*row);
+    }
+    for (; next != rows.end(); ++next) merged.Add(std::move(*next));
+    rows = std::move(merged);
+}
+
+uint64_t count_group_members(const pb::GatewayState& state) {
+    return sum_after(state.groups(), {}, std::mem_fn(&pb::StoredGroup::members_size));
+}
+
+/// Returns the live broker with the lowest ID that can append and has every listener name in use, or 0.
+uint64_t choose_coordinator(const pb::GatewayTable& table) {
+    std::set<std::string_view> names;
+    for (const pb::GatewayInfo& gateway : table.gateways())
+        for (const pb::KafkaListener& listener : gateway.listeners())
+            if (proto::is_live_broker(gateway)) names.insert(listener.name());
+    for (const pb::GatewayInfo& gateway : table.gateways())
+        if (proto::is_live_broker(gateway) && gateway.can_append() &&
+            std::ranges::all_of(names, [&](auto name) { return proto::find_listener(gateway, name) != nullptr; }))
+            return gateway.id();
+    return 0;
+}
+
+/// Returns the incarnation of the coordinator, or 0 if there is none or if it can no longer serve.
+uint64_t serving_coordinator(const pb::GatewayTable& table) {
+    const pb::GatewayInfo* gateway = proto::find_gateway(table, table.coordinator());
+    return gateway != nullptr && proto::is_live_broker(*gateway) && gateway->can_append() ? gateway->incarnation() : 0;
+}
+
+void change_gateways(pb::GatewayState& state, Index index, const RowChanges<pb::GatewayInfo>& changes) {
+    pb::GatewayTable& table = *state.mutable_table();
+    if (sum_after(table.gateways(), changes, std::mem_fn(&pb::GatewayInfo::is_standalone)) >
+        proto::kStandaloneGatewaysMax)
+        return;
+    const uint64_t coordinator = serving_coordinator(table);
+    merge_rows(*table.mutable_gateways(), changes);
+    table.set_version(raw(index));
+    if (coordinator != 0 && serving_coordinator(table) == coordinator) return;
+    table.set_coordinator(choose_coordinator(table));
+    table.set_epoch(table.coordinator() != 0 ? raw(index) : 0);
+    state.clear_groups_serial();
+}
+
+void store_groups(pb::GatewayState& state, const pb::StoreGroups& params) {
+    if (params.serial() <= state.groups_serial()) return;
+    RowChanges<pb::StoredGroup> changes;
+    for (const pb::StoredGroup& group : params.groups())
+        changes[group.name()] = group.members().empty() ? nullptr : &group;
+    if (sum_after(state.groups(), changes, [](const auto&) { return 1; }) > kStoredGroupsMax ||
+        sum_after(state.groups(), changes, std::mem_fn(&pb::StoredGroup::members_size)) > kStoredMembersMax)
+        return;
+    merge_rows(*state.mutable_groups(), changes);
+    state.set_groups_serial(params.serial());
+}
+
+void change_tokens(pb::TokenTable& table, Index index, const pb::ChangeTokens& params) {
+    RowChanges<pb::TokenInfo> changes;
+    for (const std::string& name : params.revoke()) changes[name] = nullptr;
+    for (const pb::TokenInfo& token : params.put()) changes[token.name()] = &token;
+    if (sum_after(table.tokens(), changes, [](const auto&) { return 1; }) > proto::kTokensMax) return;
+    merge_rows(*table.mutable_tokens(), changes);
+    table.set_version(raw(index));
+}
+
+bool is_consistent(const pb::GatewayState& state) {
+    const pb::GatewayTable& table = state.table();
+    return is_strictly_sorted(table.gateways()) && is_strictly_sorted(state.tokens().tokens()) &&
+           is_strictly_sorted(state.groups()) && (table.coordinator() != 0) == (serving_coordinator(table) != 0) &&
+           (table.coordinator() != 0) == (table.epoch() != 0) &&
+           proto::count_standalone(table) <= proto::kStandaloneGatewaysMax &&
+           static_cast<uint64_t>(state.tokens().tokens_size()) <= proto::kTokensMax &&
+           static_cast<uint64_t>(state.groups_size()) <= kStoredGroupsMax &&
+           count_group_members(state) <= kStoredMembersMax;
+}
+
+ClusterId cluster_of(const pb::Id128& id) { return {id.high(), id.low()}; }
+
+}  // namespace
+
+GatewayRegistry::GatewayRegistry() : state_(std::make_unique<pb::GatewayState>()) {}
+GatewayRegistry::GatewayRegistry(GatewayRegistry&&) noexcept = default;
+GatewayRegistry& GatewayRegistry::operator=(GatewayRegistry&&) noexcept = default;
+GatewayRegistry::~GatewayRegistry() = default;
+
+uint64_t GatewayRegistry::apply(Index index, const pb::Command& command) {
+    constexpr int kRowWork = 4, kGatewayRowWork = 20;
+    if (cluster_of(state_->cluster_id()) != cluster_of(command.cluster_id())) state_->Clear();
+    *state_->mutable_cluster_id() = command.cluster_id();
+    const pb::Request& request = command.request();
+    int work = 0;
+    if (request.has_change_gateway()) {
+        const pb::GatewayInfo& gateway = request.change_gateway();
+        const bool is_gone = gateway.is_standalone() && gateway.state() != pb::GatewayInfo::LIVE;
+        if (gateway.id() != 0) change_gateways(*state_, index, {{gateway.id(), is_gone ? nullptr : &gateway}});
+        work = state_->table().gateways_size() * kGatewayRowWork;
+    } else if (request.has_store_groups() && is_current_epoch(request.store_groups().epoch())) {
+        store_groups(*state_, request.store_groups());
+        work = state_->groups_size() * kRowWork;
+    } else if (request.has_change_tokens()) {
+        change_tokens(*state_->mutable_tokens(), index, request.change_tokens());
+        work = state_->tokens().tokens_size() * kRowWork;
+    }
+    DCHECK(is_consistent(*state_));
+    return static_cast<uint64_t>(work);
+}
+
+void GatewayRegistry::remove_former_members(Index index, const snapshot::MemberInfos& members) {
+    RowChanges<pb::GatewayInfo> removals;
+    for (const pb::GatewayInfo& gateway : state_->table().gateways())
+        if (!gateway.is_standalone() && !members.contains(NodeId{gateway.id()})) removals[gateway.id()] = nullptr;
+    if (!removals.empty()) change_gateways(*state_, index, removals);
+}
+
+const pb::GatewayState& GatewayRegistry::contents(ClusterId cluster) const {
+    return cluster_of(state_->cluster_id()) == cluster ? *state_ : pb::GatewayState::default_instance();
+}
+
+bool GatewayRegistry::is_current_epoch(uint64_t epoch) const { return epoch != 0 && epoch == state_->table().epoch(); }
+
+// The message has no maps, so equal contents have equal encodings.
+void GatewayRegistry::encode_into(snapshot::StoreBatch& content) const {
+    if (state_->has_cluster_id()) content.keys[std::string(snapshot::kGatewaysKey)] = state_->SerializeAsString();
+}
+
+bool GatewayRegistry::decode(std::string_view value) {
+    return state_->ParseFromArray(value.data(), static_cast<int>(value.size())) && state_->has_cluster_id() &&
+           is_consistent(*state_);
+}
+
+uint64_t GatewayRegistry::memory_bytes() const {
+    return static_cast<uint64_t>(state_->table().gateways_size()) * kGatewayRowBytes +
+           static_cast<uint64_t>(state_->tokens().tokens_size()) * kTokenRowBytes +
+           static_cast<uint64_t>(state_->groups_size()) * kGroupRowBytes +
+           count_group_members(*state_) * kMemberRowBytes;
+}
+
+uint64_t GatewayRegistry::memory_bytes_max() {
+    return (kMemberGatewaysMax + proto::kStandaloneGatewaysMax) * kGatewayRowBytes +
+           proto::kTokensMax * kTokenRowBytes + kStoredGroupsMax * kGroupRowBytes + kStoredMembersMax * kMemberRowBytes;
+}
+
+}  // namespace raftd::daemon

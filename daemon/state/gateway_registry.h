@@ -1,0 +1,53 @@
+// The part of the replicated state that gateways share: which gateways are live, which one coordinates consumer groups,
+// the members of those groups, and the tokens. Loop thread only.
+//
+// The contents belong to the cluster whose ID is in their commands. A restored or recovered cluster has a new ID, so
+// it sees none of them, and its first command discards them. Read next: daemon/clients/gateway_service.h.
+#pragma once
+
+#include <memory>
+#include <string_view>
+
+#include "snapshot/datadir/cluster_config.h"
+#include "snapshot/state/store.h"
+
+namespace raftd::pb {
+class Command;
+class GatewayState;
+}  // namespace raftd::pb
+
+namespace raftd::daemon {
+
+/// Applies the commands change_gateway, store_groups and change_tokens. A command that would exceed a limit in
+/// lib/proto/gateways.h has no effect.
+class GatewayRegistry {
+public:
+    GatewayRegistry();
+    GatewayRegistry(GatewayRegistry&&) noexcept;
+    GatewayRegistry& operator=(GatewayRegistry&&) noexcept;
+    ~GatewayRegistry();
+
+    /// Applies the command at `index`, and returns its cost in the unit of ApplyResult::work.
+    uint64_t apply(Index index, const pb::Command& command);
+    /// Removes the gateways of members that are not in the configuration at `index`.
+    void remove_former_members(Index index, const snapshot::MemberInfos& members);
+
+    /// Returns the contents that are valid in `cluster`. The reference is valid until the next entry is applied.
+    const pb::GatewayState& contents(ClusterId cluster) const;
+    /// Returns true if there is a coordinator and `epoch` is its epoch.
+    bool is_current_epoch(uint64_t epoch) const;
+
+    /// Adds the registry to `content`. Adds nothing until the first command has been applied.
+    void encode_into(snapshot::StoreBatch& content) const;
+    /// Loads the value that encode_into() has stored. Returns false if the value is invalid.
+    bool decode(std::string_view value);
+    /// Returns the estimated memory usage in bytes, which never exceeds memory_bytes_max().
+    uint64_t memory_bytes() const;
+    static uint64_t memory_bytes_max();
+
+private:
+    /// Invariant: all lists are sorted and within their limits, and the coordinator, if any, is a live broker.
+    std::unique_ptr<pb::GatewayState> state_;
+};
+
+}  // namespace raftd::daemon

@@ -1,0 +1,111 @@
+#include "gateway/backend/registration.h"
+
+#include "base/check.h"
+
+namespace raftd::gateway {
+namespace {
+
+constexpr Duration kHeartbeatInterval = seconds(1), kRefusalRetryDelay = milliseconds(500);
+/// If the leader does not confirm the shutdown in this time, it notices the closed connection instead.
+constexpr Duration kLeaveTimeout = milliseconds(500);
+
+}  // namespace
+
+Registration::Registration(client::Session& session, std::optional<pb::GatewayInfo> self, LogSink* log,
+                           std::function<std::vector<std::string>()> alarms)
+    : session_(session),
+      call_(session.open_leader_call()),
+      self_(self.value_or(pb::GatewayInfo())),
+      log_(log),
+      alarms_(std::move(alarms)),
+      state_(self ? State::joining : State::stopped) {
+    self_.set_incarnation(Random(session.options().seed).next() | 1);
+}
+
+bool Registration::run(Instant now) {
+    const auto summarize = [this] { return std::tuple(state_, table_.version(), tokens_.version()); };
+    const auto before = summarize();
+    const std::optional<client::LeaderResponse> response = call_.take_response();
+    if (state_ == State::leaving && (response || call_.last_error() || now >= expires_at_)) {
+        call_.cancel();
+        state_ = State::stopped;
+        expires_at_ = kNever;
+    } else if (response && response->error) {
+        on_refusal(*response->error, now);
+    } else if (response) {
+        on_lease(response->message->gateway_lease(), now);
+    }
+    if (state_ == State::live && now >= expires_at_) {
+        state_ = State::expired;
+        expires_at_ = kNever;
+        if (log_ != nullptr)
+            LogLine(*log_, LogLevel::warn, "lease_expired")(
+                "why", call_.last_error() ? call_.last_error()->message : session_.pool().summary());
+    }
+    if (state_ != State::stopped && !call_.is_active() && now >= retry_at_) send_heartbeat();
+    CHECK_EQ(expires_at_ != kNever, state_ == State::live || state_ == State::leaving);
+    return summarize() != before;
+}
+
+Instant Registration::deadline() const {
+    if (call_.has_response()) return kDistantPast;
+    return state_ == State::stopped || call_.is_active() ? expires_at_ : std::min(expires_at_, retry_at_);
+}
+
+void Registration::leave(Instant now) {
+    const bool is_live = state_ == State::live;
+    state_ = is_live ? State::leaving : State::stopped;
+    expires_at_ = is_live ? now + kLeaveTimeout : kNever;
+    self_.set_state(pb::GatewayInfo::STOPPED);
+    is_live ? send_heartbeat() : call_.cancel();
+}
+
+void Registration::send_heartbeat() {
+    pb::Request request;
+    pb::GatewayHeartbeat& heartbeat = *request.mutable_gateway_heartbeat();
+    *heartbeat.mutable_gateway() = self_;
+    for (const std::string& alarm : alarms_()) heartbeat.mutable_gateway()->add_alarms(alarm);
+    heartbeat.set_table_version(table_.version());
+    heartbeat.set_tokens_version(tokens_.version());
+    // A call abandons its connection after half of the session's timeout.
+    const Duration wait = std::min(kHeartbeatInterval, session_.options().timeout / 4);
+    if (state_ == State::live) heartbeat.set_wait_ms(static_cast<uint64_t>(wait.ns / 1'000'000));
+    call_.start(request.SerializeAsString());
+}
+
+// The lease is counted from the request, because the response may have waited in a socket while this process was
+// paused.
+void Registration::on_lease(const pb::GatewayLease& lease, Instant now) {
+    const uint64_t epoch_before = coordinator_epoch();
+    lease_ = lease;
+    if (lease.has_table()) table_ = std::move(*lease_.mutable_table());
+    if (lease.has_tokens()) tokens_ = std::move(*lease_.mutable_tokens());
+    if (coordinator_epoch() != epoch_before) groups_ = std::move(*lease_.mutable_groups());
+    lease_.clear_table();
+    lease_.clear_tokens();
+    lease_.clear_groups();
+    last_refusal_.clear();
+    const Instant expires_at = call_.sent_at() + milliseconds(static_cast<int64_t>(lease.lease_ms()));
+    if (expires_at <= now) return;
+    expires_at_ = expires_at;
+    if (std::exchange(state_, State::live) != State::live && log_ != nullptr)
+        LogLine(*log_, LogLevel::info, "registered")("id", id());
+}
+
+void Registration::on_refusal(const Error& cause, Instant now) {
+    retry_at_ = now + kRefusalRetryDelay;
+    // A leader of version 0.2.0 or older rejects the heartbeat as an unknown request.
+    const bool is_unsupported = cause.reason == Reason::feature_level || cause.code == Errc::bad_input;
+    if (state_ == State::live) expires_at_ = now;
+    if (state_ == State::joining || state_ == State::unsupported)
+        state_ = is_unsupported ? State::unsupported : State::joining;
+    if (std::exchange(last_refusal_, cause.message) == cause.message || log_ == nullptr) return;
+    if (is_unsupported)
+        LogLine(*log_, LogLevel::warn, "not_registered")(
+            "why", "the cluster is below feature level 3, which Kafka and replicated tokens need")(
+            "hint", "upgrade all members, then run raftctl feature raise");
+    else
+        LogLine(*log_, LogLevel::error, "not_registered")("why", cause.message)("hint", cause.hint);
+}
+
+}  // namespace raftd::gateway

@@ -1,0 +1,75 @@
+// Registers the gateway with the leader, and keeps the gateway's copy of the facts that all gateways share: the table
+// of gateways, the coordinator of consumer groups and the tokens. Single-threaded.
+//
+// One heartbeat is always in flight. The leader responds after about a second, or as soon as a table changes, and each
+// response renews the gateway's lease. Without a lease, the copy may be arbitrarily old.
+// Read next: daemon/clients/gateway_service.h and docs/decisions/0039-gateways-agree-through-raft.md.
+#pragma once
+
+#include <functional>
+
+#include "base/log.h"
+#include "client/session.h"
+#include "proto/gateways.h"
+
+namespace raftd::gateway {
+
+/// Sends the gateway's heartbeats and holds their results.
+class Registration {
+public:
+    enum class State : uint8_t {
+        joining,      // no leader has accepted a heartbeat yet
+        unsupported,  // the cluster is below feature level 3
+        live,         // the gateway holds a lease
+        expired,      // the lease has ended; a heartbeat can renew it
+        leaving,      // leave() was called, and the leader has not confirmed it yet
+        stopped,      // no more heartbeats are sent
+    };
+
+    /// Registers `self`, which needs no incarnation, state or alarms. Does nothing if `self` is empty. `alarms` is
+    /// called for each heartbeat. `log` may be null.
+    Registration(client::Session& session, std::optional<pb::GatewayInfo> self, LogSink* log,
+                 std::function<std::vector<std::string>()> alarms);
+
+    /// Handles the leader's response, expires the lease and starts the next heartbeat. Call this at the start of each
+    /// turn. Returns true if the state or a table has changed.
+    bool run(Instant now);
+    /// Returns the time at which run() must be called even if no event arrives, or kNever.
+    Instant deadline() const;
+    /// Gives up the lease, which also hands over the role of coordinator.
+    void leave(Instant now);
+
+    State state() const { return state_; }
+    /// Returns the gateway's ID in table(), or 0 if the gateway has never held a lease.
+    uint64_t id() const { return lease_.id(); }
+    const pb::GatewayTable& table() const { return table_; }
+    /// Returns the tokens. Their version is 0 until the cluster has applied its first token command.
+    const pb::TokenTable& tokens() const { return tokens_; }
+    /// Returns the latest lease, without its tables and groups.
+    const pb::GatewayLease& lease() const { return lease_; }
+    /// Returns the epoch in which table() names this gateway as the coordinator, or 0. The lease may have expired.
+    uint64_t coordinator_epoch() const { return table_.coordinator() == id() ? table_.epoch() : 0; }
+    /// Returns the groups that were stored when coordinator_epoch() began. Only the first call in an epoch has them.
+    google::protobuf::RepeatedPtrField<pb::StoredGroup> take_groups() { return std::exchange(groups_, {}); }
+
+private:
+    void send_heartbeat();
+    void on_lease(const pb::GatewayLease& lease, Instant now);
+    void on_refusal(const Error& cause, Instant now);
+
+    client::Session& session_;
+    client::LeaderCall& call_;
+    pb::GatewayInfo self_;
+    LogSink* const log_;
+    const std::function<std::vector<std::string>()> alarms_;
+    State state_;
+    Instant expires_at_ = kNever;  // when State::live or State::leaving ends; kNever in the other states
+    Instant retry_at_ = kDistantPast;
+    std::string last_refusal_;  // has been logged
+    pb::GatewayLease lease_;
+    pb::GatewayTable table_;
+    pb::TokenTable tokens_;
+    google::protobuf::RepeatedPtrField<pb::StoredGroup> groups_;
+};
+
+}  // namespace raftd::gateway

@@ -1,0 +1,42 @@
+// The limits on the state that gateways share through the log, and the rules that members, gateways and tools apply to
+// that state alike. The limits are constants of feature level 3. All functions are pure.
+#pragma once
+
+#include <algorithm>
+#include <climits>
+
+#include "proto/control.pb.h"
+
+namespace raftd::proto {
+
+inline constexpr uint64_t kStandaloneGatewaysMax = 128;
+inline constexpr uint64_t kKafkaListenersMax = 8;  // per gateway
+/// The lowest broker ID of a standalone gateway. Lower IDs belong to members.
+inline constexpr uint64_t kStandaloneBrokerIdMin = 1'000'000;
+inline constexpr uint64_t kTokensMax = 10'000;
+/// The most groups, and the most members in all groups together, that a coordinator serves.
+inline constexpr uint64_t kGroupsMax = 1000, kGroupMembersMax = 10'000;
+inline constexpr size_t kGroupNameBytesMax = 122;  // a cursor's name has at most 128 bytes
+
+/// Returns the gateway with this ID, or nullptr if there is none.
+inline const pb::GatewayInfo* find_gateway(const pb::GatewayTable& table, uint64_t id) {
+    const auto found = std::ranges::find(table.gateways(), id, &pb::GatewayInfo::id);
+    return found == table.gateways().end() ? nullptr : &*found;
+}
+
+/// Returns the gateway's listener with this name, or nullptr if there is none.
+inline const pb::KafkaListener* find_listener(const pb::GatewayInfo& gateway, std::string_view name) {
+    const auto found = std::ranges::find(gateway.listeners(), name, &pb::KafkaListener::name);
+    return found == gateway.listeners().end() ? nullptr : &*found;
+}
+
+inline uint64_t count_standalone(const pb::GatewayTable& table) {
+    return static_cast<uint64_t>(std::ranges::count_if(table.gateways(), &pb::GatewayInfo::is_standalone));
+}
+
+/// Returns true if Kafka clients should be sent to `gateway`.
+inline bool is_live_broker(const pb::GatewayInfo& gateway) {
+    return gateway.state() == pb::GatewayInfo::LIVE && !gateway.listeners().empty() && gateway.id() <= INT32_MAX;
+}
+
+}  // namespace raftd::proto
