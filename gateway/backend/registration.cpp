@@ -5,7 +5,7 @@
 namespace raftd::gateway {
 namespace {
 
-constexpr Duration kHeartbeatInterval = seconds(1), kRefusalRetryDelay = milliseconds(500);
+constexpr Duration kHeartbeatWait = seconds(1), kRefusalRetryDelay = milliseconds(500);
 /// If the leader does not confirm the shutdown in this time, it notices the closed connection instead.
 constexpr Duration kLeaveTimeout = milliseconds(500);
 
@@ -68,7 +68,7 @@ void Registration::send_heartbeat() {
     heartbeat.set_table_version(table_.version());
     heartbeat.set_tokens_version(tokens_.version());
     // A call abandons its connection after half of the session's timeout.
-    const Duration wait = std::min(kHeartbeatInterval, session_.options().timeout / 4);
+    const Duration wait = std::min(kHeartbeatWait, session_.options().timeout / 4);
     if (state_ == State::live) heartbeat.set_wait_ms(static_cast<uint64_t>(wait.ns / 1'000'000));
     call_.start(request.SerializeAsString());
 }

@@ -93,12 +93,12 @@ public:
 
     static constexpr int32_t kFirstBrokerId = proto::kStandaloneBrokerIdMin;
 
-    KafkaGateway(sim::SimFixture& world, int32_t number, uint64_t seed, uint32_t host_offset = 0)
+    KafkaGateway(sim::SimFixture& world, int32_t number, uint64_t seed, Duration timeout, uint32_t host_offset = 0)
         : machine_(world.kernel, storage_, disk_, clock_, world.network,
                    kFirstHost + host_offset + static_cast<uint32_t>(number), seed) {
         GatewayOptions options{.session = {}, .settings = {.has_kafka_listener = true}, .log = this};
         for (const std::string& name : world.cluster.names()) options.session.endpoints.push_back(name + ":7002");
-        options.session.timeout = seconds(5);
+        options.session.timeout = timeout;
         options.session.seed = seed;
         pb::GatewayInfo& self = options.self.emplace();
         self.set_id(static_cast<uint64_t>(kFirstBrokerId + number));
@@ -293,6 +293,18 @@ private:
     int32_t sent_ = 0, received_ = 0;
 };
 
+inline JoinGroupRequest join_request(const std::string& group, const std::string& member_id = {}) {
+    return {group, 6000, 20'000, member_id, {}, "consumer", {{"range", {"subscription"}}}};
+}
+
+/// Makes `member` the only member of a stable group.
+inline MemberIdentity join_alone(TestClient& member, const std::string& group) {
+    const JoinGroupResponse joined = member.call(kJoinGroup, join_request(group));
+    const MemberIdentity identity{group, joined.generation, joined.member_id};
+    EXPECT_EQ(member.call(kSyncGroup, {identity}).error, ErrorCode::none);
+    return identity;
+}
+
 /// A running cluster with two gateways and the topic `t`, which has two partitions.
 struct KafkaWorld : sim::SimFixture {
     explicit KafkaWorld(uint64_t seed = 1) : SimFixture(seed) {
@@ -302,7 +314,7 @@ struct KafkaWorld : sim::SimFixture {
     }
     void restart_gateway(int32_t number) {
         gateways[number].reset();
-        gateways[number].emplace(*this, number, ++starts);
+        gateways[number].emplace(*this, number, ++starts, timeout);
         run_until([&] { return gateways[number]->is_accepting; });
     }
     TestClient connect(int32_t number = 0, std::optional<Principal> principal = {}) {
@@ -313,10 +325,10 @@ struct KafkaWorld : sim::SimFixture {
         network.block_link(member, KafkaGateway::kFirstHost + static_cast<uint32_t>(number), is_blocked);
     }
     /// Cuts a gateway off from all members, or reconnects it.
-    void isolate(int32_t number, bool is_isolated) {
+    void cut_off(int32_t number, bool is_cut_off) {
         for (uint32_t member = 1; member <= cluster.count(); ++member) {
-            block_responses(member, number, is_isolated);
-            network.block_link(KafkaGateway::kFirstHost + static_cast<uint32_t>(number), member, is_isolated);
+            block_responses(member, number, is_cut_off);
+            network.block_link(KafkaGateway::kFirstHost + static_cast<uint32_t>(number), member, is_cut_off);
         }
     }
     const pb::GatewayState& shared_state() { return state(leader()).gateways().contents(cluster.id()); }
@@ -343,6 +355,7 @@ struct KafkaWorld : sim::SimFixture {
 
     std::optional<KafkaGateway> gateways[2];
     uint64_t starts = 0;
+    Duration timeout = seconds(5);  // of the gateways that are started from now on
 };
 
 }  // namespace raftd::gateway::kafka

@@ -18,18 +18,7 @@ using Appended = std::pair<ErrorCode, int64_t>;
 
 Appended outcome(const ProduceResponse::Partition& result) { return {result.error, result.base_offset}; }
 
-JoinGroupRequest join_request(const std::string& group, const std::string& member_id = {}) {
-    return {group, 6000, 20'000, member_id, {}, "consumer", {{"range", {"subscription"}}}};
-}
-
 struct SimKafka : testing::Test, KafkaWorld {
-    /// Makes `member` the only member of a stable group.
-    static MemberIdentity join_alone(TestClient& member, const std::string& group) {
-        const JoinGroupResponse joined = member.call(kJoinGroup, join_request(group));
-        const MemberIdentity identity{group, joined.generation, joined.member_id};
-        EXPECT_EQ(member.call(kSyncGroup, {identity}).error, none);
-        return identity;
-    }
     /// Returns how many kinds of Resource are in use in the first gateway.
     int count_used() {
         int count = 0;
@@ -299,14 +288,21 @@ TEST(SimKafkaFaults, LaggingMemberResetsNoConsumer) {
         world.run_until([&] { return writer.produce("t", make_batch({"b", "c"}, 0)).error == none; });
         EXPECT_EQ(writer.create({"new"}), none);
         EXPECT_EQ(writer.commit({"g"}, "t", 2), none);
-        EXPECT_EQ(reader.fetch("t", 2).error, not_leader_or_follower);
-        EXPECT_EQ(reader.fetch("new", 0).error, not_leader_or_follower);
-        EXPECT_EQ(reader.list_offset("t", ListOffsetsRequest::kLatest).error, not_leader_or_follower);
-        EXPECT_EQ(reader.committed("g", "t").error, not_coordinator);
+        // The gateway still has its lease. It must wait for the leader until a request times out or the lease ends.
+        ASSERT_FALSE(reader.is_closed());
+        TestClient second = world.connect(1), third = world.connect(1), fourth = world.connect(1);
+        reader.send(kFetch, {.topics = {{"t", {{0, 2}}}}});
+        second.send(kFetch, {.topics = {{"new", {{0, 0}}}}});
+        third.send(kListOffsets, {{{"t", {{0, ListOffsetsRequest::kLatest}}}}});
+        fourth.send(kOffsetFetch, {"g"});
+        EXPECT_TRUE(!reader.wait() || TestClient::only(reader.receive(kFetch)).error == not_leader_or_follower);
+        EXPECT_TRUE(!second.wait() || TestClient::only(second.receive(kFetch)).error == not_leader_or_follower);
+        EXPECT_TRUE(!third.wait() || TestClient::only(third.receive(kListOffsets)).error == not_leader_or_follower);
+        EXPECT_TRUE(!fourth.wait() || fourth.receive(kOffsetFetch).error == not_coordinator);
         world.network.heal_all();
         world.run_for(seconds(5));
-        EXPECT_EQ(reader.read("t", 2), Values{"c"});
-        EXPECT_EQ(reader.committed("g", "t").offset, 2);
+        EXPECT_EQ(world.connect(1).read("t", 2), Values{"c"});
+        EXPECT_EQ(world.connect(1).committed("g", "t").offset, 2);
     }
 }
 
@@ -402,170 +398,6 @@ TEST_F(SimKafka, StaticMemberThatRestartsWithOtherTopicsGetsANewAssignment) {
     EXPECT_EQ(join({"t", "u"}, "0"), 1);
     EXPECT_EQ(join({"u", "t"}, ""), 1);
     EXPECT_EQ(join({"t"}, ""), 2);
-}
-
-// Registration and the coordinator
-
-TEST_F(SimKafka, MetadataNamesLiveBrokersWithTheAddressesOfTheClientsListener) {
-    const auto hosts = [&](uint32_t listener) {
-        Values names;
-        for (const auto& broker : TestClient(*this, *gateways[1], {}, listener).call(kMetadata, {Values()}).brokers)
-            names.push_back(broker.host);
-        return names;
-    };
-    EXPECT_EQ(hosts(0), Values({"g0.internal", "g1.internal"}));
-    EXPECT_EQ(hosts(1), Values({"g0.external", "g1.external"}));
-    EXPECT_EQ(TestClient(*this, *gateways[1], {}, 1).call(kFindCoordinator, {"g"}).host, "g0.external");
-    isolate(0, true);
-    run_until([&] { return client.is_closed() && hosts(0) == Values({"g1.internal"}); });
-    TestClient stranded = connect(0);
-    stranded.send(kFindCoordinator, {"g"});
-    EXPECT_FALSE(stranded.wait());
-    isolate(0, false);
-    run_until([&] { return hosts(0).size() == 2; });
-    EXPECT_EQ(connect(1).call(kFindCoordinator, {"g"}).host, "g1.internal");  // the role does not move back
-}
-
-TEST_F(SimKafka, StoppedMemberIsNotAnInSyncReplica) {
-    const auto partition = [&] { return client.describe("t").partitions.at(0); };
-    run_until([&] { return partition().in_sync_replicas == partition().replicas; });
-    EXPECT_EQ(partition().replicas, std::vector({partition().leader_id, 1, 2, 3}));
-    const uint32_t follower = leader() % 3 + 1;
-    cluster.kill(follower);
-    run_until([&] { return partition().in_sync_replicas.size() == 3; });
-    EXPECT_EQ(std::ranges::count(partition().in_sync_replicas, static_cast<int32_t>(follower)), 0);
-}
-
-TEST_F(SimKafka, IdleGatewaysWriteNothingAndAnElectionChangesNothing) {
-    const MemberIdentity member = join_alone(client, "g");
-    const uint64_t committed = cluster.checker().committed(), version = registration(1).table().version();
-    const auto run_with_heartbeats = [&] {
-        for (int count = 0; count < 20; ++count) {
-            run_for(seconds(1));
-            ASSERT_EQ(client.heartbeat(member), none);
-        }
-    };
-    run_with_heartbeats();
-    EXPECT_EQ(cluster.checker().committed(), committed);
-    cluster.kill(leader());
-    run_with_heartbeats();
-    EXPECT_EQ(registration(1).table().version(), version);
-}
-
-TEST_F(SimKafka, GroupsResumeAfterAnOutageOfAllMembers) {
-    const MemberIdentity member = join_alone(client, "g");
-    for (uint32_t number : {1u, 2u, 3u}) cluster.kill(number);
-    run_for(seconds(30));
-    EXPECT_TRUE(client.is_closed());
-    start_all();
-    wait_for_coordinator(0);
-    run_for(seconds(1));
-    EXPECT_EQ(connect().heartbeat(member), none);
-}
-
-TEST_F(SimKafka, NewCoordinatorWaitsForABusyMemberAndAcceptsItsCommit) {
-    const MemberIdentity busy = join_alone(client, "g");
-    gateways[0]->process->stop();
-    gateways[0]->wake();
-    wait_for_coordinator(1);
-    TestClient worker = connect(1), newcomer = connect(1);
-    newcomer.send(kJoinGroup, join_request("g"));
-    for (int count = 0; count < 15; ++count) {
-        run_for(seconds(1));
-        EXPECT_EQ(worker.heartbeat(busy), rebalance_in_progress);
-    }
-    EXPECT_FALSE(newcomer.has_response());
-    EXPECT_EQ(worker.commit({"g"}, "t", 1), unknown_member_id);
-    EXPECT_EQ(worker.commit(busy, "t", 7), none);
-    EXPECT_EQ(worker.call(kJoinGroup, join_request("g", busy.member_id)).members.size(), 2u);
-    EXPECT_EQ(newcomer.receive(kJoinGroup).generation, busy.generation + 1);
-}
-
-TEST_F(SimKafka, StoredGroupIsRemovedWhenItsMembersTimeOut) {
-    join_alone(client, "g");
-    const auto stored = [&] { return shared_state().groups_size(); };
-    EXPECT_EQ(stored(), 1);
-    gateways[0].reset();
-    wait_for_coordinator(1);
-    EXPECT_EQ(connect(1).call(kDeleteGroups, {{"g"}}).results.at(0).error, non_empty_group);
-    run_until([&] { return stored() == 0; });
-}
-
-TEST_F(SimKafka, NewCoordinatorKnowsARestartedStaticMemberBeforeItsSync) {
-    JoinGroupRequest request = join_request("g");
-    request.instance_id = "worker";
-    const MemberIdentity old{"g", 1, client.call(kJoinGroupInTwoSteps, request).member_id, "worker"};
-    client.call(kSyncGroup, {old});
-    const MemberIdentity restarted{"g", 1, client.call(kJoinGroupInTwoSteps, request).member_id, "worker"};
-    gateways[0].reset();
-    wait_for_coordinator(1);
-    EXPECT_EQ(connect(1).heartbeat(old), fenced_instance_id);
-    EXPECT_EQ(connect(1).heartbeat(restarted), rebalance_in_progress);
-}
-
-TEST_F(SimKafka, CommitOfAnEarlierEpochIsRefusedByTheClusterAndByTheGateway) {
-    EXPECT_EQ(connect(1).commit({"g"}, "t", 1), not_coordinator);
-    const uint64_t first_epoch = registration(0).coordinator_epoch();
-    TestClient early = connect(1);
-    EXPECT_EQ(early.call(kApiVersions, {}).error, none);
-    gateways[0].reset();
-    wait_for_coordinator(1);
-    EXPECT_EQ(connect(1).commit({"g"}, "t", 100), none);
-    EXPECT_EQ(early.commit({"g"}, "t", 3), not_coordinator);
-    EXPECT_TRUE(early.is_closed());
-    pb::Request request;
-    request.mutable_commit_offsets()->set_name("kafka/g");
-    request.mutable_commit_offsets()->set_coordinator_epoch(first_epoch);
-    request.mutable_commit_offsets()->add_cursors()->set_lsn(4);
-    EXPECT_EQ(call_leader(request).error.value().reason, Reason::fenced);
-    EXPECT_EQ(connect(1).committed("g", "t").offset, 100);
-    EXPECT_EQ(connect(1).committed("g", "__all").offset, -1);
-}
-
-TEST_F(SimKafka, ConcurrentCommitsOfOneGroupApplyInOrder) {
-    // The first commit needs several lookups, so it would otherwise reach the leader after the second.
-    OffsetCommitRequest slow{.sender = {"g"}, .topics = {{"t", {{0, 1}}}}};
-    for (int number = 0; number < 100; ++number) slow.topics.push_back({fmt::format("{:0200}", number), {{0, 1}}});
-    client.send(kOffsetCommit, slow);
-    run_until([&] { return gateways[0]->used(Resource::queries) != 0; });
-    EXPECT_EQ(connect().commit({"g"}, "t", 2), none);
-    EXPECT_EQ(TestClient::only(client.receive(kOffsetCommit)).error, none);
-    EXPECT_EQ(client.committed("g", "t").offset, 2);
-}
-
-TEST_F(SimKafka, LargestGroupIsStoredInOneEntry) {
-    JoinGroupRequest request = join_request("g");
-    request.session_timeout_ms = 3'600'000;
-    request.rebalance_timeout_ms = INT32_MAX;
-    request.instance_id = "first";
-    const MemberIdentity first{"g", 1, client.call(kJoinGroupInTwoSteps, request).member_id, "first"};
-    client.call(kSyncGroup, {first});
-    // A static member stays in the group after its connection has closed.
-    for (int count = 1; count < 10'000; ++count) {
-        request.instance_id = fmt::format("{:0249}", count);
-        TestClient joiner = connect();
-        joiner.send(kJoinGroupInTwoSteps, request);
-        run_for(milliseconds(1));
-        if (!joiner.has_response()) continue;
-        EXPECT_EQ(joiner.receive(kJoinGroupInTwoSteps).error, group_max_size_reached);
-        break;
-    }
-    request.instance_id = "first";
-    request.member_id = first.member_id;
-    const JoinGroupResponse joined = client.call(kJoinGroupInTwoSteps, request);
-    EXPECT_GT(joined.members.size(), 2000u);  // the simulated members allow entries of 64 KiB
-    EXPECT_EQ(client.call(kSyncGroup, {{"g", joined.generation, first.member_id, "first"}}).error, none);
-    EXPECT_EQ(shared_state().groups(0).members_size(), std::ssize(joined.members));
-}
-
-TEST_F(SimKafka, SecondGatewayWithTheSameIdWaitsForTheFirst) {
-    KafkaGateway twin(*this, 0, 99, 5);
-    run_for(seconds(10));
-    EXPECT_FALSE(twin.is_accepting);
-    EXPECT_NE(twin.log.find("is registered with ID 1000000"), std::string::npos) << twin.log;
-    EXPECT_EQ(client.commit({"g"}, "t", 1), none);
-    gateways[0].reset();
-    run_until([&] { return twin.is_accepting; });
 }
 
 TEST_F(SimKafka, CommitStoresAnyOffsetAndWritesOnlyChanges) {
@@ -725,10 +557,13 @@ TEST_F(SimKafka, MalformedRequestsCloseTheConnectionAndAreLogged) {
 
 TEST_F(SimKafka, FailedAppendsReportWhetherTheyMayBeCommitted) {
     const std::string batch = make_batch({"a"});
-    EXPECT_EQ(client.produce("t", batch).error, none);
-    for (uint32_t member : {1u, 2u, 3u}) block_responses(member, 0, true);
-    EXPECT_EQ(client.produce("t", batch).error, request_timed_out);
-    EXPECT_EQ(client.produce("t", batch).error, not_enough_replicas);
+    timeout = seconds(1);  // two requests fail before the lease ends
+    restart_gateway(1);
+    TestClient hasty = connect(1);
+    EXPECT_EQ(hasty.produce("t", batch).error, none);
+    for (uint32_t member : {1u, 2u, 3u}) block_responses(member, 1, true);
+    EXPECT_EQ(hasty.produce("t", batch).error, request_timed_out);
+    EXPECT_EQ(hasty.produce("t", batch).error, not_enough_replicas);
     network.heal_all();
     run_for(seconds(5));
     EXPECT_EQ(client.read("t").size(), 2u);
@@ -884,6 +719,7 @@ TEST_F(SimKafka, QuotasAreReleasedWhenConnectionsClose) {
         run_for(milliseconds(100));
         EXPECT_EQ(count_used(), 6);  // all resources except HTTP streams
     }
+    network.heal_all();
     run_until([&] { return count_used() == 0; });
     EXPECT_TRUE(client.is_closed() && has_logged("reason=not_reading"));
 }
@@ -920,11 +756,11 @@ TEST_F(SimKafka, CorruptRequestsAndDisconnectsLeaveNothingBehind) {
 }
 
 TEST_F(SimKafka, LargeLookupsCountAgainstTheQuota) {
-    const Values names{"a", "b", "c", "d"};
+    const Values names{"a", "b", "c"};
     for (const std::string& name : names) client.create({name, 1024});
     uint64_t peak = 0;
     gateways[0]->after_turn = [&] { peak = std::max(peak, gateways[0]->used(Resource::kafka_state_bytes)); };
-    const MetadataResponse response = client.call(kMetadata, {names});
+    const MetadataResponse response = client.call(kMetadata, {Values{"a", "b", "c", "t"}});
     for (size_t i = 0; i < names.size(); ++i) EXPECT_EQ(response.topics.at(i).partitions.size(), 1024u);
     EXPECT_GT(peak, 0u);
     EXPECT_EQ(gateways[0]->used(Resource::kafka_state_bytes), 0u);

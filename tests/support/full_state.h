@@ -8,6 +8,7 @@
 #include "base/format.h"
 #include "base/random.h"
 #include "daemon/log/topic_index.h"
+#include "proto/gateways.h"
 #include "tests/unit/daemon/log_components.h"
 
 namespace raftd::daemon {
@@ -24,6 +25,9 @@ public:
         return {{"batches", &FullState::propose_batches},
                 {"cursor updates", &FullState::propose_cursor_updates},
                 {"offset commits", &FullState::propose_commits},
+                {"gateway changes", &FullState::propose_gateway_changes},
+                {"stored groups", &FullState::propose_stored_groups},
+                {"token changes", &FullState::propose_token_changes},
                 {"trims", &FullState::propose_trims},
                 {"checkpoint chunks", &FullState::propose_chunks},
                 {"membership changes", &FullState::propose_membership_changes},
@@ -76,6 +80,9 @@ private:
             emit_(log_.open_producer(name_of(i, kProducerNameBytesMax)));
             producers_.push_back({last_index(), 0});
         }
+        for (uint64_t i = 0; i < proto::kStandaloneGatewaysMax; ++i) change_gateway(i);
+        store_groups(proto::kGroupsMax);
+        change_tokens(proto::kTokensMax);
         commit_offsets(1);
         // Every trim has to examine all of these holds, because each exceeds its limit.
         for (uint64_t i = 0; i < kHolds; ++i)
@@ -105,12 +112,40 @@ private:
         }
         emit_(log_.add_request(request));
     }
+    void change_gateway(uint64_t number) {
+        pb::Request request;
+        pb::GatewayInfo& gateway = *request.mutable_change_gateway();
+        gateway.set_id(proto::kStandaloneBrokerIdMin + number), gateway.set_incarnation(1);
+        gateway.set_is_standalone(true), gateway.set_can_append(true);
+        for (uint64_t i = 0; i < proto::kKafkaListenersMax; ++i) gateway.add_listeners()->set_name(name_of(i, 64));
+        emit_(log_.add_gateway_request(request));
+        if (coordinator_epoch_ == 0) coordinator_epoch_ = last_index();
+    }
+    void store_groups(uint64_t count) {
+        pb::Request request;
+        request.mutable_store_groups()->set_epoch(coordinator_epoch_);
+        request.mutable_store_groups()->set_serial(last_index());
+        for (uint64_t i = 0; i < count; ++i) {
+            pb::StoredGroup& group = *request.mutable_store_groups()->add_groups();
+            group.set_name(name_of(i, proto::kGroupNameBytesMax));
+            for (uint64_t id = 0; id < proto::kGroupMembersMax / proto::kGroupsMax; ++id)
+                group.add_members()->set_id_hash(id);
+        }
+        emit_(log_.add_gateway_request(request));
+    }
+    void change_tokens(uint64_t count) {
+        pb::Request request;
+        for (uint64_t i = 0; i < count; ++i) {
+            pb::TokenInfo& token = *request.mutable_change_tokens()->add_put();
+            token.set_name(name_of(i, 64)), token.set_permissions("read"), token.set_hash(name_of(i, 64));
+        }
+        emit_(log_.add_gateway_request(request));
+    }
     void commit_offsets(uint64_t position) {
         pb::Request request;
         pb::CommitOffsets& commit = *request.mutable_commit_offsets();
         commit.set_name("kafka/group");
-        commit.set_producer(producers_.front().id);
-        commit.set_epoch(1);
+        commit.set_coordinator_epoch(coordinator_epoch_);
         for (uint64_t i = 0; i < kGroupCursors; ++i) {
             pb::CommitOffsets::Cursor& cursor = *commit.add_cursors();
             cursor.set_topic(topics_[i * (topics_.size() / kGroupCursors)].id);
@@ -138,6 +173,15 @@ private:
     }
     void propose_commits() {
         for (uint64_t position = 2; position < 200; ++position) commit_offsets(position);
+    }
+    void propose_gateway_changes() {
+        for (uint64_t i = 0; i < 300; ++i) change_gateway(i % proto::kStandaloneGatewaysMax);
+    }
+    void propose_stored_groups() {
+        for (int i = 0; i < 100; ++i) store_groups(i % 10 == 0 ? proto::kGroupsMax : 1);
+    }
+    void propose_token_changes() {
+        for (int i = 0; i < 20; ++i) change_tokens(1);
     }
     void propose_trims() {
         for (uint64_t lsn = 2; lsn < 6; ++lsn) emit_(log_.trim(lsn));
@@ -174,7 +218,7 @@ private:
     std::function<void(const LoggedEntry&)> emit_;
     std::vector<snapshot::TopicRecord> topics_;
     std::vector<Writer> producers_;
-    uint64_t created_ = 0;
+    uint64_t created_ = 0, coordinator_epoch_ = 0;
     std::optional<LogComponents> parts_;
     std::optional<TopicIndex> topic_index_;
 };

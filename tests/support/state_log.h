@@ -34,6 +34,13 @@ public:
         const ByteView body = as_bytes(text);
         return add(EntryKind::command, {body.begin(), body.end()});
     }
+    /// Adds a command about gateways that is valid in the cluster whose ID is `cluster`.
+    LoggedEntry add_gateway_request(const pb::Request& request, ClusterId cluster = {1, 1}) {
+        pb::Command command = command_of(request);
+        command.mutable_cluster_id()->set_high(cluster.high);
+        command.mutable_cluster_id()->set_low(cluster.low);
+        return add(command);
+    }
     LoggedEntry add_request(const pb::Request& request) { return add(command_of(request)); }
     LoggedEntry open_producer(const std::string& name = {}, const std::vector<uint64_t>& forget = {}, uint64_t id = 0,
                               uint64_t last = 0) {

@@ -41,6 +41,7 @@ raftd_add_unit_tests(daemon START_EARLY
         pump_test.cpp
         replica_test.cpp
         replicated_requests_test.cpp
+        gateway_requests_test.cpp
         retention_bounds_test.cpp
         retention_state_test.cpp
         scrubber_test.cpp

@@ -70,6 +70,24 @@ std::vector<pb::Command> sample_commands() {
     commit.set_name("kafka/g"), commit.set_producer(7), commit.set_epoch(3);
     pb::CommitOffsets::Cursor& offset = *commit.add_cursors();
     offset.set_topic(2048), offset.set_lsn(8);
+    add().mutable_commit_offsets()->set_coordinator_epoch(9);
+    pb::GatewayInfo& gateway = *add().mutable_change_gateway();
+    gateway.set_id(1), gateway.set_name("n"), gateway.set_is_standalone(true), gateway.set_incarnation(2);
+    gateway.set_version("v"), gateway.set_url("u"), gateway.set_can_append(true), gateway.set_state(gateway.SILENT);
+    pb::KafkaListener& listener = *gateway.add_listeners();
+    listener.set_name("l"), listener.set_host("h"), listener.set_port(4);
+    commands.back().mutable_cluster_id()->set_low(5);
+    pb::StoreGroups& store = *add().mutable_store_groups();
+    store.set_epoch(1), store.set_serial(2);
+    pb::StoredGroup& group = *store.add_groups();
+    group.set_name("g"), group.set_generation(3);
+    pb::StoredGroup::Member& member = *group.add_members();
+    member.set_id_hash(4), member.set_instance_hash(5), member.set_session_timeout_ms(6);
+    member.set_rebalance_timeout_ms(7);
+    pb::ChangeTokens& tokens = *add().mutable_change_tokens();
+    tokens.add_revoke("r");
+    pb::TokenInfo& token = *tokens.add_put();
+    token.set_name("n"), token.set_permissions("p"), token.set_hash("h");
     return commands;
 }
 

@@ -46,7 +46,7 @@ std::map<std::string, pb::Request> all_request_types() {
 
 /// Maps each backquoted word in the documented table to the permission of its row.
 std::multimap<std::string, std::string> documented_permissions() {
-    const std::regex row("\\| (any|read|append|admin) \\| (.*) \\|"), word("`(\\w+)`");
+    const std::regex row("\\| (any|read|append|admin|gateway) \\| (.*) \\|"), word("`(\\w+)`");
     std::multimap<std::string, std::string> result;
     for (const std::string& line : read_source_lines("docs/protocol.md")) {
         std::smatch match;
@@ -59,6 +59,7 @@ std::multimap<std::string, std::string> documented_permissions() {
 }
 
 bool is_permitted(const Permissions& permissions, const std::string& needed) {
+    if (needed == "gateway") return false;
     if (needed == "any" || permissions.admin) return true;
     return (needed == "read" && permissions.read) || (needed == "append" && permissions.append);
 }
@@ -103,7 +104,8 @@ struct PermissionsTest : testing::Test {
 };
 
 TEST_F(PermissionsTest, EachRequestRequiresDocumentedPermission) {
-    const auto requests = all_request_types();
+    auto requests = all_request_types();
+    requests.erase("change_gateway");  // exists only in commands
     const auto documented = documented_permissions();
     ASSERT_GE(requests.size(), 25u);
     start();

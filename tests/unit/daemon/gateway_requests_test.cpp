@@ -1,0 +1,139 @@
+// Tests the registration of gateways: the replicated table, and how a leader grants and ends leases. Without these
+// tests, two gateways could coordinate at once, or a restored cluster could trust the tokens of its source.
+#include <google/protobuf/text_format.h>
+#include <gtest/gtest.h>
+
+#include "base/format.h"
+#include "proto/gateways.h"
+#include "tests/support/memory_store.h"
+#include "tests/support/state_log.h"
+#include "tests/unit/daemon/node_harness.h"
+
+namespace raftd::sim {
+namespace {
+
+pb::Request parse_gateway_request(const std::string& text) {
+    pb::Request request;
+    EXPECT_TRUE(google::protobuf::TextFormat::ParseFromString(text, &request)) << text;
+    return request;
+}
+
+struct GatewayState : testing::Test {
+    static constexpr ClusterId kCluster{1, 1};
+    daemon::StateLog log;
+    daemon::State state{{}, LogPoint{}, 3};
+
+    void apply(const std::string& text, ClusterId cluster = kCluster) {
+        daemon::apply(state, log.add_gateway_request(parse_gateway_request(text), cluster));
+    }
+    /// Applies a row with a listener called `a`, and with `fields`.
+    void change(int id, const std::string& fields = "can_append: true incarnation: 1") {
+        apply(fmt::format("change_gateway {{ id: {} listeners {{ name: 'a' }} {} }}", id, fields));
+    }
+    void store(uint64_t epoch, int serial, const std::string& members) {
+        apply(fmt::format("store_groups {{ epoch: {} serial: {} groups {{ name: 'g' {} }} }}", epoch, serial, members));
+    }
+    const pb::GatewayState& contents() const { return state.gateways().contents(kCluster); }
+    uint64_t coordinator() const { return contents().table().coordinator(); }
+    uint64_t epoch() const { return contents().table().epoch(); }
+};
+
+TEST_F(GatewayState, CoordinatorChangesOnlyWhenItCannotServe) {
+    change(1, "incarnation: 1");
+    EXPECT_EQ(coordinator(), 0u) << "a gateway that cannot append";
+    change(3);
+    const uint64_t first = epoch();
+    change(2);
+    change(4, "can_append: true incarnation: 1 listeners { name: 'b' }");
+    EXPECT_EQ(std::pair(coordinator(), epoch()), std::pair(uint64_t{3}, first));
+    change(3, "can_append: true incarnation: 1 state: SILENT");
+    EXPECT_EQ(coordinator(), 4u) << "the only gateway with both listeners";
+    const uint64_t second = epoch();
+    change(4, "can_append: true incarnation: 2 listeners { name: 'b' }");
+    EXPECT_GT(epoch(), second) << "a new process knows none of the groups";
+    daemon::apply(state, log.change_members({1, 2, 3}));
+    EXPECT_EQ(contents().table().gateways_size(), 3);
+    EXPECT_EQ(coordinator(), 2u);
+}
+
+TEST_F(GatewayState, DelayedOrFencedStoreHasNoEffect) {
+    change(1);
+    store(epoch(), 2, "members {} members {}");
+    store(epoch(), 1, "members {}");
+    store(epoch() + 1, 3, "members {}");
+    EXPECT_EQ(contents().groups(0).members_size(), 2);
+    change(1, "can_append: true incarnation: 2");
+    store(epoch(), 1, "");
+    EXPECT_EQ(contents().groups_size(), 0);
+}
+
+TEST_F(GatewayState, ContentsBelongToOneClusterAndSurviveTheStore) {
+    EXPECT_FALSE(state.encode().keys.contains("w"));
+    change(1);
+    store(epoch(), 1, "members {}");
+    apply("change_tokens { put { name: 'b' } put { name: 'a' } put { name: 'c' } }");
+    apply("change_tokens { revoke: 'b' put { name: 'c' hash: 'new' } }");
+    EXPECT_EQ(contents().tokens().tokens_size(), 2);
+    EXPECT_EQ(contents().tokens().tokens(1).hash(), "new");
+    snapshot::MemoryStore saved;
+    ASSERT_TRUE(saved.write(state.encode()));
+    EXPECT_EQ(daemon::State::load({}, saved)->digest(), state.digest());
+    saved.keys["w"].pop_back();
+    EXPECT_FALSE(daemon::State::load({}, saved));
+
+    const ClusterId restored{2, 2};
+    EXPECT_EQ(state.gateways().contents(restored).ByteSizeLong(), 0u);
+    apply("change_gateway { id: 7 }", restored);
+    EXPECT_EQ(state.gateways().contents(restored).table().gateways_size(), 1);
+    EXPECT_FALSE(state.gateways().contents(restored).has_tokens());
+    EXPECT_EQ(state.gateways().contents(restored).groups_size(), 0);
+}
+
+struct GatewayRequests : testing::Test {
+    NodeHarness harness;
+
+    void SetUp() override {
+        harness.start();
+        ASSERT_TRUE(harness.wait_for_leadership());
+        harness.rpc(parse_gateway_request("raise_feature {}"));
+    }
+    pb::Response heartbeat(const std::string& fields) {
+        return harness.rpc(parse_gateway_request("gateway_heartbeat { gateway { " + fields + " } }"));
+    }
+    pb::GatewayTable table() {
+        return harness.rpc(parse_gateway_request("status { with_gateways: true }")).status().gateways();
+    }
+};
+
+TEST_F(GatewayRequests, SilenceEndsALeaseAndRemovesAStandaloneGateway) {
+    EXPECT_EQ(heartbeat("name: 'n1' incarnation: 1 alarms: 'limit'").gateway_lease().id(), 1u);
+    EXPECT_GT(heartbeat("is_standalone: true incarnation: 5").gateway_lease().id(), uint64_t{INT32_MAX});
+    EXPECT_EQ(table().gateways(0).alarms(0), "limit");
+    const Index end = harness.node().log_end().index;
+    heartbeat("name: 'n1' incarnation: 1");
+    EXPECT_EQ(harness.node().log_end().index, end);
+    EXPECT_EQ(table().gateways_size(), 2);
+    harness.run_for(seconds(5));
+    ASSERT_EQ(table().gateways_size(), 1);
+    EXPECT_EQ(table().gateways(0).state(), pb::GatewayInfo::SILENT);
+}
+
+TEST_F(GatewayRequests, InvalidOrSurplusGatewaysAreRefused) {
+    for (const char* fields : {"name: 'n1'", "name: 'other' incarnation: 1", "id: 9 name: 'n1' incarnation: 1",
+                               "id: 1 is_standalone: true incarnation: 1", "name: 'n1' incarnation: 1 state: SILENT"})
+        EXPECT_TRUE(heartbeat(fields).has_error()) << fields;
+    for (uint64_t count = 1; count <= proto::kStandaloneGatewaysMax + 1; ++count)
+        EXPECT_EQ(heartbeat(fmt::format("is_standalone: true incarnation: {}", count)).has_error(),
+                  count > proto::kStandaloneGatewaysMax);
+    EXPECT_FALSE(heartbeat("name: 'n1' incarnation: 1").has_error());
+}
+
+TEST_F(GatewayRequests, PermissionToAppendComesFromTheCertificate) {
+    harness.reconnect_client(Principal{harness.genesis.cluster_id, {}, {.read = true}, "n1", true});
+    const pb::GatewayLease lease = heartbeat("name: 'n1' incarnation: 1 can_append: true listeners {}").gateway_lease();
+    EXPECT_FALSE(lease.table().gateways(0).can_append());
+    EXPECT_EQ(lease.table().coordinator(), 0u);
+}
+
+}  // namespace
+}  // namespace raftd::sim
