@@ -145,7 +145,7 @@ class Worker:
 
 @unittest.skipUnless(confluent_kafka, "NOT TESTED: Kafka clients under faults (python3-confluent-kafka is missing)")
 class KafkaTest(unittest.TestCase):
-    """Provides three members with gateways. The gateway of n1 is the coordinator whenever it runs."""
+    """Provides three members with gateways."""
 
     def setUp(self):
         self.cluster = self.enterContext(KafkaCluster(3, start=False))
@@ -163,6 +163,11 @@ class KafkaTest(unittest.TestCase):
         pid = self.cluster.gateway_pid(name)
         os.kill(pid, signal.SIGKILL)
         until(lambda: not running(pid), f"the gateway of {name} exits")
+
+    def coordinator(self):
+        """Waits until a gateway is the coordinator, and returns the name of its member."""
+        return until(lambda: [item["member"] for item in self.cluster.status()["gateways"] if item["coordinator"]],
+                     "a coordinator")[0]
 
     def partition_leaders(self, producer):
         """Refreshes the producer's metadata and returns the name of the broker that leads each partition."""

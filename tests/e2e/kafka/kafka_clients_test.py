@@ -14,9 +14,8 @@ import unittest
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "lib"))
 from cluster import TIMEOUT, main, until
-from kafka import DEBIAN_PYTHON, KafkaCluster, has_debian_module
+from kafka import DEBIAN_PYTHON, KafkaCluster, has_debian_module, install_kafkajs
 
-KAFKAJS = "kafkajs@2.2.4"
 RSYSLOGD = shutil.which("rsyslogd", path="/usr/sbin") if glob.glob("/usr/lib/*/rsyslog/omkafka.so") else None
 # Sends the messages from a socket to the topic syslog, and copies that topic to a file as a member of a group.
 RSYSLOG_CONFIGURATION = """
@@ -48,19 +47,9 @@ class Clients(unittest.TestCase):
     def test_kafka_python(self):
         print(self.run_client(DEBIAN_PYTHON, "-I", "-B", HERE / "kafka_python_client.py"), end="")
 
-    @unittest.skipUnless(shutil.which("npm"), "NOT TESTED: Kafka with kafkajs (requires nodejs and npm)")
-    @unittest.skipUnless(shutil.which("npm"), "NOT TESTED: Kafka with kafkajs (npm is not installed)")
     def test_kafkajs(self):
-        directory = self.cluster.work / "npm"
-        done = subprocess.run(["npm", "install", "--prefix", directory, "--prefer-offline", "--ignore-scripts",
-                               "--no-audit", "--no-fund", "--no-update-notifier", "--fetch-retries=0",
-                               f"--fetch-timeout={TIMEOUT * 1000}", KAFKAJS],
-                              text=True, capture_output=True, timeout=3 * TIMEOUT, check=False)
-        if done.returncode != 0:
-            print(done.stderr)
-            self.skipTest(f"NOT TESTED: Kafka with kafkajs (npm cannot install {KAFKAJS})")
-        self.assertEqual(self.run_client("node", HERE / "kafkajs_client.cjs", NODE_PATH=directory / "node_modules"),
-                         "passed\n")
+        modules = install_kafkajs(self.cluster.work / "npm")
+        self.assertEqual(self.run_client("node", HERE / "kafkajs_client.cjs", NODE_PATH=modules), "passed\n")
 
     @unittest.skipUnless(RSYSLOGD, "NOT TESTED: Kafka with rsyslog (rsyslog-kafka is not installed)")
     def test_rsyslog(self):

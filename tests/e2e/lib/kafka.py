@@ -14,6 +14,7 @@ import unittest
 from cluster import TIMEOUT, Cluster
 
 DEBIAN_PYTHON = "/usr/bin/python3"
+KAFKAJS = "kafkajs@2.2.4"
 
 requires_kcat = unittest.skipUnless(shutil.which("kcat"), "NOT TESTED: Kafka with kcat (it is not installed)")
 
@@ -23,6 +24,19 @@ def has_debian_module(name):
     program = f"import importlib.util, sys; sys.exit(importlib.util.find_spec({name!r}) is None)"
     return (os.path.exists(DEBIAN_PYTHON)
             and subprocess.run([DEBIAN_PYTHON, "-I", "-c", program], timeout=TIMEOUT, check=False).returncode == 0)
+
+
+def install_kafkajs(directory):
+    """Installs kafkajs below `directory` and returns the value for NODE_PATH. Raises SkipTest if that is impossible."""
+    if not shutil.which("npm"):
+        raise unittest.SkipTest("NOT TESTED: Kafka with kafkajs (npm is not installed)")
+    done = subprocess.run(["npm", "install", "--prefix", directory, "--prefer-offline", "--ignore-scripts", "--no-audit",
+                           "--no-fund", "--no-update-notifier", "--fetch-retries=0", f"--fetch-timeout={TIMEOUT * 1000}",
+                           KAFKAJS], text=True, capture_output=True, timeout=3 * TIMEOUT, check=False)
+    if done.returncode != 0:
+        print(done.stderr)
+        raise unittest.SkipTest(f"NOT TESTED: Kafka with kafkajs (npm cannot install {KAFKAJS})")
+    return directory / "node_modules"
 
 
 def import_confluent_kafka():
