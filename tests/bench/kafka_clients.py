@@ -6,10 +6,13 @@ measurements. A run takes up to three minutes, and needs a C compiler, librdkafk
 Exits with code 1 if a topic does not have exactly the acknowledged records, or if a consumer misses a record.
 """
 
+import importlib
 import itertools
 import json
+import os
 import re
 import shutil
+import signal
 import statistics
 import subprocess
 import sys
@@ -160,14 +163,16 @@ def measure_stalls(cluster, options):
 
     found = interleave({"leader": lambda: kill(leader := cluster.leader(), cluster.processes[leader]),
                         "gateway": lambda: kill(name, cluster.gateway_process(name))}, options.rounds)
-    for victim, goal in ("leader", 0.5), ("gateway", 3):
+    for victim, goal in ("leader", 0.5), ("gateway", 1):
         stalls = found[victim]
         yield make_row(f"Longest producer stall after a {victim} kill", max(stalls),
                        f"median {statistics.median(stalls):.2f} s in {len(stalls)} kills", "s", at_most=goal)
 
 
 def measure_idle(cluster, options):
-    name = cluster.names[0]  # This gateway is also the coordinator, so it receives all fetches and heartbeats.
+    # The coordinator's gateway leads the topic, so it receives all fetches and heartbeats.
+    name = next(item["member"] for item in json.loads(cluster.ctl("status", "-o", "json"))["gateways"]
+                if item["coordinator"])
     topic, gateway = cluster.create_topic(name), cluster.gateway_process(name)
     with subprocess.Popen([cluster.generator, "idle", cluster.brokers, topic, str(IDLE_CONSUMERS)],
                           stdin=subprocess.PIPE, stdout=subprocess.PIPE) as consumers:
@@ -193,8 +198,43 @@ def measure_idle(cluster, options):
                    at_most=2)
 
 
+def measure_faults(cluster, _):
+    """Uses the fixture of the end-to-end tests, which has its own cluster in network namespaces."""
+    os.environ["RAFTD_BUILD"] = str(cluster.programs)
+    sys.path.insert(0, str(ROOT / "tests/e2e/lib"))
+    machines = importlib.import_module("kafka_machines")
+    if reason := machines.namespaces.skip_reason():
+        fail(f"the part `faults` needs network namespaces: {reason}")
+    with machines.KafkaMachines() as hosts, machines.KafkaLoad(hosts, "bench", request_timeout_ms=30_000,
+                                                               session_timeout_ms=45_000) as load:
+        def time_removal(make_fail):
+            name, start = hosts.coordinator(), time.monotonic()
+            make_fail(name)
+            while hosts.coordinator() == name:
+                time.sleep(0.02)
+            return name, start, time.monotonic() - start
+
+        load.progress()
+        repeated = load.count_repeated()
+        for name in sorted(hosts.names, key=hosts.coordinator().__ne__):
+            hosts.on(name, "restart", name)
+            load.progress()
+        yield make_row("Records delivered twice in a rolling restart", load.count_repeated() - repeated,
+                       f"of {len(load.processed()):,}", "records", at_most=0)
+        name, start, seconds = time_removal(hosts.cut_off_gateway)
+        load.progress()
+        yield make_row("Time until a gateway that is cut off is no longer a broker", seconds, "", "s", at_most=5)
+        yield make_row("Longest producer stall while a gateway is cut off", load.longest_stall(start), "", "s",
+                       at_most=10)
+        hosts.cut_off_gateway(name, False)
+        name, _, seconds = time_removal(lambda name: hosts.signal_gateway(name, signal.SIGSTOP))
+        yield make_row("Time until a paused gateway is no longer a broker", seconds, "", "s", at_most=5)
+        hosts.signal_gateway(name, signal.SIGCONT)
+        load.finish()
+
+
 PARTS = {"latency": measure_latency, "stalls": measure_stalls, "idle": measure_idle, "consuming": measure_consuming,
-         "rate": measure_rate}
+         "rate": measure_rate, "faults": measure_faults}
 
 
 def measure(options, programs, work):

@@ -164,10 +164,10 @@ class KafkaTest(unittest.TestCase):
         os.kill(pid, signal.SIGKILL)
         until(lambda: not running(pid), f"the gateway of {name} exits")
 
-    def coordinator(self):
+    def coordinator(self, other_than=None):
         """Waits until a gateway is the coordinator, and returns the name of its member."""
-        return until(lambda: [item["member"] for item in self.cluster.status()["gateways"] if item["coordinator"]],
-                     "a coordinator")[0]
+        return until(lambda: [item["member"] for item in self.cluster.status()["gateways"]
+                              if item["coordinator"] and item["member"] != other_than], "a coordinator")[0]
 
     def partition_leaders(self, producer):
         """Refreshes the producer's metadata and returns the name of the broker that leads each partition."""
@@ -268,18 +268,19 @@ class Group(KafkaTest):
         producer = self.create_topic(6)
         self.commit([0] * 6)
         self.all_workers = []
-        workers = [self.start_worker() for _ in range(3)]
-        self.settle(producer, workers, "n1")
+        workers, coordinator = [self.start_worker() for _ in range(3)], self.coordinator()
+        self.settle(producer, workers, coordinator)
         for _ in range(3):
             workers.pop(0).kill()
-            self.settle(producer, workers, "n1")
+            self.settle(producer, workers, coordinator)
             workers.append(self.start_worker())
-            self.settle(producer, workers, "n1")
-        for coordinator, successor in (("n1", "n2"), ("n2", "n3")):
+            self.settle(producer, workers, coordinator)
+        for _ in range(2):
             self.kill_gateway(coordinator)
-            self.settle(producer, workers, successor)
+            coordinator = self.coordinator(other_than=coordinator)
+            self.settle(producer, workers, coordinator)
         self.cluster.run("start")
-        self.settle(producer, workers, "n1")
+        self.settle(producer, workers, coordinator)
         producer.flush()
         until(lambda: self.committed(6) == producer.sent, "the group commits the end of each partition")
         records = [record for worker in self.all_workers for record in worker.records()]
@@ -324,7 +325,7 @@ class Rewind(KafkaTest):
             for offset in (100, 20):
                 consumer.commit(offsets=to_positions([offset]), asynchronous=False)
                 self.assertEqual(self.committed(1), [offset])
-        self.kill_gateway("n1")
+        self.kill_gateway(self.coordinator())
         self.cluster.kill(self.cluster.wait_leader())
         self.assert_group_resumes_at(20)
         self.cluster.kill(*filter(self.cluster.alive, self.cluster.names))
@@ -333,17 +334,27 @@ class Rewind(KafkaTest):
         print("a rewind from 100 to 20 held through kills of the coordinator, the leader and all members")
 
     def test_delayed_commit_of_a_replaced_coordinator_does_not_undo_a_rewind(self):
-        host, port = self.brokers["n1"].split(":")
-        connection = self.enterContext(socket.create_connection((host, int(port)), TIMEOUT))
-        send_commit(connection, 90)
-        self.assertEqual(receive_commit_error(connection), 0)
-        pid = self.cluster.gateway_pid("n1")
+        name = self.coordinator()
+        host, port = self.brokers[name].split(":")
+        connection, abandoned = (self.enterContext(socket.create_connection((host, int(port)), TIMEOUT))
+                                 for _ in range(2))
+        for sender in connection, abandoned:
+            send_commit(sender, 90)
+            self.assertEqual(receive_commit_error(sender), 0)
+        pid = self.cluster.gateway_pid(name)
         os.kill(pid, signal.SIGSTOP)
-        until(lambda: "State:\tT" in pathlib.Path(f"/proc/{pid}/status").read_text(), "the gateway of n1 stops")
-        send_commit(connection, 100)
-        self.commit([20], self.brokers["n2"])
-        os.kill(pid, signal.SIGCONT)
-        self.assertEqual(receive_commit_error(connection), NOT_COORDINATOR)
+        until(lambda: "State:\tT" in pathlib.Path(f"/proc/{pid}/status").read_text(), "the coordinator stops")
+        for sender in connection, connection, abandoned, abandoned:
+            send_commit(sender, 100)
+        abandoned.close()
+        successor = self.coordinator(other_than=name)
+        self.commit([20], self.brokers[successor])
+        for other in set(self.cluster.names) - {name}:
+            self.kill_gateway(other)
+        os.kill(pid, signal.SIGCONT)  # the gateway becomes the coordinator again
+        with contextlib.suppress(ConnectionResetError):
+            self.assertIn(connection.recv(65536)[-2:], (b"", NOT_COORDINATOR.to_bytes(2, "big")))
+        until(lambda: self.coordinator() == name, "the role returns")
         self.assert_group_resumes_at(20)
         print("a rewind from 90 to 20 held against a commit of 100 by the previous coordinator")
 
