@@ -167,7 +167,9 @@ void GatewayService::handle_heartbeat(const Requester& from, const pb::Request& 
         return send_error(clients_, from, available.error());
     std::unique_ptr<Lease>& lease = leases_[row->id()];
     if (lease) refuse_waiter(*lease, error(Errc::conflict, "the gateway has sent a newer heartbeat"));
-    const Duration wait = milliseconds(static_cast<int64_t>(std::min(params.wait_ms(), to_ms(lease_period() / 4))));
+    // A heartbeat on a new connection is a retry, so little of the gateway's lease may be left.
+    const uint64_t wait_ms = lease && lease->conn == from.conn ? params.wait_ms() : 0;
+    const Duration wait = milliseconds(static_cast<int64_t>(std::min(wait_ms, to_ms(lease_period() / 4))));
     lease = std::make_unique<Lease>(
         Lease{.row = *row,
               .expires_at = context_.now + lease_period(),

@@ -42,7 +42,7 @@ bool Registration::run(Instant now) {
             LogLine(*log_, LogLevel::warn, "lease_expired")(
                 "why", call_.last_error() ? call_.last_error()->message : session_.pool().summary());
     }
-    if (state_ != State::stopped && !call_.is_active() && now >= retry_at_) send_heartbeat();
+    if (state_ != State::stopped && !call_.is_active() && now >= retry_at_) send_heartbeat(now);
     CHECK_EQ(expires_at_ != kNever, state_ == State::live || state_ == State::leaving);
     return summarize() != before;
 }
@@ -57,19 +57,21 @@ void Registration::leave(Instant now) {
     state_ = is_live ? State::leaving : State::stopped;
     expires_at_ = is_live ? now + kLeaveTimeout : kNever;
     self_.set_state(pb::GatewayInfo::STOPPED);
-    is_live ? send_heartbeat() : call_.cancel();
+    is_live ? send_heartbeat(now) : call_.cancel();
 }
 
-void Registration::send_heartbeat() {
+void Registration::send_heartbeat(Instant now) {
     pb::Request request;
     pb::GatewayHeartbeat& heartbeat = *request.mutable_gateway_heartbeat();
     *heartbeat.mutable_gateway() = self_;
     for (const std::string& alarm : alarms_()) heartbeat.mutable_gateway()->add_alarms(alarm);
     heartbeat.set_table_version(table_.version());
     heartbeat.set_tokens_version(tokens_.version());
-    // A call abandons its connection after half of the session's timeout.
-    const Duration wait = std::min(kHeartbeatWait, session_.options().timeout / 4);
-    if (state_ == State::live) heartbeat.set_wait_ms(static_cast<uint64_t>(wait.ns / 1'000'000));
+    if (state_ == State::live) {
+        // A call abandons its connection after half of the session's timeout.
+        const Duration wait = std::min({kHeartbeatWait, session_.options().timeout / 4, (expires_at_ - now) / 4});
+        heartbeat.set_wait_ms(static_cast<uint64_t>(wait.ns / 1'000'000));
+    }
     call_.start(request.SerializeAsString());
 }
 

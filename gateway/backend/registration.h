@@ -53,7 +53,7 @@ public:
     google::protobuf::RepeatedPtrField<pb::StoredGroup> take_groups() { return std::exchange(groups_, {}); }
 
 private:
-    void send_heartbeat();
+    void send_heartbeat(Instant now);
     void on_lease(const pb::GatewayLease& lease, Instant now);
     void on_refusal(const Error& cause, Instant now);
 

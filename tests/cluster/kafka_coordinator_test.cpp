@@ -57,6 +57,16 @@ TEST_F(SimCoordinator, IdleGatewaysWriteNothingAndAnElectionChangesNothing) {
     EXPECT_EQ(registration(1).table().version(), version);
 }
 
+TEST_F(SimCoordinator, LeaseOutlastsAnInterruptionOfMostOfItsPeriod) {
+    for (int round = 0; round < 10; ++round) {
+        run_for(milliseconds(3100));  // varies the phase of the heartbeats
+        for (uint32_t member : {1u, 2u, 3u}) block_responses(member, 0, true);
+        run_for(milliseconds(2300));
+        network.heal_all();
+    }
+    EXPECT_FALSE(client.is_closed()) << gateways[0]->log;
+}
+
 TEST_F(SimCoordinator, GroupsResumeAfterAnOutageOfAllMembers) {
     const MemberIdentity member = join_alone(client, "g");
     for (uint32_t number : {1u, 2u, 3u}) cluster.kill(number);
