@@ -200,7 +200,7 @@ std::string cluster_file(const Arguments& arguments) {
 /// Binds the Kafka port, and adds the address that clients are told to `self`.
 Result<kafka::ListenerOptions> bind_kafka(const Arguments& arguments, io::asio::HttpServer& server,
                                           const GatewayOptions& options, pb::GatewayInfo& self) {
-    TRY(bound, server.bind_streams(arguments.kafka));
+    TRY(bound, server.streams().bind(arguments.kafka));
     conf::HostPort address = conf::parse_host_port(arguments.kafka).value_or(*conf::parse_host_port(bound));
     const conf::MemberSpec* member = self.is_standalone() ? nullptr : conf::find_member(*options.spec, self.name());
     if (member != nullptr && member->kafka == arguments.kafka)
@@ -229,7 +229,6 @@ Result<conf::GatewaySettings> load_settings(const Arguments& arguments) {
 io::asio::HttpOptions http_options(const conf::GatewaySettings& settings) {
     const Error plaintext_error = error(Errc::bad_input, "this port requires TLS", "use https:// instead of http://");
     return {.connections_max = static_cast<uint32_t>(settings.connections_max),
-            .unread_bytes_max = MemoryBudget(settings).unread_response_bytes,
             .body_timeout = settings.body_timeout,
             .tls_required_body = format_error_body({400, plaintext_error})};
 }

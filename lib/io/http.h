@@ -98,8 +98,11 @@ public:
     virtual void read_body_small(HttpId id) { read_body(id); }
     /// Marks the request's connection as authenticated. Unauthenticated connections are evicted first.
     virtual void mark_authenticated(HttpId /*id*/, const std::string& /*caller*/) {}
-    /// Sends a complete response and invalidates `id`. If the request body was not fully read, the connection
-    /// is closed afterwards.
+    /// Returns true if the client has closed or reset the connection, or shut down its sending side, even if no
+    /// HttpClosed event has reported that. Costs a system call.
+    virtual bool has_peer_closed(HttpId /*id*/) { return false; }
+    /// Sends a complete response. From then on, `id` is valid only for queued_bytes() and abort_response(). If the
+    /// request body was not fully read, the connection is closed afterwards.
     virtual void respond(HttpId id, const HttpResponse& response, std::string body) = 0;
     /// Starts a streamed response, to be followed by any number of send_body() calls and end_response().
     /// `response` may include a Content-Length header. For a HEAD request, the response ends with its headers
@@ -107,9 +110,9 @@ public:
     virtual void begin_response(HttpId id, const HttpResponse& response) = 0;
     virtual void send_body(HttpId id, std::string_view bytes) = 0;
     virtual void end_response(HttpId id) = 0;
-    /// Aborts a streamed response so that the client can tell that it is incomplete.
+    /// Aborts a response so that the client can tell that it is incomplete.
     virtual void abort_response(HttpId id) = 0;
-    /// Returns the number of bytes of a streamed response that have not been written to the socket yet.
+    /// Returns the number of bytes of a response that have not been written to the socket yet.
     virtual uint64_t queued_bytes(HttpId id) = 0;
 };
 

@@ -1,6 +1,6 @@
 // A server for plain byte streams, on which the gateway implements the Kafka protocol. It is implemented by
-// lib/io/asio/http_server.h, where streams share TLS and the connection limit with HTTP, and by tests. The application
-// polls for events between turns. Data is read only on demand, which applies backpressure to the client.
+// lib/io/asio/stream_server.h, where streams share TLS and the connection limit with HTTP, and by tests. The
+// application polls for events between turns. Data is read only on demand, which applies backpressure to the client.
 #pragma once
 
 #include <cstdint>
@@ -48,9 +48,13 @@ public:
     virtual void write(StreamId id, std::string bytes) = 0;
     /// Returns the number of bytes that have not been written to the socket yet.
     virtual uint64_t queued_bytes(StreamId id) = 0;
+    /// Returns true if the client has closed or reset the connection, or shut down its sending side, even if data that
+    /// it sent earlier has not been read yet. Also returns true for a closed connection. Costs a system call.
+    virtual bool has_peer_closed(StreamId id) = 0;
     /// Marks the connection as authenticated, which protects it from eviction.
     virtual void mark_authenticated(StreamId id, const std::string& caller) = 0;
-    /// Closes the connection after a best-effort attempt to send its queued data.
+    /// Closes the connection after a best-effort attempt to send its queued data. More than kSmallWriteBytes
+    /// are discarded, because no caller would be charged for them.
     virtual void close(StreamId id) = 0;
 };
 

@@ -165,6 +165,9 @@ private:
     uint64_t queued_bytes(io::StreamId id) override {
         return sockets_.contains(id) && sockets_[id]->is_stalled ? sockets_[id]->to_client.size() : 0;
     }
+    bool has_peer_closed(io::StreamId id) override {
+        return !sockets_.contains(id) || sockets_[id]->is_closed_by_client;
+    }
     void mark_authenticated(io::StreamId, const std::string&) override {}
     void close(io::StreamId id) override {
         if (const auto socket = sockets_.extract(id)) socket.mapped()->gateway = nullptr;

@@ -9,7 +9,6 @@ raftd_add_library(raftd_asio
         files.cpp
         frame_reader.cpp
         health_probe.cpp
-        http_connection.cpp
         http_parser.cpp
         http_server.cpp
         listen_wait.cpp
@@ -24,7 +23,9 @@ raftd_add_library(raftd_asio
         process.cpp
         resolver.cpp
         send_queue.cpp
+        server_connection.cpp
         sockets.cpp
+        stream_server.cpp
         threads.cpp
         tls.cpp
         tls_keys.cpp

@@ -50,12 +50,33 @@ TEST_F(HttpLimits, PipelinedRequestsDoNotMonopolizeATurn) {
     EXPECT_TRUE(run([&] { return requests.size() == 2; }));
 }
 
-TEST_F(HttpLimits, UnreadResponsesAreBounded) {
-    for (int i = 0; i < 3; ++i) {
-        connect();
-        server->respond(requests.back().id, {200}, std::string(12 << 20, 'x'));
+// The gateway charges a response to its caller for as long as the server holds it.
+TEST_F(HttpLimits, AnUnreadResponseCanBeMeasuredAndAborted) {
+    connect();
+    server->respond(requests.back().id, {200}, std::string(12 << 20, 'x'));
+    EXPECT_GT(server->queued_bytes(requests.back().id), 0u);
+    server->abort_response(requests.back().id);
+    EXPECT_EQ(server->queued_bytes(requests.back().id), 0u);
+    EXPECT_TRUE(server->is_idle());
+}
+
+TEST_F(HttpLimits, StreamsReportTheirListenerAndACloseAfterUnreadData) {
+    connect();
+    StreamServer& streams = server->streams();
+    for (const uint32_t listener : {0u, 1u}) {
+        const std::string address = *streams.bind("127.0.0.1:0");
+        ASSERT_TRUE(streams.start_accepting());
+        RawSocket client(address);
+        client.write("first");
+        StreamEvent event;
+        ASSERT_TRUE(run([&] { return streams.take_event(event) && event.kind == StreamEvent::Kind::opened; }));
+        EXPECT_EQ(event.listener, listener);
+        client.write("unread");
+        EXPECT_FALSE(streams.has_peer_closed(event.id));
+        ::shutdown(client.descriptor, SHUT_WR);
+        EXPECT_TRUE(run([&] { return streams.has_peer_closed(event.id); }));
+        streams.close(event.id);
     }
-    EXPECT_TRUE(run([&] { return dropped == std::vector<std::string_view>(2, "not_reading"); }));
 }
 
 TEST_F(HttpLimits, AnAbortedHttp10ResponseResetsTheConnection) {

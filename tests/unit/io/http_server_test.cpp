@@ -192,7 +192,7 @@ TEST_F(HttpOverSockets, DescriptorExhaustionEvictsIdleConnections) {
 
 // Otherwise a few clients that never read could lock out all other clients.
 TEST_F(HttpOverSockets, ConnectionLimitEvictsStalledReaders) {
-    open({.connections_max = 2, .unread_bytes_max = UINT64_MAX, .write_timeout = seconds(600)});
+    open({.connections_max = 2, .write_timeout = seconds(600)});
     manual_responses = true;
     std::vector<std::unique_ptr<RawSocket>> non_readers;
     for (int i = 0; i < 2; ++i) {

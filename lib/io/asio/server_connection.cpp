@@ -1,10 +1,10 @@
-#include "io/asio/http_connection.h"
+#include "io/asio/server_connection.h"
 
+#include <poll.h>
 #include <sys/socket.h>
 
 #include <algorithm>
 #include <array>
-#include <initializer_list>
 #include <utility>
 
 namespace raftd::io::asio {
@@ -12,11 +12,6 @@ namespace {
 
 constexpr size_t kKeptOutputBytes = 4u << 10;  // buffer capacity kept after a larger response
 constexpr size_t kTlsRecordBytes = 16u << 10;  // maximum payload of a TLS record
-
-std::string chunk_header(size_t bytes) {
-    char text[24];
-    return {text, static_cast<size_t>(std::snprintf(text, sizeof text, "%zx\r\n", bytes))};
-}
 
 /// Sends `parts` without copying or blocking, and returns the number of bytes that the socket accepted.
 size_t send_parts(int socket, std::initializer_list<std::string_view> parts) {
@@ -31,31 +26,35 @@ size_t send_parts(int socket, std::initializer_list<std::string_view> parts) {
 
 }  // namespace
 
-void HttpConnection::write_body(std::string_view chunk) {
-    const std::string prefix = is_chunked ? chunk_header(chunk.size()) : std::string();
-    const std::string_view suffix = is_chunked ? "\r\n" : "";
-    size_t sent_bytes = is_flushed() && !tls ? send_parts(socket.native_handle(), {prefix, chunk, suffix}) : 0;
-    for (const std::string_view part : {std::string_view(prefix), chunk, suffix}) {
+bool ServerConnection::has_peer_closed(bool includes_half_close) {
+    if (includes_half_close && tls && tls->failure() == TlsSession::Failure::peer_closed) return true;
+    pollfd poll_entry{socket.native_handle(), includes_half_close ? short{POLLRDHUP} : short{0}, 0};
+    return ::poll(&poll_entry, 1, 0) == 1;
+}
+
+void ServerConnection::write_parts(std::initializer_list<std::string_view> parts) {
+    size_t sent_bytes = is_flushed() && !tls ? send_parts(socket.native_handle(), parts) : 0;
+    for (const std::string_view part : parts) {
         const size_t skipped = std::min(sent_bytes, part.size());
         output += part.substr(skipped);
         sent_bytes -= skipped;
     }
 }
 
-void HttpConnection::decrypt(std::string_view ciphertext) {
+void ServerConnection::decrypt(std::string_view ciphertext) {
     tls->feed(as_bytes(ciphertext));
     std::array<std::byte, kTlsRecordBytes> plaintext;
     while (const size_t count = tls->read(plaintext)) feed(as_text(ByteView(plaintext).first(count)));
     tls->release_empty_buffers();
 }
 
-void HttpConnection::set_abortive(bool is_on) {
+void ServerConnection::set_abortive(bool is_on) {
     if (std::exchange(is_abortive, is_on) == is_on) return;
     const ::linger option{is_on, 0};
     ::setsockopt(socket.native_handle(), SOL_SOCKET, SO_LINGER, &option, sizeof option);
 }
 
-std::string_view HttpConnection::pending_output() {
+std::string_view ServerConnection::pending_output() {
     const std::string_view plaintext = std::string_view(output).substr(output_offset);
     if (!tls) return plaintext;
     if (tls->pending_output().empty() && tls->is_established() && !plaintext.empty()) {
@@ -66,7 +65,7 @@ std::string_view HttpConnection::pending_output() {
     return as_text(tls->pending_output());
 }
 
-void HttpConnection::compact_output() {
+void ServerConnection::compact_output() {
     if (tls) tls->release_empty_buffers();
     if (output_offset * 2 < output.size()) return;
     output.erase(0, std::exchange(output_offset, 0));

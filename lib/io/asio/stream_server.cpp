@@ -1,0 +1,532 @@
+#include "io/asio/stream_server.h"
+
+#include <arpa/inet.h>
+#include <poll.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <boost/asio/steady_timer.hpp>
+#include <cerrno>
+#include <system_error>
+#include <tuple>
+
+#include "io/asio/loop.h"
+#include "io/asio/server_connection.h"
+#include "io/asio/sockets.h"
+
+namespace raftd::io::asio {
+namespace {
+
+using Phase = ServerConnection::Phase;
+using SocketWait = boost::asio::posix::stream_descriptor::wait_type;
+
+/// The loop runs socket handlers until none is ready, so a flood would keep it from ever ending its turn. After this
+/// many reads or accepts, the server waits for sockets again only in start_turn().
+constexpr uint32_t kReadsPerTurn = 256, kAcceptsPerTurn = 64;
+/// The connections of one owner may spend kOwnerTimePerTurn on reads and handshakes. Each read counts as at least
+/// kReadTimeMin, which stands for the application's work on a request that needs no authentication.
+constexpr Duration kOwnerTimePerTurn = milliseconds(4), kReadTimeMin = microseconds(16);
+constexpr std::chrono::milliseconds kSweepInterval{250};
+constexpr Duration kEvictionStallTime = seconds(1);
+
+Error listen_error(const std::string& address, int error_number) {
+    return error(error_number == EADDRINUSE ? Errc::conflict : Errc::io,
+                 "cannot listen on " + address + ": " + std::generic_category().message(error_number));
+}
+
+bool has_pending_connection(int listener) {
+    pollfd poll_entry{listener, POLLIN, 0};
+    return ::poll(&poll_entry, 1, 0) == 1;
+}
+
+/// Returns an IPv4 address, or the /64 network of an IPv6 address, because one host can use that whole
+/// network.
+std::string peer_name(const SocketAddress& address) {
+    char text[INET6_ADDRSTRLEN];
+    if (address.storage.ss_family == AF_INET)
+        return ::inet_ntop(AF_INET, &reinterpret_cast<const sockaddr_in*>(address.get())->sin_addr, text, sizeof text);
+    in6_addr host = reinterpret_cast<const sockaddr_in6*>(address.get())->sin6_addr;
+    if (IN6_IS_ADDR_V4MAPPED(&host)) return ::inet_ntop(AF_INET, host.s6_addr + 12, text, sizeof text);
+    if (IN6_IS_ADDR_LOOPBACK(&host)) return "::1";
+    std::fill_n(host.s6_addr + 8, 8, uint8_t{0});
+    return std::string(::inet_ntop(AF_INET6, &host, text, sizeof text)) + "/64";
+}
+
+/// The classes of connections in the order in which they are evicted.
+enum class EvictionRank : uint8_t { unauthenticated, idle, in_reserve, responding, stalled_upload, never };
+
+EvictionRank eviction_rank(const ServerConnection& conn, Instant now, bool is_reserve_full) {
+    if (!conn.is_authenticated()) return is_reserve_full ? EvictionRank::unauthenticated : EvictionRank::in_reserve;
+    if (conn.phase == Phase::flushing)
+        return now - conn.last_write_at >= kEvictionStallTime ? EvictionRank::idle : EvictionRank::responding;
+    if (conn.phase != Phase::active) return EvictionRank::idle;
+    return conn.stall_time(now) >= kEvictionStallTime ? EvictionRank::stalled_upload : EvictionRank::never;
+}
+
+}  // namespace
+
+// An Asio handler can run after the server is gone. It then finds its acceptor or connection closed, or its timer
+// destroyed, and does not touch the server.
+
+struct StreamServer::Acceptor {
+    boost::asio::posix::stream_descriptor socket;
+    Factory factory;
+    bool is_accepting = false, is_waiting = false;
+};
+
+struct StreamServer::Timer {
+    boost::asio::steady_timer timer;
+    bool is_scheduled = false;
+};
+
+/// A connection of io::Stream. It stays in Phase::active from its first bytes until it closes.
+struct StreamServer::PlainStream final : ServerConnection {
+    PlainStream(StreamServer& server_in, int fd, uint32_t listener_in)
+        : ServerConnection(server_in.loop_.context(), fd), server(server_in), listener(listener_in) {
+        keep_alive = false;
+    }
+
+    void feed(std::string_view bytes) override { input += bytes; }
+    /// Reports received data at once, even before the first read, so that it always precedes the `closed` event.
+    void on_input() override {
+        if (input.empty()) return server.wait_to_read(shared_from_this());
+        if (phase == Phase::idle) {
+            if (!server.activate(shared_from_this())) return;
+            server.events_.push_back({StreamEvent::Kind::opened, StreamId{id}, {}, peer, principal(), listener});
+        }
+        is_input_requested = false;
+        server.events_.push_back({StreamEvent::Kind::data, StreamId{id}, std::exchange(input, {})});
+    }
+    void on_drained() override { server.events_.push_back({StreamEvent::Kind::writable, StreamId{id}}); }
+    void on_aborted() override { server.events_.push_back({StreamEvent::Kind::closed, StreamId{id}}); }
+    void check_timeouts(Instant) override {
+        // Without a pending read, nothing else would detect a reset.
+        if (phase == Phase::active && !is_input_requested && has_peer_closed(false))
+            server.close_connection(shared_from_this());
+    }
+
+    StreamServer& server;
+    const uint32_t listener;
+    std::string input;
+};
+
+StreamServer::StreamServer(Loop& loop, StreamOptions options, std::function<void(HttpDropped)> on_drop)
+    : loop_(loop),
+      options_(options),
+      on_drop_(std::move(on_drop)),
+      timer_(std::make_shared<Timer>(Timer{boost::asio::steady_timer(loop.context())})) {}
+
+StreamServer::~StreamServer() {
+    stop_listening();
+    for (const Ptr& conn : std::vector<Ptr>(connections_)) close_connection(conn);
+}
+
+Instant StreamServer::now() const { return loop_.world().clock.now(); }
+
+Result<std::string> StreamServer::bind(const std::string& address) {
+    auto bound =
+        bind(address, [this, index = listener_count_](int fd) { return std::make_shared<PlainStream>(*this, fd, index); });
+    if (bound) ++listener_count_;
+    return bound;
+}
+
+Result<std::string> StreamServer::bind(const std::string& text, Factory factory) {
+    Address address;
+    if (!parse_address(text, address) || address.is_unix)
+        return error(Errc::bad_input, "invalid address `" + text + "`: expected HOST:PORT");
+    int error_number = 0;
+    const int socket = bind_to(address, error_number);
+    if (socket < 0) return listen_error(text, error_number);
+    acceptors_.push_back(std::make_shared<Acceptor>(Acceptor{{loop_.context(), socket}, std::move(factory)}));
+    return text_of(local_address(socket));
+}
+
+Result<void> StreamServer::open(const std::shared_ptr<Acceptor>& acceptor) {
+    const int socket = acceptor->socket.native_handle();
+    if (const int error_number = start_listening(socket); error_number != 0)
+        return listen_error(text_of(local_address(socket)), error_number);
+    acceptor->is_accepting = true;
+    wait_to_accept(acceptor);
+    return {};
+}
+
+Result<std::string> StreamServer::listen(const std::string& address, Factory factory) {
+    TRY(bound, bind(address, std::move(factory)));
+    TRY_VOID(open(acceptors_.back()));
+    return bound;
+}
+
+Result<void> StreamServer::start_accepting() {
+    for (const auto& acceptor : acceptors_)
+        if (!acceptor->is_accepting) TRY_VOID(open(acceptor));
+    return {};
+}
+
+void StreamServer::set_tls_keys(std::shared_ptr<const TlsKeys> tls) {
+    tls_ = std::move(tls);
+    for (const Ptr& conn : std::vector<Ptr>(connections_)) {
+        if (conn->tls && !conn->tls->is_trusted_by(*tls_)) {  // even during a request
+            close_connection(conn);
+            continue;
+        }
+        conn->keep_alive = false;
+        // Keep a new connection open: its client may be about to send a request that it would not retry.
+        if (conn->phase == Phase::idle && !conn->has_request_begun && conn->id != 0) close_connection(conn);
+    }
+}
+
+void StreamServer::stop_listening() {
+    boost::system::error_code ignored;
+    for (const auto& acceptor : std::exchange(acceptors_, {})) acceptor->socket.close(ignored);
+    for (const Ptr& conn : std::vector<Ptr>(connections_))
+        if (conn->phase == Phase::idle) close_connection(conn);
+}
+
+bool StreamServer::has_events() const {
+    return !events_.empty() || !deferred_.empty() || accepts_this_turn_ >= kAcceptsPerTurn;
+}
+
+bool StreamServer::is_idle() const {
+    return std::ranges::all_of(connections_, [](const Ptr& conn) { return conn->phase == Phase::lingering; });
+}
+
+// The functions below implement io::Stream.
+
+bool StreamServer::take_event(StreamEvent& into) {
+    if (events_.empty()) return false;
+    into = std::move(events_.front());
+    events_.pop_front();
+    return true;
+}
+
+void StreamServer::read(StreamId id, size_t bytes_max) {
+    const Ptr conn = find_active(id);
+    if (!conn || std::exchange(conn->is_input_requested, true)) return;
+    conn->read_bytes = bytes_max;
+    conn->wait_started_at = now();
+    conn->on_input();
+}
+
+void StreamServer::write(StreamId id, std::string bytes) {
+    const Ptr conn = find_active(id);
+    if (!conn) return;
+    if (!conn->is_flushed()) return void(conn->output += bytes);
+    conn->output = std::move(bytes);
+    conn->output_offset = 0;
+    conn->last_write_at = now();
+    flush(conn);
+}
+
+uint64_t StreamServer::queued_bytes(StreamId id) {
+    const Ptr conn = find(static_cast<uint64_t>(id));
+    return conn ? conn->queued_bytes() : 0;
+}
+
+bool StreamServer::has_peer_closed(StreamId id) {
+    const Ptr conn = find_active(id);
+    return !conn || conn->has_peer_closed(true);
+}
+
+void StreamServer::mark_authenticated(StreamId id, const std::string& caller) {
+    const Ptr conn = find_active(id);
+    if (!conn || (conn->is_authenticated() && conn->owner->first.second == caller)) return;
+    remove_owner(*conn);
+    set_owner(*conn, true, caller);
+}
+
+void StreamServer::close(StreamId id) {
+    const Ptr conn = find_active(id);
+    if (!conn) return;
+    conn->is_input_requested = false;
+    finish(conn);
+    if (conn->queued_bytes() > kSmallWriteBytes) close_connection(conn);
+}
+
+// The functions below accept and evict connections.
+
+void StreamServer::wait_to_accept(const std::shared_ptr<Acceptor>& acceptor) {
+    if (!acceptor->is_accepting || std::exchange(acceptor->is_waiting, true)) return;
+    acceptor->socket.async_wait(SocketWait::wait_read, [this, acceptor](const boost::system::error_code& error) {
+        acceptor->is_waiting = false;
+        if (!error && acceptor->socket.is_open()) accept(acceptor);
+    });
+}
+
+void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
+    for (; accepts_this_turn_ < kAcceptsPerTurn; ++accepts_this_turn_) {
+        SocketAddress address{.bytes = sizeof(sockaddr_storage)};
+        const int fd = ::accept4(acceptor->socket.native_handle(), reinterpret_cast<sockaddr*>(&address.storage),
+                                 &address.bytes, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        if (fd < 0) {
+            // accept() fails with EMFILE even if no connection is pending.
+            if (errno == EMFILE && !has_pending_connection(acceptor->socket.native_handle())) break;
+            if (errno == EMFILE && evict_connection()) continue;
+            // Without free descriptors the listener stays readable, so leave the retry to the next sweep.
+            if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) return schedule_sweep();
+            if (errno == EAGAIN || errno == EWOULDBLOCK) break;
+            continue;
+        }
+        if (connections_.size() >= options_.connections_max && !evict_connection()) {
+            ::close(fd);
+            on_drop_({"connection_limit", peer_name(address)});
+            continue;
+        }
+        set_socket_options(fd, ConnClass::client, Duration{});
+        const Ptr conn = acceptor->factory(fd);
+        if (tls_) conn->tls = std::make_unique<TlsSession>(tls_, TlsSession::Role::accepts_http_clients);
+        if (tls_ && certificate_) conn->tls->set_certificate(*certificate_);
+        conn->wait_started_at = now();
+        conn->peer = peer_name(address);
+        set_owner(*conn, false, conn->peer);
+        connections_.push_back(conn);
+        wait_to_read(conn);
+    }
+    if (accepts_this_turn_ < kAcceptsPerTurn) wait_to_accept(acceptor);
+    schedule_sweep();
+}
+
+void StreamServer::set_owner(ServerConnection& conn, bool is_authenticated, const std::string& name) {
+    conn.owner = owners_.try_emplace({is_authenticated, name}).first;
+    ++conn.owner->second.connections;
+}
+
+void StreamServer::remove_owner(ServerConnection& conn) {
+    if (--conn.owner->second.connections == 0) owners_.erase(conn.owner);
+}
+
+/// Evicts one connection, and returns false if all are busy with authenticated requests. Within a rank, the
+/// victim is the oldest connection of the owner that has the most connections. An eighth of the limit is
+/// reserved for unauthenticated connections, so that a new client has time to send its first request.
+bool StreamServer::evict_connection() {
+    const auto unauthenticated =
+        std::ranges::count_if(connections_, [](const Ptr& conn) { return !conn->is_authenticated(); });
+    const bool is_reserve_full = unauthenticated >= options_.connections_max / 8;
+    const Instant at = now();
+    const auto order = [&](const Ptr& conn) {
+        return std::tuple(eviction_rank(*conn, at, is_reserve_full), -int64_t{conn->owner->second.connections},
+                          conn->is_authenticated() ? conn->wait_started_at : Instant{});
+    };
+    const auto victim = std::ranges::min_element(connections_, {}, order);
+    if (victim == connections_.end() || std::get<0>(order(*victim)) == EvictionRank::never) return false;
+    drop(*victim, "evicted");
+    return true;
+}
+
+void StreamServer::drop(Ptr conn, std::string_view reason) {
+    close_connection(conn);
+    on_drop_({reason, conn->peer});
+}
+
+bool StreamServer::activate(const Ptr& conn) {
+    // The keys may have been replaced during the handshake.
+    if (conn->tls && !conn->tls->is_trusted_by(*tls_)) {
+        close_connection(conn);
+        return false;
+    }
+    conn->phase = Phase::active;
+    conn->has_request_begun = false;
+    by_id_.emplace(conn->id = ++last_id_, conn);
+    return true;
+}
+
+StreamServer::Ptr StreamServer::find(uint64_t id) const {
+    const auto found = by_id_.find(id);
+    return found == by_id_.end() ? nullptr : found->second;
+}
+
+StreamServer::Ptr StreamServer::find_active(StreamId id) const {
+    Ptr conn = find(static_cast<uint64_t>(id));
+    return conn && conn->phase == Phase::active ? conn : nullptr;
+}
+
+void StreamServer::close_connection(const Ptr& conn) {
+    if (conn->phase == Phase::closed) return;
+    remove_owner(*conn);
+    if (std::exchange(conn->phase, Phase::closed) == Phase::active) conn->on_aborted();
+    conn->is_input_requested = false;
+    boost::system::error_code ignored;
+    conn->socket.close(ignored);
+    by_id_.erase(conn->id);
+    std::erase(connections_, conn);
+}
+
+// The functions below read, and share each turn of the loop among the clients.
+
+void StreamServer::wait_to_read(const Ptr& conn) {
+    const bool is_peer_finished = conn->tls && conn->tls->failure() == TlsSession::Failure::peer_closed;
+    if (is_peer_finished && conn->phase != Phase::lingering) return close_connection(conn);
+    if (reads_this_turn_ >= kReadsPerTurn) return defer(conn);
+    if (std::exchange(conn->is_waiting_readable, true)) return;
+    conn->socket.async_wait(SocketWait::wait_read, [this, conn](const boost::system::error_code& error) {
+        conn->is_waiting_readable = false;
+        if (error || conn->phase == Phase::closed || conn->is_deferred) return;
+        conn->is_read_due = true;
+        serve(conn);
+    });
+}
+
+void StreamServer::defer(const Ptr& conn) {
+    if (!std::exchange(conn->is_deferred, true)) deferred_.push_back(conn);
+}
+
+void StreamServer::start_turn() {
+    ++turn_;
+    reads_this_turn_ = 0;
+    if (std::exchange(accepts_this_turn_, 0) >= kAcceptsPerTurn)
+        for (const auto& acceptor : acceptors_) wait_to_accept(acceptor);
+    for (const Ptr& conn : std::exchange(deferred_, {})) {
+        conn->is_deferred = false;
+        if (conn->phase != Phase::closed) serve(conn);
+    }
+}
+
+/// Continues with the connection's input, unless its owner has used up its time in this turn.
+void StreamServer::serve(const Ptr& conn) {
+    Owner& owner = conn->owner->second;
+    if (std::exchange(owner.turn, turn_) != turn_) owner.busy = {};
+    if (owner.busy >= kOwnerTimePerTurn) return defer(conn);
+    const Instant started_at = now();
+    const bool is_shared = owner.connections > 1;  // otherwise, closing the connection destroys `owner`
+    if (std::exchange(conn->is_read_due, false))
+        receive(conn);
+    else if (conn->phase == Phase::idle || conn->is_input_requested)
+        conn->on_input();
+    else
+        wait_to_read(conn);
+    if (is_shared || conn->phase != Phase::closed) owner.busy = owner.busy + std::max(now() - started_at, kReadTimeMin);
+}
+
+void StreamServer::receive(const Ptr& conn) {
+    ++reads_this_turn_;
+    // While a response is in progress, only watch for the connection to close.
+    const bool is_peeking =
+        (conn->phase == Phase::active && !conn->is_input_requested) || conn->phase == Phase::flushing;
+    char bytes[64 << 10];
+    const size_t bytes_max = conn->phase == Phase::idle ? kSmallReadBytes : std::min(conn->read_bytes, sizeof bytes);
+    const ssize_t count = ::recv(conn->socket.native_handle(), bytes, is_peeking ? 1 : bytes_max,
+                                 MSG_DONTWAIT | (is_peeking ? MSG_PEEK : 0));
+    if (count < 0 && (errno == EAGAIN || errno == EINTR)) return wait_to_read(conn);
+    if (count <= 0) {
+        // A client that half-closes may still want a complete response. A stream would never end, so close
+        // it.
+        if (count == 0 && conn->phase == Phase::flushing) return;
+        return close_connection(conn);
+    }
+    if (is_peeking) return;  // a pipelined request has to wait
+    if (conn->phase == Phase::lingering) return wait_to_read(conn);
+    const std::string_view received(bytes, static_cast<size_t>(count));
+    if (!conn->tls)
+        conn->feed(received);
+    else if (!decrypt(conn, received))
+        return;
+    conn->on_input();
+}
+
+/// Decrypts received data. Returns false if reading must stop, after notifying the client if possible.
+bool StreamServer::decrypt(const Ptr& conn, std::string_view ciphertext) {
+    TlsSession& session = *conn->tls;
+    if (conn->is_flushed()) conn->last_write_at = now();  // the handshake may produce output
+    conn->decrypt(ciphertext);
+    const TlsSession::Failure failure = session.failure();
+    if (failure == TlsSession::Failure::none) {
+        if (!session.pending_output().empty()) flush(conn);
+        return conn->phase != Phase::closed;
+    }
+    if (failure == TlsSession::Failure::peer_closed) {  // data may precede the close_notify
+        conn->keep_alive = false;
+        return true;
+    }
+    on_drop_({"tls_error", conn->peer, session.failure_message()});
+    if (conn->phase != Phase::idle) {
+        close_connection(conn);
+        return false;
+    }
+    if (failure == TlsSession::Failure::no_tls) conn->output = conn->tls_required_message();
+    if (!conn->output.empty()) conn->tls.reset();  // otherwise, the client gets the TLS alert
+    conn->keep_alive = false;
+    finish(conn);
+    return false;
+}
+
+// The functions below write.
+
+void StreamServer::flush(const Ptr& conn) {
+    for (std::string_view next = conn->pending_output(); !next.empty(); next = conn->pending_output()) {
+        const ssize_t count =
+            ::send(conn->socket.native_handle(), next.data(), next.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+        if (count < 0 && errno == EINTR) continue;
+        if (count < 0 && (errno == EAGAIN || errno == EWOULDBLOCK)) {
+            conn->compact_output();
+            return wait_to_write(conn);
+        }
+        if (count < 0) return close_connection(conn);
+        conn->consume_output(static_cast<size_t>(count));
+        conn->last_write_at = now();
+    }
+    conn->compact_output();
+    on_output_drained(conn);
+}
+
+void StreamServer::wait_to_write(const Ptr& conn) {
+    if (std::exchange(conn->is_waiting_writable, true)) return;
+    conn->socket.async_wait(SocketWait::wait_write, [this, conn](const boost::system::error_code& error) {
+        conn->is_waiting_writable = false;
+        if (!error && conn->phase != Phase::closed) flush(conn);
+    });
+}
+
+void StreamServer::finish(const Ptr& conn) {
+    conn->phase = Phase::flushing;
+    flush(conn);
+}
+
+void StreamServer::on_output_drained(const Ptr& conn) {
+    if (conn->phase == Phase::active) conn->on_drained();
+    if (conn->phase != Phase::flushing) return;
+    by_id_.erase(conn->id);
+    conn->wait_started_at = now();
+    conn->set_abortive(false);
+    if (conn->keep_alive && is_listening()) {
+        conn->phase = Phase::idle;
+        return conn->on_drained();
+    }
+    if (conn->tls) conn->tls->shutdown();
+    if (!conn->is_flushed()) return flush(conn);
+    // Closing with unread input would reset the connection, and the client could lose the response.
+    conn->phase = Phase::lingering;
+    ::shutdown(conn->socket.native_handle(), SHUT_WR);
+    wait_to_read(conn);
+}
+
+// The functions below enforce the timeouts.
+
+void StreamServer::schedule_sweep() {
+    if (std::exchange(timer_->is_scheduled, true)) return;
+    timer_->timer.expires_after(kSweepInterval);
+    timer_->timer.async_wait([this, timer = std::weak_ptr(timer_)](const boost::system::error_code& error) {
+        if (error || timer.expired()) return;
+        timer_->is_scheduled = false;
+        const Instant at = now();
+        for (const Ptr& conn : std::vector<Ptr>(connections_)) check_timeouts(conn, at);
+        for (const auto& acceptor : acceptors_)
+ if (acceptor->is_accepting) accept(acceptor);  // retry after running out of descriptors
+        if (!connections_.empty()) schedule_sweep();
+    });
+}
+
+void StreamServer::check_timeouts(const Ptr& conn, Instant at) {
+    if (conn->tls && conn->tls->is_peer_expired()) return close_connection(conn);
+    if (!conn->is_flushed() && at > conn->last_write_at + options_.write_timeout) return drop(conn, "not_reading");
+    const Duration waited = at - conn->wait_started_at;
+    if (conn->phase == Phase::idle && conn->tls && !conn->tls->is_established()) {
+        if (waited > options_.handshake_timeout) drop(conn, "handshake_timeout");
+        return;
+    }
+    if (conn->phase == Phase::idle && !conn->has_request_begun && waited > options_.idle_timeout)
+        return close_connection(conn);
+    if (conn->phase == Phase::lingering && waited > options_.linger) return close_connection(conn);
+    if (conn->phase == Phase::idle || conn->phase == Phase::active) conn->check_timeouts(at);
+}
+
+}  // namespace raftd::io::asio
