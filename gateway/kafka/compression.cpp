@@ -9,6 +9,41 @@
 namespace raftd::gateway::kafka {
 namespace {
 
+/// Returns the most gzip or zstd blocks that may produce `output_bytes`. A block of a few bytes can make the decoder
+/// build its tables, which takes microseconds. Real encoders put kilobytes in each block.
+size_t blocks_max(size_t output_bytes) { return 1024 + output_bytes / 256; }
+
+/// Returns the number of blocks in the zstd frames (RFC 8878, section 3.1), or std::nullopt for another format.
+std::optional<size_t> count_zstd_blocks(std::string_view input) {
+    const auto take = [&input](size_t bytes) {
+        size_t value = 0;
+        for (size_t i = std::min({bytes, input.size(), size_t{4}}); i-- > 0;)
+            value = value << 8 | static_cast<uint8_t>(input[i]);
+        input.remove_prefix(std::min(bytes, input.size()));
+        return value;
+    };
+    constexpr size_t kDictionaryIdBytes[] = {0, 1, 2, 4}, kContentSizeBytes[] = {0, 2, 4, 8}, kRunLengthBlock = 1;
+    size_t blocks = 0;
+    while (!input.empty()) {
+        const size_t magic = take(4);
+        if ((magic & ZSTD_MAGIC_SKIPPABLE_MASK) == ZSTD_MAGIC_SKIPPABLE_START) {
+            take(take(4));
+            continue;
+        }
+        if (magic != ZSTD_MAGICNUMBER) return std::nullopt;
+        const size_t flags = take(1), size_bytes = kContentSizeBytes[flags >> 6];
+        const bool has_window_byte = (flags & 0x20) == 0;
+        take(kDictionaryIdBytes[flags & 3] + (has_window_byte ? 1 + size_bytes : std::max<size_t>(size_bytes, 1)));
+        for (bool is_last = false; !is_last && !input.empty(); ++blocks) {
+            const size_t header = take(3);
+            is_last = (header & 1) != 0;
+            take((header >> 1 & 3) == kRunLengthBlock ? 1 : header >> 3);
+        }
+        if ((flags & 4) != 0) take(4);  // the checksum
+    }
+    return blocks;
+}
+
 // Each function below fills the front of `space` and removes the filled part from `space`.
 
 ErrorCode decompress_gzip(std::string_view input, std::span<char>& space) {
@@ -19,13 +54,16 @@ ErrorCode decompress_gzip(std::string_view input, std::span<char>& space) {
     stream.avail_in = static_cast<uInt>(input.size());
     stream.next_out = reinterpret_cast<Bytef*>(space.data());
     stream.avail_out = static_cast<uInt>(space.size());
-    int status = inflate(&stream, Z_FINISH);
-    while (status == Z_STREAM_END && stream.avail_in != 0 && inflateReset(&stream) == Z_OK)
-        status = inflate(&stream, Z_FINISH);  // a gzip file may have several members
+    int status = Z_OK;
+    size_t steps = blocks_max(space.size());
+    for (; status == Z_OK && steps > 0; --steps) {
+        status = inflate(&stream, Z_BLOCK);
+        if (status == Z_STREAM_END && stream.avail_in != 0) status = inflateReset(&stream);  // the next member
+    }
     space = space.last(stream.avail_out);
     inflateEnd(&stream);
     if (status == Z_STREAM_END) return ErrorCode::none;
-    return space.empty() ? ErrorCode::message_too_large : ErrorCode::corrupt_message;
+    return space.empty() || steps == 0 ? ErrorCode::message_too_large : ErrorCode::corrupt_message;
 }
 
 ErrorCode decompress_snappy_block(std::string_view input, std::span<char>& space) {
@@ -70,6 +108,9 @@ ErrorCode decompress_lz4(std::string_view input, std::span<char>& space) {
 }
 
 ErrorCode decompress_zstd(std::string_view input, std::span<char>& space) {
+    const std::optional<size_t> blocks = count_zstd_blocks(input);
+    if (!blocks) return ErrorCode::corrupt_message;
+    if (*blocks > blocks_max(space.size())) return ErrorCode::message_too_large;
     const size_t size = ZSTD_decompress(space.data(), space.size(), input.data(), input.size());
     if (ZSTD_getErrorCode(size) == ZSTD_error_dstSize_tooSmall) return ErrorCode::message_too_large;
     if (ZSTD_isError(size)) return ErrorCode::corrupt_message;
@@ -80,6 +121,8 @@ ErrorCode decompress_zstd(std::string_view input, std::span<char>& space) {
 }  // namespace
 
 ErrorCode decompress(Compression compression, std::string_view input, std::span<char>& output) {
+    // No codec expands its data by a quarter. Snappy comes closest, with a sixth.
+    if (input.size() > output.size() + output.size() / 4 + 1024) return ErrorCode::message_too_large;
     std::span<char> space = output;
     const ErrorCode result = compression == Compression::gzip     ? decompress_gzip(input, space)
                              : compression == Compression::snappy ? decompress_snappy(input, space)

@@ -1,4 +1,4 @@
-// Decompresses the records of a Kafka record batch, with a limit on the size of the result.
+// Decompresses the records of a Kafka record batch, with limits on the size of the result and on the work.
 #pragma once
 
 #include <span>
@@ -11,7 +11,8 @@ namespace raftd::gateway::kafka {
 enum class Compression : uint8_t { none, gzip, snappy, lz4, zstd };
 
 /// Decompresses `input` into `output` and shrinks `output` to the result. Returns ErrorCode::none on success,
-/// message_too_large as soon as `output` is full, corrupt_message for invalid input, and unsupported_compression_type
+/// message_too_large as soon as `output` is full or if `input` has more bytes or blocks than `output` can justify,
+/// corrupt_message for invalid input, and unsupported_compression_type
 /// unless `compression` is gzip, snappy, lz4 or zstd.
 ErrorCode decompress(Compression compression, std::string_view input, std::span<char>& output);
 
