@@ -260,8 +260,7 @@ void Gateway::dispatch_http_events() {
         if (const auto* incoming = std::get_if<io::HttpRequestEvent>(&event)) {
             on_request(incoming->id, incoming->request);
         } else if (auto* body = std::get_if<io::HttpBodyChunk>(&event)) {
-            if (const auto it = handlers_.find(body->id); it != handlers_.end()) it->second->on_body(*body);
-            http_.charge_upload(body->id);
+            if (const auto it = handlers_.find(body->id); it != handlers_.end()) http_.deliver(*it->second, *body);
         } else if (const auto* closed = std::get_if<io::HttpClosed>(&event)) {
             if (const auto it = handlers_.find(closed->id); it != handlers_.end() && !it->second->detach())
                 handlers_.erase(it);
@@ -283,10 +282,15 @@ bool Gateway::run_handlers(Instant now) {
         parked_by_topic_.clear();
         woken_at_ = now;
     }
-    const size_t finished = std::erase_if(handlers_, [&](const auto& entry) { return entry.second->run(now); });
+    size_t finished = 0;
     for (auto entry = handlers_.begin(); entry != handlers_.end();) {
         const auto next = std::next(entry);
-        if (const auto topic = entry->second->awaited_topic()) {
+        const Middleware::RunResult result = http_.run(entry->first, *entry->second, now);
+        if (result == Middleware::RunResult::finished) {
+            handlers_.erase(entry);
+            ++finished;
+        } else if (const auto topic = entry->second->awaited_topic();
+                   topic && result == Middleware::RunResult::waiting) {
             parked_by_topic_[*topic].push_back(entry->first);
             parked_.insert(handlers_.extract(entry));
         }
@@ -300,6 +304,7 @@ bool Gateway::run_handlers(Instant now) {
 
 void Gateway::end_turn(Instant now) {
     if (registration_.run(now)) on_registration_changed(now);
+    quotas_.start_turn();
     for (int round = 0; round < kRoundsMax; ++round) {
         dispatch_http_events();
         const bool finished = run_handlers(now);

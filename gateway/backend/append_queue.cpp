@@ -35,12 +35,24 @@ void AppendQueue::open_session(Lane& lane) {
     lane.sessions.back().session->require_connection(true);
 }
 
+/// Keeps the queue sorted by rank, which grows with the bytes that a caller has queued, so that a batch does not wait
+/// for the backlog of another caller (fair queueing). The batches of one caller stay in order.
+void AppendQueue::insert_fairly(Queue& queue, QueuedBatch batch) {
+    constexpr uint64_t kBatchCostBytes = 1024;  // the work for a batch apart from its bytes
+    auto position = std::ranges::find(queue.rbegin(), queue.rend(), batch.caller, &QueuedBatch::caller).base();
+    if (!queue.empty()) batch.rank = (position == queue.begin() ? position : std::prev(position))->rank;
+    batch.rank += batch.batch.frame.size() + kBatchCostBytes;
+    while (position != queue.end() && position->rank <= batch.rank) ++position;
+    queue.insert(position, std::move(batch));
+}
+
 uint64_t AppendQueue::submit(client::Batch batch, const std::optional<client::SequencedAppender::BatchId>& batch_id,
                              const std::string& caller) {
     Queue& queue = batch_id ? sequenced_queue_ : batch.is_conditional() ? conditional_.queue : plain_.queue;
     if (!batch_id) queued_bytes_ += batch.frame.size();
-    queue.push_back({++last_ticket_, std::move(batch), batch_id.value_or(client::SequencedAppender::BatchId{}),
-                     clock_.now() + options_.timeout, caller});
+    QueuedBatch queued{++last_ticket_, std::move(batch), batch_id.value_or(client::SequencedAppender::BatchId{}),
+                       clock_.now() + options_.timeout, caller};
+    &queue == &plain_.queue ? insert_fairly(queue, std::move(queued)) : queue.push_back(std::move(queued));
     results_.emplace(last_ticket_, std::nullopt);
     return last_ticket_;
 }
@@ -84,7 +96,7 @@ bool AppendQueue::send(Lane& lane, Queue::iterator queued) {
     return true;
 }
 
-/// Sends batches in order of arrival, except that a quarter of the window is reserved for small requests.
+/// Sends batches in the order of the queue, except that a quarter of the window is reserved for small requests.
 void AppendQueue::send_plain() {
     if (plain_.sessions.size() > 1) return;  // A series must not overtake its batches in a retired session.
     const client::Appender& window = plain_.sessions.back().session->appender();

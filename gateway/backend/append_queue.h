@@ -70,6 +70,7 @@ private:
         client::SequencedAppender::BatchId batch_id;
         Instant expires_at;
         std::string caller;
+        uint64_t rank = 0;  // see insert_fairly()
     };
     /// The part of the window for sequenced batches that one caller's small or large batches occupy.
     struct Share {
@@ -99,6 +100,7 @@ private:
         bool is_idle() const { return queue.empty() && !is_sending(); }
     };
 
+    static void insert_fairly(Queue& queue, QueuedBatch batch);
     void open_session(Lane& lane);
     bool send(Lane& lane, Queue::iterator queued);
     void send_plain();

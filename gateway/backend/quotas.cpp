@@ -4,6 +4,9 @@
 #include <span>
 #include <utility>
 
+#include "io/http.h"
+#include "proto/gateways.h"
+
 namespace raftd::gateway {
 namespace {
 
@@ -11,6 +14,12 @@ namespace {
 constexpr uint64_t kQueriesMax = 32, kCallerQueriesMax = 8, kListsMax = 1;
 /// An overdraft holds at most a partial record, the previous record, and a batch of empty records with their offsets.
 constexpr uint64_t kOverdraftMib = 4;
+/// A request needs a few turns, so one busy caller delays the requests of others by a few times kCallerTimePerTurn.
+constexpr Duration kCallerTimePerTurn = milliseconds(20);
+/// A caller repays excess time in later turns, but not all of it, because the process may have been paused.
+constexpr Duration kBusyTimeMax = kCallerTimePerTurn * 10;
+/// Limits the steps in a turn even if the clock does not advance, as in the simulator.
+constexpr Duration kStepTimeMin = microseconds(5);
 
 /// One use of memory. Every use gets its minimum. Memory beyond the sum of the minimums is divided in proportion to
 /// the difference between the two sizes, so a use whose sizes are equal never grows.
@@ -19,7 +28,7 @@ struct BudgetRow {
     uint64_t minimum_mib, default_mib;
 };
 
-/// Lists all uses of memory except connections, for records and batches of up to 1 MiB. docs/gateway.md repeats
+/// Lists all uses of memory except connections, for records and batches of up to 1 MiB. docs/gateway.md summarizes
 /// the table.
 constexpr BudgetRow kBudgetRows[] = {
     // The code, the connections to the members, the cluster's status and events, and the dashboard's history.
@@ -36,9 +45,8 @@ constexpr BudgetRow kBudgetRows[] = {
     {&MemoryBudget::fixed_bytes, 5, 5},
     {&MemoryBudget::upload_bytes, 4, 23},
     {&MemoryBudget::overdraft_bytes, 2 * kOverdraftMib, 4 * kOverdraftMib},
-    // A single reader and a single response are never refused, so the next two minimums cover the largest of each.
-    {&MemoryBudget::download_bytes, 11, 19},
-    {&MemoryBudget::unread_response_bytes, 12, 12},
+    // A single reader and a single response are never refused, so the minimum covers the largest of each.
+    {&MemoryBudget::download_bytes, 23, 31},
     {&MemoryBudget::append_bytes, 3, 15},
     {&MemoryBudget::broadcast_bytes, 2, 6},
     {&MemoryBudget::topic_cache_bytes, 0, 2},
@@ -68,11 +76,15 @@ Quotas::Quotas(const conf::GatewaySettings& settings) {
     const uint64_t requests = settings.connections_max * 7 / 8;
     pools_ = {{{requests, settings.caller_connections_max, 7},
                {requests * 7 / 8, settings.caller_streams_max, 7},
-               {budget.upload_bytes, settings.caller_buffer_bytes_max, 3},
-               {budget.download_bytes, settings.caller_buffer_bytes_max, 3},
+               {budget.upload_bytes, settings.caller_buffer_bytes_max, 3, true},
+               {budget.download_bytes, settings.caller_buffer_bytes_max, 3, true},
                {kQueriesMax, kCallerQueriesMax, 3},
                {kListsMax, 1, 1},
-               {budget.kafka_state_bytes, UINT64_MAX, 7}}};
+               {budget.kafka_state_bytes, UINT64_MAX, 7},
+               // One caller can reach the documented limits. The seventh beyond them is for other callers.
+               {proto::kGroupsMax * 8 / 7 + 1, proto::kGroupsMax, 7},
+               {proto::kGroupMembersMax * 8 / 7 + 1, proto::kGroupMembersMax, 7},
+               {}}};
 }
 
 bool Quotas::consume_progress() { return std::exchange(has_progress_, false); }
@@ -87,7 +99,8 @@ std::vector<LimitUsage> Quotas::limits() const {
         uint64_t largest = 0;
         for (const auto& [caller, account] : accounts_)
             largest = std::max(largest, account.used[static_cast<size_t>(resource)]);
-        const bool is_refusing = of.used + step > of.total_max || largest > of.share * (of.total_max - of.used - step);
+        const bool is_refusing =
+            of.used + step > of.total_max || largest + step - 1 > of.share * (of.total_max - of.used - step);
         all.push_back({name, of.used, of.total_max, is_refusing});
         if (!caller_name.empty()) all.push_back({caller_name, largest, of.caller_max});
     };
@@ -97,26 +110,48 @@ std::vector<LimitUsage> Quotas::limits() const {
     return all;
 }
 
+void Quotas::release(Accounts::iterator account) {
+    if (--account->second.references == 0) accounts_.erase(account);
+}
+
 Quotas::Usage::Usage(Quotas& quotas, const std::string& caller)
     : quotas_(quotas), account_(quotas.accounts_.try_emplace(caller).first), first_ticket_(++quotas.last_ticket_) {
-    ++account_->second.requests;
+    ++account_->second.references;
 }
 
 Quotas::Usage::~Usage() {
     for (size_t index = 0; index < kResources; ++index) {
-        leave_queue(index);
-        set(static_cast<Resource>(index), 0);
+        if (tickets_[index] != 0) leave_queue(index);
+        if (held_[index] != 0) set(static_cast<Resource>(index), 0);
     }
-    if (--account_->second.requests == 0) quotas_.accounts_.erase(account_);
+    end_overdraft();
+    quotas_.release(account_);
+}
+
+bool Quotas::Usage::is_within_share(size_t index, uint64_t amount) const {
+    const Pool& pool = quotas_.pools_[index];
+    const uint64_t held = account_->second.used[index];
+    const uint64_t used = pool.counted - pool.count(held) + held + amount;
+    // The extra unit lets a caller that holds nothing have the last one.
+    return used <= pool.total_max && held + amount <= pool.share * (pool.total_max - used) + 1;
 }
 
 bool Quotas::Usage::fits(size_t index, uint64_t amount) const {
     const Pool& pool = quotas_.pools_[index];
-    const uint64_t caller_used = account_->second.used[index];
-    // A single record that is larger than a limit must not wait forever.
-    if (pool.used + amount > pool.total_max) return pool.used == 0;
-    if (caller_used == 0) return true;
-    return caller_used + amount <= pool.caller_max && caller_used <= pool.share * (pool.total_max - pool.used - amount);
+    const uint64_t held = account_->second.used[index];
+    // A request or record that is larger than a setting or a share must not wait forever. It is admitted as half of the
+    // buffer, so there is only one at a time.
+    if (held != 0 && held + amount > pool.caller_max) return false;
+    return is_within_share(index, pool.is_buffer ? std::min(amount, pool.total_max / 2) : amount);
+}
+
+bool Quotas::Usage::is_next(size_t index, uint64_t ticket) const {
+    const Account& account = account_->second;
+    if (!account.queues[index].empty() && *account.queues[index].begin() < ticket) return false;
+    // A single list cannot be divided into shares, so the callers take turns.
+    return index != static_cast<size_t>(Resource::lists) ||
+           std::ranges::none_of(quotas_.pools_[index].waiting,
+                                [&](const Account* other) { return other->listed_at < account.listed_at; });
 }
 
 bool Quotas::Usage::try_add(Resource resource, uint64_t amount) {
@@ -128,26 +163,50 @@ bool Quotas::Usage::try_add(Resource resource, uint64_t amount) {
 bool Quotas::Usage::acquire(Resource resource, uint64_t amount, bool may_overdraw) {
     const auto index = static_cast<size_t>(resource);
     const bool is_upload = resource == Resource::upload_bytes;
-    std::set<uint64_t>& queue = account_->second.queues[index];
     // Older uploads go first, because finishing them frees memory. Downloads take turns.
     const uint64_t ticket = tickets_[index] != 0 ? tickets_[index] : is_upload ? first_ticket_ : ++quotas_.last_ticket_;
-    const bool is_next = queue.empty() || *queue.begin() >= ticket;
+    const bool is_first = is_next(index, ticket);
     // Queued uploads leave a margin for the small uploads that use try_add().
     const Pool& pool = quotas_.pools_[index];
     const bool has_capacity = fits(index, amount + (is_upload ? std::min(pool.total_max, pool.caller_max) / 16 : 0));
-    if (is_upload && has_capacity && is_next) end_overdraft();
-    if ((is_next && (has_capacity || (is_upload && may_overdraw && start_overdraft()))) ||
+    if (is_upload && has_capacity && is_first) end_overdraft();
+    if ((is_first && (has_capacity || (is_upload && may_overdraw && start_overdraft(amount)))) ||
         (is_upload && overdraft_base_)) {
         leave_queue(index);
         set(resource, held(resource) + amount);
+        if (resource == Resource::lists) account_->second.listed_at = ++quotas_.last_ticket_;
         return true;
     }
-    if (std::exchange(tickets_[index], ticket) == 0) {
-        queue.insert(ticket);
-        ++quotas_.pools_[index].waiting;
-        quotas_.has_progress_ = true;  // holders that have already run in this turn may now have to yield
-    }
+    enter_queue(index, ticket);
     return false;
+}
+
+bool Quotas::Usage::wait_for_share(Resource resource) {
+    const auto index = static_cast<size_t>(resource);
+    const bool is_within = is_within_share(index, 0);
+    is_within ? leave_queue(index) : enter_queue(index, ++quotas_.last_ticket_);
+    return is_within;
+}
+
+bool Quotas::Usage::acquire_turn() {
+    constexpr auto kIndex = static_cast<size_t>(Resource::turns);
+    Account& account = account_->second;
+    const auto turns = static_cast<int64_t>(quotas_.turn_ - std::exchange(account.turn, quotas_.turn_));
+    account.busy = account.busy - std::min(account.busy, kCallerTimePerTurn * turns);
+    const uint64_t ticket = tickets_[kIndex] != 0 ? tickets_[kIndex] : ++quotas_.last_ticket_;
+    if (account.busy < kCallerTimePerTurn && is_next(kIndex, ticket)) {
+        leave_queue(kIndex);
+        return true;
+    }
+    enter_queue(kIndex, ticket);
+    quotas_.has_progress_ = true;
+    return false;
+}
+
+bool Quotas::Usage::has_time(Instant now) {
+    Account& account = account_->second;
+    account.busy = account.busy + kStepTimeMin;
+    return account.busy + (now - account.running_since) < kCallerTimePerTurn;
 }
 
 void Quotas::Usage::set(Resource resource, uint64_t amount) {
@@ -155,26 +214,37 @@ void Quotas::Usage::set(Resource resource, uint64_t amount) {
     Pool& pool = quotas_.pools_[index];
     const uint64_t before = std::exchange(held_[index], amount);
     pool.used += amount - before;
-    account_->second.used[index] += amount - before;
-    if (amount < before && pool.waiting > 0) quotas_.has_progress_ = true;
+    uint64_t& caller_used = account_->second.used[index];
+    pool.counted += pool.count(caller_used + amount - before) - pool.count(caller_used);
+    caller_used += amount - before;
+    if (amount < before && !pool.waiting.empty()) quotas_.has_progress_ = true;
     if (resource == Resource::upload_bytes && overdraft_base_ && amount <= *overdraft_base_) end_overdraft();
 }
 
 bool Quotas::Usage::has_headroom(Resource resource) const {
     const Pool& pool = quotas_.pool(resource);
-    return pool.used < pool.total_max / 2 && account_->second.used[static_cast<size_t>(resource)] < pool.caller_max / 2;
+    return pool.used < pool.total_max / 2 && held_by_caller(resource) < pool.caller_max / 2;
+}
+
+bool Quotas::Usage::is_exceeding(Resource resource) const {
+    return quotas_.used(resource) > quotas_.limit(resource) && !is_within_share(static_cast<size_t>(resource), 0);
 }
 
 bool Quotas::Usage::is_over_limit(Resource resource) const {
     const Pool& pool = quotas_.pool(resource);
-    if (pool.used == held(resource)) return false;
-    return pool.used > pool.total_max || account_->second.used[static_cast<size_t>(resource)] > pool.caller_max;
+    return pool.used != held(resource) && (is_exceeding(resource) || held_by_caller(resource) > pool.caller_max);
 }
 
-bool Quotas::Usage::start_overdraft() {
-    constexpr auto kIndex = static_cast<size_t>(Resource::upload_bytes);
-    // Callers that hold much of the upload memory share only half of the overdrafts.
-    const bool is_heavy = account_->second.used[kIndex] > quotas_.pools_[kIndex].total_max / 16;
+bool Quotas::Usage::is_delaying_others(Resource resource) const {
+    return std::ranges::any_of(quotas_.pool(resource).waiting, [&](const Account* other) {
+        return other->used[static_cast<size_t>(resource)] < held_by_caller(resource);
+    });
+}
+
+bool Quotas::Usage::start_overdraft(uint64_t amount) {
+    // Callers that hold or need much of the upload memory share only half of the overdrafts.
+    const bool is_heavy = held_by_caller(Resource::upload_bytes) > quotas_.limit(Resource::upload_bytes) / 16 ||
+                          amount > kOverdraftMib << 20;
     if (account_->second.has_overdraft || quotas_.overdrafts_ >= quotas_.overdrafts_max_ / (is_heavy ? 2 : 1))
         return false;
     account_->second.has_overdraft = true;
@@ -191,10 +261,52 @@ void Quotas::Usage::end_overdraft() {
     quotas_.has_progress_ = true;
 }
 
+void Quotas::Usage::enter_queue(size_t index, uint64_t ticket) {
+    if (tickets_[index] != 0) return;
+    std::set<uint64_t>& queue = account_->second.queues[index];
+    if (queue.empty()) quotas_.pools_[index].waiting.push_back(&account_->second);
+    queue.insert(tickets_[index] = ticket);
+    quotas_.has_progress_ = true;  // holders that have already run in this turn may now have to yield
+}
+
 void Quotas::Usage::leave_queue(size_t index) {
     if (tickets_[index] == 0) return;
-    account_->second.queues[index].erase(std::exchange(tickets_[index], 0));
-    if (--quotas_.pools_[index].waiting > 0) quotas_.has_progress_ = true;
+    std::set<uint64_t>& queue = account_->second.queues[index];
+    queue.erase(std::exchange(tickets_[index], 0));
+    if (queue.empty()) std::erase(quotas_.pools_[index].waiting, &account_->second);
+    if (!quotas_.pools_[index].waiting.empty()) quotas_.has_progress_ = true;
+}
+
+Quotas::Timer::Timer(const Usage& usage, io::Clock& clock)
+    : quotas_(usage.quotas_), account_(usage.account_), clock_(clock) {
+    ++account_->second.references;
+    account_->second.running_since = clock.now();
+}
+
+Quotas::Timer::~Timer() {
+    Account& account = account_->second;
+    account.busy = std::min(account.busy + (clock_.now() - account.running_since), kBusyTimeMax);
+    quotas_.release(account_);
+}
+
+bool UnreadOutput::add(uint64_t bytes, uint64_t queued) {
+    if (queued <= io::kSmallWriteBytes) return true;
+    const bool has_memory = !usage_.is_exceeding(Resource::download_bytes);
+    usage_.set(Resource::download_bytes, usage_.held(Resource::download_bytes) + bytes);
+    return has_memory;
+}
+
+bool UnreadOutput::update(uint64_t queued, Instant now, Duration timeout) {
+    constexpr Resource kDownload = Resource::download_bytes;
+    // The server frees the sent part of its buffer only once that is half of the buffer.
+    usage_.set(kDownload, queued > io::kSmallWriteBytes ? std::min(usage_.held(kDownload), 2 * queued) : 0);
+    if (queued <= io::kSmallWriteBytes || queued > step_bytes_ || queued + kTransferStepBytes <= step_bytes_) {
+        step_at_ = now;
+        step_bytes_ = queued;
+        return true;
+    }
+    const bool is_needed = usage_.is_contended(kDownload) || usage_.is_exceeding(kDownload);
+    return now < step_at_ + (is_needed ? std::min(timeout, kContendedStepTime) : timeout);
 }
 
 }  // namespace raftd::gateway

@@ -1,6 +1,9 @@
-// Divides the gateway's connections and memory among its callers, independently of the protocol.
-// A caller is an authenticated name, or a client address on a gateway without authentication. A caller never
-// gets all that is left of a resource, so a caller that arrives later is still served. Single-threaded.
+// Divides the gateway's connections, memory and time among its callers, independently of the protocol. A caller is an
+// authenticated name, or a client address on a gateway without authentication.
+//
+// There is one rule (decision 0040): everything that a connection makes the gateway hold is charged to its caller until
+// it is released, and only a caller above its share waits. Middleware applies the rule to HTTP requests, and
+// kafka::Connection to Kafka requests. Single-threaded.
 #pragma once
 
 #include <array>
@@ -12,6 +15,7 @@
 
 #include "base/alarm.h"
 #include "conf/gateway.h"
+#include "io/clock.h"
 
 namespace raftd::gateway {
 
@@ -24,6 +28,9 @@ enum class Resource : uint8_t {
     queries,            // requests about cursors, topics, producers and retention that are in flight to the leader
     lists,              // those queries whose response lists cursors or topics, which can take megabytes
     kafka_state_bytes,  // consumer groups, and the state of producers and readers that Kafka connections keep
+    groups,             // consumer groups, by the caller that created them
+    group_members,
+    turns,  // is never held, but has a queue; see Quotas::Usage::acquire_turn()
 };
 
 /// Divides memory_bytes_max among everything in the gateway that needs memory, according to the table in quotas.cpp.
@@ -33,55 +40,71 @@ struct MemoryBudget {
     /// Returns the size of a send window. Half as many bytes may wait for the window (AppendQueue::is_backlogged()).
     uint64_t append_window_bytes() const { return append_bytes * 2 / 3; }
 
-    uint64_t margin_bytes = 0;           // unassigned, to cover the allocator's overhead and fragmentation
-    uint64_t fixed_bytes = 0;            // for the program and the buffers whose size does not depend on the limit
-    uint64_t upload_bytes = 0;           // for request bodies, including checkpoints
-    uint64_t overdraft_bytes = 0;        // for uploads that exceed upload_bytes; see Quotas::Usage::acquire()
-    uint64_t download_bytes = 0;         // for the readers' own tails and encoded records
-    uint64_t unread_response_bytes = 0;  // for responses that clients have not read yet
-    uint64_t append_bytes = 0;           // for unsequenced batches, which can outlive their requests
-    uint64_t broadcast_bytes = 0;        // for TailFanout
-    uint64_t topic_cache_bytes = 0;      // for the IDs of topic names
-    uint64_t kafka_state_bytes = 0;      // see Resource::kafka_state_bytes; 0 without a Kafka listener
+    uint64_t margin_bytes = 0;       // unassigned, to cover the allocator's overhead and fragmentation
+    uint64_t fixed_bytes = 0;        // for the program and the buffers whose size does not depend on the limit
+    uint64_t upload_bytes = 0;       // for request bodies, including checkpoints
+    uint64_t overdraft_bytes = 0;    // for uploads that exceed upload_bytes; see Quotas::Usage::acquire()
+    uint64_t download_bytes = 0;     // for the readers' own tails, encoded records and unread responses
+    uint64_t append_bytes = 0;       // for unsequenced batches, which can outlive their requests
+    uint64_t broadcast_bytes = 0;    // for TailFanout
+    uint64_t topic_cache_bytes = 0;  // for the IDs of topic names
+    uint64_t kafka_state_bytes = 0;  // see Resource::kafka_state_bytes; 0 without a Kafka listener
 };
 
 /// Tracks the use of each Resource per caller and in total. Requests acquire resources through Quotas::Usage.
 class Quotas {
 public:
     class Usage;
+    class Timer;
 
     explicit Quotas(const conf::GatewaySettings& settings);
 
     /// Returns how much of `resource` all callers hold together.
     uint64_t used(Resource resource) const { return pool(resource).used; }
-    /// Returns the limit on used(). Overdrafts and Usage::set() can exceed the limit.
+    /// Returns the limit on used(). Overdrafts, one large step and Usage::set() can exceed the limit.
     uint64_t limit(Resource resource) const { return pool(resource).total_max; }
-    /// Returns true if a request is waiting for `resource` in Usage::acquire(). Current holders should then
-    /// yield the resource after a time slice.
-    bool is_contended(Resource resource) const { return pool(resource).waiting > 0; }
+    /// Returns true if a request is waiting for `resource` in Usage::acquire().
+    bool has_waiters(Resource resource) const { return !pool(resource).waiting.empty(); }
+    /// Gives every caller its time for another turn of the event loop.
+    void start_turn() { ++turn_; }
     /// Returns true if a waiting request may have become able to proceed since the previous call.
     bool consume_progress();
     /// Returns the use of the resources whose exhaustion fails requests. Requests wait for the other resources.
     std::vector<LimitUsage> limits() const;
 
 private:
-    static constexpr size_t kResources = 7;
-    struct Pool {
-        uint64_t total_max, caller_max;
-        uint64_t share;  // a caller gets more only while it holds at most this many times what remains free
-        uint64_t used = 0, waiting = 0;
-    };
+    static constexpr size_t kResources = 10;
     struct Account {
         std::array<uint64_t, kResources> used{};
         std::array<std::set<uint64_t>, kResources> queues;  // tickets of waiting requests
-        uint32_t requests = 0;
+        uint32_t references = 0;
         bool has_overdraft = false;
+        uint64_t listed_at = 0;  // `last_ticket_` when the caller last acquired Resource::lists
+        uint64_t turn = 0;       // the turn to which `busy` refers
+        Duration busy{};         // time used in that turn, including any excess from earlier turns
+        Instant running_since{};
+    };
+    using Accounts = std::map<std::string, Account>;
+    struct Pool {
+        uint64_t total_max = 0, caller_max = 0;
+        uint64_t share = 0;      // a caller may hold this many times what remains free
+        bool is_buffer = false;  // holders release it soon, and a single step may be larger than any share
+        uint64_t used = 0;
+        uint64_t counted = 0;                      // Invariant: the sum of count() over all callers
+        std::vector<const Account*> waiting = {};  // Invariant: the accounts whose queue is not empty
+
+        /// Returns how much of a caller's `held` reduces the shares of the other callers. Whatever one caller does, the
+        /// others keep their part of a buffer, because MemoryBudget covers that caller's excess.
+        uint64_t count(uint64_t held) const {
+            return is_buffer ? std::min(held, total_max / (share + 1) * share) : held;
+        }
     };
     const Pool& pool(Resource resource) const { return pools_[static_cast<size_t>(resource)]; }
+    void release(Accounts::iterator account);
 
     std::array<Pool, kResources> pools_;
-    std::map<std::string, Account> accounts_;
-    uint64_t last_ticket_ = 0;
+    Accounts accounts_;
+    uint64_t last_ticket_ = 0, turn_ = 0;
     uint64_t overdrafts_ = 0, overdrafts_max_;
     bool has_progress_ = false;
 };
@@ -106,26 +129,85 @@ public:
     /// could wait for each other forever, so one upload per caller may exceed the limits until it has made
     /// progress. That exception is called an overdraft, and applies only if `may_overdraw` is true.
     bool acquire(Resource resource, uint64_t amount, bool may_overdraw = true);
+    /// Returns true if the caller is within its share of `resource`. Otherwise queues this request like acquire().
+    bool wait_for_share(Resource resource);
+    /// Returns true if this request may run under a Timer. Returns false and queues the request if its caller has used
+    /// up its time in this turn, or has requests that have waited longer. In that case, call again in every turn.
+    bool acquire_turn();
+    /// Counts one step of work under a Timer. Returns false if the next step should wait for another turn.
+    bool has_time(Instant now);
     /// Removes this request from the wait queue for `resource`, if acquire() has queued it.
     void stop_waiting(Resource resource) { leave_queue(static_cast<size_t>(resource)); }
     /// Sets how much of `resource` the request holds, even if `amount` exceeds the limits.
     void set(Resource resource, uint64_t amount);
     /// Returns true if less than half of the caller's quota and of the total is in use.
     bool has_headroom(Resource resource) const;
-    /// Returns true if the caller's quota or the total is exceeded, unless this request is the only holder.
+    /// Returns true if the total is exceeded and the caller is above its share.
+    bool is_exceeding(Resource resource) const;
+    /// Returns true if is_exceeding() or the caller's quota is exceeded, unless this request is the only holder.
     bool is_over_limit(Resource resource) const;
+    /// Returns true if a caller that holds less of `resource` is waiting for it.
+    bool is_delaying_others(Resource resource) const;
+    /// Returns true if this request should yield `resource` after a time slice, because is_delaying_others() is true or
+    /// a request of the same caller is waiting.
+    bool is_contended(Resource resource) const {
+        return !account_->second.queues[static_cast<size_t>(resource)].empty() || is_delaying_others(resource);
+    }
 
 private:
+    friend class Timer;
+    bool is_within_share(size_t index, uint64_t amount) const;
     bool fits(size_t index, uint64_t amount) const;
-    bool start_overdraft();
+    bool is_next(size_t index, uint64_t ticket) const;
+    void enter_queue(size_t index, uint64_t ticket);
+    bool start_overdraft(uint64_t amount);
     void end_overdraft();
     void leave_queue(size_t index);
 
     Quotas& quotas_;
-    const std::map<std::string, Account>::iterator account_;
+    const Accounts::iterator account_;
     const uint64_t first_ticket_;
     std::array<uint64_t, kResources> held_{}, tickets_{};  // a ticket of 0 means not waiting
     std::optional<uint64_t> overdraft_base_;               // upload bytes held when the overdraft started
+};
+
+/// Charges the time from its construction to its destruction to a caller. Timers of one caller must not overlap.
+class Quotas::Timer {
+public:
+    /// `usage` identifies the caller, and may be destroyed before the timer.
+    Timer(const Usage& usage, io::Clock& clock);
+    ~Timer();
+    Timer(const Timer&) = delete;
+    Timer& operator=(const Timer&) = delete;
+
+private:
+    Quotas& quotas_;
+    const Accounts::iterator account_;
+    io::Clock& clock_;
+};
+
+/// While memory is scarce, a transfer that holds memory must advance by kTransferStepBytes within kContendedStepTime.
+inline constexpr uint64_t kTransferStepBytes = 128u << 10;
+inline constexpr Duration kContendedStepTime = seconds(5);
+
+/// Charges the complete responses that one connection has not sent yet to its caller, as Resource::download_bytes.
+class UnreadOutput {
+public:
+    UnreadOutput(Quotas& quotas, const std::string& caller) : usage_(quotas, caller) {}
+
+    /// Charges a response of `bytes`, after whose write the connection has `queued` unsent bytes. Returns false if the
+    /// connection must be closed because there was no memory left for its caller.
+    bool add(uint64_t bytes, uint64_t queued);
+    /// Releases the memory once the responses have left. Returns false if the connection must be closed because it has
+    /// not sent kTransferStepBytes within `timeout`, or within kContendedStepTime while the memory is needed.
+    bool update(uint64_t queued, Instant now, Duration timeout);
+    /// Returns true if nothing is charged.
+    bool is_empty() const { return usage_.held(Resource::download_bytes) == 0; }
+
+private:
+    Quotas::Usage usage_;
+    Instant step_at_{};
+    uint64_t step_bytes_ = 0;  // the value of `queued` at `step_at_`
 };
 
 }  // namespace raftd::gateway

@@ -185,6 +185,7 @@ private:
         const Operation operation = request_.route->operation;
         const bool is_list = operation == Operation::list_cursors || operation == Operation::list_topics;
         if (is_list && usage_.held(Resource::lists) == 0 && !usage_.acquire(Resource::lists, 1)) return false;
+        if (is_list) usage_.set(Resource::queries, 1);  // other callers must not wait for this caller's queue
         return usage_.held(Resource::queries) != 0 || usage_.acquire(Resource::queries, 1);
     }
 

@@ -15,9 +15,16 @@ constexpr uint64_t kSmallUploadBytes = 128u << 10;
 /// buffer.
 constexpr uint64_t kFullReadBytes = 128u << 10;
 constexpr uint64_t kTypicalBatchBytes = 1u << 20;
-/// While another caller is waiting for memory, an upload must deliver kStepBytes within each kStepTime.
-constexpr uint64_t kStepBytes = 128u << 10;
-constexpr Duration kStepTime = seconds(5), kUploadCheckInterval = seconds(1);
+constexpr Duration kUploadCheckInterval = seconds(1), kUnreadCheckInterval = milliseconds(20);
+/// Unless its memory is needed, a response may take any time. The server closes a connection that accepts no data.
+constexpr Duration kUnreadTimeout = seconds(86'400);
+
+/// Returns true if executing a request of `route` late could undo what its client has done since it gave up. A late
+/// append or checkpoint replaces nothing, and its client is better served by a response.
+bool can_overwrite(const Route& route) {
+    return route.method != "GET" && route.operation != Operation::append &&
+           route.operation != Operation::put_checkpoint;
+}
 
 io::HttpResponse with_cors(io::HttpResponse response_head, const std::string& origin) {
     if (origin.empty()) return response_head;
@@ -65,6 +72,29 @@ void Middleware::attach(io::HttpId id, const RequestHandler& handler) {
     charge_upload(id);
 }
 
+void Middleware::deliver(RequestHandler& handler, io::HttpBodyChunk& chunk) {
+    std::optional<Quotas::Timer> timer;
+    if (const RequestState* request = find(chunk.id); request && request->usage) timer.emplace(*request->usage, clock_);
+    handler.on_body(chunk);
+    charge_upload(chunk.id);
+}
+
+Middleware::RunResult Middleware::run(io::HttpId id, RequestHandler& handler, Instant now) {
+    std::optional<Quotas::Timer> timer;
+    if (RequestState* request = find(id); request != nullptr && request->usage) {
+        if (can_overwrite(*request->route) && server_.has_peer_closed(id)) {
+            send_error(
+                *this, id,
+                {424, error(Errc::unknown, "the client closed its side of the connection before the response",
+                            "check whether the change was made, and keep the connection open when repeating it")});
+            return RunResult::finished;
+        }
+        if (!request->usage->acquire_turn()) return RunResult::deferred;
+        timer.emplace(*request->usage, clock_);
+    }
+    return handler.run(now) ? RunResult::finished : RunResult::waiting;
+}
+
 void Middleware::charge_upload(io::HttpId id) {
     RequestState* request = find(id);
     if (request == nullptr || !request->usage) return;
@@ -99,7 +129,7 @@ void Middleware::record_progress(const io::HttpBodyChunk& chunk) {
     request->waited = request->waited + (clock_.now() - *request->reading_since);
     request->reading_since.reset();
     request->step_bytes += chunk.bytes.size();
-    if (request->step_bytes < kStepBytes) return;
+    if (request->step_bytes < kTransferStepBytes) return;
     request->waited = {};
     request->step_bytes = 0;
 }
@@ -144,7 +174,8 @@ bool Middleware::take_event(io::HttpEvent& into) {
             return true;
         }
     }
-    if (withheld_.empty()) return false;
+    if (!unread_.empty()) check_unread_responses();
+    if (!quotas_.has_waiters(Resource::upload_bytes) && withheld_.empty()) return false;
     if (take_slow_upload(into) || take_withheld(into)) return true;
     clock_.wake_at(check_uploads_at_);
     return false;
@@ -168,15 +199,12 @@ bool Middleware::take_withheld(io::HttpEvent& into) {
 bool Middleware::take_slow_upload(io::HttpEvent& into) {
     const Instant now = clock_.now();
     if (now < check_uploads_at_) return false;
-    uint64_t least_held = UINT64_MAX;
-    for (const auto& [id, piece] : withheld_)
-        least_held = std::min(least_held, requests_.at(id).usage->held_by_caller(Resource::upload_bytes));
     for (auto& [id, request] : requests_) {
         if (!request.reading_since || !request.usage) continue;
         charge_upload(id);  // batches may have been committed since the read began
         if (request.usage->held(Resource::upload_bytes) <= request.read_ahead_bytes ||
-            request.usage->held_by_caller(Resource::upload_bytes) <= least_held ||
-            request.waited + (now - *request.reading_since) < kStepTime)
+            !request.usage->is_delaying_others(Resource::upload_bytes) ||
+            request.waited + (now - *request.reading_since) < kContendedStepTime)
             continue;
         request.reading_since.reset();
         into = io::HttpBodyChunk{id, {}, false, io::HttpParseError::timed_out};
@@ -203,6 +231,7 @@ void Middleware::respond(io::HttpId id, const io::HttpResponse& response_head, s
     const RequestState* request = find(id);
     if (request == nullptr) return;
     if (response_head.status >= 400) count_rejection(*request, response_head.status, body);
+    const uint64_t body_bytes = body.size();
     if (request->accepts_event_stream && (response_head.status == 429 || response_head.status >= 500)) {
         // An EventSource closes permanently after an error status, but reconnects after an empty stream.
         const io::HttpResponse retry{200, {{"Content-Type", "text/event-stream"}, {"Cache-Control", "no-store"}}};
@@ -213,7 +242,39 @@ void Middleware::respond(io::HttpId id, const io::HttpResponse& response_head, s
     } else {
         server_.respond(id, with_cors(response_head, request->cors_origin), std::move(body));
     }
+    charge_response(id, body_bytes);
     close(id);
+}
+
+/// Charges what the server still holds of a complete response. Clients without credentials count as one caller.
+void Middleware::charge_response(io::HttpId id, uint64_t bytes) {
+    const RequestState* request = find(id);
+    const uint64_t queued = server_.queued_bytes(id);
+    if (request == nullptr || queued <= io::kSmallWriteBytes) return;
+    const auto entry = unread_.try_emplace(id, quotas_, request->usage ? request->usage->caller() : "", request->peer);
+    clock_.wake_at(check_unread_at_);
+    // The end of a stream has been charged to its handler, so it needs no further memory.
+    if (entry.first->second.output.add(std::max(bytes, queued), queued) || request->has_begun) return;
+    drop_unread(id, request->peer);
+    unread_.erase(id);
+}
+
+void Middleware::check_unread_responses() {
+    if (const Instant now = clock_.now(); now >= check_unread_at_) {
+        check_unread_at_ = now + kUnreadCheckInterval;
+        for (auto next = unread_.begin(); next != unread_.end();) {
+            auto& [id, response] = *next;
+            const bool is_reading = response.output.update(server_.queued_bytes(id), now, kUnreadTimeout);
+            if (!is_reading) drop_unread(id, response.peer);
+            next = !is_reading || response.output.is_empty() ? unread_.erase(next) : std::next(next);
+        }
+    }
+    clock_.wake_at(check_unread_at_);
+}
+
+void Middleware::drop_unread(io::HttpId id, const std::string& peer) {
+    server_.abort_response(id);
+    rejections_.add(clock_.now(), {.reason = "not_reading", .peer = peer});
 }
 
 void Middleware::begin_response(io::HttpId id, const io::HttpResponse& response_head) {
@@ -225,6 +286,7 @@ void Middleware::begin_response(io::HttpId id, const io::HttpResponse& response_
 
 void Middleware::end_response(io::HttpId id) {
     server_.end_response(id);
+    charge_response(id, 0);
     close(id);
 }
 

@@ -1,5 +1,5 @@
-// Applies the rules that are common to all HTTP requests: quotas, backpressure on request bodies, CORS
-// headers, and logging of rejections. Single-threaded.
+// Applies the rules that are common to all HTTP requests: quotas, backpressure on request bodies and responses, each
+// caller's time in a turn, CORS headers, and logging of rejections. Single-threaded.
 #pragma once
 
 #include <map>
@@ -33,8 +33,13 @@ public:
     std::optional<HttpError> admit(io::HttpId id, const std::string& caller, bool is_stream);
     /// Associates `handler` with the request, so that the handler's buffers count against the upload quota.
     void attach(io::HttpId id, const RequestHandler& handler);
-    /// Updates the request's use of the upload quota. Call this after its handler has processed a body chunk.
-    void charge_upload(io::HttpId id);
+    /// Passes `chunk` to `handler`, and charges the time and the resulting buffers to the request's caller.
+    void deliver(RequestHandler& handler, io::HttpBodyChunk& chunk);
+    /// The result of run().
+    enum class RunResult : uint8_t { waiting, finished, deferred };
+    /// Runs the request's `handler`, unless it is deferred because its caller has used up its time. Call this in every
+    /// turn while it is deferred. Fails a change to a cursor, topic or producer whose client has closed the connection.
+    RunResult run(io::HttpId id, RequestHandler& handler, Instant now);
     /// Returns true if the response headers have been sent or the request is no longer open.
     bool has_begun(io::HttpId id) const;
 
@@ -61,12 +66,23 @@ private:
         uint64_t read_ahead_bytes = 0;         // upload bytes that are held for the pending read
         std::optional<Instant> reading_since;  // set while the gateway waits for the client
         Duration waited{};                     // time spent waiting for the client in the current step
-        uint64_t step_bytes = 0;               // bytes received in the current step (see kStepBytes)
+        uint64_t step_bytes = 0;               // bytes received in the current step (see kTransferStepBytes)
         bool accepts_event_stream = false, has_begun = false;
 
         uint64_t buffered_bytes() const { return handler == nullptr ? 0 : handler->buffered_bytes(); }
     };
+    /// A complete response that the server has not sent yet.
+    struct UnreadResponse {
+        UnreadResponse(Quotas& quotas, const std::string& caller, std::string peer_in)
+            : output(quotas, caller), peer(std::move(peer_in)) {}
+        UnreadOutput output;
+        std::string peer;
+    };
     RequestState* find(io::HttpId id);
+    void charge_upload(io::HttpId id);
+    void charge_response(io::HttpId id, uint64_t bytes);
+    void check_unread_responses();
+    void drop_unread(io::HttpId id, const std::string& peer);
     void record_progress(const io::HttpBodyChunk& chunk);
     bool can_deliver(const io::HttpBodyChunk& chunk);
     bool take_withheld(io::HttpEvent& into);
@@ -80,7 +96,8 @@ private:
     RejectionLog& rejections_;
     std::map<io::HttpId, RequestState> requests_;
     std::map<io::HttpId, io::HttpBodyChunk> withheld_;
-    Instant check_uploads_at_{};
+    std::map<io::HttpId, UnreadResponse> unread_;
+    Instant check_uploads_at_{}, check_unread_at_{};
 };
 
 }  // namespace raftd::gateway

@@ -216,7 +216,7 @@ private:
 
     /// Returns the time at which a reader with a tail has to release its buffers.
     Instant release_at() const {
-        if (has_used_slice_ && context_.quotas.is_contended(kDownload)) return opened_at_ + kTimeSlice;
+        if (has_used_slice_ && usage_.is_contended(kDownload)) return opened_at_ + kTimeSlice;
         if (needs_channel_) return std::max(opened_at_, sent_at_) + kResubscribeDelay;
         return is_blocked() ? sent_at_ + kStallTimeout : kNever;
     }
@@ -262,7 +262,7 @@ private:
         log_end_ = Lsn{tail.commit_lsn()} + 1;
         const bool can_share = !is_bounded() && next_lsn_ != Lsn{};
         if (can_share) channel_ = context_.fanout.subscribe(query_.record_format, next_lsn_, tail);
-        if (!channel_ && context_.quotas.is_contended(kDownload))
+        if (!channel_ && usage_.is_contended(kDownload))
             channel_ = context_.fanout.subscribe(
                 {.kind = FormatKind::none, .topic = topic_.id(), .topic_name = topic_.name()}, awaited_lsn(), tail);
         needs_channel_ = can_share && topic_.id() != 0;

@@ -22,12 +22,6 @@ struct Backend {
     RejectionLog& rejections;
     const std::optional<AuthConfig>& auth;  // set only with TLS
     const conf::GatewaySettings& settings;
-
-    /// Returns true if the responses that clients have not read yet exceed the download quota. Until they fit again,
-    /// handlers should not produce new responses.
-    bool has_response_backlog() const {
-        return quotas.used(Resource::download_bytes) > quotas.limit(Resource::download_bytes);
-    }
 };
 
 /// The leader's response, or the reason why there is none.
@@ -50,7 +44,7 @@ public:
     /// Advances the request. Returns std::nullopt until the leader has responded or deadline() has passed. Do not call
     /// this again after it has returned a result.
     std::optional<QueryResult> poll(Instant now) {
-        if (call_ == nullptr && usage_.acquire(Resource::queries, 1)) {
+        if (call_ == nullptr && (usage_.held(Resource::queries) != 0 || usage_.acquire(Resource::queries, 1))) {
             call_ = &backend_.session.open_leader_call();
             call_->start(std::move(request_));
         }
@@ -62,6 +56,8 @@ public:
         if (now < deadline_) return std::nullopt;
         return error(Errc::unavailable, has_cause ? call_->last_error()->message : "no leader responded in time");
     }
+    /// Makes the first poll() send the request without waiting for the caller's other queries.
+    void skip_queue() { usage_.set(Resource::queries, 1); }
     Instant deadline() const { return deadline_; }
 
 private:

@@ -75,7 +75,9 @@ void Codec::transfer(BytesView& bytes) {
 void Codec::transfer(Bytes& bytes) {
     BytesView view{bytes.data};
     transfer(view);
-    if (output_ == nullptr) bytes.data = view.data;
+    if (output_ != nullptr) return;
+    bytes.data = view.data;
+    copied_bytes_ += view.data.size();
 }
 
 void patch_int32(std::string& bytes, size_t offset, uint64_t value) {

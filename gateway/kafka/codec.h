@@ -125,6 +125,8 @@ public:
     uint64_t element_count() const { return element_count_; }
     /// Returns the total size of the strings decoded so far.
     uint64_t string_bytes() const { return string_bytes_; }
+    /// Returns the total size of the Bytes fields decoded so far.
+    uint64_t copied_bytes() const { return copied_bytes_; }
 
 private:
     Codec(std::string_view input, std::string* output, int16_t version)
@@ -167,7 +169,7 @@ private:
     std::string* output_;  // null in a decoder
     int16_t version_;
     bool is_valid_ = true;
-    uint64_t element_count_ = 0, string_bytes_ = 0;
+    uint64_t element_count_ = 0, string_bytes_ = 0, copied_bytes_ = 0;
 };
 
 /// Overwrites the four bytes at `offset` with `value` in network byte order.

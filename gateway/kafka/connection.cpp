@@ -6,28 +6,49 @@
 namespace raftd::gateway::kafka {
 namespace {
 
-constexpr int16_t kProduceKey = 0, kFetchKey = 1, kListOffsetsKey = 2;
+constexpr int16_t kProduceKey = 0, kFetchKey = 1, kListOffsetsKey = 2, kOffsetCommitKey = 8, kHeartbeatKey = 12;
 constexpr int16_t kSaslHandshakeKey = 17, kApiVersionsKey = 18, kSaslAuthenticateKey = 36;
 constexpr int32_t kKafkaRequestBytesMax = 16 << 20, kUnauthenticatedRequestBytesMax = 64 << 10;
-/// Clients that have not authenticated share one quota, of which they may use this much.
-constexpr uint64_t kUnauthenticatedUploadBytes = 1u << 20;
 constexpr size_t kPrefixBytes = 14;  // the size, and a header with an empty client ID
 constexpr size_t kLargeReadBytes = 64u << 10, kPipelinedRequestsMax = 64;
-constexpr uint64_t kDecodedElementBytes = 256;  // estimated memory for an array element and its part of the response
-constexpr uint64_t kStringCopies = 4;           // of a name, in the decoded request, a lookup and the response
+/// The estimated memory for an array element and its part of the response. A partition in a Produce request also has
+/// the state of its batch and possibly an error message.
+template <class Request>
+constexpr uint64_t kDecodedElementBytes = std::is_same_v<Request, ProduceRequest> ? 512 : 256;
+constexpr uint64_t kExchangeBytes = 4u << 10;  // the fixed memory of a request and its handler
+constexpr uint64_t kStringCopies = 4;          // of a name, in the decoded request, a lookup and the response
 constexpr Duration kAuthenticationTimeout = seconds(10), kKafkaIdleTimeout = seconds(600);
-/// A transfer must advance by kTransferStepBytes within body_timeout, or kContendedStepTime while memory is scarce.
-constexpr uint64_t kTransferStepBytes = 128u << 10;
-constexpr Duration kContendedStepTime = seconds(5);
 /// An idle connection keeps its tail for kReadAheadTime, and its subscriptions for kSubscriptionTime.
 constexpr Duration kReadAheadTime = seconds(1), kSubscriptionTime = seconds(30);
 constexpr Duration kTimeoutCheckInterval = seconds(1);
+/// How often a connection checks for its client while batches wait for their outcomes. That makes the check free for a
+/// busy producer, and still drops the batches that were queued when the gateway was paused.
+constexpr Duration kPeerCheckInterval = milliseconds(50);
+
+/// Returns true if a request starts even while its caller is above its share of the memory for responses. Such a
+/// response is small, is proportional to the request, or has its memory reserved by the handler.
+bool has_bounded_response(int16_t key) {
+    return key == kProduceKey || key == kFetchKey || key == kOffsetCommitKey || key == kHeartbeatKey ||
+           key == kApiVersionsKey || key == kSaslHandshakeKey || key == kSaslAuthenticateKey;
+}
+
+/// Returns true if `exchange` is a Produce request with acks=0, or authenticates the client for such requests.
+bool outlives_client(const Exchange& exchange) {
+    const int16_t key = exchange.header.api_key;
+    if (key != kProduceKey) return key == kSaslHandshakeKey || key == kSaslAuthenticateKey;
+    std::optional<std::string> transactional_id;
+    int16_t acks = 0;
+    Codec codec = Codec::decoder(exchange.body, exchange.header.version);
+    codec.since(3, transactional_id);
+    codec(acks);
+    return acks == 0;
+}
 
 /// Decodes the request once there is memory for the decoded form, and passes it to `handler`.
 template <class Request>
 void decode_request(Exchange& exchange, std::function<void(Exchange&, Request)> handler) {
     exchange.await([&exchange, handler, bytes = uint64_t{0}](Instant) mutable {
-        if (bytes != 0 && !exchange.usage.acquire(Resource::upload_bytes, bytes)) return false;
+        if (bytes != 0 && !exchange.charge_decoded(bytes)) return false;
         Request request;
         Codec codec = Codec::decoder(exchange.body, exchange.header.version);
         codec(request);
@@ -38,9 +59,13 @@ void decode_request(Exchange& exchange, std::function<void(Exchange&, Request)> 
                             Codec::kElementsMax, Codec::kStringBytesMax));
             return true;
         }
-        const uint64_t needed = codec.element_count() * kDecodedElementBytes + codec.string_bytes() * kStringCopies;
-        if (bytes == 0 && needed > io::kSmallWriteBytes &&
-            !exchange.usage.acquire(Resource::upload_bytes, bytes = needed))
+        const uint64_t needed = codec.element_count() * kDecodedElementBytes<Request> +
+                                codec.string_bytes() * kStringCopies + codec.copied_bytes();
+        // The fixed cost of a connection covers one small request.
+        const bool is_covered = exchange.is_oldest && needed <= io::kSmallWriteBytes;
+        if (bytes == 0 && !is_covered &&
+            !exchange.charge_decoded(bytes = kExchangeBytes + needed +
+                                             std::min(exchange.request.size(), io::kSmallReadBytes)))
             return false;
         handler(exchange, std::move(request));
         return true;
@@ -132,7 +157,7 @@ void Connection::authenticate(const std::string& caller, const Permissions& perm
 }
 
 void Connection::on_event(io::StreamEvent& event) {
-    is_peer_gone_ |= event.kind == io::StreamEvent::Kind::closed;
+    if (event.kind == io::StreamEvent::Kind::closed) is_peer_gone_ = is_stream_closed_ = true;
     if (event.kind != io::StreamEvent::Kind::data) return;
     is_reading_ = false;
     input_ += event.bytes;
@@ -158,7 +183,7 @@ void Connection::close() {
 }
 
 bool Connection::can_park() const {
-    return !incoming_ && !client_->has_download &&
+    return !incoming_ && !is_deferred_ && !client_->has_download &&
            (exchanges_.empty() || exchanges_.front()->awaited_topics != nullptr);
 }
 
@@ -170,6 +195,13 @@ bool Connection::awaits_any(std::span<const TopicId> topics) const {
 
 bool Connection::run(Instant now) {
     if (is_finished_) return false;
+    // The session sends and resends queries after this call, so even a deferred connection must drop them first.
+    has_checked_peer_ = false;
+    if (needs_peer_check(now)) check_peer(now);
+    drop_abandoned_requests();
+    is_deferred_ = !client_->usage.acquire_turn();
+    if (is_deferred_) return false;
+    const Quotas::Timer timer(client_->usage, backend_.clock);
     deadline_ = now + (exchanges_.empty() && is_authenticated_ && !incoming_ && client_->readers.empty()
                            ? kSubscriptionTime
                            : kTimeoutCheckInterval);
@@ -177,18 +209,44 @@ bool Connection::run(Instant now) {
     for (size_t count = 0; !is_finished_ && start_next_request(now); ++count) {
         run_exchanges(now);
         has_progress = true;
-        if (count < kPipelinedRequestsMax) continue;
+        if (count < kPipelinedRequestsMax && client_->usage.has_time(backend_.clock.now()) &&
+            !client_->usage.is_contended(Resource::turns))
+            continue;
         deadline_ = now;  // lets other connections run
         break;
     }
     if (has_progress) active_at_ = now;
     if (!exchanges_.empty())
         deadline_ = std::min({deadline_, exchanges_.front()->deadline(), exchanges_.back()->deadline()});
-    // A producer with acks=0 may disconnect right after its last request, which must still be appended.
-    const bool is_done = exchanges_.empty() ? is_draining_ || is_reading_ : exchanges_.front()->is_long_poll;
-    if ((is_peer_gone_ || is_draining_) && is_done) close();
+    // A producer with acks=0 may disconnect right after its last request, which must still be read and appended.
+    const bool is_done = exchanges_.empty() ? is_draining_ || (is_stream_closed_ && is_reading_)
+                                            : is_draining_ && exchanges_.front()->is_long_poll;
+    if (is_done && client_->output.is_empty()) close();
     if (!is_finished_) check_timeouts(now);
     return has_progress;
+}
+
+/// Returns true if the requests in progress must not continue without a check for the client.
+bool Connection::needs_peer_check(Instant now) const {
+    if (exchanges_.empty()) return false;
+    const Exchange& newest = *exchanges_.back();
+    const bool is_due = now >= peer_checked_at_ + kPeerCheckInterval;
+    // These change nothing, so the check only frees their memory, as a pending read would.
+    if (newest.is_long_poll || newest.header.api_key == kFetchKey) return is_due && !is_reading_;
+    return is_due || !newest.is_pipelined;
+}
+
+/// Detects a close even if it follows requests that have not been read, as it does after the gateway was paused.
+void Connection::check_peer(Instant now) {
+    if (is_peer_gone_ || std::exchange(has_checked_peer_, true)) return;
+    peer_checked_at_ = now;
+    is_peer_gone_ = streams_.has_peer_closed(id_);
+}
+
+/// Drops the requests of a client that has gone. It may have repeated them elsewhere and then made newer changes.
+/// Batches that precede a request with acks=0 stay, because dropping them would fail that request too.
+void Connection::drop_abandoned_requests() {
+    while (is_peer_gone_ && !exchanges_.empty() && !exchanges_.back()->outlives_client) exchanges_.pop_back();
 }
 
 /// Runs the oldest and the newest request, and sends the responses that are due. The other requests only wait for
@@ -200,9 +258,9 @@ bool Connection::run_exchanges(Instant now) {
         oldest.is_oldest = true;
         oldest.run(now);
         if (!oldest.is_finished) break;
-        if (!oldest.response.empty()) streams_.write(id_, std::move(oldest.response));
-        if (oldest.closes_connection) close();
-        exchanges_.pop_front();
+        send_response(oldest);
+        is_draining_ |= oldest.closes_connection;
+        oldest.closes_connection ? exchanges_.clear() : exchanges_.pop_front();
         has_finished = true;
     }
     if (exchanges_.size() > 1 && !is_finished_) exchanges_.back()->run(now);
@@ -213,21 +271,25 @@ bool Connection::run_exchanges(Instant now) {
     return has_finished;
 }
 
+void Connection::send_response(Exchange& exchange) {
+    // A write would provoke a reset, which can destroy requests with acks=0 that have not been read yet.
+    if (exchange.response.empty() || is_peer_gone_) return;
+    const uint64_t bytes = exchange.response.capacity();
+    streams_.write(id_, std::move(exchange.response));
+    if (!client_->output.add(bytes, streams_.queued_bytes(id_)) && !client_->has_download)
+        drop("not_reading", "the caller's unread responses exceed its share of the memory");
+}
+
 /// Counts unread responses against the download quota, and releases the memory for reading ahead when it is not needed.
 void Connection::account_for_output(Instant now) {
     const uint64_t queued = streams_.queued_bytes(id_);
-    const bool is_contended = backend_.quotas.is_contended(Resource::download_bytes);
+    const bool is_contended = client_->usage.is_contended(Resource::download_bytes);
     const int16_t key = exchanges_.empty() ? int16_t{-1} : exchanges_.front()->header.api_key;
     if (key != kFetchKey && key != kListOffsetsKey &&
         (!client_->tail || is_contended || now >= active_at_ + kReadAheadTime))
         client_->release_download();
-    if (!client_->has_download)
-        client_->usage.set(Resource::download_bytes, queued > io::kSmallWriteBytes ? queued : 0);
-    if (queued <= io::kSmallWriteBytes || queued > output_step_bytes_ ||
-        queued + kTransferStepBytes <= output_step_bytes_) {
-        output_step_at_ = now;
-        output_step_bytes_ = queued;
-    }
+    if (!client_->output.update(queued, now, backend_.settings.body_timeout))
+        return drop("not_reading", "the client reads its responses too slowly");
     if (queued > io::kSmallWriteBytes || client_->has_download)
         deadline_ = std::min(deadline_, now + kTimeoutCheckInterval);
 }
@@ -240,10 +302,13 @@ bool Connection::start_next_request(Instant now) {
         return false;
     }
     if (!receive_request(now)) return false;
-    if (incoming_->header.api_key != kProduceKey && (!exchanges_.empty() || backend_.has_response_backlog()))
-        return false;
+    const int16_t key = incoming_->header.api_key;
+    if (key != kProduceKey && !exchanges_.empty()) return false;
+    if (!has_bounded_response(key) && !is_peer_gone_ && !incoming_->has_memory_for_response()) return false;
+    if (key != kFetchKey) check_peer(now);
     exchanges_.push_back(std::move(incoming_));
     dispatch(*exchanges_.back());
+    drop_abandoned_requests();
     return true;
 }
 
@@ -271,10 +336,12 @@ bool Connection::receive_request(Instant now) {
         input_step_at_ = now;
     }
     const size_t total = static_cast<size_t>(size) + 4;
-    if (total > io::kSmallReadBytes && incoming_->usage.held(Resource::upload_bytes) == 0) {
-        input_step_at_ = now;
-        if (!incoming_->usage.acquire(Resource::upload_bytes, total, false)) return false;
-        input_.reserve(total + io::kSmallWriteBytes);
+    if (total > io::kSmallReadBytes) {
+        if (!incoming_->charge_request(total)) {
+            input_step_at_ = now;
+            return false;
+        }
+        if (input_.capacity() < total) input_.reserve(total + io::kSmallWriteBytes);
     }
     if (input_.size() >= input_step_bytes_ + kTransferStepBytes) {
         input_step_at_ = now;
@@ -321,9 +388,6 @@ bool Connection::check_prefix(Exchange& exchange, int32_t size) {
         exchange.disconnect(
             "kafka_authentication",
             "authentication required: use a client certificate, or SASL/PLAIN with a token as the password");
-    } else if (!is_authenticated_ && size > int32_t{io::kSmallReadBytes} &&
-               exchange.usage.held_by_caller(Resource::upload_bytes) > kUnauthenticatedUploadBytes) {
-        exchange.disconnect("kafka_memory", "too many clients are sending large requests before authenticating");
     }
     return !exchange.closes_connection;
 }
@@ -333,6 +397,7 @@ void Connection::dispatch(Exchange& exchange) {
     codec(exchange.header);
     if (!codec.is_valid()) return exchange.disconnect("kafka_malformed", "the request header is truncated");
     exchange.body = codec.remaining();
+    exchange.outlives_client = outlives_client(exchange);
     const int16_t key = exchange.header.api_key;
     may_use_sasl_ &= key == kApiVersionsKey || key == kSaslHandshakeKey || key == kSaslAuthenticateKey;
     ++counts_[exchange.api_name];
@@ -387,18 +452,12 @@ void Connection::handle_sasl_authenticate(Exchange& exchange, const SaslAuthenti
 }
 
 void Connection::check_timeouts(Instant now) {
-    const auto step_time = [this](bool is_scarce) {
-        return is_scarce ? std::min(kContendedStepTime, backend_.settings.body_timeout)
-                         : backend_.settings.body_timeout;
-    };
+    const Duration timeout = backend_.settings.body_timeout;
     if (!is_authenticated_ && now >= opened_at_ + kAuthenticationTimeout)
         return drop("kafka_authentication", "the client did not authenticate in time");
     if (incoming_ && incoming_->request.empty() && is_reading_ &&
-        now >= input_step_at_ + step_time(backend_.quotas.is_contended(Resource::upload_bytes)))
+        now >= input_step_at_ + (incoming_->holds_scarce_memory() ? std::min(kContendedStepTime, timeout) : timeout))
         return drop("kafka_timeout", "the request was sent too slowly");
-    if (now >= output_step_at_ +
-                   step_time(backend_.quotas.is_contended(Resource::download_bytes) || backend_.has_response_backlog()))
-        return drop("not_reading", "the client reads its responses too slowly");
     if (!exchanges_.empty() || incoming_) return;
     if (now >= active_at_ + kSubscriptionTime) {
         client_->readers.clear();

@@ -1,7 +1,11 @@
 // One connection of a Kafka client: framing, authentication, backpressure and the order of responses.
 //
 // Requests are handled in order. Consecutive Produce requests overlap once their batches have been submitted; any other
-// request starts when all earlier ones are finished. Single-threaded.
+// request starts when all earlier ones are finished. The connection charges each request, its decoded form, its
+// response and its time to the caller (backend/quotas.h), so a handler accounts only for what it allocates beyond
+// those.
+//
+// Once the client has closed the connection, only Produce requests with acks=0 are executed. Single-threaded.
 #pragma once
 
 #include <deque>
@@ -58,7 +62,11 @@ private:
     void handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRequest& request);
     void handle_sasl_authenticate(Exchange& exchange, const SaslAuthenticateRequest& request);
     void check_timeouts(Instant now);
+    void send_response(Exchange& exchange);
     void account_for_output(Instant now);
+    bool needs_peer_check(Instant now) const;
+    void check_peer(Instant now);
+    void drop_abandoned_requests();
     void drop(std::string_view reason, const std::string& detail);
 
     Services& services_;
@@ -78,14 +86,19 @@ private:
     std::string input_;
     std::unique_ptr<Exchange> incoming_;  // the request whose size is known but whose bytes are not complete
     std::deque<std::unique_ptr<Exchange>> exchanges_;
-    bool is_reading_ = true;  // a read is outstanding
-    bool is_peer_gone_ = false, is_draining_ = false, is_finished_ = false;
+    bool is_reading_ = true;         // a read is outstanding
+    bool is_peer_gone_ = false;      // the client has closed the connection, but its data may not all have been read
+    bool is_stream_closed_ = false;  // no more data will arrive
+    bool has_checked_peer_ = false;  // in the current call to run()
+    bool is_deferred_ = false;       // the connection waits for its caller's next turn
+    bool is_draining_ = false, is_finished_ = false;
+    Instant peer_checked_at_{};
     const Instant opened_at_;
     Instant active_at_;  // when the last request was started or finished
-    // A transfer must advance in steps of kTransferStepBytes. These fields hold the time of the last step, and the size
-    // of `input_` or of the send queue at that time.
-    Instant input_step_at_{}, output_step_at_{};
-    uint64_t input_step_bytes_ = 0, output_step_bytes_ = 0;
+    // A request must advance in steps of kTransferStepBytes. These fields hold the time of the last step, and the size
+    // of `input_` at that time.
+    Instant input_step_at_{};
+    uint64_t input_step_bytes_ = 0;
     Instant deadline_{};
 };
 

@@ -52,11 +52,19 @@ void Coordinator::add_limits(std::vector<LimitUsage>& limits) const {
     limits.push_back({"kafka_group_members", count_members(), proto::kGroupMembersMax});
 }
 
-Group* Coordinator::find_or_create(const std::string& name, bool adds_member) {
-    if ((adds_member && count_members() >= proto::kGroupMembersMax) ||
-        (groups_.size() >= proto::kGroupsMax && !groups_.contains(name)))
+Group* Coordinator::find_or_create(const std::string& name, bool adds_member, Quotas::Usage& usage) {
+    // Groups and members that were restored from the cluster count toward the totals, but have no caller.
+    const Quotas& quotas = backend_.quotas;
+    if (adds_member &&
+        (count_members() >= quotas.limit(Resource::group_members) || !usage.try_add(Resource::group_members, 1)))
         return nullptr;
-    return &groups_[name];
+    usage.set(Resource::group_members, 1);
+    if (const auto found = groups_.find(name); found != groups_.end()) return &found->second;
+    auto slot = std::make_unique<Quotas::Usage>(backend_.quotas, usage.caller());
+    if (groups_.size() >= quotas.limit(Resource::groups) || !slot->try_add(Resource::groups, 1)) return nullptr;
+    Group& group = groups_[name];
+    group.slot = std::move(slot);
+    return &group;
 }
 
 bool Coordinator::request_stored(const std::string& name) {

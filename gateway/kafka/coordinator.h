@@ -30,9 +30,9 @@ public:
 
     /// Returns the group, or nullptr if it has no members.
     Group* find(const std::string& name);
-    /// Returns the group, and creates it if necessary. Returns nullptr if there are too many groups, or if
-    /// `adds_member` is true and there are too many members.
-    Group* find_or_create(const std::string& name, bool adds_member);
+    /// Returns the group, and creates it if necessary. Charges a member to `usage`, and a new group to the same caller.
+    /// Returns nullptr if that caller has its share of the groups or, if `adds_member` is true, of the members.
+    Group* find_or_create(const std::string& name, bool adds_member, Quotas::Usage& usage);
     const std::map<std::string, Group>& groups() const { return groups_; }
     /// Returns the most members that a group can have, so that it fits in one log entry.
     size_t group_size_max() const;

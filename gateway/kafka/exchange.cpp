@@ -15,8 +15,9 @@ constexpr uint64_t kDownloadReservationBytes = 3u << 20;
 /// The estimated memory of a ProducerState or a PartitionReader with its key and its share of a channel.
 constexpr uint64_t kPartitionStateBytes = 512;
 /// A TopicListing counts against the quota once it has more than kFreeListedPartitions.
-constexpr uint64_t kListedPartitionBytes = 64, kFreeListedPartitions = 2048;
-constexpr Duration kBacklogPollInterval = milliseconds(100);
+constexpr uint64_t kListedPartitionBytes = 64, kFreeListedPartitions = 128;
+/// A request up to this size may be received with an overdraft, which a larger one could occupy for too long.
+constexpr uint64_t kOverdrawnRequestBytesMax = 2u << 20;
 
 }  // namespace
 
@@ -84,22 +85,25 @@ void Exchange::run(Instant now) {
         is_long_poll = false;
         awaited_topics = nullptr;
         Step current = std::exchange(step_, nullptr);
-        if (current(now)) continue;
-        step_ = std::move(current);
-        return;
+        if (!current(now)) {
+            step_ = std::move(current);
+            return;
+        }
+        if (!is_finished && !has_time()) return;
     }
 }
 
-bool Exchange::wait_for_backlog(Instant now) {
-    if (!backend.has_response_backlog()) return false;
-    wake_at(now + kBacklogPollInterval);
-    return true;
+bool Exchange::has_time() {
+    const Instant now = backend.clock.now();
+    if (usage_.has_time(now)) return true;
+    wake_at(now);
+    return false;
 }
 
 void Exchange::query(const pb::Request& message, std::function<void(const QueryResult&)> then) {
     await([this, message, then = std::move(then), pending = std::shared_ptr<Query>()](Instant now) mutable {
-        if (!pending && wait_for_backlog(now)) return false;
         if (!pending) pending = std::make_shared<Query>(backend, caller(), message);
+        if (usage_.held(Resource::lists) != 0) pending->skip_queue();  // other callers may be waiting to list
         const std::optional<QueryResult> result = pending->poll(now);
         wake_at(pending->deadline());
         if (result) then(*result);
@@ -140,8 +144,8 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
         }
         listing.partition_count += static_cast<uint64_t>(found.topics_size());
         if (listing.partition_count > kFreeListedPartitions &&
-            !usage.try_add(Resource::kafka_state_bytes,
-                           static_cast<uint64_t>(found.topics_size()) * kListedPartitionBytes))
+            !usage_.try_add(Resource::kafka_state_bytes,
+                            static_cast<uint64_t>(found.topics_size()) * kListedPartitionBytes))
             return then(error(Errc::unavailable,
                               "too many partitions are being looked up; raise memory_bytes_max in gateway.toml"));
         names.erase(names.begin(), names.upper_bound(last));
@@ -152,7 +156,7 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
 void Exchange::wait_to_list(std::function<void()> then) {
     await([this, then = std::move(then)](Instant) {
         is_long_poll = true;
-        if (!usage.acquire(Resource::lists, 1)) return false;
+        if (!usage_.acquire(Resource::lists, 1)) return false;
         then();
         return true;
     });
@@ -182,7 +186,33 @@ void Exchange::release_request() {
     body = {};
     request = std::string();
     request.shrink_to_fit();
-    usage.set(Resource::upload_bytes, 0);
+    usage_.set(Resource::upload_bytes, usage_.held(Resource::upload_bytes) - std::exchange(request_charge_, 0));
+}
+
+bool Exchange::acquire_buffer(uint64_t bytes) {
+    if (!usage_.acquire(Resource::upload_bytes, bytes)) return false;
+    if (has_time()) return true;
+    usage_.set(Resource::upload_bytes, usage_.held(Resource::upload_bytes) - bytes);
+    return false;
+}
+
+void Exchange::set_buffer_bytes(uint64_t bytes) {
+    usage_.set(Resource::upload_bytes, request_charge_ + decoded_charge_ + bytes);
+}
+
+bool Exchange::charge_request(uint64_t bytes) {
+    if (request_charge_ != 0) return true;
+    // A caller's requests that are already complete need its overdraft more urgently.
+    const bool may_overdraw = bytes <= kOverdrawnRequestBytesMax && usage_.held_by_caller(Resource::upload_bytes) == 0;
+    if (!usage_.acquire(Resource::upload_bytes, bytes, may_overdraw)) return false;
+    request_charge_ = bytes;
+    return true;
+}
+
+bool Exchange::charge_decoded(uint64_t bytes) {
+    if (!usage_.acquire(Resource::upload_bytes, bytes)) return false;
+    decoded_charge_ = bytes;
+    return true;
 }
 
 }  // namespace raftd::gateway::kafka

@@ -84,7 +84,7 @@ struct PartitionReader {
 
 /// The client at the other end of a connection.
 struct Client {
-    Client(const Backend& backend, std::string name) : usage(backend.quotas, name) {}
+    Client(const Backend& backend, std::string name) : usage(backend.quotas, name), output(backend.quotas, name) {}
 
     /// Returns true if the client holds the memory for a tail and a large response. Otherwise queues for that memory.
     bool reserve_download();
@@ -94,6 +94,7 @@ struct Client {
     bool charge_state();
 
     Quotas::Usage usage;
+    UnreadOutput output;
     Permissions permissions{};
 
     std::map<std::string, ProducerState> producers;  // by the name of the raftd producer
@@ -135,7 +136,7 @@ public:
           client(client_in),
           peer(peer_in),
           origin(origin_in),
-          usage(backend.quotas, caller()) {}
+          usage_(backend.quotas, caller()) {}
 
     // For request handlers
 
@@ -148,13 +149,16 @@ public:
     void await(Step step) { step_ = std::move(step); }
     /// Makes sure that the current step is polled again by `when`.
     void wake_at(Instant when) { deadline_ = std::min(deadline_, when); }
-    /// Returns true if the current step must wait because of Backend::has_response_backlog().
-    bool wait_for_backlog(Instant now);
+    /// Returns false if the caller has used up its time in this turn. A step with a long loop must then return false,
+    /// and is polled again in a later turn.
+    bool has_time();
     /// Sends `request` to the leader, and then calls `then` with the result.
     void query(const pb::Request& request, std::function<void(const QueryResult&)> then);
     /// Looks up the Kafka topics `names`, and then calls `then` with the result. Invalid names count as missing.
-    /// A large result is charged to `usage` as Resource::kafka_state_bytes, and the lookup fails if it does not fit.
+    /// A large result is charged as Resource::kafka_state_bytes, and the lookup fails if it does not fit.
     void look_up(std::set<std::string> names, std::function<void(const Result<TopicListing>&)> then);
+    /// Releases the charge for the results of look_up(), which the handler must not keep.
+    void release_listings() { usage_.set(Resource::kafka_state_bytes, 0); }
     /// Calls `then` once no other request in the gateway is listing all topics or cursors.
     void wait_to_list(std::function<void()> then);
     /// Finishes the request with `message` as its response.
@@ -171,12 +175,30 @@ public:
     void disconnect(std::string_view reason, const std::string& detail);
     /// Counts and logs a rejection. Use this if the error code alone would not tell the user what is wrong.
     void log_rejection(std::string_view reason, const std::string& detail);
-    /// Frees the request's bytes and their memory quota.
+    /// Frees the request's bytes and their charge. The decoded request stays charged until the response is written.
     void release_request();
+    /// Charges `bytes` more for the handler's own buffers. Returns false if the step has to wait, because the caller is
+    /// above its share of memory or has used up its time in this turn.
+    bool acquire_buffer(uint64_t bytes);
+    /// Sets the charge for the handler's own buffers, in place of all earlier calls to acquire_buffer().
+    void set_buffer_bytes(uint64_t bytes);
+    /// Charges `bytes` for a response that the handler has computed but must not send yet.
+    void hold_response(uint64_t bytes) { usage_.set(Resource::download_bytes, bytes); }
+    /// Returns true if a long poll should end early, because another request needs the memory of this one.
+    bool holds_scarce_memory() const {
+        return usage_.held(Resource::upload_bytes) != 0 && usage_.is_contended(Resource::upload_bytes);
+    }
 
     // For the connection
 
-    /// Polls the steps until one has to wait or the request is finished.
+    /// Charges `bytes` for `request`, unless that has been done. Returns false if the request has to wait.
+    bool charge_request(uint64_t bytes);
+    /// Charges `bytes` for the decoded request and its response. Returns false if the request has to wait.
+    bool charge_decoded(uint64_t bytes);
+    /// Returns true if the caller's unread responses and reads are within its share. Otherwise, the request has to
+    /// wait.
+    bool has_memory_for_response() { return usage_.wait_for_share(Resource::download_bytes); }
+    /// Polls the steps until one has to wait, the caller's time is used up, or the request is finished.
     void run(Instant now);
     /// Returns the time at which run() must be called even if no event arrives, or kNever.
     Instant deadline() const { return deadline_; }
@@ -186,7 +208,6 @@ public:
     Client& client;
     const std::string& peer;
     const Origin origin;
-    Quotas::Usage usage;
     std::string_view api_name;
     RequestHeader header;
     std::string request;    // including its size and header
@@ -196,8 +217,9 @@ public:
     /// If set, the response must list the authorized operations for each topic or group, or for the cluster.
     bool wants_operations = false, wants_cluster_operations = false;
 
-    bool is_oldest = false;     // all earlier requests of the connection are finished
-    bool is_pipelined = false;  // the next Produce request may start
+    bool is_oldest = false;        // all earlier requests of the connection are finished
+    bool is_pipelined = false;     // the next Produce request may start
+    bool outlives_client = false;  // the request is executed even if the client has closed the connection
     bool is_finished = false, closes_connection = false;
     // The current step sets the following fields each time it is polled.
     bool is_long_poll = false;  // the step may wait for a long time, and has no effect if the client is gone
@@ -209,6 +231,8 @@ private:
     void continue_look_up(std::set<std::string> names, TopicListing listing,
                           std::function<void(const Result<TopicListing>&)> then);
 
+    Quotas::Usage usage_;
+    uint64_t request_charge_ = 0, decoded_charge_ = 0;  // the parts of the upload bytes that a handler cannot change
     Step step_;
     Instant deadline_ = kNever;
 };

@@ -130,16 +130,14 @@ private:
             return true;
         }
         const bool has_pending_records = !std::ranges::all_of(order_, [this](Item* item) { return read(*item); });
-        const bool is_contended = exchange_.backend.quotas.is_contended(Resource::download_bytes);
+        const bool is_contended = client_.usage.is_contended(Resource::download_bytes);
         // Records that exist are worth waiting for even after the deadline, because an empty response would be retried.
         if (has_pending_records && (bytes_ == 0 || (client_.has_download && now < deadline_))) {
             exchange_.is_long_poll = true;
             exchange_.wake_at(bytes_ == 0 ? kNever : deadline_);
             return false;
         }
-        const bool holds_scarce_memory =
-            (client_.has_download && is_contended) || (exchange_.usage.held(Resource::upload_bytes) != 0 &&
-                                                       exchange_.backend.quotas.is_contended(Resource::upload_bytes));
+        const bool holds_scarce_memory = (client_.has_download && is_contended) || exchange_.holds_scarce_memory();
         if (has_pending_records || bytes_ >= bytes_min_ || is_full_ || has_error_ || now >= deadline_ ||
             holds_scarce_memory) {
             respond();
@@ -172,7 +170,7 @@ private:
 
     void on_lookup(const Result<TopicListing>& listing) {
         look_up_at_ = exchange_.backend.clock.now() + kLookupInterval;
-        exchange_.usage.set(Resource::kafka_state_bytes, 0);  // the listing is not kept
+        exchange_.release_listings();
         for (Item& item : items_) {
             if (!std::exchange(item.is_in_lookup, false)) continue;
             const TopicListing::Partition* found =

@@ -64,6 +64,8 @@ public:
     /// Fills in everything except the name and the error.
     void describe(DescribeGroupsResponse::Item& out) const;
 
+    std::unique_ptr<Quotas::Usage> slot;  // charges the group to the caller that created it
+
 private:
     enum class Phase : uint8_t { empty, joining, syncing, stable };
     struct Member {

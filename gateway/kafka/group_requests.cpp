@@ -37,6 +37,16 @@ ErrorCode check_change(Exchange& exchange, const std::string& group) {
     return ErrorCode::not_coordinator;
 }
 
+/// Returns the size of what the response has copied from its group.
+uint64_t copied_bytes(const SyncGroupResponse& response) { return response.assignment.data.size(); }
+uint64_t copied_bytes(const JoinGroupResponse& response) {
+    uint64_t bytes = 0;
+    for (const JoinGroupResponse::Member& member : response.members)
+        bytes +=
+            sizeof member + member.id.size() + member.instance_id.value_or("").size() + member.metadata.data.size();
+    return bytes;
+}
+
 /// Responds once the group has decided `reply` and the cluster has stored what the reply promises. Responds with
 /// `failure` instead if this gateway stops being the coordinator. The session of `sender` does not expire meanwhile.
 template <class Response>
@@ -51,6 +61,8 @@ void respond_when_stored(Exchange& exchange, const MemberIdentity& sender, Reply
             if (Group* group = coordinator.find(sender.group)) group->heartbeat(sender, now);
             if ((*reply)->error != ErrorCode::none || coordinator.request_stored(sender.group))
                 exchange.respond(std::move(**reply));
+            else
+                exchange.hold_response(copied_bytes(**reply));
         }
         return exchange.is_finished;
     });
@@ -59,10 +71,7 @@ void respond_when_stored(Exchange& exchange, const MemberIdentity& sender, Reply
 /// Returns the quota for keeping the contents of the request in a group, or nullptr if there is no memory.
 std::unique_ptr<Quotas::Usage> charge_request(Exchange& exchange) {
     auto memory = std::make_unique<Quotas::Usage>(exchange.backend.quotas, exchange.caller());
-    const uint64_t bytes = kGroupMemberBytes + exchange.request.size();
-    if (bytes < exchange.backend.quotas.limit(Resource::kafka_state_bytes) &&
-        memory->try_add(Resource::kafka_state_bytes, bytes))
-        return memory;
+    if (memory->try_add(Resource::kafka_state_bytes, kGroupMemberBytes + exchange.request.size())) return memory;
     exchange.log_rejection("kafka_memory", "consumer groups need more memory; raise memory_bytes_max in gateway.toml");
     return nullptr;
 }
@@ -165,8 +174,7 @@ void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request,
 /// Adds the members of the groups, and responds. Their subscriptions and assignments can take megabytes, so a request
 /// must not hold copies of them while it waits.
 void respond_with_members(Exchange& exchange, DescribeGroupsResponse response) {
-    exchange.await([&exchange, response = std::move(response)](Instant now) mutable {
-        if (exchange.wait_for_backlog(now)) return false;
+    exchange.await([&exchange, response = std::move(response)](Instant) mutable {
         for (DescribeGroupsResponse::Item& item : response.groups)
             if (const Group* group = exchange.services.coordinator.find(item.name);
                 group && item.error == ErrorCode::none)
@@ -276,13 +284,15 @@ void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
         return exchange.respond(failure(ErrorCode::invalid_session_timeout));
     if (request.protocols.size() > kGroupProtocolsMax)
         return exchange.respond(failure(ErrorCode::inconsistent_group_protocol));
-    Group* group = coordinator.find_or_create(name, request.member_id.empty());
-    if (group == nullptr)
+    auto memory = charge_request(exchange);
+    if (!memory) return exchange.respond(failure(ErrorCode::coordinator_not_available));
+    Group* group = coordinator.find_or_create(name, request.member_id.empty(), *memory);
+    if (group == nullptr) {
         exchange.log_rejection(
             "kafka_group_limit",
             "cannot join the group: the limit of 1,000 groups or of 10,000 members in total was reached");
-    auto memory = group != nullptr ? charge_request(exchange) : nullptr;
-    if (!memory) return exchange.respond(failure(ErrorCode::coordinator_not_available));
+        return exchange.respond(failure(ErrorCode::coordinator_not_available));
+    }
     // The client sends the member ID back, so encoding must not change it.
     const std::string client_id = to_kafka_string(exchange.header.client_id, kClientIdBytesMax);
     Group::Joiner joiner{fmt::format("{}-{:016x}", client_id, exchange.services.random.next()),
@@ -318,18 +328,24 @@ void handle_heartbeat(Exchange& exchange, HeartbeatRequest request) {
     exchange.respond(HeartbeatResponse{error});
 }
 
+// Removing a member takes time in proportion to the size of its group, so a long list takes several turns.
 void handle_leave_group(Exchange& exchange, LeaveGroupRequest request) {
-    if (const ErrorCode error = check_change(exchange, request.group); error != ErrorCode::none)
-        return exchange.respond(LeaveGroupResponse{error});
-    Group* group = exchange.services.coordinator.find(request.group);
-    const auto leave = [&](const std::string& id, const std::optional<std::string>& instance_id) {
-        return group != nullptr ? group->leave(id, instance_id, exchange.backend.clock.now())
-                                : ErrorCode::unknown_member_id;
-    };
-    LeaveGroupResponse response{exchange.header.version < 3 ? leave(request.member_id, {}) : ErrorCode::none};
-    for (const auto& [id, instance_id] : request.members)
-        response.members.push_back({id, instance_id, leave(id, instance_id)});
-    exchange.respond(std::move(response));
+    exchange.await([&exchange, request = std::move(request), response = LeaveGroupResponse()](Instant now) mutable {
+        response.error = check_change(exchange, request.group);
+        Group* group = exchange.services.coordinator.find(request.group);
+        const auto leave = [&](const std::string& id, const std::optional<std::string>& instance_id) {
+            return group != nullptr ? group->leave(id, instance_id, now) : ErrorCode::unknown_member_id;
+        };
+        while (response.error == ErrorCode::none && response.members.size() < request.members.size()) {
+            if (!exchange.has_time()) return false;
+            const auto& [id, instance_id] = request.members[response.members.size()];
+            response.members.push_back({id, instance_id, leave(id, instance_id)});
+        }
+        if (response.error == ErrorCode::none && exchange.header.version < 3)
+            response.error = leave(request.member_id, {});
+        exchange.respond(std::move(response));
+        return true;
+    });
 }
 
 void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request) {

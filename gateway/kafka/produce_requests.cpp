@@ -56,8 +56,7 @@ public:
           client_(exchange.client),
           queue_(exchange.backend.append_queue),
           needs_response_(request.acks != 0),
-          response_{mirror_topics<ProduceResponse>(request.topics)},
-          request_bytes_(exchange.usage.held(Resource::upload_bytes)) {
+          response_{mirror_topics<ProduceResponse>(request.topics)} {
         for (size_t t = 0; t < request.topics.size(); ++t)
             for (size_t p = 0; p < request.topics[t].partitions.size(); ++p) {
                 Item& item = items_.emplace_back(Item{response_.topics[t].name, response_.topics[t].partitions[p],
@@ -149,11 +148,7 @@ private:
         for (; next_ < items_.size() && !exchange_.is_finished; ++next_)
             if (!items_[next_].has_failed() && !submit(items_[next_], now)) return false;
         if (exchange_.is_finished) return true;
-        if (!std::exchange(exchange_.is_pipelined, true)) {
-            exchange_.release_request();
-            request_bytes_ = 0;
-            update_usage();
-        }
+        if (!std::exchange(exchange_.is_pipelined, true)) exchange_.release_request();
         if (!in_flight_.empty()) return false;
         // The requests that the client has already sent would get OUT_OF_ORDER_SEQUENCE_NUMBER, which can be fatal.
         if (const auto blocking = std::ranges::find_if(items_, &Item::blocks_later_batches); blocking != items_.end())
@@ -215,13 +210,12 @@ private:
     }
 
     void update_usage() {
-        exchange_.usage.set(Resource::upload_bytes,
-                            request_bytes_ + in_flight_bytes_ + (decoded_ ? decoded_->batch.frame.size() : 0));
+        exchange_.set_buffer_bytes(in_flight_bytes_ + (decoded_ ? decoded_->batch.frame.size() : 0));
     }
 
     /// Returns true once the item has been submitted or has its result, and false if it has to wait.
     bool submit(Item& item, Instant now) {
-        if (!decoded_ && !decode(item, now)) return false;
+        if (!decoded_ && !decode(item)) return item.has_failed();
         if (decoded_->header.producer_id < 0) {
             if (client_.series->has_failed) {
                 if (!exchange_.is_oldest || !in_flight_.empty()) return false;  // earlier batches may be resubmitted
@@ -241,18 +235,16 @@ private:
     }
 
     /// Sets decoded_ and returns true. Returns false if the item has to wait, or after failing an invalid item.
-    bool decode(Item& item, Instant now) {
+    bool decode(Item& item) {
         const client::Limits& limits =
             queue_.limits() != nullptr ? *queue_.limits() : exchange_.backend.session.pool().limits();
         if (in_flight_bytes_ >= kRequestInFlightBytes ||
-            !exchange_.usage.acquire(Resource::upload_bytes, decoded_bytes_max(item.records, limits)))
+            !exchange_.acquire_buffer(decoded_bytes_max(item.records, limits)))
             return false;
         DecodedBatch decoded = decode_batch(item.records, limits);
         item.fail(std::move(decoded.failure));
         if (!item.has_failed()) decoded_ = std::move(decoded);
         update_usage();
-        // Invalid batches do not count as in flight, so ending the turn is what limits the time spent on them.
-        if (item.has_failed()) exchange_.wake_at(now);
         return !item.has_failed();
     }
 
@@ -403,7 +395,7 @@ private:
     std::deque<Item*> in_flight_;
     std::vector<Item*> refused_;  // to be submitted again; they still count in `in_flight_bytes_`
     Instant lookup_deadline_{};
-    uint64_t request_bytes_, in_flight_bytes_ = 0;
+    uint64_t in_flight_bytes_ = 0;
     // The following fields describe the item at `next_`.
     size_t next_ = 0;
     std::optional<DecodedBatch> decoded_;

@@ -121,13 +121,14 @@ public:
     std::shared_ptr<FakeSocket> accept(std::optional<Principal> principal, uint32_t listener) {
         EXPECT_TRUE(is_accepting);
         const io::StreamId id{++last_id_};
-        events_.push_back({io::StreamEvent::Kind::opened, id, {}, "127.0.0.1", std::move(principal), listener});
+        events_.push_back({io::StreamEvent::Kind::opened, id, {}, peer, std::move(principal), listener});
         return sockets_[id] = std::make_shared<FakeSocket>(FakeSocket{this});
     }
     void wake() { machine_.io().clock.wake_at(machine_.io().clock.now()); }
     uint64_t used(Resource resource) const { return process->quotas().used(resource); }
 
     std::string log;
+    std::string peer = "127.0.0.1";  // the address of later clients
     bool is_accepting = false;
     std::function<void()> after_turn;
 

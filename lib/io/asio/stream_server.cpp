@@ -125,8 +125,8 @@ StreamServer::~StreamServer() {
 Instant StreamServer::now() const { return loop_.world().clock.now(); }
 
 Result<std::string> StreamServer::bind(const std::string& address) {
-    auto bound =
-        bind(address, [this, index = listener_count_](int fd) { return std::make_shared<PlainStream>(*this, fd, index); });
+    auto bound = bind(
+        address, [this, index = listener_count_](int fd) { return std::make_shared<PlainStream>(*this, fd, index); });
     if (bound) ++listener_count_;
     return bound;
 }
@@ -510,7 +510,7 @@ void StreamServer::schedule_sweep() {
         const Instant at = now();
         for (const Ptr& conn : std::vector<Ptr>(connections_)) check_timeouts(conn, at);
         for (const auto& acceptor : acceptors_)
- if (acceptor->is_accepting) accept(acceptor);  // retry after running out of descriptors
+            if (acceptor->is_accepting) accept(acceptor);  // retry after running out of descriptors
         if (!connections_.empty()) schedule_sweep();
     });
 }

@@ -53,8 +53,8 @@ public:
     ~StreamServer() override;
 
     /// Adds an address for streams, which refuses connections until start_accepting(). StreamEvent::listener counts the
-    /// addresses from 0. Returns the address with the actual port, in case port 0 was requested. Fails with bad_input if
-    /// `address` is not HOST:PORT, with conflict if it is in use, and otherwise with io.
+    /// addresses from 0. Returns the address with the actual port, in case port 0 was requested. Fails with bad_input
+    /// if `address` is not HOST:PORT, with conflict if it is in use, and otherwise with io.
     Result<std::string> bind(const std::string& address);
     /// Uses TLS with these keys for new connections; client certificates are optional. Existing connections close
     /// immediately if they are no longer trusted, and otherwise when they are next idle, which a stream never is.

@@ -6,11 +6,13 @@ import contextlib
 import http.client
 import itertools
 import json
+import os
 import pathlib
 import re
 import resource
 import selectors
 import shutil
+import signal
 import signal
 import socket
 import ssl
@@ -136,6 +138,27 @@ class Settings(GatewayCase):
         self.cluster.run("tls", "client", "bob", "--rights", "read")
         self.tls.load_cert_chain(*(self.cluster.dir / "bob-tls" / name for name in ("client.pem", "client.key")))
         self.assertEqual(self.request("GET", "/v1/records/1"), (200, b"x"))
+
+
+@long_tier
+class PausedGateway(GatewayCase):
+    def test_changes_of_clients_that_have_gone_are_not_executed(self):
+        self.start()
+        self.assertEqual(self.request("POST", "/v1/records?topic=t&format=lines", "a\nb\nc\n")[0], 200)
+        self.assertLess(self.request("PUT", "/v1/cursors/c?lsn=3")[0], 300)
+        pid = int((self.node / "raftgate.pid").read_text().split()[0])
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            clients = [self.send(f"{line} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+                       for line in ["PUT /v1/cursors/c?lsn=1", "DELETE /v1/cursors/c", "DELETE /v1/topics/t",
+                                    "GET /v1/cursors/c"]]
+            for client in clients:
+                client.shutdown(socket.SHUT_WR)  # looks like a close, but lets the test see the outcome
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        self.assertEqual([client.recv(12)[9:] for client in clients], [b"424", b"424", b"424", b"200"])
+        self.assertEqual(json.loads(self.request("GET", "/v1/cursors/c")[1])["lsn"], 3)
+        self.assertEqual(self.request("GET", "/v1/topics/t")[0], 200)
 
 
 class Flood(contextlib.ExitStack):

@@ -1,15 +1,19 @@
 #!/usr/bin/env python3
-"""Sends handwritten requests to the Kafka port of a real gateway: decompression bombs, other protocols, and more bytes
-or connections than the gateway allows."""
+"""Sends handwritten requests to the Kafka port of a real gateway: decompression bombs, other protocols, more bytes or
+connections than the gateway allows, and requests whose client has gone."""
 
+import contextlib
 import http.client
+import os
 import pathlib
 import re
+import signal
 import socket
 import ssl
 import struct
 import sys
 import unittest
+import urllib.request
 import zlib
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
@@ -17,8 +21,9 @@ from cluster import TIMEOUT, main, until
 from kafka import KafkaCluster
 
 MIB = 1 << 20
-PRODUCE, SASL_HANDSHAKE, API_VERSIONS, SASL_AUTHENTICATE = 0, 17, 18, 36
-MESSAGE_TOO_LARGE = 10
+PRODUCE, FETCH, OFFSET_COMMIT, OFFSET_FETCH, JOIN_GROUP, HEARTBEAT, SYNC_GROUP = 0, 1, 8, 9, 11, 12, 14
+DESCRIBE_GROUPS, SASL_HANDSHAKE, API_VERSIONS, SASL_AUTHENTICATE = 15, 17, 18, 36
+MESSAGE_TOO_LARGE, COORDINATOR_NOT_AVAILABLE = 10, 15
 NONE, GZIP, SNAPPY, LZ4, ZSTD = range(5)
 RECORD = b"\x10\0\0\0\x01\x04ok\0"  # the value "ok" without a key or headers
 
@@ -41,11 +46,23 @@ def request(key, version, body=b""):
     return with_length(">i", struct.pack(">hhi", key, version, 1) + with_length(">h", b"test") + body)
 
 
-def produce_request(codec, records):
+def produce_request(codec, records, acks=-1, invalid_partitions=0):
     """Returns a Produce request for the topic t, with a batch that claims to have one record."""
     covered = struct.pack(">hiqqqhii", codec, 0, 0, 0, -1, -1, -1, 1) + records
     batch = bytes(8) + with_length(">i", struct.pack(">ibI", -1, 2, crc32c(covered)) + covered)
-    return request(PRODUCE, 7, struct.pack(">hhiih1sii", -1, -1, 30000, 1, 1, b"t", 1, 0) + with_length(">i", batch))
+    return request(PRODUCE, 7, struct.pack(">hhiih1sii", -1, acks, 30000, 1, 1, b"t", 1 + invalid_partitions, 0)
+                   + with_length(">i", batch) + struct.pack(">ii", -1, 0) * invalid_partitions)
+
+
+def join_request(group, metadata_bytes):
+    """Returns a JoinGroup request with a session of one hour."""
+    return request(JOIN_GROUP, 0, with_length(">h", group) + struct.pack(">ih", 3_600_000, 0)
+                   + with_length(">h", b"consumer") + struct.pack(">ih1s", 1, 1, b"p")
+                   + with_length(">i", bytes(metadata_bytes)))
+
+
+def commit_request(offset):
+    return request(OFFSET_COMMIT, 2, struct.pack(">h1sihqih1siiqh", 1, b"g", -1, 0, -1, 1, 1, b"t", 1, 0, offset, 0))
 
 
 def zstd_zeros(size):
@@ -75,9 +92,9 @@ def lz4_zeros(size):
 class GatewayCase(unittest.TestCase):
     tls = None
 
-    def connect(self):
+    def connect(self, source="127.0.0.1"):
         host, port = self.cluster.brokers()["n1"].split(":")
-        connection = socket.create_connection((host, int(port)), TIMEOUT)
+        connection = socket.create_connection((host, int(port)), TIMEOUT, (source, 0))
         return self.enterContext(self.tls.wrap_socket(connection, server_hostname=host) if self.tls else connection)
 
     def receive(self, connection):
@@ -97,6 +114,14 @@ class GatewayCase(unittest.TestCase):
     def call(self, connection, data):
         connection.sendall(data)
         return self.receive(connection)
+
+    def assert_peak_memory_below(self, limit):
+        process = pathlib.Path(f"/proc/{self.cluster.gateway_pid('n1')}")
+        if re.search(r"lib[at]san", (process / "maps").read_text()):
+            self.skipTest("NOT TESTED: the gateway's memory limit (a sanitizer multiplies memory use)")
+        peak = int(re.search(r"VmHWM:\s*(\d+)", (process / "status").read_text())[1]) << 10
+        print(f"peak memory: {peak // MIB} MiB")
+        self.assertLess(peak, limit)
 
     def assert_disconnects(self, connection, data, logged):
         self.assertIsNone(self.call(connection, data))
@@ -124,13 +149,7 @@ class WithoutTls(GatewayCase):
         connections[0].sendall(produce_request(NONE, RECORD))
         self.assertEqual(self.receive_produce_error(connections[0]), 0)
         self.assertEqual(self.cluster.records("n1"), [(1, "ok")])
-
-        process = pathlib.Path(f"/proc/{self.cluster.gateway_pid('n1')}")
-        if re.search(r"lib[at]san", (process / "maps").read_text()):
-            self.skipTest("NOT TESTED: the gateway's memory limit (a sanitizer multiplies memory use)")
-        peak = int(re.search(r"VmHWM:\s*(\d+)", (process / "status").read_text())[1]) << 10
-        print(f"peak memory: {peak // MIB} MiB")
-        self.assertLess(peak, 96 * MIB)
+        self.assert_peak_memory_below(96 * MIB)
 
     def test_other_protocols_are_explained_in_the_log(self):
         address = self.cluster.url().removeprefix("http://")
@@ -143,6 +162,95 @@ class WithoutTls(GatewayCase):
     def test_an_oversized_request_is_rejected_before_it_is_sent(self):
         self.assert_disconnects(self.connect(), struct.pack(">i", 16 * MIB + 1) + request(PRODUCE, 7)[4:],
                                 "but the limit is 16777216")
+
+
+@contextlib.contextmanager
+def paused(pid):
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+class TwoCallers(GatewayCase):
+    """The attacker connects from another address, which makes it another caller."""
+
+    def setUp(self):
+        self.cluster = self.enterContext(KafkaCluster(1))
+        self.cluster.run("append", "--topic", "t", stdin="x" * 500_000 + "\n")
+        self.victim = self.connect()
+        self.member = self.join(self.victim, b"victim", 10)
+
+    def attacker(self):
+        return self.connect("127.0.0.2")
+
+    def join(self, connection, group, metadata_bytes):
+        """Makes the connection the only member of a stable group, and returns the body of its heartbeats."""
+        joined = self.call(connection, join_request(group, metadata_bytes))
+        error, generation, size = struct.unpack_from(">hi3xh", joined)  # the leader is the member itself
+        self.assertEqual(error, 0)
+        member = with_length(">h", group) + struct.pack(">i", generation) + joined[9:11 + size]
+        self.assertEqual(self.call(connection, request(SYNC_GROUP, 0, member + bytes(4)))[:2], bytes(2))
+        return member
+
+    def assert_victim_is_served(self):
+        self.assertEqual(self.call(self.victim, request(HEARTBEAT, 0, self.member)), bytes(2))
+        fetch = struct.pack(">iiiibih1siiqi", -1, 0, 1, MIB, 0, 1, 1, b"t", 1, 0, 0, MIB)
+        self.assertGreater(len(self.call(self.victim, request(FETCH, 4, fetch))), 500_000)
+        self.assertEqual(self.call(self.victim, produce_request(NONE, RECORD))[15:17], bytes(2))
+
+    def buffered_bytes(self):
+        with urllib.request.urlopen(self.cluster.url() + "/metrics", timeout=TIMEOUT) as response:
+            return sum(map(float, re.findall(r"^raftgate_buffered_bytes\S+ (.*)", response.read().decode(), re.M)))
+
+    def assert_memory_is_released(self, connections):
+        for connection in connections:
+            connection.close()
+        until(lambda: self.buffered_bytes() == 0, "the gateway releases the attacker's memory")
+        self.assert_peak_memory_below(128 * MIB)
+
+    def test_a_large_join_is_refused(self):
+        for size in range(12 * MIB, 10 * MIB, -MIB // 2):
+            self.assertEqual(self.call(self.attacker(), join_request(b"large", size))[1], COORDINATOR_NOT_AVAILABLE)
+        self.join(self.victim, b"another", 10)
+        self.assert_victim_is_served()
+
+    def test_unread_responses_delay_only_their_caller(self):
+        self.join(self.attacker(), b"large", 8 * MIB)
+        connections = [self.attacker() for _ in range(60)]
+        for connection in connections:
+            connection.sendall(request(DESCRIBE_GROUPS, 0, struct.pack(">ih5s", 1, 5, b"large")) * 10)
+        until(lambda: self.buffered_bytes() > 16 * MIB, "unread responses")
+        self.assert_victim_is_served()
+        self.assertNotIn("not_reading", self.cluster.gateway_log("n1"))  # the victim did not wait for a timeout
+        self.assert_memory_is_released(connections)
+
+    def test_pipelined_requests_stay_within_the_memory_limit(self):
+        self.assert_victim_is_served()
+        connections = [self.attacker() for _ in range(6)]
+        data = produce_request(NONE, RECORD, invalid_partitions=32_000) * 64
+        with paused(self.cluster.pid("n1")):
+            for connection in connections:
+                connection.settimeout(0.15)  # a longer pause would end the gateway's lease
+                with contextlib.suppress(TimeoutError):  # the gateway has stopped reading
+                    connection.sendall(data)
+            self.assertEqual(self.call(self.victim, request(HEARTBEAT, 0, self.member)), bytes(2))
+        self.assert_victim_is_served()
+        self.assert_memory_is_released(connections)
+
+    def test_a_paused_gateway_drops_the_requests_of_a_client_that_has_gone(self):
+        client = self.attacker()
+        self.assertEqual(self.call(client, commit_request(100))[-2:], bytes(2))
+        with paused(self.cluster.gateway_pid("n1")):
+            client.sendall(commit_request(3) * 400 + produce_request(NONE, RECORD.replace(b"ok", b"no"))
+                           + produce_request(NONE, RECORD, acks=0))
+            client.close()
+        until(lambda: len(self.cluster.records("n1")) > 1, "the record with acks=0")
+        self.assertEqual(self.cluster.records("n1")[1:], [(2, "ok")])
+        query = request(OFFSET_FETCH, 1, struct.pack(">h1sih1sii", 1, b"g", 1, 1, b"t", 1, 0))
+        committed = self.call(self.victim, query)
+        self.assertEqual(struct.unpack_from(">q", committed, 15)[0], 100)
 
 
 class WithTls(GatewayCase):

@@ -36,8 +36,7 @@ TEST(GatewayMemory, TheBudgetFitsEveryPermittedLimit) {
             const MemoryBudget budget(settings);
             const uint64_t sum = settings.connections_max * conf::kGatewayConnectionBytes + budget.fixed_bytes +
                                  budget.upload_bytes + budget.overdraft_bytes + budget.download_bytes +
-                                 budget.unread_response_bytes + budget.append_bytes + budget.broadcast_bytes +
-                                 budget.topic_cache_bytes;
+                                 budget.append_bytes + budget.broadcast_bytes + budget.topic_cache_bytes;
             EXPECT_LE(sum, (mib << 20) / 16 * 15) << text;
         }
     }
@@ -62,9 +61,58 @@ TEST(GatewayQuotas, NoCallerGetsAllOfAResource) {
         const uint64_t unit = resource < Resource::upload_bytes ? 1 : 100'000;
         Quotas::Usage greedy(quotas, "greedy"), other(quotas, "other");
         while (greedy.try_add(resource, unit)) continue;
-        EXPECT_TRUE(other.try_add(resource, 50 * unit));
+        EXPECT_TRUE(other.try_add(resource, 40 * unit));
     }
     EXPECT_EQ(quotas.used(Resource::download_bytes), 0u);
+}
+
+TEST(GatewayQuotas, NoSingleStepOrExcessTakesTheShareOfOthers) {
+    Quotas quotas({.has_kafka_listener = true});
+    Quotas::Usage greedy(quotas, "greedy"), other(quotas, "other");
+    EXPECT_FALSE(greedy.try_add(Resource::kafka_state_bytes, quotas.limit(Resource::kafka_state_bytes) - 1));
+    for (const Resource resource : {Resource::upload_bytes, Resource::download_bytes}) {
+        EXPECT_TRUE(greedy.acquire(resource, 2 * quotas.limit(resource), false))
+            << "a large step must not wait forever";
+        EXPECT_FALSE(Quotas::Usage(quotas, "second").acquire(resource, quotas.limit(resource), false));
+        EXPECT_FALSE(greedy.acquire(resource, 1, false));
+        EXPECT_TRUE(other.acquire(resource, 2u << 20, false));
+        EXPECT_FALSE(other.is_contended(resource) || other.is_over_limit(resource));
+    }
+}
+
+// The dashboard is a large response that needs no credentials.
+TEST_F(GatewayLimits, UnreadResponsesAreChargedToTheirCaller) {
+    post("/v1/records", large_record(1));
+    std::vector<io::HttpId> unread;
+    for (int i = 0; i < 1000; ++i) response(unread.emplace_back(get_as("greedy", "/"))).window = 0;
+    run_until([] { return false; }, seconds(1));
+    uint64_t held = 0;
+    for (const io::HttpId id : unread) held += response(id).aborted ? 0 : http.queued_bytes(id);
+    const Quotas& quotas = gateway->quotas();
+    EXPECT_EQ(held, quotas.used(Resource::download_bytes));
+    EXPECT_LE(held, quotas.limit(Resource::download_bytes) + response(unread.front()).body.size());
+    EXPECT_TRUE(response(unread.back()).aborted);
+    const io::HttpId other = get_as("other", "/v1/records/1");
+    EXPECT_TRUE(run_until([&] { return response(other).ended; }, milliseconds(100)));
+    EXPECT_FALSE(response(unread.front()).aborted);
+    EXPECT_TRUE(run_until([&] { return response(unread.front()).aborted; }, seconds(6)));
+    for (const io::HttpId id : unread) response(id).window = UINT64_MAX;
+    EXPECT_TRUE(run_until([&] { return quotas.used(Resource::download_bytes) == 0; }, seconds(1)));
+}
+
+TEST_F(GatewayLimits, ABatchDoesNotWaitForTheBacklogOfAnotherCaller) {
+    post("/v1/records", "connects");
+    cluster.member(1).holds_responses = true;
+    http.peer = "greedy";
+    for (int i = 0; i < 100; ++i) http.send_request("POST", "/v1/records", std::string(100'000, 'x'));
+    http.peer = "other";
+    const io::HttpId other = http.send_request("POST", "/v1/records", std::string(100'000, 'y'));
+    run_until([] { return false; }, milliseconds(10));
+    const size_t sent = cluster.log().records().size();
+    ASSERT_LT(sent, 90u);
+    cluster.member(1).holds_responses = false;
+    cluster.release(1);
+    EXPECT_LE(std::stoul(wait_for_response(other).value("first_lsn")), sent + 3);
 }
 
 TEST_F(GatewayLimits, ACallerOverItsQuotaIsRejectedAndOthersAreServed) {
