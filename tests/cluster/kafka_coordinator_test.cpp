@@ -57,14 +57,17 @@ TEST_F(SimCoordinator, IdleGatewaysWriteNothingAndAnElectionChangesNothing) {
     EXPECT_EQ(registration(1).table().version(), version);
 }
 
-TEST_F(SimCoordinator, LeaseOutlastsAnInterruptionOfMostOfItsPeriod) {
-    for (int round = 0; round < 10; ++round) {
-        run_for(milliseconds(3100));  // varies the phase of the heartbeats
-        for (uint32_t member : {1u, 2u, 3u}) block_responses(member, 0, true);
-        run_for(milliseconds(2300));
-        network.heal_all();
+TEST_F(SimCoordinator, LeaseOutlastsTheElectionAfterALeaderHangs) {
+    const uint64_t version = registration(0).table().version();
+    for (int round = 0; round < 50; ++round) {
+        run_for(milliseconds(3130));  // varies the phase of the heartbeats
+        const uint32_t hung = leader();
+        cluster.set_paused(hung, true);
+        run_for(seconds(6));
+        cluster.set_paused(hung, false);
     }
     EXPECT_FALSE(client.is_closed()) << gateways[0]->log;
+    EXPECT_EQ(registration(0).table().version(), version);
 }
 
 TEST_F(SimCoordinator, GroupsResumeAfterAnOutageOfAllMembers) {
