@@ -55,6 +55,7 @@ struct GatewayService::Lease {
     std::optional<Waiter> waiter = {};
     bool is_responding = false;  // the gateway cannot send a heartbeat, because the leader's read is in progress
     Index proposed{};
+    uint64_t tokens_version = 0;  // that the gateway has reported
 };
 
 GatewayService::GatewayService(Context& context, Replica& replica, const State& state, const Peers& peers,
@@ -93,6 +94,9 @@ bool GatewayService::update_term() {
     if (std::exchange(term_, term) == term) return is_ready;
     for (const auto& [id, lease] : std::exchange(leases_, {}))
         refuse_waiter(*lease, error(Errc::unavailable, "a leader change is in progress"));
+    for (const auto& [version, waiter] : std::exchange(token_waiters_, {}))
+        send_error(clients_, waiter, error(Errc::unknown, "the leader changed before all gateways had the tokens"));
+    tokens_proposed_ = {};
     for (const GatewayInfo& row : contents().table().gateways())
         if (is_ready && row.state() == GatewayInfo::LIVE)
             leases_[row.id()] = std::make_unique<Lease>(Lease{row, context_.now + lease_period()});
@@ -176,7 +180,8 @@ void GatewayService::handle_heartbeat(const Requester& from, const pb::Request& 
               .conn = from.conn,
               .alarms = {params.gateway().alarms().begin(), params.gateway().alarms().end()},
               .waiter = Waiter{from, params.table_version(), params.tokens_version(), context_.now, wait},
-              .proposed = lease ? lease->proposed : Index{}});
+              .proposed = lease ? lease->proposed : Index{},
+              .tokens_version = params.tokens_version()});
     deadline_ = context_.now;
 }
 
@@ -186,6 +191,7 @@ void GatewayService::refuse_waiter(Lease& lease, const Error& cause) {
 }
 
 void GatewayService::on_client_closed(const ClientConn& conn) {
+    std::erase_if(token_waiters_, [&](const auto& entry) { return entry.second.conn == conn.id; });
     for (const auto& [id, lease] : leases_) {
         if (lease->conn != conn.id) continue;
         *lease = {.row = std::move(lease->row),
@@ -223,6 +229,7 @@ void GatewayService::begin_turn() {
     if (!replica_.core().accepts_proposals()) return;
     std::erase_if(leases_, [this](const auto& entry) { return !advance(*entry.second); });
     if (leases_.empty()) deadline_ = kNever;
+    confirm_token_changes();
 }
 
 /// Takes the next step for one gateway. Returns false if the lease is no longer needed.
@@ -324,16 +331,33 @@ void GatewayService::handle_change_tokens(const Requester& from, const pb::Reque
     if (!check_ready(from)) return;
     if (const Result<void> valid = check_tokens(request.change_tokens()); !valid)
         return send_error(clients_, from, valid.error());
+    if (tokens_proposed_ > state_.applied())
+        return send_error(clients_, from, error(Errc::unavailable, "another change of the tokens is in progress"),
+                          context_.dir.identity.id);
     if (!pending_.check_precondition(from, request, "tokens")) return;
-    pending_.propose(from, make_command(request), [this](const Requester& to, const ApplyResult&) {
+    const auto entry = pending_.propose(from, make_command(request), [this](const Requester& to, const ApplyResult&) {
         if (Index{contents().tokens().version()} != state_.applied())
             return send_error(clients_, to,
                               error(Errc::conflict, fmt::format("a cluster can have {} tokens", proto::kTokensMax),
-                                    "raftctl token revoke NAME"));
-        pb::Response response;
-        response.mutable_tokens()->set_version(contents().tokens().version());
-        send_response(clients_, to, response);
+                                    "raftctl token revoke USER"));
+        if (!update_term()) return send_error(clients_, to, error(Errc::unknown, "the leader changed"));
+        token_waiters_.emplace(contents().tokens().version(), to);
     });
+    if (entry) tokens_proposed_ = Index{entry->index};
+}
+
+/// Responds to the changes that every live gateway has received. A gateway can therefore reject an unknown token
+/// without asking the leader, and unauthenticated callers cause no work for the members.
+void GatewayService::confirm_token_changes() {
+    uint64_t delivered = UINT64_MAX;
+    for (const auto& [id, lease] : leases_)
+        if (lease->row.state() == GatewayInfo::LIVE) delivered = std::min(delivered, lease->tokens_version);
+    while (!token_waiters_.empty() && token_waiters_.begin()->first <= delivered) {
+        const auto waiter = token_waiters_.extract(token_waiters_.begin());
+        pb::Response response;
+        response.mutable_tokens()->set_version(waiter.key());
+        send_response(clients_, waiter.mapped(), response);
+    }
 }
 
 void GatewayService::add_gateways(pb::Status& status) const {

@@ -34,7 +34,9 @@ public:
     void handle_store_groups(const Requester& from, const pb::Request& request);
     /// Responds with the names, permissions and hashes of all tokens.
     void handle_list_tokens(const Requester& from, const pb::Request& request);
-    /// Adds, replaces and revokes tokens.
+    /// Adds, replaces and revokes tokens, and responds once every live gateway has the change. A precondition is not
+    /// issued while a change is in flight, so a list that a client requests afterward is current as long as the
+    /// precondition is valid.
     void handle_change_tokens(const Requester& from, const pb::Request& request);
     /// Adds the table of gateways to `status` if the feature level allows gateways to register.
     void add_gateways(pb::Status& status) const;
@@ -62,6 +64,7 @@ private:
     void propose_row(Lease& lease);
     void respond(uint64_t id, const Waiter& waiter);
     void refuse_waiter(Lease& lease, const Error& cause);
+    void confirm_token_changes();
 
     Replica& replica_;
     const State& state_;
@@ -70,6 +73,8 @@ private:
     PendingRequests& pending_;
     Term term_{};  // the term in which this member leads and has applied all earlier entries, or 0
     std::map<uint64_t, std::unique_ptr<Lease>> leases_;  // by gateway ID; empty if `term_` is 0
+    Index tokens_proposed_{};                            // the latest token command of `term_`
+    std::map<uint64_t, Requester> token_waiters_;  // by the version of the tokens that every live gateway must have
     Instant checked_at_{}, deadline_ = kNever;
 };
 
