@@ -78,15 +78,16 @@ GatewaySettings parse_gateway_settings(const std::string& text, const std::strin
     if (root) {
         check_format(*root, report);
         report.add_unknown_keys(*root, "",
-                                {"format", "hosts", "origins", "certificate", "key", "memory_bytes_max",
-                                 "connections_max", "caller_connections_max", "caller_streams_max",
+                                {"format", "hosts", "origins", "certificate", "key", "signing_secret_file",
+                                 "memory_bytes_max", "connections_max", "caller_connections_max", "caller_streams_max",
                                  "caller_buffer_bytes_max", "body_timeout", "kafka_partitions"});
         TableReader reader(*root, "", report);
         settings.hosts = read_list(*root, reader, "hosts", is_host_name, "log.example.org");
         settings.origins = read_list(*root, reader, "origins", is_origin, "https://app.example.org");
         settings.certificate = reader.read_string("certificate", root->contains("key"));
         settings.key = reader.read_string("key", root->contains("certificate"));
-        for (std::string* file : {&settings.certificate, &settings.key})
+        settings.signing_secret_file = reader.read_string("signing_secret_file", false);
+        for (std::string* file : {&settings.certificate, &settings.key, &settings.signing_secret_file})
             if (!file->empty()) *file = resolve_relative_to_file(path, *file);
         settings.kafka_partitions = reader.read_number("kafka_partitions", 1, kTopicsPerCommandMax, 1);
         read_limits(*root, reader, settings);
@@ -109,6 +110,17 @@ std::string find_signing_secret(std::string_view key_file) {
     if (label == key_file.npos) return {};
     key_file.remove_prefix(label + kSigningSecretLabel.size());
     return std::string(key_file.substr(0, key_file.find_first_of("\r\n")));
+}
+
+Result<std::string> read_signing_secret(const std::string& path) {
+    constexpr size_t kSecretBytesMin = 32;
+    TRY(text, read_text_file(path));
+    std::string secret = find_signing_secret(text);
+    // The first line of a PEM file is public.
+    if (secret.empty() && !text.starts_with("-----")) secret = text.substr(0, text.find_first_of("\r\n"));
+    if (secret.size() >= kSecretBytesMin) return secret;
+    return error(Errc::bad_input, fmt::format("{} has no signing secret of at least {} bytes", path, kSecretBytesMin),
+                 "create one with openssl rand -hex 32, and give the same file to all gateways");
 }
 
 }  // namespace raftd::conf

@@ -18,6 +18,7 @@ struct GatewaySettings {
     std::vector<std::string> hosts = {};     // accepted in the Host header, and as the host of a CORS origin
     std::vector<std::string> origins = {};   // further CORS origins, such as "https://app.example.org"
     std::string certificate = {}, key = {};  // PEM files to present instead of gate.pem; both or neither
+    std::string signing_secret_file = {};    // has the secret that is used instead of the one in gate.key
     uint64_t memory_bytes_max = 256u << 20;
     uint64_t connections_max = 1536;
     uint64_t caller_connections_max = 1152;  // connections with a request in progress
@@ -41,5 +42,8 @@ Result<GatewaySettings> load_gateway_settings(const std::string& path);
 std::string make_signing_secret_line(const std::string& ca_key);
 /// Returns the secret in the contents of a gate.key, or an empty string if there is none.
 std::string find_signing_secret(std::string_view key_file);
+/// Returns the secret in the file that `signing_secret_file` names: its line as in gate.key if it has one, and
+/// otherwise its first line. Fails if the file cannot be read or the secret is too short.
+Result<std::string> read_signing_secret(const std::string& path);
 
 }  // namespace raftd::conf

@@ -1,6 +1,5 @@
 #include "conf/tokens.h"
 
-#include <openssl/crypto.h>
 #include <openssl/evp.h>
 
 #include <algorithm>
@@ -14,7 +13,7 @@ namespace {
 
 constexpr size_t kHashDigits = 64;
 constexpr std::string_view kTokensFileHeader =
-    "# Access tokens for the gateways. This file is written by raftctl tls token.\n";
+    "# Access tokens for the gateways. This file is written by raftctl token.\n";
 
 bool is_hash(std::string_view text) {
     return text.size() == kHashDigits && text.find_first_not_of("0123456789abcdef") == std::string_view::npos;
@@ -68,14 +67,6 @@ std::string hash_token(std::string_view token) {
     std::string text;
     for (unsigned char byte : hash) text += {"0123456789abcdef"[byte >> 4], "0123456789abcdef"[byte & 15]};
     return text;
-}
-
-const Token* find_token(const Tokens& tokens, std::string_view token) {
-    const std::string hash = hash_token(token);
-    const Token* found = nullptr;
-    for (const Token& entry : tokens)
-        if (CRYPTO_memcmp(entry.hash.data(), hash.data(), kHashDigits) == 0) found = &entry;
-    return found;
 }
 
 }  // namespace raftd::conf

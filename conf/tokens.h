@@ -1,6 +1,6 @@
-// The `tokens` file, which lets gateway clients authenticate without a certificate. Each line has a name,
-// permissions and the SHA-256 hash of a token. The token itself is never stored. raftctl writes the file and
-// raftgate reads it. These functions perform no I/O.
+// Tokens, which let gateway clients authenticate without a certificate, and the `tokens` file, which holds them until
+// the cluster has applied its first token command. Each line has a name, permissions and the SHA-256 hash of a token.
+// The token itself is never stored. These functions perform no I/O.
 #pragma once
 
 #include <string>
@@ -28,8 +28,5 @@ std::string render_tokens(const Tokens& tokens);
 
 /// Returns the SHA-256 hash of `token` in lowercase hex.
 std::string hash_token(std::string_view token);
-/// Returns the entry of `tokens` that matches the secret `token`, or nullptr if there is none. Compares the
-/// hashes in constant time.
-const Token* find_token(const Tokens& tokens, std::string_view token);
 
 }  // namespace raftd::conf

@@ -5,6 +5,7 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         api/responses.cpp
         api/routes.cpp
         backend/append_queue.cpp
+        backend/auth_config.cpp
         backend/cluster_poller.cpp
         backend/gateway_monitor.cpp
         backend/history.cpp

@@ -106,14 +106,15 @@ public:
           files_(io::asio::gateway_tls_files(tls_dir)),
           tokens_file_(std::move(tokens_file)),
           reissue_command_(std::move(reissue_command)),
+          secret_file_(gateway.settings().signing_secret_file),
           certificate_watcher_(tls_dir.empty()
                                    ? std::vector<std::string>()
                                    : std::vector{files_.certificate, files_.key, files_.members_ca, files_.clients_ca}),
           tokens_watcher_({tokens_file_}),
+          secret_watcher_({secret_file_}),
           requires_auth_(!tls_dir.empty()) {
-        if (!requires_auth_) return;
-        reload_tokens();
-        gateway_.set_signing_secret(load_signing_secret(files_.key, reissue_command_, log_));
+        reload_secret();
+        if (requires_auth_) reload_tokens();
     }
     void handle(io::Event& event) override { gateway_.handle(event); }
     void end_turn(Instant now) override {
@@ -128,6 +129,7 @@ public:
             const bool has_changed = certificate_watcher_.poll_changed();
             if (has_changed) failures_ = 0;
             if (has_changed || failures_ > 0) reload_certificate();
+            if (secret_watcher_.poll_changed()) reload_secret();
             if (tokens_unreadable_) reload_tokens();
         }
         if (requires_auth_ && tokens_watcher_.poll_changed()) {
@@ -148,10 +150,21 @@ private:
         }
         failures_ = 0;
         gateway_.set_principal((*keys)->principal());
-        gateway_.set_signing_secret(load_signing_secret(files_.key, reissue_command_, log_));
+        reload_secret();
         http_.set_tls_keys(*keys);
         loop_.set_tls_keys(std::move(*keys));
         LogLine(log_, LogLevel::info, "reloaded")("taken", "certificate");
+    }
+
+    /// Keeps the previous secret if the file that gateway.toml names is invalid.
+    void reload_secret() {
+        if (secret_file_.empty()) {
+            if (requires_auth_) gateway_.set_signing_secret(load_signing_secret(files_.key, reissue_command_, log_));
+        } else if (auto secret = conf::read_signing_secret(secret_file_)) {
+            gateway_.set_signing_secret(std::move(*secret));
+        } else {
+            LogLine(log_, LogLevel::error, "reload_failed")("why", secret.error().message)("hint", secret.error().hint);
+        }
     }
 
     void reload_tokens() {
@@ -163,7 +176,7 @@ private:
         if (!std::exchange(tokens_unreadable_, !tokens) && !tokens)
             LogLine(log_, LogLevel::error, "reload_failed")("why",
                                                             (text ? tokens_file_ + ": " : "") + tokens.error().message)(
-                "hint", "new requests with a token are rejected until the file is fixed");
+                "hint", "unless the tokens are replicated, new requests with a token fail until the file is fixed");
         gateway_.set_tokens(std::move(tokens));
     }
 
@@ -172,8 +185,8 @@ private:
     Gateway& gateway_;
     io::asio::LogFile& log_;
     const io::asio::TlsFiles files_;
-    const std::string tokens_file_, reissue_command_;
-    FileWatcher certificate_watcher_, tokens_watcher_;
+    const std::string tokens_file_, reissue_command_, secret_file_;
+    FileWatcher certificate_watcher_, tokens_watcher_, secret_watcher_;
     const bool requires_auth_;        // callers must authenticate
     uint32_t failures_ = 0;           // consecutive failures to load the certificate
     bool tokens_unreadable_ = false;  // the last attempt to load the tokens failed

@@ -8,6 +8,8 @@ namespace raftd::gateway {
 namespace {
 
 constexpr Duration kStopTimeout = seconds(5), kParkTimeMax = seconds(1);
+/// A request waits this long for the leader to confirm the tokens, which covers a start of the gateway and an election.
+constexpr Duration kTokenWaitMax = seconds(3);
 /// Handlers run several times per turn, because new outcomes can arrive while others are delivered. Any
 /// remaining work waits for the next turn.
 constexpr int kRoundsMax = 4;
@@ -82,6 +84,7 @@ client::ClientOptions append_options(const GatewayOptions& options) {
 
 Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const GatewayOptions& options)
     : clock_(clock),
+      log_(options.log),
       settings_(options.settings),
       quotas_(settings_),
       rejections_(options.log),
@@ -132,26 +135,24 @@ void Gateway::stop() {
     registration_.leave(clock_.now());
     on_registration_changed(clock_.now());
     if (kafka_) kafka_->stop();
+    retry_unverified();
+    end_streams([](const RequestHandler&) { return true; }, "the gateway is stopping");
+}
+
+/// Ends the unbounded streams that `should_end` selects, in a way that makes their clients reconnect.
+void Gateway::end_streams(bool (*should_end)(const RequestHandler&), const std::string& why) {
     handlers_.merge(parked_);
-    std::erase_if(handlers_, [this](const auto& entry) {
-        if (!entry.second->is_unbounded_stream()) return false;
+    std::erase_if(handlers_, [&](const auto& entry) {
+        if (!entry.second->is_unbounded_stream() || !should_end(*entry.second)) return false;
         if (http_.has_begun(entry.first))
             http_.abort_response(entry.first);  // a normal end would mean that the result is complete
         else
-            send_error(http_, entry.first, to_http_error(error(Errc::unavailable, "the gateway is stopping")));
+            send_error(http_, entry.first, to_http_error(error(Errc::unavailable, why)));
         return true;
     });
 }
 
 void Gateway::on_registration_changed(Instant now) {
-    const pb::TokenTable& table = registration_.tokens();
-    if (auth_ && std::exchange(tokens_version_, table.version()) != table.version()) {
-        conf::Tokens tokens;
-        for (const pb::TokenInfo& token : table.tokens())
-            tokens.push_back(
-                {token.name(), parse_permissions(token.permissions()).value_or(Permissions{}), token.hash()});
-        apply_tokens(std::move(tokens));
-    }
     const Result<void> updated = kafka_ ? kafka_->update_registration(now) : Result<void>();
     if (updated) return;
     failure_ = updated.error();
@@ -159,26 +160,46 @@ void Gateway::on_registration_changed(Instant now) {
 }
 
 void Gateway::set_tokens(Result<conf::Tokens> tokens) {
-    if (tokens_version_ == 0) apply_tokens(std::move(tokens));
+    auth_->tokens.set_file(std::move(tokens));
+    on_tokens_changed();
 }
 
-void Gateway::apply_tokens(Result<conf::Tokens> tokens) {
-    auth_->tokens = std::move(tokens);
-    if (!auth_->tokens) return;
-    const conf::Tokens& valid_tokens = *auth_->tokens;
-    if (kafka_) kafka_->close_revoked(valid_tokens);
+/// Must run in the turn in which the registration receives a table, because its next heartbeat tells the leader that
+/// the table is in effect.
+void Gateway::update_tokens(Instant now) {
+    TokenVerifier& tokens = auth_->tokens;
+    const bool was_current = tokens.is_current();
+    if (tokens.set_table(registration_.tokens())) on_tokens_changed();
+    if (tokens.set_freshness(registration_.token_freshness(now)) || now >= retry_unverified_at_) retry_unverified();
+    // A follower may still deliver new records, while no revocation can reach this gateway.
+    if (was_current && !tokens.is_current())
+        end_streams([](const RequestHandler& handler) { return handler.needs_current_token; },
+                    "the gateway cannot reach the cluster's leader");
+}
+
+void Gateway::on_tokens_changed() {
+    const TokenVerifier& tokens = auth_->tokens;
+    if (kafka_) kafka_->close_revoked(tokens);
     handlers_.merge(parked_);
     std::erase_if(handlers_, [&](const auto& entry) {
-        const conf::Token& token = entry.second->token;
-        if (token.name.empty() || std::find(valid_tokens.begin(), valid_tokens.end(), token) != valid_tokens.end())
-            return false;
+        if (!tokens.is_revoked(entry.second->token)) return false;
         http_.abort_response(entry.first);
         return true;
     });
+    if (!unverified_.empty()) retry_unverified_at_ = clock_.now();
+    const size_t ignored = tokens.count_ignored();
+    if (std::exchange(ignored_token_count_, ignored) == 0 && ignored != 0 && log_ != nullptr)
+        LogLine(*log_, LogLevel::warn, "token_file_ignored")("tokens", ignored)(
+            "hint", "delete the token file; to keep its tokens, remove the revoked ones and run raftctl token import");
+}
+
+void Gateway::retry_unverified() {
+    retry_unverified_at_ = kNever;
+    for (const auto& [id, waiting] : std::exchange(unverified_, {})) on_request(id, waiting.first, waiting.second);
 }
 
 std::optional<HttpError> Gateway::parse_and_authorize(const io::HttpRequest& request, ParsedRequest& parsed,
-                                                      conf::Token& token) const {
+                                                      conf::Token& token, Instant arrived_at) const {
     std::optional<HttpError> http_error = check_parse_error(request.parse_error);
     if (http_error) return http_error;
     if (!auth_) http_error = check_host_and_origin(request, settings_.hosts, settings_.origins);
@@ -188,15 +209,20 @@ std::optional<HttpError> Gateway::parse_and_authorize(const io::HttpRequest& req
         return parse_request(request.method, strip_authority(request.target), parsed);
     }
     if (!http_error) http_error = parse_request(request.method, strip_authority(request.target), parsed);
-    if (!http_error && auth_) http_error = authorize(*auth_, request, parsed, token);
+    if (!http_error && auth_) http_error = authorize(*auth_, request, parsed, token, arrived_at);
     if (!http_error) http_error = check_headers(request, parsed);
     return http_error;
 }
 
-void Gateway::on_request(io::HttpId id, const io::HttpRequest& request) {
+void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant arrived_at) {
     ParsedRequest parsed;
     conf::Token token;
-    std::optional<HttpError> http_error = parse_and_authorize(request, parsed, token);
+    std::optional<HttpError> http_error = parse_and_authorize(request, parsed, token, arrived_at);
+    if (http_error && http_error->status == 503 && !is_stopping() && clock_.now() < arrived_at + kTokenWaitMax) {
+        unverified_.try_emplace(id, request, arrived_at);
+        retry_unverified_at_ = std::min(retry_unverified_at_, arrived_at + kTokenWaitMax);
+        return;
+    }
     const bool is_cors_allowed = is_allowed_origin(request.header("origin"), settings_.hosts, settings_.origins);
     http_.open(id, request, parsed.route, is_cors_allowed);
     if (accepts_event_stream(request, parsed.route) && parsed.route->operation == Operation::read_records &&
@@ -224,6 +250,7 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request) {
     if (parsed.route->operation == Operation::openapi)
         return http_.respond(id, {200, {{"Content-Type", "application/json"}}}, openapi_document());
     HandlerPtr handler = make_handler(id, parsed, request, caller);
+    handler->needs_current_token = !token.name.empty() && !allows_stale_tokens(parsed);
     handler->token = std::move(token);
     http_.attach(id, *handler);
     handlers_.emplace(id, std::move(handler));
@@ -258,13 +285,14 @@ void Gateway::dispatch_http_events() {
     io::HttpEvent event;
     while (http_.take_event(event)) {
         if (const auto* incoming = std::get_if<io::HttpRequestEvent>(&event)) {
-            on_request(incoming->id, incoming->request);
+            on_request(incoming->id, incoming->request, clock_.now());
         } else if (auto* body = std::get_if<io::HttpBodyChunk>(&event)) {
             if (const auto it = handlers_.find(body->id); it != handlers_.end()) http_.deliver(*it->second, *body);
         } else if (const auto* closed = std::get_if<io::HttpClosed>(&event)) {
             if (const auto it = handlers_.find(closed->id); it != handlers_.end() && !it->second->detach())
                 handlers_.erase(it);
             parked_.erase(closed->id);
+            unverified_.erase(closed->id);
         }
     }
 }
@@ -305,6 +333,7 @@ bool Gateway::run_handlers(Instant now) {
 void Gateway::end_turn(Instant now) {
     if (registration_.run(now)) on_registration_changed(now);
     quotas_.start_turn();
+    if (auth_) update_tokens(now);
     for (int round = 0; round < kRoundsMax; ++round) {
         dispatch_http_events();
         const bool finished = run_handlers(now);
@@ -314,7 +343,8 @@ void Gateway::end_turn(Instant now) {
         append_queue_.end_turn(now);
         if (round > 0 && !finished) break;
     }
-    Instant earliest = std::min({poller_.deadline(), fanout_.deadline(), registration_.deadline()});
+    Instant earliest =
+        std::min({poller_.deadline(), fanout_.deadline(), registration_.deadline(), retry_unverified_at_});
     if (!parked_.empty()) earliest = std::min(earliest, woken_at_ + kParkTimeMax);
     for (const auto& [id, handler] : handlers_) earliest = std::min(earliest, handler->deadline());
     if (kafka_) earliest = std::min(earliest, kafka_->deadline());

@@ -52,9 +52,9 @@ public:
     }
     /// Sets the secret that signs producer keys and receipts. All gateways of a cluster need the same secret.
     void set_signing_secret(std::string secret) { append_queue_.set_signing_secret(std::move(secret)); }
-    /// Replaces the valid bearer tokens and aborts the requests whose token was revoked. If `tokens` is an
-    /// error, requests in progress continue, but new requests with a token get status 503. Requires that
-    /// authentication is on.
+    /// Sets the contents of the token file, which apply until the cluster's first token command, and aborts the
+    /// requests whose token was revoked. If `tokens` is an error, requests in progress continue, but new requests with
+    /// a token get status 503. Requires that authentication is on.
     void set_tokens(Result<conf::Tokens> tokens);
 
     /// Returns true if all endpoints now belong to a different cluster, for example after a restore. The
@@ -71,7 +71,8 @@ public:
     void stop();
     /// Returns true if no HTTP request or append is in progress and no Kafka connection is open.
     bool is_idle() const {
-        return handlers_.empty() && parked_.empty() && append_queue_.is_idle() && (!kafka_ || kafka_->is_idle());
+        return handlers_.empty() && parked_.empty() && unverified_.empty() && append_queue_.is_idle() &&
+               (!kafka_ || kafka_->is_idle());
     }
     /// Returns true if stop() has been called.
     bool is_stopping() const { return stop_requests_ > 0; }
@@ -83,17 +84,21 @@ public:
     }
     /// Returns the error that made the gateway stop by itself, if any.
     const std::optional<Error>& failure() const { return failure_; }
+    const conf::GatewaySettings& settings() const { return settings_; }
     const Registration& registration() const { return registration_; }
     /// Returns the current use of connections and memory. Intended for tests.
     const Quotas& quotas() const { return quotas_; }
 
 private:
     void on_registration_changed(Instant now);
-    void apply_tokens(Result<conf::Tokens> tokens);
+    void update_tokens(Instant now);
+    void on_tokens_changed();
+    void end_streams(bool (*should_end)(const RequestHandler&), const std::string& why);
+    void retry_unverified();
     void dispatch_http_events();
-    void on_request(io::HttpId id, const io::HttpRequest& request);
+    void on_request(io::HttpId id, const io::HttpRequest& request, Instant arrived_at);
     std::optional<HttpError> parse_and_authorize(const io::HttpRequest& request, ParsedRequest& parsed,
-                                                 conf::Token& token) const;
+                                                 conf::Token& token, Instant arrived_at) const;
     HandlerPtr make_handler(io::HttpId id, const ParsedRequest& parsed, const io::HttpRequest& request,
                             const std::string& caller);
     bool run_handlers(Instant now);
@@ -101,6 +106,7 @@ private:
     std::vector<std::string> alarms() const;
 
     io::Clock& clock_;
+    LogSink* const log_;
     const conf::GatewaySettings settings_;
     Quotas quotas_;
     RejectionLog rejections_;
@@ -118,8 +124,12 @@ private:
     std::map<io::HttpId, HandlerPtr> parked_;  // idle streams, possibly thousands; skipped in most turns
     /// The keys of parked_ by the topic that they wait for. May also list requests that are no longer parked.
     std::map<TopicId, std::vector<io::HttpId>> parked_by_topic_;
-    Instant woken_at_{};           // when all parked handlers last ran
-    uint64_t tokens_version_ = 0;  // of the replicated tokens in `auth_`
+    Instant woken_at_{};  // when all parked handlers last ran
+    /// Requests whose token cannot be verified yet, with their times of arrival. Each occupies an unauthenticated
+    /// connection, so the server bounds their number.
+    std::map<io::HttpId, std::pair<io::HttpRequest, Instant>> unverified_;
+    Instant retry_unverified_at_ = kNever;
+    size_t ignored_token_count_ = 0;  // has been logged
     std::optional<Error> failure_;
     uint32_t stop_requests_ = 0;
     Instant stop_deadline_{};

@@ -237,6 +237,7 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
     GatewayOptions options;
     options.has_background_polls = true;
     TRY(settings, load_settings(arguments));
+    if (!settings.signing_secret_file.empty()) TRY_VOID(conf::read_signing_secret(settings.signing_secret_file));
     options.settings = std::move(settings);
     options.settings.has_kafka_listener = !arguments.kafka.empty();
     for (const std::string& host : arguments.hosts) options.settings.hosts.push_back(host);

@@ -260,7 +260,8 @@ private:
         for (const auto& [name, schema] : schemas_) schemas.add(name, schema);
         const Json schemes =
             Json::object()
-                .add("token", type_json("http").add("scheme", "bearer").add("description", "From raftctl tls token."))
+                .add("token",
+                     type_json("http").add("scheme", "bearer").add("description", "From raftctl token create."))
                 .add("certificate", type_json("mutualTLS").add("description", "A client certificate of the cluster."));
         return Json::object().add("securitySchemes", schemes).add("responses", errors).add("schemas", schemas);
     }

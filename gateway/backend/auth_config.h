@@ -1,16 +1,63 @@
-// What the HTTP and Kafka listeners need in order to authenticate their callers.
+// What the HTTP and Kafka listeners need in order to authenticate their callers. Both take every decision about a token
+// from TokenVerifier. Single-threaded.
+//
+// Read next: gateway/backend/registration.h, which receives the replicated tokens.
 #pragma once
 
+#include <unordered_map>
+
 #include "conf/tokens.h"
+#include "raftd/instant.h"
+
+namespace raftd::pb {
+class TokenTable;
+}
 
 namespace raftd::gateway {
+
+/// How recently the leader has confirmed the gateway's tokens. The defaults describe tokens that are up to date.
+struct TokenFreshness {
+    bool is_known = true;          // a leader has said whether the file or the replicated table applies
+    bool is_current = true;        // no token was revoked more than a lease period ago without the gateway's knowledge
+    Instant complete_at = kNever;  // the gateway has every token whose creation was confirmed before this time
+    bool operator==(const TokenFreshness&) const = default;
+};
+
+/// Decides whether a bearer token is valid. Uses the token file until the cluster has applied its first token command,
+/// and the replicated table from then on.
+class TokenVerifier {
+public:
+    /// Sets the contents of the token file, or the reason why it cannot be read.
+    void set_file(Result<conf::Tokens> tokens);
+    /// Sets the replicated table. Returns true if it differs from the previous one.
+    bool set_table(const pb::TokenTable& table);
+    /// Returns true if `freshness` differs from the previous value.
+    bool set_freshness(const TokenFreshness& freshness) { return std::exchange(freshness_, freshness) != freshness; }
+
+    /// Returns the entry for `secret`, which the gateway received at `arrived_at`. If `allows_stale` is true, the last
+    /// known tokens suffice. Fails with Errc::denied only if the token is certainly invalid. Fails with
+    /// Errc::unavailable if the gateway cannot tell, in which case the client must get an error that it retries.
+    Result<conf::Token> verify(std::string_view secret, Instant arrived_at, bool allows_stale = false) const;
+    /// Returns true if `token`, an earlier result of verify(), has been revoked or replaced. Returns false if `token`
+    /// is empty.
+    bool is_revoked(const conf::Token& token) const;
+    bool is_current() const { return freshness_.is_current; }
+    /// Returns the number of tokens in the file that are invalid because the replicated table lacks them.
+    size_t count_ignored() const;
+
+private:
+    Result<conf::Tokens> file_ = conf::Tokens();
+    uint64_t version_ = 0;  // of the replicated table; 0 while the file applies
+    /// The valid tokens, or those of the last readable file. The time of a lookup can reveal only a part of a hash.
+    std::unordered_map<std::string, conf::Token> by_hash_;
+    TokenFreshness freshness_;
+};
 
 /// The identity and the tokens with which a gateway that uses TLS authorizes requests.
 struct AuthConfig {
     /// The gateway's own identity. Members see only this identity, so its permissions limit every caller.
     Principal self;
-    /// The valid bearer tokens. If this is an error, the file is unreadable and no token is accepted.
-    Result<conf::Tokens> tokens = conf::Tokens();
+    TokenVerifier tokens = {};
 };
 
 }  // namespace raftd::gateway

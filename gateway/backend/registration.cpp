@@ -8,6 +8,8 @@ namespace {
 constexpr Duration kHeartbeatWait = seconds(1), kRefusalRetryDelay = milliseconds(500);
 /// If the leader does not confirm the shutdown in this time, it notices the closed connection instead.
 constexpr Duration kLeaveTimeout = milliseconds(500);
+/// Takes the place of the lease period below feature level 3, because the level can be raised at any time.
+constexpr Duration kTokenFileTrustTime = seconds(4);
 
 }  // namespace
 
@@ -18,7 +20,8 @@ Registration::Registration(client::Session& session, std::optional<pb::GatewayIn
       self_(self.value_or(pb::GatewayInfo())),
       log_(log),
       alarms_(std::move(alarms)),
-      state_(self ? State::joining : State::stopped) {
+      state_(self ? State::joining : State::stopped),
+      confirmed_at_(self ? kDistantPast : kNever) {
     self_.set_incarnation(Random(session.options().seed).next() | 1);
 }
 
@@ -50,6 +53,17 @@ bool Registration::run(Instant now) {
 Instant Registration::deadline() const {
     if (call_.has_response()) return kDistantPast;
     return state_ == State::stopped || call_.is_active() ? expires_at_ : std::min(expires_at_, retry_at_);
+}
+
+// The leader confirms a new token only after every gateway with a lease has received it. The leader may end the lease
+// in its last third, or when the connection breaks, so only the leader's next response settles an unknown token then.
+TokenFreshness Registration::token_freshness(Instant now) const {
+    if (confirmed_at_ == kNever) return {};
+    const bool is_live = state_ == State::live;
+    const bool is_awaited = is_live && !call_.last_error() && now < expires_at_ - (expires_at_ - confirmed_at_) / 3;
+    return {.is_known = confirmed_at_ != kDistantPast,
+            .is_current = is_live || (state_ == State::unsupported && now < confirmed_at_ + kTokenFileTrustTime),
+            .complete_at = is_awaited ? kNever : confirmed_at_};
 }
 
 void Registration::leave(Instant now) {
@@ -87,6 +101,7 @@ void Registration::on_lease(const pb::GatewayLease& lease, Instant now) {
     lease_.clear_tokens();
     lease_.clear_groups();
     last_refusal_.clear();
+    confirmed_at_ = call_.sent_at();
     const Instant expires_at = call_.sent_at() + milliseconds(static_cast<int64_t>(lease.lease_ms()));
     if (expires_at <= now) return;
     expires_at_ = expires_at;
@@ -101,6 +116,7 @@ void Registration::on_refusal(const Error& cause, Instant now) {
     if (state_ == State::live) expires_at_ = now;
     if (state_ == State::joining || state_ == State::unsupported)
         state_ = is_unsupported ? State::unsupported : State::joining;
+    if (state_ == State::unsupported) confirmed_at_ = call_.sent_at();
     if (std::exchange(last_refusal_, cause.message) == cause.message || log_ == nullptr) return;
     if (is_unsupported)
         LogLine(*log_, LogLevel::warn, "not_registered")(

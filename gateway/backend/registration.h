@@ -10,6 +10,7 @@
 
 #include "base/log.h"
 #include "client/session.h"
+#include "gateway/backend/auth_config.h"
 #include "proto/gateways.h"
 
 namespace raftd::gateway {
@@ -45,6 +46,8 @@ public:
     const pb::GatewayTable& table() const { return table_; }
     /// Returns the tokens. Their version is 0 until the cluster has applied its first token command.
     const pb::TokenTable& tokens() const { return tokens_; }
+    /// Returns how far tokens() can be trusted at `now`. A gateway that does not register always trusts its file.
+    TokenFreshness token_freshness(Instant now) const;
     /// Returns the latest lease, without its tables and groups.
     const pb::GatewayLease& lease() const { return lease_; }
     /// Returns the epoch in which table() names this gateway as the coordinator, or 0. The lease may have expired.
@@ -65,6 +68,7 @@ private:
     State state_;
     Instant expires_at_ = kNever;  // when State::live or State::leaving ends; kNever in the other states
     Instant retry_at_ = kDistantPast;
+    Instant confirmed_at_;      // when the last heartbeat that confirmed `tokens_` was sent; kNever if none is needed
     std::string last_refusal_;  // has been logged
     pb::GatewayLease lease_;
     pb::GatewayTable table_;

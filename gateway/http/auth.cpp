@@ -39,8 +39,8 @@ bool is_allowed_host(const std::string& host, std::span<const std::string> hosts
 
 HttpError unauthenticated_error(std::string message) {
     return {401, error(Errc::denied, std::move(message),
-                       "present a client certificate or send `Authorization: Bearer TOKEN`; raftctl tls "
-                       "token NAME --rights read creates a token")};
+                       "present a client certificate or send `Authorization: Bearer TOKEN`; raftctl token "
+                       "create NAME --rights read creates a token")};
 }
 
 /// Returns true if a page from another origin sent the request. Browsers present client certificates
@@ -69,32 +69,43 @@ Permission required_permission(const ParsedRequest& parsed, const Principal& sel
 
 /// Looks up the bearer token in an Authorization header. Sets `token` and returns std::nullopt if the token
 /// is valid.
-std::optional<HttpError> authenticate_token(const AuthConfig& auth, std::string_view header, conf::Token& token) {
+std::optional<HttpError> authenticate_token(const AuthConfig& auth, std::string_view header, Instant arrived_at,
+                                            bool allows_stale, conf::Token& token) {
     constexpr std::string_view kBearer = "bearer ";
     if (to_lower(header.substr(0, kBearer.size())) != kBearer)
         return unauthenticated_error("invalid Authorization header: expected `Bearer TOKEN`");
-    if (!auth.tokens) {
-        HttpError http_error{503, error(Errc::unavailable, "the gateway cannot read its token file",
-                                        "see raftgate.log for the cause; client certificates still work")};
-        http_error.retry_after_s = 1;
-        return http_error;
-    }
-    const conf::Token* match = conf::find_token(*auth.tokens, header.substr(kBearer.size()));
-    if (match == nullptr) return unauthenticated_error("the token is unknown or was revoked");
-    token = *match;
+    Result<conf::Token> verified = auth.tokens.verify(header.substr(kBearer.size()), arrived_at, allows_stale);
+    if (!verified && verified.error().code == Errc::denied) return unauthenticated_error(verified.error().message);
+    if (!verified) return HttpError{.status = 503, .error = verified.error(), .retry_after_s = 1};
+    token = std::move(*verified);
     return std::nullopt;
 }
 
 }  // namespace
 
+bool allows_stale_tokens(const ParsedRequest& parsed) {
+    switch (parsed.route->operation) {
+        case Operation::read_records:
+        case Operation::get_record: return parsed.flag("local");
+        case Operation::status:
+        case Operation::why:
+        case Operation::events:
+        case Operation::history:
+        case Operation::watch:
+        case Operation::metrics: return true;
+        default: return false;
+    }
+}
+
 std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest& request, ParsedRequest& parsed,
-                                   conf::Token& token) {
+                                   conf::Token& token, Instant arrived_at) {
     if (auto http_error = check_host_header(request)) return http_error;
     parsed.permissions = {};
     if (!parsed.route->permission) return std::nullopt;
     Principal principal;
     if (const std::string_view header = request.header("authorization"); !header.empty()) {
-        if (auto http_error = authenticate_token(auth, header, token)) return http_error;
+        if (auto http_error = authenticate_token(auth, header, arrived_at, allows_stale_tokens(parsed), token))
+            return http_error;
         principal = {auth.self.cluster, NodeId{}, token.permissions, token.name};
     } else if (!request.principal) {
         return unauthenticated_error("authentication required");
@@ -108,9 +119,10 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
     const std::string permission_name(name_of(needed));
     if (!has_permission(principal.permissions, needed))
         return HttpError{
-            403, permission_error(principal, needed,
-                                  fmt::format("raftctl tls token NAME --rights {} creates a token with this permission",
-                                              permission_name))};
+            403,
+            permission_error(principal, needed,
+                             fmt::format("raftctl token create NAME --rights {} creates a token with this permission",
+                                         permission_name))};
     if (!has_permission(auth.self.permissions, needed))
         return HttpError{403, error(Errc::denied,
                                     fmt::format("the gateway's own certificate lacks the {} permission; it has only {}",

@@ -65,7 +65,8 @@ public:
     /// Returns the time at which run() must be called even if no event arrives, or kNever.
     virtual Instant deadline() const { return kNever; }
 
-    conf::Token token = {};  // the bearer token that authenticated the request, if any
+    conf::Token token = {};            // the bearer token that authenticated the request, if any
+    bool needs_current_token = false;  // `token` is set, and allows_stale_tokens() is false for the request
 
 protected:
     /// Sends `http_error` as the response. Always returns true, so that run() can return the result.

@@ -165,9 +165,8 @@ void Connection::on_event(io::StreamEvent& event) {
 
 void Connection::drain() { is_draining_ = true; }
 
-void Connection::close_if_revoked(const conf::Tokens& tokens) {
-    if (!token_.name.empty() && std::ranges::find(tokens, token_) == tokens.end())
-        drop("kafka_authentication", "the token was revoked");
+void Connection::close_if_revoked(const TokenVerifier& tokens) {
+    if (tokens.is_revoked(token_)) drop("kafka_authentication", "the token was revoked");
 }
 
 void Connection::drop(std::string_view reason, const std::string& detail) {
@@ -434,19 +433,19 @@ void Connection::handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRe
 // matters. A gateway without TLS accepts any password, because it grants all permissions anyway.
 void Connection::handle_sasl_authenticate(Exchange& exchange, const SaslAuthenticateRequest& request) {
     const std::string_view fields = request.message.data, password = fields.substr(fields.rfind('\0') + 1);
-    const conf::Token* token =
-        backend_.auth && backend_.auth->tokens ? conf::find_token(*backend_.auth->tokens, password) : nullptr;
+    const Result<conf::Token> token =
+        backend_.auth ? backend_.auth->tokens.verify(password, backend_.clock.now()) : conf::Token();
     Failure failure;
     if (!has_sasl_handshake_ || !std::exchange(may_use_sasl_, false))
         failure = {ErrorCode::illegal_sasl_state, "SaslAuthenticate must directly follow SaslHandshake"};
-    else if (backend_.auth && !backend_.auth->tokens)  // clients would not retry after an authentication error
-        return exchange.disconnect("kafka_authentication", "the gateway cannot read its token file");
-    else if (backend_.auth && token == nullptr)
+    else if (!token && token.error().code != Errc::denied)  // clients would not retry after an authentication error
+        return exchange.disconnect("kafka_unavailable", token.error().message);
+    else if (!token)
         failure = {ErrorCode::sasl_authentication_failed,
-                   "the token is unknown or was revoked; pass a token from `raftctl tls token` as the password"};
+                   "the token is unknown or was revoked; pass a token from `raftctl token create` as the password"};
     exchange.respond(SaslAuthenticateResponse{failure.code, failure.message});
     if (failure.message) return exchange.disconnect("kafka_authentication", *failure.message);
-    if (token == nullptr) return;
+    if (!backend_.auth) return;
     token_ = *token;
     new_identity_.emplace(token->name, token->permissions);
 }

@@ -31,8 +31,8 @@ public:
     void drain();
     /// Closes the connection immediately, and abandons its requests.
     void close();
-    /// Closes the connection immediately if it was authenticated with a token that is not in `tokens`.
-    void close_if_revoked(const conf::Tokens& tokens);
+    /// Closes the connection immediately if it was authenticated with a token that `tokens` has revoked.
+    void close_if_revoked(const TokenVerifier& tokens);
 
     /// Advances the requests. Returns true if a request was started or finished.
     bool run(Instant now);

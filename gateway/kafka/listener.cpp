@@ -78,7 +78,7 @@ Result<void> Listener::update_registration(Instant now) {
     return is_first_lease ? impl.options.streams->start_accepting() : Result<void>();
 }
 
-void Listener::close_revoked(const conf::Tokens& tokens) {
+void Listener::close_revoked(const TokenVerifier& tokens) {
     for (auto& [id, connection] : impl_->connections) connection.close_if_revoked(tokens);
     std::erase_if(impl_->connections, [this](const auto& entry) {
         const auto& [id, connection] = entry;

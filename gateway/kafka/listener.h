@@ -32,8 +32,8 @@ public:
     /// Follows a change of the registration. Starts accepting connections with the first lease, and closes all
     /// connections when a lease expires, so that their clients go elsewhere. Fails if a port cannot be opened.
     Result<void> update_registration(Instant now);
-    /// Closes the connections that were authenticated with a token that is not in `tokens`.
-    void close_revoked(const conf::Tokens& tokens);
+    /// Closes the connections that were authenticated with a token that `tokens` has revoked.
+    void close_revoked(const TokenVerifier& tokens);
     /// Closes each connection once its requests are finished. Does not wait for new records or for a rebalance.
     void stop();
     /// Returns true if no connection is open.

@@ -125,6 +125,7 @@ public:
         return sockets_[id] = std::make_shared<FakeSocket>(FakeSocket{this});
     }
     void wake() { machine_.io().clock.wake_at(machine_.io().clock.now()); }
+    fakes::FakeHttp& http() { return http_; }
     uint64_t used(Resource resource) const { return process->quotas().used(resource); }
 
     std::string log;

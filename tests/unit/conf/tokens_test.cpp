@@ -14,9 +14,6 @@ TEST(Tokens, RoundTrip) {
     EXPECT_EQ(parse_tokens(render_tokens({}))->size(), 0u);
     EXPECT_FALSE(parse_tokens("")) << "a file is briefly empty while it is being copied";
     EXPECT_EQ(hash_token("abc"), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
-    EXPECT_EQ(find_token(kTwoTokens, "two"), &kTwoTokens[1]);
-    for (const char* unknown : {"", "three", "On", "one "})
-        EXPECT_EQ(find_token(kTwoTokens, unknown), nullptr) << unknown;
 }
 
 // A truncated file may contain fewer tokens, but never a different token or a name with the wrong hash.

@@ -23,8 +23,9 @@ io::HttpRequest make_test_request(const std::string& method, const std::string& 
 }
 
 AuthConfig make_auth_config(const char* gateway_permissions, const char* token_permissions = "read") {
-    return {{kClusterId, {}, *parse_permissions(gateway_permissions), "n1"},
-            conf::Tokens{{"alice", *parse_permissions(token_permissions), conf::hash_token(kToken)}}};
+    AuthConfig auth{{kClusterId, {}, *parse_permissions(gateway_permissions), "n1"}};
+    auth.tokens.set_file(conf::Tokens{{"alice", *parse_permissions(token_permissions), conf::hash_token(kToken)}});
+    return auth;
 }
 
 /// `allowed` lists the authorized callers: `r` read, `a` append, `+` both, `*` admin, `-` anonymous.
@@ -152,7 +153,7 @@ TEST_F(GatewayAuth, UnauthenticatedRequestGetsChallenge) {
     const auto& refused = get("/v1/records");
     EXPECT_EQ(refused.status, 401);
     EXPECT_EQ(refused.header("WWW-Authenticate"), "Bearer realm=\"raftd\"");
-    EXPECT_TRUE(body_has(refused, "raftctl tls token")) << refused.body;
+    EXPECT_TRUE(body_has(refused, "raftctl token create")) << refused.body;
     EXPECT_EQ(get("/").status, 200);
 }
 
