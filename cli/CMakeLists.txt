@@ -44,6 +44,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         commands/tail.cpp
         commands/tls.cpp
         commands/tls_users.cpp
+        commands/token.cpp
         commands/top.cpp
         commands/topic.cpp
         commands/transfer_leader.cpp

@@ -70,6 +70,7 @@ static void add_commands(Command& raftctl, const std::function<bool(std::string_
     ADD(logs);
     ADD(destroy);
     ADD(tls);
+    ADD(token);
     ADD(feature);
     ADD(member);
     ADD(transfer_leader);

@@ -4,6 +4,7 @@
 #include <map>
 #include <vector>
 
+#include "cli/framework/aliases.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
 #include "conf/load.h"
@@ -76,7 +77,8 @@ std::string value_candidates(const Context& context, std::string value_name) {
 std::string subcommand_candidates(const Command& command) {
     std::string lines;
     for (const auto& subcommand : command.subcommands())
-        lines += subcommand->help().name + "\t" + subcommand->help().summary + "\n";
+        if (subcommand->help().group != kHiddenGroup)
+            lines += subcommand->help().name + "\t" + subcommand->help().summary + "\n";
     return lines;
 }
 

@@ -31,6 +31,28 @@ Result<StoredState> load_stored_state(const std::string& data_dir) {
     return wrap_error(state.error(), state.error().code, data_dir + "/state: " + state.error().message, rebuild_hint);
 }
 
+/// Returns the gateways, groups and tokens, unless they were left by the cluster from which this one was restored.
+const pb::GatewayState& valid_gateway_state(const StoredState& state) {
+    const pb::Id128& owner = state.gateways.cluster_id();
+    return ClusterId{owner.high(), owner.low()} == state.mark.cluster_id ? state.gateways
+                                                                         : pb::GatewayState::default_instance();
+}
+
+void add_gateway_state(const pb::GatewayState& shared, Json& json) {
+    Json gateways = Json::array(), groups = Json::array(), tokens = Json::array();
+    for (const pb::GatewayInfo& gateway : shared.table().gateways())
+        gateways.add(Json::object()
+                         .add("name", gateway.name())
+                         .add("live", gateway.state() == pb::GatewayInfo::LIVE)
+                         .add("coordinator", gateway.id() == shared.table().coordinator()));
+    for (const pb::StoredGroup& group : shared.groups())
+        groups.add(
+            Json::object().add("name", group.name()).add("members", static_cast<uint64_t>(group.members_size())));
+    for (const pb::TokenInfo& token : shared.tokens().tokens())
+        tokens.add(Json::object().add("name", token.name()).add("rights", token.permissions()));
+    json.add("gateways", gateways).add("groups", groups).add("tokens", tokens);
+}
+
 Json stored_state_to_json(const StoredState& state) {
     const LogPoint& applied = state.mark.applied;
     Json producers = Json::array(), used = Json::array(), configs = Json::array();
@@ -81,6 +103,8 @@ Json stored_state_to_json(const StoredState& state) {
                     .add("configs", configs)
                     .add("producers", producers);
     if (state.topics.size() != 0) json.add("topic_count", state.topics.size());
+    if (const pb::GatewayState& shared = valid_gateway_state(state); shared.has_cluster_id())
+        add_gateway_state(shared, json);
     return json;
 }
 
@@ -101,6 +125,11 @@ std::string format_stored_state(const StoredState& state) {
     text += "\n" + format_count(state.cursors.size(), "cursor") + ", " +
             format_count(state.checkpoints.size(), "checkpoint") + "\n";
     if (state.topics.size() != 0) text += format_count(state.topics.size(), "topic") + "\n";
+    if (const pb::GatewayState& shared = valid_gateway_state(state); shared.has_cluster_id())
+        text +=
+            fmt::format("{}, {}, {}\n", format_count(static_cast<uint64_t>(shared.table().gateways_size()), "gateway"),
+                        format_count(static_cast<uint64_t>(shared.groups_size()), "stored group"),
+                        format_count(static_cast<uint64_t>(shared.tokens().tokens_size()), "token"));
     text += format_count(state.producers.size(), "producer") + "\n";
     if (state.producers.empty()) return text;
     std::vector<std::vector<std::string>> rows{{"ID", "EPOCH", "LAST", "RECORDS", "OPENED", "NAME"}};

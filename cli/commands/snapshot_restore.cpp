@@ -8,6 +8,7 @@
 #include <cerrno>
 #include <filesystem>
 
+#include "base/features.h"
 #include "base/format.h"
 #include "base/uuid.h"
 #include "cli/cluster/confirm.h"
@@ -349,8 +350,9 @@ std::string format_survivor(const RestoreSource& member) {
     return fmt::format("{}, committed at least up to entry {}\n", line, *committed);
 }
 
-/// What the operator must do before the new cluster can safely delete records again.
+/// What the operator must do before the new cluster can safely delete records again, or serve Kafka clients.
 struct SuspendedRetention {
+    uint32_t feature_level = 1;
     std::string resume_command;  // empty if there was no policy
     std::map<std::string, snapshot::CursorRecord> dropped_holds;
 };
@@ -438,6 +440,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
         print_note(context, fmt::format("the last restored record is LSN {}", last));
     if (retention.last_deletion) warn_about_deletion(context, source, *retention.last_deletion);
     source.first_lsn = std::max(source.first_lsn, Lsn{retention.state.first_lsn});
+    suspended.feature_level = retention.feature_level;
     suspended.resume_command = format_retention_command(retention.state);
     return suspended;
 }
@@ -489,6 +492,17 @@ void warn_about_tls(const Context& context, const RestoreSource& source) {
                    "init has created its certificates. Clients need new certificates and tokens too");
 }
 
+void warn_about_gateways(const Context& context, uint32_t feature_level) {
+    print_note(context,
+               "the new cluster has no tokens, gateway registrations or stored members of Kafka consumer groups. "
+               "Create tokens again instead of copying a token file, which may list revoked tokens");
+    if (feature_level < kGatewayFeatureLevel)
+        print_note(context,
+                   fmt::format("warning: the new cluster is at feature level {}, so Kafka is unavailable until "
+                               "you start the cluster and run raftctl feature raise",
+                               feature_level));
+}
+
 void print_restore_result(const Context& context, const RestoreSource& source, const RestoredCluster& cluster,
                           const snapshot::Genesis& manifest, const RestoreOptions& options,
                           const SuspendedRetention& retention) {
@@ -502,7 +516,9 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
             members.add(entry.add("folder", null_if_empty(member.data)));
         }
         Json json = add_retention_json(restore_result_to_json(source, cluster, options.recover), retention);
+        json.add("feature_level", uint64_t{retention.feature_level});
         print_json(json.add("folder", cluster.dir).add("genesis", genesis).add("members", members));
+        warn_about_gateways(context, retention.feature_level);
         warn_about_retention(context, retention);
         return warn_about_tls(context, source);
     }
@@ -510,6 +526,7 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
                                     to_hex(cluster.spec.id), format_names_with_ids(cluster.spec),
                                     format_record_range(raw(source.first_lsn), raw(source.last.lsn_next)),
                                     source.dir.genesis.cluster_name, to_hex(source.dir.genesis.cluster_id)));
+    warn_about_gateways(context, retention.feature_level);
     warn_about_retention(context, retention);
     warn_about_tls(context, source);
     const auto enclosing = find_enclosing_cluster();

@@ -1,5 +1,5 @@
-// `raftctl tls`: manages the cluster's certificates and gateway tokens. These commands work only on local
-// files and do not contact any member.
+// `raftctl tls`: manages the cluster's certificates. These commands work only on local files. Only `tls show`
+// contacts a member, to list the tokens.
 #include <algorithm>
 
 #include "base/format.h"
@@ -10,7 +10,9 @@
 #include "conf/load.h"
 
 namespace raftd::cli {
-void add_tls_users(Command& tls);  // client, gate, token
+void add_tls_users(Command& tls);  // client, gate
+void add_tls_token(Command& tls);
+Result<conf::Tokens> load_shown_tokens(Context context, const std::string& dir);
 
 namespace fs = std::filesystem;
 namespace {
@@ -256,7 +258,7 @@ Result<ExitCode> tls_show(const Context& context) {
     const auto certificates = list_certificates(all_tls_dirs(cluster.dir, *cluster.spec));
     if (certificates.empty())
         return error(Errc::not_found, cluster.spec->name + " has no certificates on this machine", "raftctl tls init");
-    const auto tokens = load_tokens(cluster.dir);
+    const auto tokens = load_shown_tokens(context, cluster.dir);
     if (context.output == Output::text) {
         print_certificates(context, cluster, certificates);
         if (!tokens) return tokens.error();
@@ -281,8 +283,8 @@ void add_days_flag(Command& command, TlsOptions& options) {
 
 void add_tls(Command& raftctl) {
     Command& tls = raftctl.add_subcommand({.name = "tls",
-                                           .arguments = "init|renew|client|gate|token|show",
-                                           .group = "running",
+                                           .arguments = "init|renew|client|gate|show",
+                                           .group = "security",
                                            .summary = "create and renew the cluster's certificates",
                                            .examples = "raftctl tls init\nraftctl tls client ingest --rights append"});
     Command& init = tls.add_subcommand({.name = "init",
@@ -297,6 +299,7 @@ void add_tls(Command& raftctl) {
     renew.add_string("--into DIR", renew_options.into, "write the files for one remote member to this directory");
     add_days_flag(renew, renew_options);
     add_tls_users(tls);
+    add_tls_token(tls);
     tls.add_subcommand({.name = "show",
                         .summary = "list the certificates, their expiration dates, and the tokens",
                         .examples = "raftctl tls show\nraftctl tls show -o json"})

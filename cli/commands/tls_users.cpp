@@ -1,4 +1,4 @@
-// `raftctl tls client`, `gate` and `token`: issue credentials and permissions to clients and gateways.
+// `raftctl tls client` and `gate`: issue certificates and permissions to clients and gateways.
 #include "base/format.h"
 #include "cli/files/tls_files.h"
 #include "cli/framework/flags.h"
@@ -18,7 +18,6 @@ struct TlsUserOptions {
     Permissions rights = {};
     std::string into = {};                // output directory; default ./USER-tls
     std::vector<std::string> hosts = {};  // host names for a gateway certificate
-    bool revoke = false;                  // revoke the token instead of creating one
 };
 
 Result<ExitCode> tls_client(const Context& context, const TlsUserOptions& options) {
@@ -93,62 +92,20 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
     return ExitCode::success;
 }
 
-/// Generates a token, adds its hash to `tokens`, and returns the token. The token itself is never stored.
-Result<std::string> add_token(const LocatedCluster& cluster, conf::Tokens& tokens, const TlsUserOptions& options) {
-    if (options.rights == Permissions{})
-        return error(Errc::bad_input, "--rights is required", "raftctl tls token " + options.user + " --rights read");
-    TRY_VOID(make_principal_uri({cluster.spec->id, {}, options.rights, options.user}));
-    if (locate_ca(cluster.dir, *cluster.spec) == CaLocation::none)
-        return error(Errc::not_found, fmt::format("tokens require TLS, but {} has no certificates", cluster.spec->name),
-                     "raftctl tls init");
-    std::string token = "raftd_";
-    for (int i = 0; i < 4; ++i) token += to_hex(random_number());
-    tokens.push_back({options.user, options.rights, conf::hash_token(token)});
-    return token;
-}
+}  // namespace
 
-Result<ExitCode> tls_token(const Context& context, const TlsUserOptions& options) {
-    TRY(cluster, load_cluster_file(context));
-    TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
-    TRY(tokens, load_tokens(cluster.dir));
-    const bool had_token =
-        std::erase_if(tokens, [&](const conf::Token& existing) { return existing.name == options.user; });
-    if (had_token && !options.revoke)
-        return error(Errc::conflict, options.user + " already has a token",
-                     fmt::format("revoke it first with raftctl tls token {} --revoke", options.user));
-    if (!had_token && options.revoke)
-        return error(Errc::not_found, options.user + " has no token", "run raftctl tls show to list the tokens");
-    TRY(token, options.revoke ? std::string() : add_token(cluster, tokens, options));
-    TRY_VOID(save_tokens(cluster.dir, tokens));
-    if (options.revoke) {
-        print_note(context,
-                   fmt::format("revoked the token for {}; the gateways on this machine will close its open streams",
-                               options.user));
-        return ExitCode::success;
-    }
-    if (context.output != Output::text)
-        print_json(Json::object().add("name", options.user).add("rights", text_of(options.rights)).add("token", token));
-    else
-        write_stdout(token + "\n");
-    print_note(context,
-               fmt::format("this token will not be shown again; anyone who has it can act as {} (permissions: {})",
-                           options.user, text_of(options.rights)));
-    return finish_output(ExitCode::success);
-}
-
-Flag add_rights_flag(Command& command, TlsUserOptions& options) {
+/// Declares the flag --rights.
+Flag add_rights_flag(Command& command, Permissions& rights) {
     return command.add_custom("--rights read|append|append+read|admin",
                               "permissions to grant; admin includes read and append, and allows cluster changes",
-                              [&options](const std::string& text) {
+                              [&rights](const std::string& text) {
                                   const auto permissions = parse_permissions(text);
                                   if (!permissions)
                                       return "`" + text + "` is not one of: read, append, append+read, admin";
-                                  options.rights = *permissions;
+                                  rights = *permissions;
                                   return std::string();
                               });
 }
-
-}  // namespace
 
 void add_tls_users(Command& tls) {
     Command& client = tls.add_subcommand({.name = "client",
@@ -157,7 +114,7 @@ void add_tls_users(Command& tls) {
                                                       "raftctl tls client alice --rights append+read --days 90"});
     TlsUserOptions& options = client.set_handler(tls_client);
     client.add_string("USER", options.user, "user name (letters, digits, `-`, `_` and `.`)").required();
-    add_rights_flag(client, options).required();
+    add_rights_flag(client, options.rights).required();
     client.add_string("--into DIR", options.into, "directory to create; default: USER-tls");
     client.add_number("--days N", options.days, kUserDaysHelp, {1, kCaValidityDays});
     Command& gateway = tls.add_subcommand({.name = "gate",
@@ -172,18 +129,10 @@ void add_tls_users(Command& tls) {
     gateway.add_string("--host HOST", gateway_options.hosts,
                        "host name or address; may be repeated; replaces the current hosts; if omitted, a "
                        "member keeps its current hosts");
-    add_rights_flag(gateway, gateway_options);
+    add_rights_flag(gateway, gateway_options.rights);
     gateway.add_string("--into DIR", gateway_options.into,
                        "directory to create; default: the member's tls/, or NAME-tls");
     gateway.add_number("--days N", gateway_options.days, kUserDaysHelp, {1, kCaValidityDays});
-    Command& token = tls.add_subcommand({.name = "token",
-                                         .summary = "create or revoke a gateway access token",
-                                         .examples = "raftctl tls token alice --rights read\n"
-                                                     "raftctl tls token alice --revoke"});
-    TlsUserOptions& token_options = token.set_handler(tls_token);
-    token.add_string("USER", token_options.user, "user name (letters, digits, `-`, `_` and `.`)").required();
-    add_rights_flag(token, token_options);
-    token.add_flag("--revoke", token_options.revoke, "revoke the token and close its open streams");
 }
 
 }  // namespace raftd::cli

@@ -127,6 +127,8 @@ void track_retention(const EntryHeader& header, ByteView body, SourceRetention& 
     if (change.has_age_ms()) retention.state.age_ms = change.age_ms();
     if (change.has_records()) retention.state.records = change.records();
     retention.has_had_policy |= request.has_change_retention();
+    retention.feature_level = std::max(retention.feature_level, request.raise_feature().to());
+    retention.has_token_command |= request.has_change_tokens();
 }
 
 }  // namespace
@@ -248,11 +250,15 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
 
 Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSource& source) {
     SourceRetention retention;
+    retention.feature_level =
+        source.backup ? source.backup->snapshot().feature_level : source.dir.genesis.feature_level;
     if (source.backup) {
         TRY(state, source.backup->open_state());
         TRY_VOID(state.for_each([&](std::string_view key, std::string_view value) {
             if (key == snapshot::kRetentionKey)
                 retention.state = snapshot::decode_retention_record(value).value_or(retention.state);
+            if (pb::GatewayState shared; key == snapshot::kGatewaysKey && shared.ParseFromString(std::string(value)))
+                retention.has_token_command = shared.tokens().version() != 0;
             const auto cursor = snapshot::parse_cursor_key(key);
             if (!cursor || source.truncation) return;  // a restore point in the archives drops all cursors
             if (const auto record = snapshot::decode_cursor_record(value); record && record->hold != 0)

@@ -58,13 +58,15 @@ void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn);
 /// last snapshot; damaged; io.
 Result<void> truncate_source(io::Files& files, RestoreSource& source, const snapshot::RestoreTarget& upto);
 
-/// Describes what protects and deletes records at the end of a RestoreSource.
+/// Describes what protects and deletes records at the end of a RestoreSource, and which features are in use there.
 struct SourceRetention {
     snapshot::RetentionRecord state{1, 0, 0, 0};          // the first LSN and the policy
     std::map<std::string, snapshot::CursorRecord> holds;  // by cursor name
     bool has_had_policy = false;                          // a policy was set in the snapshot or anywhere in the log
     /// The last entry in the member's log that trims records or deletes topics.
     std::optional<EntryHeader> last_deletion;
+    uint32_t feature_level = 1;
+    bool has_token_command = false;  // gateways no longer use their token files
 };
 /// Returns the retention state after the last entry of `source`. The first LSN and the holds are for information
 /// only: a cluster also considers the byte limits of holds when it applies a trim. Errors: damaged; too_new; io.

@@ -1,7 +1,5 @@
 #include "cli/files/stored_state.h"
 
-#include "proto/control.pb.h"
-
 #include "base/format.h"
 #include "cli/framework/command.h"
 
@@ -44,7 +42,7 @@ bool decode_state_entry(StoredState& state, std::string_view key, std::string_vi
         state.checkpoints.push_back(*checkpoint_id);
     } else {
         return key == snapshot::kGatewaysKey &&
-               pb::GatewayState().ParseFromArray(value.data(), static_cast<int>(value.size()));
+               state.gateways.ParseFromArray(value.data(), static_cast<int>(value.size()));
     }
     return true;
 }

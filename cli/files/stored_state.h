@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "proto/control.pb.h"
 #include "snapshot/state/state_format.h"
 #include "snapshot/state/store.h"
 #include "snapshot/state/topic_table.h"
@@ -28,6 +29,7 @@ struct StoredState {
     snapshot::TopicTable topics;
     std::vector<std::pair<TopicId, std::string>> cursors;  // topics and names
     std::vector<uint64_t> checkpoints;                     // checkpoint IDs
+    pb::GatewayState gateways;                             // may belong to the cluster from which this one was restored
 };
 
 /// Reads and decodes every key in `store`. Errors: not_found if the store is empty; damaged, with the first

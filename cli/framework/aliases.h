@@ -8,6 +8,9 @@
 
 namespace raftd::cli {
 
+/// The CommandHelp::group of a subcommand that remains only for compatibility. Help and completion omit it.
+inline constexpr const char* kHiddenGroup = "hidden";
+
 /// Returns the raftctl equivalent of `word`, or an empty string if there is none. The result may have several
 /// words, such as "-n 3", and its first word is one of `valid_names`. If the result ends with `:`, the caller
 /// must append the next word of the command line to it.

@@ -94,7 +94,8 @@ Command::ValueParser make_appender(std::vector<std::string>& target) {
 
 std::vector<std::string> command_names(const std::vector<std::unique_ptr<Command>>& commands) {
     std::vector<std::string> names;
-    for (const auto& command : commands) names.push_back(command->help().name);
+    for (const auto& command : commands)
+        if (command->help().group != kHiddenGroup) names.push_back(command->help().name);
     return names;
 }
 
@@ -139,7 +140,9 @@ Command::Command(const std::string& program) : app_(std::make_shared<CLI::App>("
 }
 
 Command::Command(CLI::App& parent, const CommandHelp& help)
-    : help_(help), app_(std::shared_ptr<void>(), parent.add_subcommand(help.name, format_description(help))) {}
+    : help_(help), app_(std::shared_ptr<void>(), parent.add_subcommand(help.name, format_description(help))) {
+    if (help.group == kHiddenGroup) app_->group("");
+}
 
 Command& Command::add_subcommand(const CommandHelp& help) {
     if (app_->get_parent() != nullptr) app_->require_subcommand(1);

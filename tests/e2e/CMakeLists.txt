@@ -3,7 +3,7 @@
 
 # All cases of these programs belong to the long tier.
 set(long_programs bounded catch_up chaos churn confluent_kafka dashboard disk_fault full_disk kafka kafka_clients
-    kafka_limits kafka_net kafka_requests kv net power_loss proxy python_topics running timeline topic_counters)
+    kafka_limits kafka_net kafka_requests kv net power_loss proxy python_topics running timeline tokens topic_counters)
 
 function(raftd_e2e_test name script labels)
     raftd_add_test(e2e.${name} LABELS ${labels} COMMAND ${Python3_EXECUTABLE} -B ${script})
@@ -54,6 +54,6 @@ raftd_e2e_programs(e2e/daemon bounded graceful_stop hostnames limit_alarms limit
 raftd_e2e_programs(e2e/kafka confluent_kafka kafka_clients kafka_limits kafka_requests kcat)
 raftd_e2e_programs(e2e/security malformed_input names ownership tls tls_files)
 raftd_e2e_programs(e2e/gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api
-    python_sharing python_topics examples openapi)
+    python_sharing python_topics examples openapi tokens)
 raftd_e2e_programs(faults chaos disk_fault failover fault_command full_disk hung_disk kafka kafka_net kill net pause
     power_loss topic_counters)

@@ -224,7 +224,6 @@ def follow_page(machines, hosts):
     machines.follow("Add a machine", ["n1", "n2", "n3"], n2="n3")
     check_firewall(hosts)
     machines.follow("HTTP")
-    machines.follow("HTTP", n2="n3", alice="bob")
     check_gateways(machines, "n2", 3)
     for name in ("n1", "n2", "n3"):
         machines.follow("Monitoring", n1=name)

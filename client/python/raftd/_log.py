@@ -97,7 +97,7 @@ class Log:
             and an older Log gets Refused with the code `fenced`.
         timeout: The limit for each call in seconds, including retries.
         headers: Extra headers for every request.
-        token: An access token from `raftctl tls token`.
+        token: An access token from `raftctl token create`.
         ca: The path of the certificate authority file that is used to verify the gateways.
         certificate: The paths of client.pem and client.key, as an alternative to a token.
         cluster: The expected cluster ID. By default, the Log stays with the first cluster that it reaches.

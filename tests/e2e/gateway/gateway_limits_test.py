@@ -39,7 +39,7 @@ class GatewayCase(unittest.TestCase):
         self.tls = ssl.create_default_context(cafile=self.node / "tls/clients-ca.pem") if tls else None
 
     def token(self, name, permissions="append+read"):
-        token = self.cluster.run("tls", "token", name, "--rights", permissions).stdout.strip()
+        token = self.cluster.run("token", "create", name, "--rights", permissions).stdout.strip()
         return {"Authorization": f"Bearer {token}"}
 
     def connect(self):

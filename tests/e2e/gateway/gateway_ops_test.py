@@ -297,7 +297,7 @@ class Security(unittest.TestCase):
             self.assertEqual(request(f"http://{SPARE_ADDRESS}/v1/records")[0], 400)
             self.assertEqual(request(url + "/v1/records", ca=ca)[0], 401)
             self.assertEqual(states(cluster), {"n1": "up"})
-            token = cluster.run("tls", "token", "root", "--rights", "admin").stdout.strip()
+            token = cluster.run("token", "create", "root", "--rights", "admin").stdout.strip()
             hold = url + "/v1/cursors/audit?lsn=1&hold", "PUT", token, ca
             status, body = request(*hold)
             self.assertEqual(status, 403)
@@ -307,7 +307,7 @@ class Security(unittest.TestCase):
 
     def test_gateways_share_a_secret_that_signs_producer_keys(self):
         with Cluster(2, gateways=2, flags=["--tls"]) as cluster:
-            token = cluster.run("tls", "token", "alice", "--rights", "append").stdout.strip()
+            token = cluster.run("token", "create", "alice", "--rights", "append").stdout.strip()
 
             def open_key(name):
                 url = f"https://{addresses(cluster.dir)[name]}/v1/producers?name=job"
@@ -350,7 +350,7 @@ class Security(unittest.TestCase):
 
     def test_a_member_on_another_machine_gets_and_renews_its_gateways_files(self):
         with Cluster(1, flags=["--tls"]) as cluster:
-            token = cluster.run("tls", "token", "alice", "--rights", "read").stdout.strip()
+            token = cluster.run("token", "create", "alice", "--rights", "read").stdout.strip()
             add, other_dir = ["member", "add", "n2", "--peer", f"127.0.0.1:{BASE_PORT + 5}"], cluster.work / "there"
             cluster.run(*add, "--make-folder", other_dir)
             raftctl("start", "--wait", "ready", cwd=other_dir)
@@ -399,7 +399,7 @@ class Security(unittest.TestCase):
             self.addCleanup(gateway.kill)
             cluster.run("wait", "healthy")
             url, ca = cluster.url().replace("http:", "https:"), cluster.dir / "tls/clients-ca.pem"
-            token = cluster.run("tls", "token", "alice", "--rights", "read").stdout.strip()
+            token = cluster.run("token", "create", "alice", "--rights", "read").stdout.strip()
             self.assertEqual(request(url + "/v1/status", token=token, ca=ca)[0], 200)
             cluster.run("tls", "renew")
             self.assertEqual(find("-r"), {"cluster.toml", "tls/tokens", "n1/raftd.toml", "n1/gateway.toml", "n1/LOCK",

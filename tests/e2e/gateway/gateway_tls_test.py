@@ -40,7 +40,7 @@ class Site:
         return int(status), body or done.stderr
 
     def token(self, name, permissions):
-        return self.cluster.run("tls", "token", name, "--rights", permissions).stdout.strip()
+        return self.cluster.run("token", "create", name, "--rights", permissions).stdout.strip()
 
     def certificate(self, name, permissions):
         self.cluster.run("tls", "client", name, "--rights", permissions)
@@ -100,10 +100,12 @@ class Authentication(unittest.TestCase):
             self.assertEqual((cursor["lsn"], cursor["hold"]), (2, True))
 
     def test_a_token_works_until_it_is_revoked(self):
-        token = self.site.token("alice", "read")
+        """Uses `tls token`, the older name of the command."""
+        token = self.cluster.run("tls", "token", "alice", "--rights", "read").stdout.strip()
         self.assertEqual(self.status("/metrics", *bearer(token)), 200)
         self.assertEqual(self.status("/v1/records", "--data-binary", "no", *bearer(token)), 403)
-        self.assertNotIn(token, (self.cluster.dir / "tls/tokens").read_text())
+        for file in self.cluster.dir.rglob("*"):
+            self.assertFalse(file.is_file() and token.encode() in file.read_bytes(), file)
         shown = json.loads(self.cluster.run("tls", "show", "-o", "json").stdout)
         self.assertIn({"name": "alice", "rights": "read"}, shown["tokens"])
         self.cluster.run("tls", "token", "alice", "--rights", "admin", check=7)
@@ -143,15 +145,19 @@ class Authentication(unittest.TestCase):
                 reader.stdout.close()
                 reader.wait(TIMEOUT)
 
+    @long_tier
     def test_incomplete_token_file_rejects_new_requests(self):
-        token = self.site.token("bob", "read")
-        file = self.cluster.dir / "tls/tokens"
-        complete = file.read_text()
-        file.write_text(complete[:-5])
-        self.assertEqual(self.status("/metrics", *bearer(token)), 503)
-        self.assertIn("is incomplete", (self.cluster.dir / "n1/raftgate.log").read_text())
-        file.write_text(complete)
-        self.assertEqual(self.status("/metrics", *bearer(token)), 200)
+        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+            site = Site(cluster)
+            token = bearer(site.token("bob", "read"))
+            cluster.run("start")
+            file = cluster.dir / "tls/tokens"
+            complete = file.read_text()
+            file.write_text(complete[:-5])
+            self.assertEqual(site.curl("/metrics", *token)[0], 503)
+            self.assertIn("is incomplete", (cluster.dir / "n1/raftgate.log").read_text())
+            file.write_text(complete)
+            self.assertEqual(site.curl("/metrics", *token)[0], 200)
 
     def test_unauthenticated_callers_get_helpful_errors(self):
         self.assertEqual([self.status(path) for path in ("/", "/healthz", "/readyz")], [200, 200, 200])

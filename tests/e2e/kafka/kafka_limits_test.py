@@ -263,7 +263,7 @@ class WithTls(GatewayCase):
         cls.tls = ssl.create_default_context(cafile=cls.cluster.dir / "n1/tls/clients-ca.pem")
 
     def token(self, name):
-        return self.cluster.run("tls", "token", name, "--rights", "read").stdout.strip()
+        return self.cluster.run("token", "create", name, "--rights", "read").stdout.strip()
 
     def can_authenticate(self, connection, token):
         try:

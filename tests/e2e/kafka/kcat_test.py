@@ -142,7 +142,7 @@ class Authentication(unittest.TestCase):
                 "-X", "sasl.username=ignored", "-X", f"sasl.password={password}"]
 
     def with_token(self, name, permissions):
-        return self.with_password(self.cluster.run("tls", "token", name, "--rights", permissions).stdout.strip())
+        return self.with_password(self.cluster.run("token", "create", name, "--rights", permissions).stdout.strip())
 
     def assert_fails(self, message, *arguments):
         self.assertIn(message, self.cluster.kcat(*arguments, stdin="forbidden\n", check=1).stderr)
@@ -193,7 +193,7 @@ class Authentication(unittest.TestCase):
     def test_revoking_a_token_disconnects_its_consumer(self):
         output = self.start_consumer(self.with_token("former", "read"))
         until(lambda: "first\n" in output(), "the record")
-        self.cluster.run("tls", "token", "former", "--revoke")
+        self.cluster.run("token", "revoke", "former")
         until(lambda: "SASL authentication error" in output(), "the consumer fails to reconnect")
 
 
