@@ -5,6 +5,7 @@
 
 #include "client/append_response.h"
 #include "client/producer.h"
+#include "proto/proxied_producer.h"
 
 namespace raftd::client {
 namespace {
@@ -186,8 +187,10 @@ void SequencedAppender::send(ConnectionPool::Link& link, Instant now) {
         if (pending.sent || now < pending.retry_at) continue;
         last_stream_ = (last_stream_ + 1) & kAppendStreamMask;
         attempts_[last_stream_] = ticket;
-        pending.batch.append_frame(send_buffers_, {last_stream_, proto::kAppendResume, pending.id.producer,
-                                                   pending.id.epoch, pending.id.sequence});
+        const BatchId& id = pending.id;
+        const uint64_t sequence = id.content_tag ? proto::tag_sequence(id.sequence, *id.content_tag) : id.sequence;
+        pending.batch.append_frame(send_buffers_,
+                                   {last_stream_, proto::kAppendResume, id.producer, id.epoch, sequence});
         pending.sent = true;
         queued += pending.batch.frame.size();
     }

@@ -4,6 +4,7 @@
 #pragma once
 
 #include <map>
+#include <optional>
 
 #include "client/batch.h"
 #include "client/connection_pool.h"
@@ -19,6 +20,7 @@ public:
         uint64_t producer = 0;
         uint32_t epoch = 0;
         uint64_t sequence = 0;
+        std::optional<uint32_t> content_tag = {};  // only for a proxied producer (proto/proxied_producer.h)
     };
     /// Creates an appender with its own connections, because a rejection would stall a session's appends on a
     /// shared connection.

@@ -72,14 +72,16 @@ std::optional<AppendCode> AppendService::check_leadership(const ClientConn& conn
     if (conn.pipeline_broken && (append.flags & proto::kAppendResume) == 0) return AppendCode::retry;
     if (context_.stopping || !replica_.core().accepts_proposals()) return AppendCode::retry;
     if (append.draft.producer != 0 && !producers_.catch_up()) return AppendCode::retry;
+    if (append.draft.producer != 0 && !producers_.may_use(conn, append.draft.producer)) return AppendCode::denied;
     return std::nullopt;
 }
 
 /// Returns `unknown` instead of `code` if the same batch is already in this leader's log and not yet
-/// committed. Any other code would promise that the batch was not appended (H10). Format errors are returned
-/// unchanged.
+/// committed. Any other code would promise that the batch was not appended (H10). Format and permission errors
+/// are returned unchanged.
 AppendCode AppendService::unknown_if_pending(AppendCode code, const EntryHeader& draft) {
     const bool is_malformed = code == AppendCode::bad_batch || code == AppendCode::too_large;
+    if (code == AppendCode::denied) return code;
     if (is_malformed || draft.producer == 0 || replica_.core().role() != raft::Role::leader || !producers_.catch_up())
         return code;
     return producers_.look_up(draft).kind == DedupResult::Kind::pending ? AppendCode::unknown : code;

@@ -23,6 +23,7 @@ uint64_t CursorLag::lag_of(TopicId topic, const Cursor& cursor) const {
 void CursorLag::describe(const CursorId& id, const Cursor& cursor, pb::CursorInfo& info) const {
     info.set_name(id.name);
     info.set_lsn(raw(cursor.lsn));
+    info.set_negative_offset(cursor.negative_offset);
     info.set_hold(cursor.hold);
     info.set_hold_bytes_max(cursor.hold_bytes_max);
     info.set_set_ms(cursor.updated_ms);

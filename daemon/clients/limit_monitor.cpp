@@ -33,8 +33,11 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
         {"tails", tails.total_used, tails.limit},
         {"client_tails", tails.own_used, own_limit(tails)}};
     // Idleness is measured in log time, which only the leader advances.
-    if (replica_.core().role() == raft::Role::leader)
+    if (replica_.core().role() == raft::Role::leader) {
+        const uint64_t now_ms = raw(context_.log_time(replica_.buffer().end().timestamp_ms));
         all.push_back({"producers", count_active_producers(), tables.producers_max});
+        all.push_back({"kafka_producers", state_.count_active_proxied(now_ms), tables.proxied_max});
+    }
     return all;
 }
 

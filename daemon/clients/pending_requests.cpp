@@ -1,5 +1,6 @@
 #include "daemon/clients/pending_requests.h"
 
+#include "base/features.h"
 #include "base/format.h"
 #include "daemon/log/disk_monitor.h"
 #include "proto/control.pb.h"
@@ -35,7 +36,9 @@ std::optional<Error> PendingRequests::check_capacity(const Requester& from, cons
     // the disk is almost full.
     const bool is_essential = request.has_trim() || request.has_change_retention() || request.has_change_cursor() ||
                               request.has_commit_offsets() || request.has_store_groups() ||
-                              request.has_change_tokens() || request.open_producer().name() == kCoordinatorProducer;
+                              request.has_change_tokens() ||
+                              (request.open_producer().name() == kCoordinatorProducer &&
+                               state_.feature_level() < kProducerPropertiesFeatureLevel);
     if (!is_essential && append_capacity(context_, wal_) == 0)
         return error(Errc::unavailable, Reason::disk_full,
                      context_.dir.identity.name + (context_.world.disk.has_free_inodes()

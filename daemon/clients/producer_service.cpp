@@ -2,10 +2,25 @@
 
 #include <algorithm>
 
+#include "base/features.h"
 #include "base/format.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
+namespace {
+
+/// Returns true if `conn` may use the producers that are reserved for gateways. Without TLS, a gateway cannot be told
+/// from other clients.
+bool is_gateway_or_admin(const ClientConn& conn) {
+    return !conn.principal || conn.principal->is_gateway || conn.can_administer();
+}
+
+Error gateway_only_error(uint64_t producer) {
+    return error(Errc::denied, fmt::format("producer {} belongs to a gateway's client", producer),
+                 "send the request through a gateway, or use a certificate with the admin permission");
+}
+
+}  // namespace
 
 ProducerService::ProducerService(Context& context, Replica& replica, const State& state, Clients& clients,
                                  PendingRequests& pending)
@@ -44,19 +59,50 @@ bool ProducerService::catch_up() {
     return table_.last_index() == buffer.last();
 }
 
-/// Returns true if the projected table is up to date. Otherwise refuses the request and returns false.
-bool ProducerService::check_ready(const Requester& from) {
-    if (catch_up()) return true;
-    refuse(from, Errc::unavailable, context_.dir.identity.name + " is temporarily not accepting requests");
+bool ProducerService::may_use(const ClientConn& conn, uint64_t producer) const {
+    return is_gateway_or_admin(conn) || !table_.is_gateway_only(producer);
+}
+
+/// Returns true if the projected table is up to date and the client may use `producer`. Otherwise refuses the request
+/// and returns false.
+bool ProducerService::check_ready(const Requester& from, uint64_t producer) {
+    if (!catch_up()) {
+        refuse(from, Errc::unavailable, context_.dir.identity.name + " is temporarily not accepting requests");
+        return false;
+    }
+    if (may_use(*clients_.find(from.conn), producer)) return true;
+    send_error(clients_, from, gateway_only_error(producer));
     return false;
+}
+
+Result<void> ProducerService::check_name(const ClientConn& conn, const pb::OpenProducer& params) const {
+    const std::string& name = params.name();
+    const bool has_properties = state_.feature_level() >= kProducerPropertiesFeatureLevel;
+    if (name.size() > kProducerNameBytesMax)
+        return error(Errc::bad_input,
+                     fmt::format("a producer name must be at most {} bytes long", kProducerNameBytesMax));
+    if (params.is_proxied()) {
+        if (!is_gateway_or_admin(conn)) return error(Errc::denied, "only a gateway may open a proxied producer");
+        if (name.empty() || params.id() != 0) return error(Errc::bad_input, "a proxied producer is opened by name");
+        if (has_properties) return {};
+        return error(Errc::conflict, Reason::feature_level,
+                     fmt::format("proxied producers need feature level {}", kProducerPropertiesFeatureLevel),
+                     "raftctl feature raise");
+    }
+    // Gateways of version 0.2.0 use these names. Once their producers have become proxied, such a gateway must not
+    // start over with an empty one, which would store a retry again.
+    const bool is_reserved =
+        name.starts_with(kKafkaProducerPrefix) || (name == kCoordinatorProducer && !has_properties);
+    if (!is_reserved || (!has_properties && is_gateway_or_admin(conn))) return {};
+    return error(Errc::bad_input, "this producer name is reserved for Kafka clients");
 }
 
 void ProducerService::handle_open(const Requester& from, const pb::Request& request) {
     const pb::OpenProducer& params = request.open_producer();
-    if (!check_ready(from)) return;
-    if (params.name().size() > kProducerNameBytesMax)
-        return refuse(from, Errc::bad_input,
-                      fmt::format("a producer name must be at most {} bytes long", kProducerNameBytesMax));
+    if (!check_ready(from, params.id())) return;
+    const ClientConn& conn = *clients_.find(from.conn);
+    if (auto valid = check_name(conn, params); !valid) return send_error(clients_, from, valid.error());
+    if (params.is_proxied()) return open_proxied(from, request);
     if (params.id() == 0 && params.epoch() != 0)
         return refuse(from, Errc::bad_input, "an epoch requires a producer ID");
     if (params.epoch() != 0) {
@@ -68,7 +114,7 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
     const bool is_by_name = params.id() == 0 && !params.name().empty();
     if (is_by_name && !pending_.check_precondition(from, request, "producer " + params.name())) return;
     pb::Command command = command_of(request);
-    const ClientConn& conn = *clients_.find(from.conn);
+    command.mutable_request()->mutable_open_producer()->clear_initial_records();
     std::string client = conn.principal ? conn.principal->name : fmt::format("#{}", static_cast<uint64_t>(conn.id));
     // Each caller of a gateway has its own quota. Without TLS, a gateway cannot be told from other clients.
     constexpr size_t kCallerBytesMax = 64;
@@ -77,6 +123,9 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
     const bool is_new = table_.would_register(params);
     if (is_new) {
         if (!params.name().empty()) command.set_last_sequence(table_.evicted_last_sequence(params.name()));
+        // A name can be shared with native clients on purpose, but they could only have guessed this ID.
+        command.set_is_gateway_only(params.name().empty() && conn.principal && conn.principal->is_gateway &&
+                                    state_.feature_level() >= kProducerPropertiesFeatureLevel);
         // The entry's timestamp will not be earlier, so a producer that is idle now is also idle then.
         if (!plan_evictions(client, command, context_.log_time(replica_.buffer().end().timestamp_ms))) {
             refused_at_ = context_.now;
@@ -88,6 +137,28 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
     if (!entry || !is_new) return;
     owners_.emplace(entry->index, client);
     ++owned_counts_[client];
+}
+
+/// Opens a proxied producer. If all slots are in use, evicts the producer that has been idle longest. No quota applies,
+/// because evicting an active producer could store its retries twice.
+void ProducerService::open_proxied(const Requester& from, const pb::Request& request) {
+    const pb::OpenProducer& params = request.open_producer();
+    const bool is_new = table_.would_register(params);
+    if (is_new && !params.has_initial_records()) return refuse(from, Errc::not_found, "no such producer");
+    if (!pending_.check_precondition(from, request, "proxied producer " + params.name())) return;
+    pb::Command command = command_of(request);
+    command.set_is_gateway_only(true);
+    if (is_new && table_.producer_count(true) >= state_.producers_max(true)) {
+        const uint64_t victim =
+            state_.find_idle_proxied(raw(context_.log_time(replica_.buffer().end().timestamp_ms)),
+                                     [this](uint64_t id) { return !table_.has_unapplied_entry(id); });
+        // A client would retry `unavailable` until its timeout, and the wait can be much longer.
+        if (victim == 0)
+            return refuse(from, Errc::conflict,
+                          fmt::format("all {} slots for Kafka producers are in use", state_.producers_max(true)));
+        command.add_evict(victim);
+    }
+    propose(from, command);
 }
 
 /// If the producer table is full, adds the producers to evict to `command`. Returns false if too few can be
@@ -133,7 +204,7 @@ uint64_t ProducerService::pick_own_victim(const std::string& client, uint64_t no
         return 0;
     for (const auto& [id, owner] : owners_) {
         const Producer* producer = owner == client && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
-        if (producer != nullptr && producer->can_be_evicted() &&
+        if (producer != nullptr && state_.can_be_evicted(*producer) &&
             producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms)
             return id;
     }
@@ -154,7 +225,7 @@ uint64_t ProducerService::pick_over_quota_victim(const std::string& client) cons
     for (const auto& [id, owner] : owners_) {
         const Producer* producer =
             owner == largest->first && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
-        if (producer != nullptr && producer->can_be_evicted() &&
+        if (producer != nullptr && state_.can_be_evicted(*producer) &&
             (victim == nullptr || producer->last_used_ms < victim->last_used_ms))
             victim = producer;
     }
@@ -163,7 +234,7 @@ uint64_t ProducerService::pick_over_quota_victim(const std::string& client) cons
 
 void ProducerService::handle_close(const Requester& from, const pb::Request& request) {
     const pb::CloseProducer& params = request.close_producer();
-    if (!check_ready(from)) return;
+    if (!check_ready(from, params.id())) return;
     if (params.id() == 0 || params.epoch() == 0)
         return refuse(from, Errc::bad_input, "closing a producer requires its ID and epoch");
     propose(from, command_of(request));
@@ -196,6 +267,11 @@ void ProducerService::on_applied(const EntryHeader& header, const ApplyResult& e
     for (uint64_t id : effects.evicted) forget_owner(id);
     if (effects.producer == ApplyResult::ProducerChange::closed) forget_owner(effects.producer_id);
     if (effects.producer == ApplyResult::ProducerChange::full) forget_owner(header.index);
+    if (effects.feature_level) {  // a new level can change the properties of existing producers
+        term_ = Term{};
+        idle_.clear();
+        earliest_idle_ms_ = 0;
+    }
     if (term_ == replica_.core().term()) table_.on_applied(Index{header.index});
 }
 
@@ -228,6 +304,8 @@ void ProducerService::send_fenced(const Requester& to, const pb::OpenProducer& p
 
 void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer& query) const {
     const Producer* producer = query.id() != 0 ? state_.find(query.id()) : state_.find(std::string_view(query.name()));
+    if (producer != nullptr && producer->is_gateway_only && !is_gateway_or_admin(*clients_.find(to.conn)))
+        return send_error(clients_, to, gateway_only_error(producer->id));
     pb::Response response;
     pb::ProducerResponse& info = *response.mutable_producer();
     if (producer != nullptr)

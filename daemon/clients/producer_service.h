@@ -32,6 +32,9 @@ public:
     DedupResult look_up(const EntryHeader& draft) const {
         return table_.look_up(draft.producer, draft.producer_epoch, draft.sequence, batch_fingerprint(draft));
     }
+    /// Returns true unless `producer` is reserved for gateways and `conn` is neither a gateway nor an admin. Requires
+    /// that catch_up() has returned true.
+    bool may_use(const ClientConn& conn, uint64_t producer) const;
     /// Adds a newly proposed batch to the ProducerTable, so that retries of the batch are detected. Requires
     /// that catch_up() returned true before the proposal.
     void on_proposed(const EntryHeader& header) { table_.push(header, {}); }
@@ -52,7 +55,9 @@ public:
     void on_leadership_lost(Index index) override;
 
 private:
-    bool check_ready(const Requester& from);
+    bool check_ready(const Requester& from, uint64_t producer);
+    Result<void> check_name(const ClientConn& conn, const pb::OpenProducer& params) const;
+    void open_proxied(const Requester& from, const pb::Request& request);
     /// Adds to `command` the evictions that make room for one new producer of `client`. Returns false if too
     /// few producers can be evicted. `time` must not be later than the timestamp that the entry will get.
     bool plan_evictions(const std::string& client, pb::Command& command, LogTime time);

@@ -346,6 +346,7 @@ bool RetentionRequests::is_unchanged(const pb::CommitOffsets& commit) const {
     return state_.can_commit(commit) && std::ranges::all_of(commit.cursors(), [&](const auto& change) {
                const Cursor* cursor = state_.retention().find_cursor(change.topic(), commit.name());
                return (cursor == nullptr ? 0 : raw(cursor->lsn)) == change.lsn() &&
+                      (cursor == nullptr || cursor->negative_offset == change.negative_offset()) &&
                       has_applied_all_changes({change.topic(), commit.name()});
            });
 }

@@ -250,8 +250,10 @@ void Applier::check_evictions(const EntryHeader& header, ByteView body) const {
     const pb::Command command = decode_command(body);
     for (uint64_t id : command.evict()) {
         const Producer* producer = state_.find(id);
-        if (producer != nullptr)
-            CHECK_LE(producer->last_used_ms + state_.limits().producer_idle_ms, header.timestamp_ms);
+        if (producer == nullptr) continue;
+        const StateLimits& limits = state_.limits();
+        CHECK_LE(producer->last_used_ms + (producer->is_proxied ? limits.proxied_idle_ms : limits.producer_idle_ms),
+                 header.timestamp_ms);
     }
 }
 

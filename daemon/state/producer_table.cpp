@@ -1,19 +1,28 @@
 #include "daemon/state/producer_table.h"
 
 #include "base/check.h"
+#include "base/features.h"
 #include "proto/control.pb.h"
+#include "proto/proxied_producer.h"
 
 namespace raftd::daemon {
+namespace {
 
 using DedupKind = DedupResult::Kind;
+
+bool opens_proxied(const State& state, const pb::OpenProducer& params) {
+    return params.is_proxied() && state.feature_level() >= kProducerPropertiesFeatureLevel;
+}
+
+}  // namespace
 
 void ProducerTable::reset() {
     applied_ = state_.applied();
     tail_.clear();
     views_.clear();
-    names_.clear();
+    names_ = {};
     removed_.clear();
-    count_ = state_.producer_count();
+    counts_ = {state_.producer_count(false), state_.producer_count(true)};
 }
 
 void ProducerTable::push(const EntryHeader& header, ByteView body) {
@@ -31,7 +40,8 @@ ProducerTable::ProducerView* ProducerTable::find(uint64_t id) {
     if (found == views_.end()) {
         const Producer* producer = state_.find(id);
         if (producer == nullptr) return nullptr;
-        ProducerView view{producer->last_sequence, {}, Index{producer->opened_index}, {}, producer->epoch, true,
+        ProducerView view{producer->last_sequence, {},   Index{producer->opened_index}, {},
+                          producer->epoch,         true, producer->is_gateway_only,     producer->is_proxied,
                           producer->name};
         found = views_.emplace(id, std::move(view)).first;
     }
@@ -41,6 +51,10 @@ ProducerTable::ProducerView* ProducerTable::find(uint64_t id) {
 /// Mirrors State::apply(): a batch with an invalid producer, epoch or sequence number has no effect.
 void ProducerTable::project(Index index, TailEntry& entry) {
     ProducerView* view = find(entry.producer);
+    if (view != nullptr && view->is_proxied) {
+        entry.checksum = proto::content_tag_of(entry.sequence);
+        entry.sequence = proto::untag_sequence(entry.sequence, view->last_sequence);
+    }
     if (view == nullptr || view->epoch != entry.epoch || view->last_sequence + 1 != entry.sequence) {
         entry.producer = 0;
         return;
@@ -60,13 +74,23 @@ void ProducerTable::project(Index index, const pb::Command& command) {
         if (view != nullptr && view->epoch == params.epoch()) remove(params.id(), index);
         return;
     }
-    const std::string& name = request.open_producer().name();
-    uint64_t id = request.open_producer().id();
-    if (id == 0 && (name.empty() || !resolve_name(name, id))) {
-        if (count_ >= state_.limits().producers_max) return;
-        ++count_;
-        if (!name.empty()) names_[name] = {raw(index), index};
-        views_[raw(index)] = {name.empty() ? 0 : command.last_sequence(), {}, index, index, 1, true, name};
+    const pb::OpenProducer& params = request.open_producer();
+    const std::string& name = params.name();
+    uint64_t id = params.id();
+    if (id == 0 && (name.empty() || !resolve_name(params, id))) {
+        const bool is_proxied = opens_proxied(state_, params);
+        if (counts_[is_proxied] >= state_.producers_max(is_proxied)) return;
+        ++counts_[is_proxied];
+        if (!name.empty()) names_[is_proxied][name] = {raw(index), index};
+        views_[raw(index)] = {name.empty() ? 0 : command.last_sequence(),
+                              {},
+                              index,
+                              index,
+                              1,
+                              true,
+                              command.is_gateway_only(),
+                              is_proxied,
+                              name};
         return;
     }
     ProducerView* view = find(id);
@@ -80,19 +104,20 @@ void ProducerTable::remove(uint64_t id, Index removed_at) {
     if (view == nullptr) return;
     view->exists = false;
     view->touched_index = removed_at;
-    if (!view->name.empty()) names_[view->name] = {0, removed_at, view->last_sequence};
+    if (!view->name.empty()) names_[view->is_proxied][view->name] = {0, removed_at, view->last_sequence};
     removed_.push_back(id);
-    --count_;
+    --counts_[view->is_proxied];
 }
 
-/// Sets `id` to the producer that has `name` at the end of the log. Returns false if there is none.
-bool ProducerTable::resolve_name(const std::string& name, uint64_t& id) const {
-    auto changed = names_.find(name);
-    if (changed != names_.end()) {
+/// Sets `id` to the producer that has the name in `params` at the end of the log. Returns false if there is none.
+bool ProducerTable::resolve_name(const pb::OpenProducer& params, uint64_t& id) const {
+    const bool is_proxied = opens_proxied(state_, params);
+    auto changed = names_[is_proxied].find(params.name());
+    if (changed != names_[is_proxied].end()) {
         id = changed->second.id;
         return id != 0;
     }
-    const Producer* producer = state_.find(name);
+    const Producer* producer = state_.find(params.name(), is_proxied);
     if (producer == nullptr) return false;
     id = producer->id;
     return true;
@@ -109,8 +134,9 @@ void ProducerTable::on_applied(Index upto_index) {
         auto view = views_.find(removed_.front());
         if (view != views_.end() && view->second.touched_index > applied_) break;
         if (view != views_.end()) {
-            auto name = names_.find(view->second.name);
-            if (name != names_.end() && name->second.touched_index <= applied_) names_.erase(name);
+            auto& names = names_[view->second.is_proxied];
+            auto name = names.find(view->second.name);
+            if (name != names.end() && name->second.touched_index <= applied_) names.erase(name);
             views_.erase(view);
         }
         removed_.pop_front();
@@ -119,12 +145,12 @@ void ProducerTable::on_applied(Index upto_index) {
 
 bool ProducerTable::would_register(const pb::OpenProducer& params) const {
     uint64_t id = params.id();
-    return id == 0 && (params.name().empty() || !resolve_name(params.name(), id));
+    return id == 0 && (params.name().empty() || !resolve_name(params, id));
 }
 
 uint64_t ProducerTable::evicted_last_sequence(const std::string& name) const {
-    auto changed = names_.find(name);
-    if (changed != names_.end()) return changed->second.last_sequence;
+    auto changed = names_[false].find(name);
+    if (changed != names_[false].end()) return changed->second.last_sequence;
     const EvictedProducer* evicted = state_.evicted_producers().find(name);
     return evicted == nullptr ? 0 : evicted->last_sequence;
 }
@@ -132,6 +158,12 @@ uint64_t ProducerTable::evicted_last_sequence(const std::string& name) const {
 bool ProducerTable::has_unapplied_entry(uint64_t producer) const {
     auto view = views_.find(producer);
     return view != views_.end() && view->second.touched_index > applied_;
+}
+
+bool ProducerTable::is_gateway_only(uint64_t producer) const {
+    if (auto view = views_.find(producer); view != views_.end()) return view->second.is_gateway_only;
+    const Producer* applied = state_.find(producer);
+    return applied != nullptr && applied->is_gateway_only;
 }
 
 DedupResult ProducerTable::look_up(uint64_t producer, uint32_t epoch, uint64_t sequence, uint64_t checksum) const {
@@ -144,6 +176,10 @@ DedupResult ProducerTable::look_up(uint64_t producer, uint32_t epoch, uint64_t s
     Index opened = view != nullptr ? view->opened_index : Index{applied->opened_index};
     if (epoch != current_epoch) return {DedupKind::fenced, opened, nullptr, current_epoch};
     uint64_t last = view != nullptr ? view->last_sequence : applied->last_sequence;
+    if (view != nullptr ? view->is_proxied : applied->is_proxied) {
+        checksum = proto::content_tag_of(sequence);
+        sequence = proto::untag_sequence(sequence, last);
+    }
     if (sequence == last + 1) return {DedupKind::next};
     if (sequence == 0 || sequence > last)
         return {DedupKind::out_of_order, view != nullptr ? view->touched_index : applied_, nullptr, last};

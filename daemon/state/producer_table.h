@@ -52,9 +52,13 @@ public:
     /// log.
     Index last_index() const { return applied_ + tail_.size(); }
 
-    /// Classifies a producer's batch as new, a retry or invalid. `checksum` is its batch_fingerprint().
+    /// Classifies a producer's batch as new, a retry or invalid. The arguments are the fields of its header and its
+    /// batch_fingerprint().
     DedupResult look_up(uint64_t producer, uint32_t epoch, uint64_t sequence, uint64_t checksum) const;
-    size_t producer_count() const { return count_; }  // including the effects of the tail
+    /// Returns the number of ordinary or of proxied producers, including the effects of the tail.
+    size_t producer_count(bool is_proxied = false) const { return counts_[is_proxied]; }
+    /// Returns true if `producer` exists and only gateways may use it.
+    bool is_gateway_only(uint64_t producer) const;
     /// Returns true if `params` would register a new producer instead of reopening an existing producer.
     bool would_register(const pb::OpenProducer& params) const;
     /// Returns the last sequence number of the removed producer `name`, or 0 if it is unknown.
@@ -71,6 +75,7 @@ private:
         Index touched_index{};  // the latest entry that used or removed the producer
         uint32_t epoch = 0;
         bool exists = false;
+        bool is_gateway_only = false, is_proxied = false;
         std::string name;
     };
     /// The producer fields of an entry in the tail.
@@ -84,7 +89,7 @@ private:
     void project(Index index, const pb::Command& command);
     void remove(uint64_t id, Index removed_at);
     ProducerView* find(uint64_t id);  // creates the view on demand; nullptr if the producer is unknown
-    bool resolve_name(const std::string& name, uint64_t& id) const;
+    bool resolve_name(const pb::OpenProducer& params, uint64_t& id) const;
     const TailEntry& entry_at(Index index) const { return tail_[index - applied_ - 1]; }
     DedupResult look_up_older(uint64_t producer, const ProducerView* view, uint64_t sequence, uint64_t checksum) const;
 
@@ -97,9 +102,10 @@ private:
         Index touched_index;
         uint64_t last_sequence = 0;  // set if the producer was removed
     };
-    std::map<std::string, NameBinding, std::less<>> names_;  // names changed by entries in the tail
-    raft::Ring<uint64_t> removed_;                           // IDs of removed producers, in log order
-    size_t count_ = 0;
+    /// The names that entries of this term have changed, by Producer::is_proxied.
+    std::array<std::map<std::string, NameBinding, std::less<>>, 2> names_;
+    raft::Ring<uint64_t> removed_;    // IDs of removed producers, in log order
+    std::array<size_t, 2> counts_{};  // by Producer::is_proxied
 };
 
 }  // namespace raftd::daemon

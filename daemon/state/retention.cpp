@@ -26,7 +26,8 @@ auto archive_after(const std::deque<ArchiveMark>& marks, Lsn lsn) {
 using namespace snapshot;
 
 CursorRecord record_of(const Cursor& cursor) {
-    return {raw(cursor.lsn), cursor.hold_bytes_max, cursor.updated_ms, cursor.hold, 0, cursor.changed_by};
+    return {raw(cursor.lsn),   cursor.hold_bytes_max, cursor.updated_ms, cursor.hold, 0,
+            cursor.changed_by, cursor.negative_offset};
 }
 
 CheckpointRecord record_of(const Checkpoint& checkpoint) {
@@ -239,6 +240,7 @@ Rejection RetentionState::apply_change(const EntryHeader& header, ChangeId id, c
     } else {
         cursor.lsn = std::max(cursor.lsn, lsn);
         cursor.updated_ms = header.timestamp_ms;
+        cursor.negative_offset = 0;
     }
     cursor.changed_by = id;
     return Rejection::none;
@@ -249,19 +251,22 @@ Rejection RetentionState::apply_commit(const EntryHeader& header, ChangeId id, c
                                        const TopicTable& topics) {
     const std::string& name = commit.name();
     if (!name.starts_with(kGroupCursorPrefix) || name.size() > kCursorNameBytesMax) return Rejection::malformed;
-    std::map<TopicId, Lsn> changes;
+    const bool has_negative_offsets = feature_level_ >= kGatewayFeatureLevel;
+    std::map<TopicId, Cursor> changes;
     for (const pb::CommitOffsets::Cursor& change : commit.cursors())
-        if (change.topic() == 0 || topics.find(change.topic()) != nullptr) changes[change.topic()] = Lsn{change.lsn()};
+        if (change.topic() == 0 || topics.find(change.topic()) != nullptr)
+            changes[change.topic()] = {Lsn{change.lsn()},   false, 0,
+                                       header.timestamp_ms, id,    has_negative_offsets ? change.negative_offset() : 0};
     uint64_t added = 0;
-    for (const auto& [topic, lsn] : changes) {
+    for (const auto& [topic, cursor] : changes) {
         const Cursor* existing = find_cursor(topic, name);
         if (existing != nullptr && existing->hold) return Rejection::held;
-        added += existing == nullptr && lsn != Lsn{};
+        added += existing == nullptr && cursor.lsn != Lsn{};
     }
     if (added != 0 && cursor_count_ + added > limits_.consumer_cursors_max()) return Rejection::full;
-    for (const auto& [topic, lsn] : changes) {
-        if (lsn != Lsn{})
-            add_cursor(topic, name) = {lsn, false, 0, header.timestamp_ms, id};
+    for (const auto& [topic, cursor] : changes) {
+        if (cursor.lsn != Lsn{})
+            add_cursor(topic, name) = cursor;
         else if (find_cursor(topic, name) != nullptr)
             remove_cursor(topic, name, id);
     }
@@ -396,8 +401,8 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
         const auto [name, topic] = *parsed;
         if (!record || name.empty() || name.size() > kCursorNameBytesMax || find_cursor(topic, name) != nullptr)
             return false;
-        add_cursor(topic, name) = {Lsn{record->lsn}, record->hold != 0, record->hold_bytes_max, record->set_ms,
-                                   record->changed_by};
+        add_cursor(topic, name) = {Lsn{record->lsn}, record->hold != 0,  record->hold_bytes_max,
+                                   record->set_ms,   record->changed_by, record->negative_offset};
         return topic == 0 || record->hold == 0;
     }
     if (auto id = parse_state_key(key, kCheckpointKeys)) {

@@ -65,6 +65,7 @@ struct Cursor {
     uint64_t hold_bytes_max = 0;  // the most that the hold may retain; 0 for no limit
     uint64_t updated_ms = 0;      // the log time of the last update
     ChangeId changed_by{};        // the request that made the last update
+    int64_t negative_offset = 0;  // if nonzero, a consumer group committed this value instead of a position
     bool operator==(const Cursor&) const = default;
 };
 

@@ -7,6 +7,7 @@
 #include "base/features.h"
 #include "base/format.h"
 #include "proto/control.pb.h"
+#include "proto/proxied_producer.h"
 
 namespace raftd::daemon {
 namespace {
@@ -16,9 +17,13 @@ constexpr uint64_t kProducerNodeBytes = 48 + 32 + 16 + 64;
 // A deque allocates blocks of nine results, and its first and last blocks may be nearly empty.
 constexpr uint64_t kResultBytes = 61, kResultBlockBytes = 528, kEmptyResultsBytes = 80 + kResultBlockBytes;
 constexpr uint64_t kSetEntryBytes = 64;  // estimated size of a node in a set or map
+// A proxied producer has its results, a node in proxied_by_use_, and in the worst case its own set there.
+constexpr uint64_t kProxiedBytes =
+    sizeof(Producer) + kProducerNodeBytes + proto::kProxiedResultsMax * sizeof(BatchResult) + 16 + 48;
+constexpr uint64_t kUseSecondBytes = 96;
 
 // Costs in the unit of ApplyResult::work. `scripts/bench state` shows whether they are accurate.
-constexpr uint64_t kEntryWork = 6, kTopicBatchWork = 3, kProducerBatchWork = 2;
+constexpr uint64_t kEntryWork = 6, kTopicBatchWork = 3, kProducerBatchWork = 2, kProxiedUseWork = 10;
 constexpr uint64_t kCommandWork = 100;  // includes a response and a log line
 constexpr uint64_t kProducerWork = 2, kCursorWork = 6, kResultsPerWork = 4;
 constexpr uint64_t kKeyWork = 4, kEncodedBytesPerWork = 48;
@@ -36,17 +41,17 @@ using namespace snapshot;
 
 /// Encodes the results in blocks aligned by sequence number, so that full blocks do not change between saves.
 void encode_results(const Producer& producer, StoreBatch& content) {
-    const std::deque<BatchResult>& results = producer.results;
-    BatchResultRecord records[kResultsPerBlock]{};
-    auto result = results.begin();
+    const BatchResults& results = producer.results;
+    BatchResultRecord records[kResultsPerBlock];
     for (size_t at = 0; at < results.size();) {
         const uint64_t sequence = producer.last_sequence - (results.size() - 1 - at);
         const size_t end = std::min(results.size(), at + kResultsPerBlock - sequence % kResultsPerBlock);
         uint64_t positions[kResultsPerBlock], count = 0;
         bool has_positions = false;
-        for (; at < end; ++at, ++result) {
-            records[count] = *result;
-            has_positions |= (positions[count++] = result->position) != 0;
+        for (; at < end; ++at) {
+            const BatchResult& result = results[at];
+            records[count] = result;
+            has_positions |= (positions[count++] = result.position) != 0;
         }
         content.keys[results_key(producer.id, sequence / kResultsPerBlock)] =
             as_text(std::as_bytes(std::span(records, count)));
@@ -57,6 +62,18 @@ void encode_results(const Producer& producer, StoreBatch& content) {
 }
 
 }  // namespace
+
+void BatchResults::push_back(const BatchResult& result) {
+    if (auto* compact = std::get_if<0>(&items_)) compact->reserve(compact->size() + 1);  // instead of doubling
+    std::visit([&](auto& items) { items.push_back(result); }, items_);
+}
+
+void BatchResults::pop_front() {
+    if (auto* compact = std::get_if<0>(&items_))
+        compact->erase(compact->begin());
+    else
+        std::get<1>(items_).pop_front();
+}
 
 State::State(const StateLimits& limits, const LogPoint& base, uint32_t feature_level, const ClusterConfig& genesis)
     : point_(base),
@@ -85,7 +102,7 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
     point_ = point_after(header);
     if (header.index % prune_interval(limits_) == 0) {
         prune_results();
-        effects.work += producers_.size() * kProducerWork;
+        effects.work += producer_count() * kProducerWork;
     }
     effects.work += (results_before - std::min(results_before, result_count_)) / kResultsPerWork +
                     (cursors_before - std::min(cursors_before, retention_.cursor_count())) * kCursorWork;
@@ -112,21 +129,29 @@ void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {
             !topics_.add_batch(header.topic, header.position, header.record_count, Index{header.index});
     if (header.producer == 0) return;
     Producer* producer = find_mutable(header.producer);
-    if (producer == nullptr || producer->epoch != header.producer_epoch ||
-        header.sequence != producer->last_sequence + 1) {
+    const bool is_proxied = producer != nullptr && producer->is_proxied;
+    const uint64_t sequence =
+        is_proxied ? proto::untag_sequence(header.sequence, producer->last_sequence) : header.sequence;
+    if (producer == nullptr || producer->epoch != header.producer_epoch || sequence != producer->last_sequence + 1) {
         effects.producer = ApplyResult::ProducerChange::unknown;
         return;
     }
     effects.producer_id = producer->id;
-    producer->last_sequence = header.sequence;
+    effects.work += is_proxied ? kProxiedUseWork : 0;
+    producer->last_sequence = sequence;
     producer->records += header.record_count;
-    producer->last_used_ms = header.timestamp_ms;
-    add_result(*producer, {{header.index, header.lsn_first, header.term, header.timestamp_ms, batch_fingerprint(header),
-                            header.record_count, static_cast<uint32_t>(header.sequence)},
+    mark_used(*producer, header.timestamp_ms);
+    const uint64_t fingerprint = is_proxied ? proto::content_tag_of(header.sequence) : batch_fingerprint(header);
+    add_result(*producer, {{header.index, header.lsn_first, header.term, header.timestamp_ms, fingerprint,
+                            header.record_count, static_cast<uint32_t>(sequence)},
                            header.position});
 }
 
 void State::add_result(Producer& producer, const BatchResult& result) {
+    if (producer.is_proxied) {
+        if (producer.results.size() == proto::kProxiedResultsMax) producer.results.pop_front();
+        return producer.results.push_back(result);
+    }
     producer.results.push_back(result);
     ++result_count_;
     if (producer.results.size() <= limits_.results_each_max) return;
@@ -134,12 +159,26 @@ void State::add_result(Producer& producer, const BatchResult& result) {
     --result_count_;
 }
 
+void State::mark_used(Producer& producer, uint64_t now_ms) {
+    if (producer.is_proxied && producer.last_used_ms / 1000 != now_ms / 1000) {
+        forget_use(producer);
+        proxied_by_use_[now_ms / 1000].insert(producer.id);
+    }
+    producer.last_used_ms = now_ms;
+}
+
+void State::forget_use(const Producer& producer) {
+    const auto second = proxied_by_use_.find(producer.last_used_ms / 1000);
+    CHECK(second != proxied_by_use_.end() && second->second.erase(producer.id) == 1);
+    if (second->second.empty()) proxied_by_use_.erase(second);
+}
+
 /// Drops old results. Each result belongs to a different entry, so limiting their age also limits their
 /// count.
 void State::prune_results() {
     const uint64_t age_max = limits_.results_total_max - prune_interval(limits_);
-    for (auto& [id, producer] : producers_)
-        while (producer.results.size() > 1 && producer.results.front().index + age_max <= raw(point_.index)) {
+    for (auto& [id, producer] : producers_[false])
+        while (producer.results.size() > 1 && producer.results[0].index + age_max <= raw(point_.index)) {
             producer.results.pop_front();
             --result_count_;
         }
@@ -157,6 +196,9 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
         effects.work += effects.evicted.size() * kCommandWork;
     }
     if (request.raise_feature().to() > feature_level_) {
+        if (feature_level_ < kProducerPropertiesFeatureLevel &&
+            request.raise_feature().to() >= kProducerPropertiesFeatureLevel)
+            effects.work += convert_kafka_producers();
         effects.feature_level = feature_level_ = request.raise_feature().to();
         retention_.set_feature_level(feature_level_);
     }
@@ -178,13 +220,41 @@ bool State::can_commit(const pb::CommitOffsets& commit) const {
     return feature_level_ >= kTopicsFeatureLevel && coordinator != nullptr && coordinator->epoch == commit.epoch();
 }
 
+/// Turns the producers that earlier gateways identified by their names into proxied producers, so that a retry is
+/// still recognized after the upgrade. Returns the cost.
+uint64_t State::convert_kafka_producers() {
+    std::vector<uint64_t> ids;
+    for (auto named = by_name_[false].lower_bound(kKafkaProducerPrefix);
+         named != by_name_[false].end() && named->first.starts_with(kKafkaProducerPrefix); ++named)
+        if (is_disposable(named->first) && ids.size() < limits_.proxied_max) ids.push_back(named->second->id);
+    for (uint64_t id : ids) {
+        Producer& old = *find_mutable(id);
+        Producer converted{
+            id,   old.epoch, old.last_sequence, old.records, old.opened_index, old.last_used_ms, old.name, false,
+            true, true,      BatchResults(true)};
+        const size_t count = old.results.size();
+        for (size_t at = count - std::min<size_t>(count, proto::kProxiedResultsMax); at < count; ++at)
+            converted.results.push_back(old.results[at]);
+        remove_producer(id);
+        add_producer(std::move(converted));
+    }
+    return ids.size() * kProxiedUseWork;
+}
+
 bool State::is_disposable(std::string_view producer_name) const {
     return producer_name.empty() ||
-           (feature_level_ >= kTopicsFeatureLevel && producer_name.starts_with(kKafkaProducerPrefix));
+           (feature_level_ >= kTopicsFeatureLevel && feature_level_ < kProducerPropertiesFeatureLevel &&
+            producer_name.starts_with(kKafkaProducerPrefix));
+}
+
+bool State::can_be_evicted(const Producer& producer) const {
+    return feature_level_ >= kProducerPropertiesFeatureLevel || producer.name != kCoordinatorProducer;
 }
 
 void State::open_producer(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
     const pb::OpenProducer& params = command.request().open_producer();
+    const bool has_properties = feature_level_ >= kProducerPropertiesFeatureLevel;
+    const bool is_proxied = has_properties && params.is_proxied();
     Producer* producer = nullptr;
     if (params.id() != 0) {
         producer = find_mutable(params.id());
@@ -192,27 +262,21 @@ void State::open_producer(const EntryHeader& header, const pb::Command& command,
             effects.producer = ApplyResult::ProducerChange::unknown;
             return;
         }
-    } else if (auto named = by_name_.find(params.name()); named != by_name_.end()) {
+    } else if (auto named = by_name_[is_proxied].find(params.name()); named != by_name_[is_proxied].end()) {
         producer = named->second;
     }
     if (producer == nullptr) {
-        if (producers_.size() >= limits_.producers_max) {
+        if (producer_count(is_proxied) >= producers_max(is_proxied)) {
             effects.producer = ApplyResult::ProducerChange::full;
             return;
         }
-        Producer added;
-        added.id = header.index;
-        added.name = params.name();
-        added.last_sequence = params.name().empty() ? 0 : command.last_sequence();
-        if (const EvictedProducer* evicted = evicted_.find(params.name()); evicted != nullptr) {
-            added.records = evicted->records;
-            // Restore the last result, which lets the client verify that it is resuming the same input.
-            if (evicted->last_result.index != 0 && evicted->last_sequence == added.last_sequence)
-                add_result(added, {evicted->last_result});
-        } else {
-            added.history_unknown = !is_disposable(params.name()) && evicted_.is_incomplete();
-        }
-        evicted_.remove(params.name());
+        Producer added{.id = header.index,
+                       .last_sequence = params.name().empty() ? 0 : command.last_sequence(),
+                       .name = params.name(),
+                       .is_gateway_only = has_properties && command.is_gateway_only(),
+                       .is_proxied = is_proxied,
+                       .results = BatchResults(is_proxied)};
+        if (!is_proxied) restore_history(added);
         add_producer(std::move(added));
         producer = last_found_;
     } else if (producer->epoch == UINT32_MAX) {
@@ -222,10 +286,25 @@ void State::open_producer(const EntryHeader& header, const pb::Command& command,
     } else {
         ++producer->epoch;
     }
+    if (producer->is_proxied && producer->last_sequence == 0 && params.has_initial_records())
+        producer->records = params.initial_records();
     producer->opened_index = header.index;
-    producer->last_used_ms = header.timestamp_ms;
+    mark_used(*producer, header.timestamp_ms);
     effects.producer = ApplyResult::ProducerChange::opened;
     effects.producer_id = producer->id;
+}
+
+/// Continues the history of an evicted producer with the same name, if there is one.
+void State::restore_history(Producer& added) {
+    if (const EvictedProducer* evicted = evicted_.find(added.name); evicted != nullptr) {
+        added.records = evicted->records;
+        // Restore the last result, which lets the client verify that it is resuming the same input.
+        if (evicted->last_result.index != 0 && evicted->last_sequence == added.last_sequence)
+            add_result(added, {evicted->last_result});
+    } else {
+        added.history_unknown = !is_disposable(added.name) && evicted_.is_incomplete();
+    }
+    evicted_.remove(added.name);
 }
 
 void State::close_producer(const pb::CloseProducer& params, ApplyResult& effects) {
@@ -298,26 +377,32 @@ Producer* State::find_mutable(uint64_t id) {
 
 void State::add_producer(Producer&& producer) {
     const uint64_t id = producer.id;
-    auto [at, added] = producers_.emplace(id, std::move(producer));
+    auto [at, added] = producers_[producer.is_proxied].emplace(id, std::move(producer));
     CHECK(added);
     Producer& stored = at->second;
     by_id_.emplace(id, &stored);
-    if (!stored.name.empty()) by_name_.emplace(stored.name, &stored);
+    if (!stored.name.empty()) by_name_[stored.is_proxied].emplace(stored.name, &stored);
+    if (stored.is_proxied) proxied_by_use_[stored.last_used_ms / 1000].insert(id);
+    producer_name_bytes_ += stored.name.size();
     last_found_ = &stored;
 }
 
 bool State::remove_producer(uint64_t id) {
-    auto found = producers_.find(id);
-    if (found == producers_.end()) return false;
-    Producer& producer = found->second;
-    by_name_.erase(producer.name);
-    if (!is_disposable(producer.name))
+    const Producer* found = find(id);
+    if (found == nullptr) return false;
+    const Producer& producer = *found;
+    by_name_[producer.is_proxied].erase(producer.name);
+    if (producer.is_proxied)
+        forget_use(producer);
+    else
+        result_count_ -= producer.results.size();
+    if (!producer.is_proxied && !is_disposable(producer.name))
         evicted_.add(producer.name, producer.last_sequence, producer.records,
                      producer.result_of(producer.last_sequence));
-    result_count_ -= producer.results.size();
+    producer_name_bytes_ -= producer.name.size();
     by_id_.erase(id);
     last_found_ = nullptr;
-    producers_.erase(found);
+    producers_[producer.is_proxied].erase(id);
     return true;
 }
 
@@ -327,9 +412,29 @@ const Producer* State::find(uint64_t id) const {
     return found == by_id_.end() ? nullptr : found->second;
 }
 
-const Producer* State::find(std::string_view name) const {
-    auto found = by_name_.find(name);
-    return found == by_name_.end() ? nullptr : found->second;
+const Producer* State::find(std::string_view name, bool is_proxied) const {
+    auto found = by_name_[is_proxied].find(name);
+    return found == by_name_[is_proxied].end() ? nullptr : found->second;
+}
+
+/// Returns true if a proxied producer that was last used in `second` may be evicted at `now_ms`.
+bool State::is_idle_second(uint64_t second, uint64_t now_ms) const {
+    return (second + 1) * 1000 + limits_.proxied_idle_ms <= now_ms;
+}
+
+uint64_t State::find_idle_proxied(uint64_t now_ms, const std::function<bool(uint64_t id)>& is_eligible) const {
+    for (const auto& [second, ids] : proxied_by_use_) {
+        if (!is_idle_second(second, now_ms)) break;
+        if (const auto id = std::ranges::find_if(ids, is_eligible); id != ids.end()) return *id;
+    }
+    return 0;
+}
+
+uint64_t State::count_active_proxied(uint64_t now_ms) const {
+    uint64_t count = 0;
+    for (auto at = proxied_by_use_.rbegin(); at != proxied_by_use_.rend() && !is_idle_second(at->first, now_ms); ++at)
+        count += at->second.size();
+    return count;
 }
 
 std::vector<uint64_t> State::idle_producers(uint64_t now_ms, size_t count) const {
@@ -339,8 +444,8 @@ std::vector<uint64_t> State::idle_producers(uint64_t now_ms, size_t count) const
         auto operator<=>(const Idle&) const = default;
     };
     std::vector<Idle> candidates;
-    for (const auto& [id, producer] : producers_)
-        if (producer.can_be_evicted() && now_ms >= producer.last_used_ms &&
+    for (const auto& [id, producer] : all_producers())
+        if (can_be_evicted(producer) && now_ms >= producer.last_used_ms &&
             now_ms - producer.last_used_ms >= limits_.producer_idle_ms)
             candidates.push_back({!is_disposable(producer.name), producer.last_used_ms, id});
     const size_t limit = std::min(count, candidates.size());
@@ -352,18 +457,17 @@ std::vector<uint64_t> State::idle_producers(uint64_t now_ms, size_t count) const
 
 uint64_t State::earliest_idle_ms() const {
     uint64_t used_ms = UINT64_MAX - limits_.producer_idle_ms;
-    for (const auto& [id, producer] : producers_)
-        if (producer.can_be_evicted()) used_ms = std::min(used_ms, producer.last_used_ms);
+    for (const auto& [id, producer] : all_producers())
+        if (can_be_evicted(producer)) used_ms = std::min(used_ms, producer.last_used_ms);
     return used_ms + limits_.producer_idle_ms;
 }
 
 uint64_t State::memory_bytes() const {
-    uint64_t names = 0;
-    for (const auto& [name, producer] : by_name_) names += name.size() + 1;
     uint64_t configs = 0;
     for (const auto& [index, body] : configs_) configs += kSetEntryBytes + body.size();
     return result_count_ * kResultBytes +
-           producers_.size() * (sizeof(Producer) + kProducerNodeBytes + kEmptyResultsBytes) + names +
+           producer_count() * (sizeof(Producer) + kProducerNodeBytes + kEmptyResultsBytes) + producer_name_bytes_ +
+           producer_count(true) * kProxiedBytes + proxied_by_use_.size() * kUseSecondBytes +
            by_id_.bucket_count() * sizeof(void*) + used_ids_.size() * kSetEntryBytes + configs +
            archives_.memory_bytes() + retention_.memory_bytes() + evicted_.memory_bytes() + topics_.memory_bytes() +
            gateways_.memory_bytes();
@@ -375,8 +479,9 @@ uint64_t State::memory_bytes_max(const StateLimits& limits) {
     return limits.results_total_max * kResultBytes +
            limits.producers_max * (sizeof(Producer) + kProducerNodeBytes + kEmptyResultsBytes + kResultBlockBytes +
                                    kResultBytes + kProducerNameBytesMax + 1 + kBuckets) +
-           kConfigs + ArchiveBounds::memory_bytes_max(limits.archive) +
-           RetentionState::memory_bytes_max(limits.retention) + EvictedProducers::memory_bytes_max(limits.evicted_max) +
+           limits.proxied_max * (kProxiedBytes + kUseSecondBytes + kProducerNameBytesMax + 16 + kBuckets) + kConfigs +
+           ArchiveBounds::memory_bytes_max(limits.archive) + RetentionState::memory_bytes_max(limits.retention) +
+           EvictedProducers::memory_bytes_max(limits.evicted_max) +
            TopicTable::memory_bytes_max(limits.topics.topics_max, limits.topics.name_bytes_max) +
            GatewayRegistry::memory_bytes_max();
 }
@@ -442,22 +547,26 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             encoding.next_part = Part::producers;
             return topics_.memory_bytes() / kEncodedBytesPerWork;
         case Part::producers:
+        case Part::proxied:
         case Part::none: break;
     }
-    const auto next = producers_.lower_bound(encoding.next_producer);
-    if (next == producers_.end()) {
-        encoding.next_part = Part::none;
-        return 0;
+    const bool is_proxied = encoding.next_part != Part::producers;
+    const auto next = producers_[is_proxied].lower_bound(encoding.next_producer);
+    uint64_t work = 0;
+    if (next != producers_[is_proxied].end()) {
+        const Producer& producer = next->second;
+        content.keys[state_key(kProducerKeys, producer.id)] = encode_producer_record(
+            {producer.last_sequence, producer.records, producer.opened_index, producer.last_used_ms, producer.epoch,
+             producer.history_unknown, producer.is_gateway_only, producer.is_proxied},
+            producer.name);
+        encode_results(producer, content);
+        encoding.next_producer = producer.id + 1;
+        work = 5 * kKeyWork + producer.results.size() * sizeof(BatchResult) / kEncodedBytesPerWork;
+        if (std::next(next) != producers_[is_proxied].end()) return work;
     }
-    const Producer& producer = next->second;
-    content.keys[state_key(kProducerKeys, producer.id)] =
-        encode_producer_record({producer.last_sequence, producer.records, producer.opened_index, producer.last_used_ms,
-                                producer.epoch, producer.history_unknown},
-                               producer.name);
-    encode_results(producer, content);
-    encoding.next_producer = producer.id + 1;
-    if (std::next(next) == producers_.end()) encoding.next_part = Part::none;
-    return 5 * kKeyWork + producer.results.size() * sizeof(BatchResult) / kEncodedBytesPerWork;
+    encoding.next_part = is_proxied || producer_count(true) == 0 ? Part::none : Part::proxied;
+    encoding.next_producer = 0;
+    return work;
 }
 
 /// Decodes the store's keys in order, then validates them and assembles a State.
@@ -493,8 +602,7 @@ public:
     /// Returns the assembled state, or std::nullopt if the decoded values are inconsistent.
     std::optional<State> finish(const StateLimits& limits, const LogPoint& applied) {
         if (!header_ || !(limits_of(*header_, limits) == limits) || !topics_.is_consistent(applied.index) ||
-            producers_.size() > limits.producers_max || configs_.size() > kConfigsKept ||
-            (!configs_.empty() && configs_.rbegin()->first > applied.index))
+            configs_.size() > kConfigsKept || (!configs_.empty() && configs_.rbegin()->first > applied.index))
             return std::nullopt;
         State state(limits, applied, header_->feature_level);
         state.used_ids_ = std::move(used_ids_);
@@ -518,7 +626,9 @@ private:
                  defaults.archive.log_bytes},
                 {header.cursors_max, header.checkpoints_max, header.uploads_max, header.upload_distance},
                 header.evicted_max,
-                defaults.topics};
+                defaults.topics,
+                defaults.proxied_max,
+                defaults.proxied_idle_ms};
     }
 
     bool decode_result_block(uint64_t id, std::string_view key, std::string_view value) {
@@ -551,6 +661,9 @@ private:
         producer.opened_index = decoded->record.opened_index;
         producer.last_used_ms = decoded->record.last_used_ms;
         producer.history_unknown = decoded->record.history_unknown != 0;
+        producer.is_gateway_only = decoded->record.is_gateway_only != 0;
+        producer.is_proxied = decoded->record.is_proxied != 0;
+        if (producer.is_proxied) producer.results = BatchResults(true);
         producer.name = decoded->name;
         return decoded->record.opened_index >= id;
     }
@@ -575,27 +688,29 @@ private:
     bool restore_producers(State& state) {
         for (const auto& [id, results] : results_) {
             const auto owner = producers_.find(id);
-            if (owner == producers_.end() || !are_consistent(results, owner->second.last_sequence, state)) return false;
-            owner->second.results.assign(results.begin(), results.end());
-            state.result_count_ += results.size();
+            if (owner == producers_.end() || !are_consistent(results, owner->second, state)) return false;
+            for (const BatchResult& result : results) state.add_result(owner->second, result);
         }
         for (auto& [id, producer] : producers_) {
             if (producer.opened_index > raw(state.applied())) return false;
-            if (!producer.name.empty() && state.by_name_.contains(producer.name)) return false;
+            if (state.producer_count(producer.is_proxied) >= state.producers_max(producer.is_proxied)) return false;
+            if (!producer.name.empty() && state.find(producer.name, producer.is_proxied) != nullptr) return false;
             state.add_producer(std::move(producer));
         }
         return true;
     }
 
-    /// Returns true if `results` has consecutive sequence numbers that end at `last`, in log order.
-    static bool are_consistent(const std::vector<BatchResult>& results, uint64_t last, const State& state) {
+    /// Returns true if `results` has consecutive sequence numbers that end at the producer's last, in log order.
+    static bool are_consistent(const std::vector<BatchResult>& results, const Producer& producer, const State& state) {
+        const uint64_t last = producer.last_sequence;
+        const uint64_t count_max = producer.is_proxied ? proto::kProxiedResultsMax : state.limits_.results_each_max;
         uint64_t remaining = results.size(), previous_index = 0;
         for (const BatchResult& result : results) {
             if (result.sequence_low != static_cast<uint32_t>(last - --remaining) || result.index <= previous_index)
                 return false;
             previous_index = result.index;
         }
-        return results.size() <= state.limits_.results_each_max && previous_index <= raw(state.applied());
+        return results.size() <= count_max && previous_index <= raw(state.applied());
     }
 
     std::optional<StateHeader> header_;

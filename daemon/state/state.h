@@ -5,6 +5,7 @@
 // daemon/state/producer_table.h.
 #pragma once
 
+#include <array>
 #include <deque>
 #include <map>
 #include <optional>
@@ -12,6 +13,7 @@
 #include <string>
 #include <string_view>
 #include <unordered_map>
+#include <variant>
 #include <vector>
 
 #include "base/entry.h"
@@ -56,6 +58,8 @@ struct StateLimits {
     RetentionLimits retention{};
     uint64_t evicted_max = 50'000;  // the number of evicted producers to remember
     TopicLimits topics{};
+    uint64_t proxied_max = 100'000;      // proxied producers, which do not count toward `producers_max`
+    uint64_t proxied_idle_ms = 300'000;  // replaces `producer_idle_ms` for proxied producers
     bool operator==(const StateLimits&) const = default;
 };
 
@@ -68,6 +72,27 @@ struct BatchResult : snapshot::BatchResultRecord {
     uint64_t position = 0;  // the first record's position; 0 if unknown or if the batch has no topic
 };
 
+/// The results of a producer's latest batches, oldest first.
+class BatchResults {
+public:
+    /// A compact list suits only a few results, but avoids the 600 bytes that even an empty deque allocates.
+    explicit BatchResults(bool is_compact = false) {
+        if (!is_compact) items_.emplace<std::deque<BatchResult>>();
+    }
+    size_t size() const {
+        return std::visit([](const auto& items) { return items.size(); }, items_);
+    }
+    bool empty() const { return size() == 0; }
+    const BatchResult& operator[](size_t at) const {
+        return *std::visit([at](const auto& items) { return &items[at]; }, items_);
+    }
+    void push_back(const BatchResult& result);
+    void pop_front();
+
+private:
+    std::variant<std::vector<BatchResult>, std::deque<BatchResult>> items_;
+};
+
 /// The replicated state of an idempotent producer, used to deduplicate its retried batches.
 struct Producer {
     uint64_t id = 0;             // index of the entry that registered it; never reused
@@ -77,9 +102,12 @@ struct Producer {
     uint64_t opened_index = 0;   // the entry that started the current epoch
     uint64_t last_used_ms = 0;   // the log time of the producer's latest entry
     std::string name;
-    bool history_unknown = false;     // the name may have had a history that is no longer retained
-    std::deque<BatchResult> results;  // oldest first, ending with that of last_sequence
-    bool can_be_evicted() const { return name != kCoordinatorProducer; }
+    bool history_unknown = false;  // the name may have had a history that is no longer retained
+    bool is_gateway_only = false;  // only gateways and admins may use the producer
+    /// The producer stands for a gateway's client that numbers its own records (proto/proxied_producer.h). Such
+    /// producers have their own names and slots, and nothing is remembered about them after their removal.
+    bool is_proxied = false;
+    BatchResults results{};  // ending with that of last_sequence
     /// Returns the result of batch `sequence`, or nullptr if the batch has not been applied or its result is
     /// no longer retained. The pointer is valid until the next entry is applied.
     const BatchResult* result_of(uint64_t sequence) const {
@@ -109,7 +137,7 @@ struct ApplyResult {
 
 /// A partly encoded state. See State::encode_step().
 struct StateEncoding {
-    enum class Part : uint8_t { header, retention, evicted, topics, producers, none };
+    enum class Part : uint8_t { header, retention, evicted, topics, producers, proxied, none };
     snapshot::StoreBatch content;
     Part next_part = Part::header;
     uint64_t next_producer = 0;  // the lowest ID that may remain to be encoded
@@ -140,13 +168,24 @@ public:
     /// Returns the producer with this ID, or nullptr if there is none.
     const Producer* find(uint64_t id) const;
     /// Returns the producer with this name, or nullptr if there is none.
-    const Producer* find(std::string_view name) const;
-    size_t producer_count() const { return producers_.size(); }
+    const Producer* find(std::string_view name, bool is_proxied = false) const;
+    /// Returns the number of ordinary or of proxied producers.
+    size_t producer_count(bool is_proxied = false) const { return producers_[is_proxied].size(); }
+    /// Returns the limit on producer_count().
+    uint64_t producers_max(bool is_proxied) const { return is_proxied ? limits_.proxied_max : limits_.producers_max; }
+    /// Returns false for a producer that must never be evicted, which exists only below feature level 3.
+    bool can_be_evicted(const Producer& producer) const;
+    /// Returns the proxied producer that has been unused longest among those that `is_eligible` accepts, or 0 if that
+    /// producer may not be evicted yet at log time `now_ms`.
+    uint64_t find_idle_proxied(uint64_t now_ms, const std::function<bool(uint64_t id)>& is_eligible) const;
+    /// Returns the number of proxied producers that may not be evicted yet at log time `now_ms`. The cost is
+    /// proportional to the seconds in `proxied_idle_ms`.
+    uint64_t count_active_proxied(uint64_t now_ms) const;
     const EvictedProducers& evicted_producers() const { return evicted_; }
-    uint64_t result_count() const { return result_count_; }  // batch results retained in total
-    /// Returns all registered producers, keyed by ID.
-    const std::map<uint64_t, Producer>& all_producers() const { return producers_; }
-    /// Returns the IDs of up to `count` producers that may be evicted at log time `now_ms`. Unnamed and Kafka
+    uint64_t result_count() const { return result_count_; }  // batch results of ordinary producers
+    /// Returns all producers except the proxied ones, keyed by ID.
+    const std::map<uint64_t, Producer>& all_producers() const { return producers_[false]; }
+    /// Returns the IDs of up to `count` ordinary producers that may be evicted at log time `now_ms`. Unnamed
     /// producers come first, and each group is ordered by longest idle time.
     std::vector<uint64_t> idle_producers(uint64_t now_ms, size_t count) const;
     /// Returns the earliest log time at which idle_producers() can return a producer.
@@ -196,6 +235,7 @@ private:
     void apply_membership(const EntryHeader& header, ByteView body);
     void apply_command(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
     void open_producer(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
+    void restore_history(Producer& added);
     void close_producer(const pb::CloseProducer& params, ApplyResult& effects);
     void create_topics(const EntryHeader& header, const pb::CreateTopics& params, ApplyResult& effects);
     void delete_topics(const pb::DeleteTopics& params, ApplyResult& effects);
@@ -205,6 +245,10 @@ private:
     void add_producer(Producer&& producer);
     bool remove_producer(uint64_t id);
     void add_result(Producer& producer, const BatchResult& result);
+    void mark_used(Producer& producer, uint64_t now_ms);
+    void forget_use(const Producer& producer);
+    bool is_idle_second(uint64_t second, uint64_t now_ms) const;
+    uint64_t convert_kafka_producers();
     void prune_results();
     void limit_marks();
     snapshot::StateHeader header() const;
@@ -216,10 +260,11 @@ private:
     RetentionState retention_;
     snapshot::TopicTable topics_;
     GatewayRegistry gateways_;
-    std::map<uint64_t, Producer> producers_;
+    std::array<std::map<uint64_t, Producer>, 2> producers_;  // by Producer::is_proxied, and then by ID
     std::unordered_map<uint64_t, Producer*> by_id_;
-    std::map<std::string_view, Producer*> by_name_;
-    uint64_t result_count_ = 0;
+    std::array<std::map<std::string_view, Producer*>, 2> by_name_;  // by Producer::is_proxied
+    std::map<uint64_t, std::set<uint64_t>> proxied_by_use_;  // IDs by the second of their last use; none is empty
+    uint64_t result_count_ = 0, producer_name_bytes_ = 0;    // results of ordinary producers; all names
     EvictedProducers evicted_;
     Producer* last_found_ = nullptr;  // lookup cache: consecutive entries often share a producer
     std::set<NodeId> used_ids_;

@@ -61,7 +61,8 @@ void Client::release_download() {
 }
 
 bool Client::charge_state() {
-    const uint64_t bytes = (producers.size() + readers.size()) * kPartitionStateBytes;
+    const uint64_t bytes =
+        (producers.size() + readers.size()) * kPartitionStateBytes + read_topics.size() * kListedPartitionBytes;
     const uint64_t held = usage.held(Resource::kafka_state_bytes);
     if (bytes > held) return usage.try_add(Resource::kafka_state_bytes, bytes - held);
     usage.set(Resource::kafka_state_bytes, bytes);

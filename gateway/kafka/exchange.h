@@ -63,10 +63,12 @@ struct ProducerState {
     struct Batch {
         uint64_t records_before;
         uint32_t count;
+        uint64_t fingerprint;  // as the members store it
         int64_t base_offset;
     };
     client::SequencedAppender::BatchId last = {};  // of the latest batch, even if it is in flight; all 0 if unknown
-    uint64_t records = 0;                          // the total up to and including that batch
+    uint64_t records = 0;                          // the next Kafka sequence number, before it wraps around
+    uint64_t committed = 0;                        // the raftd sequence number of the latest batch that has a result
     std::vector<Batch> recent = {};                // filled in only to respond to a retry
 };
 
@@ -90,7 +92,7 @@ struct Client {
     bool reserve_download();
     /// Closes the tail and releases its memory.
     void release_download();
-    /// Charges the memory of `producers` and `readers` to `usage`. Returns false if the quota is exhausted.
+    /// Charges the memory of the producers and readers to `usage`. Returns false if the quota is exhausted.
     bool charge_state();
 
     Quotas::Usage usage;
@@ -98,11 +100,15 @@ struct Client {
     Permissions permissions{};
 
     std::map<std::string, ProducerState> producers;  // by the name of the raftd producer
+    /// The sequence number of the earliest batch that failed, by a hash of its producer, epoch and partition.
+    std::map<uint64_t, int32_t> failed_sequences;
     /// Keeps the batches of producers without idempotence in order.
     std::shared_ptr<client::BatchSeries> series = std::make_shared<client::BatchSeries>();
     bool has_stale_topic = false;  // `series` has failed because a batch had the ID of a deleted topic
 
     std::map<std::string, PartitionReader> readers;  // by the name of the raftd topic
+    /// The ID of the topic that the connection last read under each name, by a hash of the name. Outlives `readers`.
+    std::map<uint64_t, TopicId> read_topics;
     uint64_t fetch_count = 0;
     bool has_download = false;  // reserve_download() has succeeded
     /// Reads records that the shared tail does not have. Stays open between fetches in order to read ahead.

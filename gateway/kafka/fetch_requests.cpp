@@ -3,6 +3,7 @@
 // A partition near its end is served from the gateway's shared tail. Other partitions take turns with the connection's
 // own tail. An offset or a topic is reported as missing only after a linearizable read, because such an error makes a
 // consumer reset its position.
+#include "base/checksum.h"
 #include "gateway/kafka/exchange.h"
 #include "gateway/kafka/record_batch.h"
 #include "io/http.h"
@@ -168,6 +169,13 @@ private:
         return false;
     }
 
+    /// Remembers that the item's partition is now the topic `current`. Returns true if the connection last read another
+    /// topic under that name, so that continuing at the requested offset would skip the first records of `current`.
+    bool has_lost_topic(const Item& item, TopicId current) {
+        TopicId& last = client_.read_topics.try_emplace(checksum(as_bytes(item.partition)), current).first->second;
+        return std::exchange(last, current) != current && item.reader.next != 1;
+    }
+
     void on_lookup(const Result<TopicListing>& listing) {
         look_up_at_ = exchange_.backend.clock.now() + kLookupInterval;
         exchange_.release_listings();
@@ -178,7 +186,7 @@ private:
             PartitionReader& reader = item.reader;
             if (found == nullptr) {
                 fail(item, listing ? ErrorCode::unknown_topic_or_partition : read_error(listing.error()));
-            } else if (reader.next == 0 || reader.next > found->end) {
+            } else if (has_lost_topic(item, found->id) || reader.next == 0 || reader.next > found->end) {
                 fail(item, ErrorCode::offset_out_of_range);
             } else {
                 reset_reader(item.partition, reader);

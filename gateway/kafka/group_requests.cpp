@@ -106,7 +106,10 @@ void commit_cursors(Exchange& exchange, const std::string& group, const Coordina
         for (size_t count = 0; count < kCursorsPerCommit && !changes.empty(); ++count, changes.erase(changes.begin())) {
             pb::CommitOffsets::Cursor& cursor = *commit.add_cursors();
             cursor.set_topic(changes.begin()->first);
-            cursor.set_lsn(changes.begin()->second);
+            // A negative offset makes the consumer choose a new position, so all records count as unread.
+            const auto offset = static_cast<int64_t>(changes.begin()->second - 1);
+            cursor.set_lsn(offset < -1 ? 1 : changes.begin()->second);
+            cursor.set_negative_offset(offset < -1 ? offset : 0);
         }
         exchange.query(request, [=, &exchange](const QueryResult& result) {
             result ? commit_cursors(exchange, group, ticket, changes, then)
@@ -140,7 +143,7 @@ void commit_offsets(Exchange& exchange, const OffsetCommitRequest& request, cons
         for (size_t p = 0; p < request.topics[t].partitions.size(); ++p) {
             const auto [index, offset] = request.topics[t].partitions[p];
             if (const TopicListing::Partition* found = listing->find(request.topics[t].name, index))
-                changes[found->id] = offset < 0 ? 0 : static_cast<uint64_t>(offset) + 1;
+                changes[found->id] = static_cast<uint64_t>(offset) + 1;  // the offset -1 removes the cursor
             else
                 response.topics[t].partitions[p].error = ErrorCode::unknown_topic_or_partition;
         }
@@ -153,7 +156,8 @@ void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request,
     std::map<std::string, std::map<int32_t, int64_t>> offsets;
     for (const pb::CursorInfo& cursor : cursors.cursors())
         if (const auto partition = split_partition_name(cursor.topic() == 0 ? kAllTopic : cursor.topic_name()))
-            offsets[partition->first][partition->second] = static_cast<int64_t>(cursor.lsn() - 1);
+            offsets[partition->first][partition->second] =
+                cursor.negative_offset() != 0 ? cursor.negative_offset() : static_cast<int64_t>(cursor.lsn() - 1);
     OffsetFetchResponse response{.error = error};
     if (!request.topics) {
         for (const auto& [name, partitions] : offsets) {

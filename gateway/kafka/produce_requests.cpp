@@ -1,26 +1,29 @@
 // Produce and InitProducerId. One Kafka record batch becomes one raftd batch.
 //
-// The gateway keeps no durable state for idempotent producers. Each (producer ID, epoch, partition) is a raftd
+// The gateway keeps no durable state for idempotent producers. Each (producer ID, epoch, partition) is a proxied
 // producer, whose record count equals the next Kafka sequence number. A connection opens that producer before its first
 // batch and whenever a sequence number is unexpected. Opening fences the batches that are in flight on other
 // connections, so the returned count is final. If an outcome is unknown, the connection closes, and the client's retry
-// opens the producer.
+// opens the producer. A batch counts as a retry only if its contents match those of a stored batch (P3).
 //
-// Topic IDs come from a cache, and a stale ID must not cause an error. An idempotent producer's ID is confirmed before
-// an unexpected sequence number is judged. Other batches are submitted again, in order, after a lookup.
+// Topic IDs and producers come from caches, and a stale ID must not cause an error. The batches that it has stopped are
+// submitted again, in order, after a lookup.
+#include "base/checksum.h"
 #include "base/format.h"
 #include "gateway/kafka/exchange.h"
 #include "gateway/kafka/record_batch.h"
+#include "proto/proxied_producer.h"
 
 namespace raftd::gateway::kafka {
 namespace {
 
 constexpr uint64_t kSequenceModulus = uint64_t{1} << 31;
-constexpr uint32_t kRememberedBatches = 5;  // as many as a Kafka producer may have in flight
 /// Limits the decoded batches of one request, which compression can make much larger than the request.
 constexpr uint64_t kRequestInFlightBytes = 2u << 20;
 /// A connection discards the state of its producers when it has more than this many.
 constexpr size_t kConnectionProducersMax = 4096;
+/// A connection closes when more than this many pairs of a producer and a partition have a failed batch.
+constexpr size_t kFailedSequencesMax = 64;
 
 Failure query_failure(const Error& cause) {
     if (cause.code == Errc::denied) return {ErrorCode::topic_authorization_failed, cause.message};
@@ -36,16 +39,30 @@ Failure append_failure(const client::AppendResult& result) {
     if (result.refusal == client::Refusal::disk_full) return {ErrorCode::kafka_storage_error, message};
     if (result.refusal == client::Refusal::too_large) return {ErrorCode::message_too_large, message};
     if (result.refusal == client::Refusal::no_topic) return {ErrorCode::unknown_topic_or_partition, message};
-    if (result.refusal == client::Refusal::expired) return {ErrorCode::unknown_producer_id, message};
     return query_failure(*result.error);
 }
 
-/// Returns the sequence number of the first record in the encoded batch, or -1 if the batch is not idempotent.
-int32_t base_sequence_of(std::string_view encoded) {
+/// The place of a batch among those that its producer sends to a partition.
+struct Place {
+    uint64_t stream = 0;    // a hash of the producer, its epoch and the partition
+    int32_t sequence = -1;  // of the first record; negative if the batch is not idempotent
+};
+
+Place place_of(std::string_view encoded, const std::string& topic, int32_t index) {
     BatchHeader header;
     Codec codec = Codec::decoder(encoded);
     codec(header);
-    return codec.is_valid() && header.producer_id >= 0 ? header.base_sequence : -1;
+    if (!codec.is_valid() || header.producer_id < 0) return {};
+    const int64_t numbers[] = {header.producer_id, header.producer_epoch, index};
+    // Longer names are invalid, and hashing them for each partition would be slow.
+    const ByteView name = as_bytes(std::string_view(topic).substr(0, kTopicNameBytesMax));
+    return {checksum(name, checksum(std::as_bytes(std::span(numbers)))), header.base_sequence};
+}
+
+/// Returns true if the sequence number `earlier` precedes `later`, even if the numbers wrap around in between.
+bool precedes(int32_t earlier, int32_t later) {
+    const uint64_t distance = static_cast<uint64_t>(int64_t{later} - earlier) % kSequenceModulus;
+    return distance != 0 && distance < kSequenceModulus / 2;
 }
 
 /// Appends the batches of one Produce request in order, and collects their outcomes.
@@ -87,27 +104,26 @@ private:
         const std::string& topic_name;
         ProduceResponse::Partition& result;
         std::string_view records;
-        int32_t sequence = base_sequence_of(records);
+        Place place = place_of(records, topic_name, result.index);
         TopicId topic = 0;
         std::string producer = {};  // the key in Client::producers; empty without idempotence
         uint64_t ticket = 0, bytes = 0;
         bool is_confirmed = false;                               // `topic` does not come from the cache
         std::shared_ptr<const client::TopicLookup> lookup = {};  // confirms `topic`
         client::Batch batch = {};  // kept while a batch without idempotence may have to be submitted again
+        std::unique_ptr<const DecodedBatch> decoded = {};  // likewise for an idempotent batch
+        uint32_t epoch = 0;                                // of the proxied producer with which the batch was sent
 
         std::string partition() const { return partition_name(topic_name, static_cast<uint64_t>(result.index)); }
         bool has_failed() const { return result.error != ErrorCode::none; }
         /// Returns true if the batch is idempotent and has failed with an error after which the client retries it.
         bool blocks_later_batches() const {
-            return sequence >= 0 &&
+            return place.sequence >= 0 &&
                    (result.error == ErrorCode::not_enough_replicas || result.error == ErrorCode::request_timed_out ||
                     result.error == ErrorCode::kafka_storage_error);
         }
         void fail(Failure failure) {
-            // A producer's state is deleted with its topic. librdkafka recovers from that by starting a new epoch, but
-            // only if the first attempt of a batch reports the loss.
-            const bool has_lost_state = failure.code == ErrorCode::unknown_topic_or_partition && sequence > 0;
-            result.error = has_lost_state ? ErrorCode::unknown_producer_id : failure.code;
+            result.error = failure.code;
             result.error_message = std::move(failure.message);
         }
     };
@@ -145,6 +161,7 @@ private:
     bool run(Instant now) {
         collect_outcomes(now);
         if (!refused_.empty() && !exchange_.is_finished && !resubmit(now)) return false;
+        if (!exchange_.is_finished && !restart(now)) return false;
         for (; next_ < items_.size() && !exchange_.is_finished; ++next_)
             if (!items_[next_].has_failed() && !submit(items_[next_], now)) return false;
         if (exchange_.is_finished) return true;
@@ -153,6 +170,8 @@ private:
         // The requests that the client has already sent would get OUT_OF_ORDER_SEQUENCE_NUMBER, which can be fatal.
         if (const auto blocking = std::ranges::find_if(items_, &Item::blocks_later_batches); blocking != items_.end())
             exchange_.disconnect("kafka_produce", blocking->result.error_message.value_or(""));
+        else if (!remember_failures())
+            exchange_.disconnect("kafka_produce", "the batches of too many partitions have failed");
         const auto failed = std::ranges::find_if(items_, &Item::has_failed);
         if (needs_response_)
             exchange_.respond(std::move(response_));
@@ -209,6 +228,20 @@ private:
         return true;
     }
 
+    /// Submits the idempotent batches that were refused because their topic or their producer no longer exists.
+    /// Returns false if the batches have to wait.
+    bool restart(Instant now) {
+        while (!restarted_.empty()) {
+            Item& item = items_[*restarted_.begin()];
+            const uint64_t bytes = item.bytes;
+            if (!in_flight_.empty() || !submit_idempotent(item, now)) return false;
+            restarted_.erase(restarted_.begin());
+            in_flight_bytes_ -= bytes;
+            update_usage();
+        }
+        return true;
+    }
+
     void update_usage() {
         exchange_.set_buffer_bytes(in_flight_bytes_ + (decoded_ ? decoded_->batch.frame.size() : 0));
     }
@@ -225,11 +258,11 @@ private:
             decoded_->batch.series = client_.series;
             item.batch = decoded_->batch;
             append(item, std::move(decoded_->batch), std::nullopt);
-        } else if (!submit_idempotent(item, now)) {
-            return false;
+        } else {
+            if (!item.decoded) item.decoded = std::make_unique<DecodedBatch>(*decoded_);  // shares the frame
+            if (!submit_idempotent(item, now)) return false;
         }
         decoded_.reset();
-        has_opened_ = has_recent_batches_ = false;
         update_usage();
         return true;
     }
@@ -250,17 +283,24 @@ private:
 
     void append(Item& item, client::Batch batch, const std::optional<client::SequencedAppender::BatchId>& id) {
         batch.topic_id = item.topic;
-        in_flight_bytes_ += item.bytes = batch.frame.size();
+        in_flight_bytes_ += item.bytes = batch.frame.size() + (item.decoded ? sizeof(DecodedBatch) : 0);
         item.ticket = queue_.submit(std::move(batch), id, exchange_.caller());
         in_flight_.push_back(&item);
     }
 
-    /// Appends the decoded batch of an idempotent producer if it has the expected sequence number. Otherwise sets the
-    /// item's result, which for a recent duplicate is the original offset. Returns false if the item has to wait.
+    /// Returns true once the idempotent batch has been submitted or has its result, and false if it has to wait.
     bool submit_idempotent(Item& item, Instant now) {
-        if (!complete_lookup(item, now)) return false;
-        if (item.has_failed()) return true;
-        const BatchHeader& header = decoded_->header;
+        if (!complete_lookup(item, now) || (!item.has_failed() && !check_sequence(item, now))) return false;
+        if (in_flight_.empty() || in_flight_.back() != &item) item.decoded = nullptr;
+        has_opened_ = has_recent_batches_ = false;
+        return true;
+    }
+
+    /// Appends the batch of an idempotent producer if it has the expected sequence number. Otherwise sets the item's
+    /// result, which for a recent duplicate is the original offset. Returns false if the item has to wait.
+    bool check_sequence(Item& item, Instant now) {
+        const DecodedBatch& decoded = *item.decoded;
+        const BatchHeader& header = decoded.header;
         // The caller's name keeps one authenticated client from using the producer ID of another.
         if (item.producer.empty())
             item.producer =
@@ -270,12 +310,15 @@ private:
         if (query_ && !complete_query(item, state, now)) return false;
         if (item.has_failed()) return true;
         const auto sequence = static_cast<uint64_t>(header.base_sequence);
-        // The number of records by which the batch precedes the expected sequence number; 0 for the expected batch.
-        const uint64_t behind = (state.records - sequence) % kSequenceModulus;
-        if (state.last.producer != 0 && behind == 0) {
+        if (state.last.producer != 0 && state.records % kSequenceModulus == sequence) {
+            // After a leader change, the members can report the offsets of only that many batches.
+            if (state.last.sequence - state.committed >= proto::kProxiedResultsMax) return false;
             ++state.last.sequence;
-            state.records += decoded_->batch.count;
-            append(item, std::move(decoded_->batch), state.last);
+            state.last.content_tag = decoded.content_tag;
+            state.records += decoded.batch.count;
+            item.epoch = state.last.epoch;
+            client_.failed_sequences.erase(item.place.stream);
+            append(item, decoded.batch, state.last);
             return true;
         }
         if (!item.is_confirmed) {
@@ -283,35 +326,67 @@ private:
             start_lookup(item, now);
             return false;
         }
-        for (const ProducerState::Batch& batch : state.recent)
-            if (batch.records_before == state.records - behind && batch.count == decoded_->batch.count) {
-                item.result.base_offset = batch.base_offset;
-                return true;
-            }
-        // Clients treat a duplicate as a success, so all records of the batch must be stored already.
-        const bool is_retry =
-            decoded_->batch.count <= behind && behind <= std::min(state.records, kSequenceModulus / 2);
-        if (!has_opened_ || (is_retry && !has_recent_batches_)) {
+        if (const ProducerState::Batch* original = find_original(item, state)) {
+            item.result.base_offset = original->base_offset;
+            return true;
+        }
+        if (!has_recent_batches_) {
             start_query(item, state, now);
             return false;
         }
-        item.fail({is_retry             ? ErrorCode::duplicate_sequence_number
-                   : state.records == 0 ? ErrorCode::unknown_producer_id
-                                        : ErrorCode::out_of_order_sequence_number});
+        // Clients treat DUPLICATE_SEQUENCE_NUMBER as a success, so a batch that cannot be compared must not get it.
+        item.fail({ErrorCode::out_of_order_sequence_number,
+                   fmt::format("the next sequence number is {}, and the batch is not a retry of a recent one",
+                               state.records % kSequenceModulus)});
         return true;
+    }
+
+    /// Returns the committed batch that has the item's sequence number and contents, or nullptr if there is none.
+    static const ProducerState::Batch* find_original(const Item& item, const ProducerState& state) {
+        client::Batch batch = item.decoded->batch;
+        batch.topic_id = item.topic;
+        for (const ProducerState::Batch& stored : state.recent)
+            if (std::cmp_equal(stored.records_before % kSequenceModulus, item.place.sequence) &&
+                stored.count == batch.count &&
+                // Below feature level 3, members stored the checksum, which includes the timestamps.
+                (stored.fingerprint == item.decoded->content_tag || stored.fingerprint == batch.body_checksum()))
+                return &stored;
+        return nullptr;
+    }
+
+    /// Adds the failed batches of this request to Client::failed_sequences. Returns false if they do not fit.
+    bool remember_failures() {
+        std::map<uint64_t, int32_t>& failed = client_.failed_sequences;
+        for (const Item& item : items_) {
+            if (!item.has_failed() || item.place.sequence < 0 || failed.size() > kFailedSequencesMax) continue;
+            int32_t& earliest = failed.try_emplace(item.place.stream, item.place.sequence).first->second;
+            if (precedes(item.place.sequence, earliest)) earliest = item.place.sequence;
+        }
+        return failed.size() <= kFailedSequencesMax;
+    }
+
+    /// Returns false if the client may still retry an earlier batch, which would be out of order after this one.
+    bool may_be_first(const Item& item) {
+        if (!remember_failures()) return false;
+        const auto failed = client_.failed_sequences.find(item.place.stream);
+        return failed == client_.failed_sequences.end() || !precedes(failed->second, item.place.sequence);
     }
 
     /// Opens the producer, or requests its recent batches once it is open. Does nothing while it has to wait.
     void start_query(const Item& item, const ProducerState& state, Instant now) {
-        if (!exchange_.is_oldest || !in_flight_.empty()) return;  // opening would fence this connection's batches
+        // Opening would fence this connection's batches, and their failure decides whether this one may be the first.
+        if (!exchange_.is_oldest || !in_flight_.empty()) return;
         pb::Request request;
         if (has_opened_) {
             request.mutable_query_producer()->set_id(state.last.producer);
             request.mutable_query_producer()->set_sequence(state.last.sequence);
-            request.mutable_query_producer()->set_before(kRememberedBatches - 1);
+            request.mutable_query_producer()->set_before(proto::kProxiedResultsMax - 1);
         } else {
-            request.mutable_open_producer()->set_name(item.producer);
-            request.set_caller(exchange_.caller());
+            pb::OpenProducer& params = *request.mutable_open_producer();
+            params.set_name(item.producer);
+            params.set_is_proxied(true);
+            may_be_first_ = may_be_first(item);
+            if (may_be_first_) params.set_initial_records(static_cast<uint64_t>(item.place.sequence));
             if (client_.producers.size() > kConnectionProducersMax || !client_.charge_state())
                 client_.producers.clear();
         }
@@ -325,6 +400,14 @@ private:
         exchange_.wake_at(query_->deadline());
         if (!result) return false;
         query_.reset();
+        const bool is_unknown =
+            *result ? (**result)->producer().last_sequence() == 0 : result->error().code == Errc::not_found;
+        if (!has_opened_ && !may_be_first_ && is_unknown) {
+            // This error closes the connection. The client then starts with the earliest batch that it still has.
+            state = {};
+            item.fail({ErrorCode::not_enough_replicas, "an earlier batch of this producer has failed"});
+            return true;
+        }
         if (!*result) {
             // An earlier attempt of this batch may have been committed, so the error must not claim otherwise.
             state = {};
@@ -336,15 +419,17 @@ private:
         }
         const pb::ProducerResponse& producer = (**result)->producer();
         if (!std::exchange(has_opened_, true)) {
-            state = {{producer.id(), producer.epoch(), producer.last_sequence()}, producer.records()};
+            state = {{producer.id(), producer.epoch(), producer.last_sequence()},
+                     producer.records(),
+                     producer.last_sequence()};
             return true;
         }
         has_recent_batches_ = true;
         uint64_t records = state.records;
         const auto remember = [&](const pb::SequenceInfo& batch) {
             const uint64_t first = item.topic != 0 ? batch.position() : batch.lsn_first();
-            state.recent.push_back(
-                {records -= batch.record_count(), batch.record_count(), static_cast<int64_t>(first) - 1});
+            state.recent.push_back({records -= batch.record_count(), batch.record_count(), batch.body_checksum(),
+                                    static_cast<int64_t>(first) - 1});
         };
         if (producer.has_sequence()) remember(producer.sequence());
         std::ranges::for_each(producer.before(), remember);
@@ -366,7 +451,13 @@ private:
                 refused_.push_back(&item);
                 continue;
             }
+            if (item.decoded && update_producer(item, *result)) {
+                item.is_confirmed = item.topic == 0;
+                restarted_.insert(static_cast<size_t>(&item - items_.data()));
+                continue;
+            }
             item.batch = {};
+            item.decoded = nullptr;
             in_flight_bytes_ -= item.bytes;
             update_usage();
             if (result->outcome == client::Outcome::committed)
@@ -377,10 +468,25 @@ private:
         }
     }
 
+    /// Updates the state of the item's producer with the outcome. Returns true if the batch has to be submitted again.
+    bool update_producer(const Item& item, const client::AppendResult& result) {
+        const auto state = client_.producers.find(item.producer);
+        if (state != client_.producers.end() && state->second.last.producer == result.producer &&
+            state->second.last.epoch == item.epoch) {
+            if (result.outcome == client::Outcome::committed)
+                state->second.committed = std::max(state->second.committed, result.sequence);
+            else
+                client_.producers.erase(state);
+        }
+        // A batch is out of order if its predecessor was refused.
+        return result.outcome == client::Outcome::refused &&
+               (result.refusal == client::Refusal::no_topic || result.refusal == client::Refusal::expired ||
+                result.refusal == client::Refusal::out_of_order);
+    }
+
     void on_failure(Item& item, const client::AppendResult& result) {
         item.fail(append_failure(result));
         if (item.producer.empty()) return;
-        client_.producers.erase(item.producer);
         if (result.outcome == client::Outcome::unknown || result.refusal == client::Refusal::fenced)
             exchange_.disconnect("kafka_produce", result.error->message);
     }
@@ -394,13 +500,14 @@ private:
     std::set<std::string> missing_;  // the topics to look up
     std::deque<Item*> in_flight_;
     std::vector<Item*> refused_;  // to be submitted again; they still count in `in_flight_bytes_`
+    std::set<size_t> restarted_;  // likewise for idempotent batches, as indexes in `items_`
     Instant lookup_deadline_{};
     uint64_t in_flight_bytes_ = 0;
-    // The following fields describe the item at `next_`.
     size_t next_ = 0;
-    std::optional<DecodedBatch> decoded_;
+    std::optional<DecodedBatch> decoded_;  // of the item at `next_`
+    // The following fields describe the idempotent batch that is being submitted.
     std::optional<Query> query_;
-    bool has_opened_ = false, has_recent_batches_ = false;
+    bool has_opened_ = false, has_recent_batches_ = false, may_be_first_ = false;
 };
 
 }  // namespace

@@ -5,6 +5,7 @@
 #include <bit>
 #include <memory>
 
+#include "base/checksum.h"
 #include "base/format.h"
 #include "base/record_metadata.h"
 #include "gateway/kafka/compression.h"
@@ -70,7 +71,22 @@ std::optional<std::string_view> take_record(std::string_view& input, int32_t off
     return value.value_or("");
 }
 
-std::optional<client::Batch> convert_records(const BatchHeader& header, std::string_view input) {
+/// Returns a hash of the values, keys and headers of the records in `batch`, whose metadata items are `items`.
+uint32_t hash_contents(const client::Batch& batch, std::span<const ByteView> values, std::span<const ByteView> items) {
+    uint64_t value_bytes = 0;
+    for (ByteView value : values) value_bytes += value.size();
+    uint64_t hash =
+        checksum(batch.frame.view().subspan(client::Batch::kHeaderBytes, body_bytes_for(values.size(), value_bytes)),
+                 values.size());
+    for (ByteView item : items) {
+        std::string_view rest = as_text(item);
+        take_varint(rest);  // the timestamp
+        hash = checksum(as_bytes(rest), hash);
+    }
+    return static_cast<uint32_t>(hash);
+}
+
+std::optional<client::Batch> convert_records(const BatchHeader& header, std::string_view input, uint32_t& content_tag) {
     if (header.record_count > std::ssize(input) / kEncodedRecordBytesMin) return std::nullopt;
     std::vector<ByteView> values, metadata;
     values.reserve(static_cast<size_t>(header.record_count));
@@ -85,7 +101,9 @@ std::optional<client::Batch> convert_records(const BatchHeader& header, std::str
         metadata.push_back(as_bytes(std::string_view(items).substr(start)));
     }
     if (!input.empty()) return std::nullopt;
-    return client::Batch::encode(values, metadata, header.base_time_ms);
+    client::Batch batch = client::Batch::encode(values, metadata, header.base_time_ms);
+    if (header.producer_id >= 0) content_tag = hash_contents(batch, values, metadata);
+    return batch;
 }
 
 uint64_t zigzag_bytes(int64_t value) { return (static_cast<uint64_t>(std::bit_width(to_zigzag(value) | 1)) + 6) / 7; }
@@ -118,13 +136,14 @@ DecodedBatch decode_batch(std::string_view encoded, const client::Limits& limits
         records = {output.data(), output.size()};
     }
     if (records.size() > body_bytes_max(limits)) return {too_large_failure(limits)};
-    std::optional<client::Batch> batch = convert_records(header, records);
+    uint32_t content_tag = 0;
+    std::optional<client::Batch> batch = convert_records(header, records, content_tag);
     if (!batch)
         return {{ErrorCode::invalid_record, "a record is malformed, or the counts or offsets are inconsistent"}};
     if (batch->record_bytes_max > limits.record_bytes_max ||
         batch->body_bytes() > (batch->count == 1 ? body_bytes_max(limits) : limits.batch_bytes_max))
         return {too_large_failure(limits)};
-    return {{}, header, std::move(*batch)};
+    return {{}, header, std::move(*batch), content_tag};
 }
 
 void seal_batch(BatchHeader header, std::string& batch) {

@@ -38,6 +38,7 @@ struct DecodedBatch {
     Failure failure = {};  // if set, the other fields are meaningless
     BatchHeader header = {};
     client::Batch batch = {};
+    uint32_t content_tag = 0;  // for an idempotent producer: a hash of the records without their timestamps
 };
 
 /// Returns an upper bound on the size of the batch that decode_batch() returns for `encoded`.

@@ -72,7 +72,7 @@ void list_all_topics(Exchange& exchange, const std::string& after,
         for (const pb::TopicInfo& info : page.topics())
             if (auto partition = split_partition_name(info.name())) partitions.insert(std::move(*partition));
         if (page.more()) return list_all_topics(exchange, page.topics().rbegin()->name(), std::move(partitions));
-        TopicSummaries topics{{std::string(kAllTopic), {.partitions = 1}}};
+        TopicSummaries topics;  // without kAllTopic, or a subscription to a pattern would deliver each record twice
         for (; !partitions.empty(); partitions.erase(partitions.begin())) {
             const auto& [name, index] = *partitions.begin();
             const auto topic = index == 0 ? topics.try_emplace(name).first : topics.find(name);
@@ -116,8 +116,13 @@ void describe_topics(Exchange& exchange, TopicSummaries topics, bool may_create)
     });
 }
 
-/// Returns Kafka's notation for a retention limit, in which -1 means no limit.
-int64_t to_kafka_limit(uint64_t limit) { return limit == 0 ? -1 : static_cast<int64_t>(limit); }
+/// Returns the policy's limit on age or on size in Kafka's notation, in which -1 means no limit. Returns std::nullopt
+/// instead of -1 if a limit that has no equivalent for a Kafka topic deletes records anyway.
+std::optional<int64_t> to_kafka_limit(const pb::RetentionInfo& policy, bool is_age) {
+    if (const uint64_t limit = is_age ? policy.age_ms() : policy.bytes(); limit != 0)
+        return static_cast<int64_t>(std::min<uint64_t>(limit, INT64_MAX));
+    return policy.records() != 0 || policy.bytes() != 0 ? std::nullopt : std::optional<int64_t>(-1);
+}
 
 /// Rejects the settings that would promise something that the cluster does not do. Other settings are ignored.
 Failure check_config(const CreateTopicsRequest::Config& config, const QueryResult& retention) {
@@ -133,11 +138,18 @@ Failure check_config(const CreateTopicsRequest::Config& config, const QueryResul
         return {ErrorCode::invalid_config, config.name + " must be an integer"};
     if (!retention) return admin_failure(retention.error());
     const pb::RetentionInfo& policy = (*retention)->retained();
-    const int64_t kept = to_kafka_limit(config.name == "retention.ms" ? policy.age_ms() : policy.bytes());
-    if (kept < 0 || (requested >= 0 && requested <= kept)) return {};
+    const std::optional<int64_t> kept = to_kafka_limit(policy, config.name == "retention.ms");
+    std::string violation;
+    if (policy.records() != 0)
+        violation = fmt::format("cannot be guaranteed: the cluster keeps only {} records", policy.records());
+    else if (!kept && requested < 0)
+        violation = fmt::format("cannot be unlimited: the cluster keeps only {} bytes", policy.bytes());
+    else if (kept > 0 && (requested < 0 || requested > *kept))
+        violation = fmt::format("may be at most {}", *kept);
+    if (violation.empty()) return {};
     return {ErrorCode::policy_violation,
-            fmt::format("{} may be at most {}, because retention applies to the entire log; see raftctl retention",
-                        config.name, kept)};
+            fmt::format("{} {}, because retention applies to the entire log; see raftctl retention", config.name,
+                        violation)};
 }
 
 int64_t partition_count(const Exchange& exchange, const CreateTopicsRequest::Topic& topic) {
@@ -216,19 +228,28 @@ void delete_next_topic(Exchange& exchange, DeleteTopicsRequest request, TopicLis
 /// Returns the cluster's settings under their Kafka names.
 std::vector<DescribeConfigsResponse::Config> list_configs(const Exchange& exchange, bool is_topic,
                                                           const pb::RetentionInfo& policy) {
-    const std::string age = std::to_string(to_kafka_limit(policy.age_ms())),
-                      bytes = std::to_string(to_kafka_limit(policy.bytes()));
+    const auto retention = [&](bool is_age) {
+        const std::optional<int64_t> limit = to_kafka_limit(policy, is_age);
+        return limit ? std::to_string(*limit) : std::string();
+    };
+    const std::string age = retention(true), bytes = retention(false);
+    const std::string records = policy.records() != 0 ? std::to_string(policy.records()) : "";
     const std::string batch_bytes = std::to_string(exchange.backend.session.pool().limits().batch_bytes_max);
+    std::vector<DescribeConfigsResponse::Config> configs;
     if (is_topic)
-        return {{"cleanup.policy", "delete"},       {"compression.type", "uncompressed"},
-                {"max.message.bytes", batch_bytes}, {"message.timestamp.type", "CreateTime"},
-                {"retention.bytes", bytes},         {"retention.ms", age}};
-    return {{"auto.create.topics.enable", "true"},
-            {"log.cleanup.policy", "delete"},
-            {"log.retention.bytes", bytes},
-            {"log.retention.ms", age},
-            {"message.max.bytes", batch_bytes},
-            {"num.partitions", std::to_string(exchange.backend.settings.kafka_partitions)}};
+        configs = {{"cleanup.policy", "delete"},       {"compression.type", "uncompressed"},
+                   {"max.message.bytes", batch_bytes}, {"message.timestamp.type", "CreateTime"},
+                   {"retention.bytes", bytes},         {"retention.ms", age}};
+    else
+        configs = {{"auto.create.topics.enable", "true"},
+                   {"log.cleanup.policy", "delete"},
+                   {"log.retention.bytes", bytes},
+                   {"log.retention.ms", age},
+                   {"message.max.bytes", batch_bytes},
+                   {"num.partitions", std::to_string(exchange.backend.settings.kafka_partitions)}};
+    configs.push_back({"raftd.retention.records", records});
+    std::erase_if(configs, [](const auto& config) { return config.value == ""; });
+    return configs;
 }
 
 DescribeConfigsResponse::Item describe_resource(const Exchange& exchange, const DescribeConfigsRequest::Item& resource,

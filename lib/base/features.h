@@ -20,6 +20,9 @@ inline constexpr uint32_t kLogSizeFeatureLevel = 3;
 /// From this level on, the state has the gateways, their tokens and their consumer groups
 /// (docs/decisions/0039-gateways-agree-through-raft.md).
 inline constexpr uint32_t kGatewayFeatureLevel = 3;
+/// From this level on, properties of a producer replace the rules that depended on its name
+/// (docs/decisions/0041-producer-properties.md).
+inline constexpr uint32_t kProducerPropertiesFeatureLevel = 3;
 
 /// Returns the highest feature level that this build supports. Tests simulate other versions by compiling
 /// features.cpp with a different RAFTD_FEATURE_LEVEL.

@@ -35,6 +35,8 @@ constexpr LimitInfo kLimitInfos[] = {
     {"topics", "topics", kTopicsHint, true},
     {"topic_name_bytes", "bytes of topic names", kTopicsHint, true},
     {"producers", "active producers", "look for a client that keeps registering new producers", true},
+    {"kafka_producers", "active pairs of a Kafka producer and a partition",
+     "look for a program that creates a new Kafka producer for each record", true},
     {"producer_names", "remembered producer names",
      "reuse producer names; beyond the limit, omit --resume the first time that you use a name", true, false},
     {"connections", "client connections", kConnectionsHint},

@@ -31,7 +31,7 @@ bool is_checkpoint_committed_by(std::string_view value, const LogPoint& at) {
 bool is_named_producer(std::string_view key, std::string_view value) {
     if (!is_key_kind(key, kProducerKeys)) return false;
     const std::optional<NamedProducer> producer = decode_producer_record(value);
-    return producer && !producer->name.empty();
+    return producer && !producer->name.empty() && !producer->record.is_proxied;
 }
 
 /// Removes all state that was created after `at`. Also removes producers and cursors, because their positions

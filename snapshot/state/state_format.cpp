@@ -17,16 +17,19 @@ std::string encode_struct(const T& value) {
 /// The size of a RetentionRecord or CursorRecord without its change IDs, which version 0.2.0 cannot read.
 constexpr size_t kBytesBeforeChangeIds = 32;
 
+/// `usual_bytes` is the size to which a record with change IDs is shortened if the remaining bytes are 0.
 template <class T>
-std::string encode_with_change_ids(const T& record) {
+std::string encode_with_change_ids(const T& record, size_t usual_bytes = sizeof(T)) {
     std::string value = encode_struct(record);
-    if (value.find_first_not_of('\0', kBytesBeforeChangeIds) == std::string::npos) value.resize(kBytesBeforeChangeIds);
+    for (const size_t bytes : {usual_bytes, kBytesBeforeChangeIds})
+        if (value.find_first_not_of('\0', bytes) == std::string::npos) value.resize(bytes);
     return value;
 }
 
 template <class T>
-std::optional<T> decode_with_change_ids(std::string_view value) {
-    if (value.size() != kBytesBeforeChangeIds && value.size() != sizeof(T)) return std::nullopt;
+std::optional<T> decode_with_change_ids(std::string_view value, size_t usual_bytes = sizeof(T)) {
+    if (value.size() != kBytesBeforeChangeIds && value.size() != usual_bytes && value.size() != sizeof(T))
+        return std::nullopt;
     T record{};
     std::memcpy(static_cast<void*>(&record), value.data(), value.size());
     return record;
@@ -91,10 +94,12 @@ std::optional<RetentionRecord> decode_retention_record(std::string_view value) {
     return record;
 }
 
-std::string encode_cursor_record(const CursorRecord& record) { return encode_with_change_ids(record); }
+std::string encode_cursor_record(const CursorRecord& record) {
+    return encode_with_change_ids(record, offsetof(CursorRecord, negative_offset));
+}
 
 std::optional<CursorRecord> decode_cursor_record(std::string_view value) {
-    const auto record = decode_with_change_ids<CursorRecord>(value);
+    const auto record = decode_with_change_ids<CursorRecord>(value, offsetof(CursorRecord, negative_offset));
     if (!record || record->lsn == 0 || record->hold > 1 || record->reserved != 0 ||
         (record->hold == 0 && record->hold_bytes_max != 0))
         return std::nullopt;
@@ -117,7 +122,10 @@ std::string encode_producer_record(const ProducerRecord& record, std::string_vie
 std::optional<NamedProducer> decode_producer_record(std::string_view value) {
     ByteReader reader(as_bytes(value));
     NamedProducer producer{reader.get<ProducerRecord>(), as_text(reader.remaining())};
-    if (!reader.ok() || producer.record.epoch == 0 || producer.record.history_unknown > 1) return std::nullopt;
+    const ProducerRecord& record = producer.record;
+    if (!reader.ok() || record.epoch == 0 || record.reserved != 0 ||
+        (record.history_unknown | record.is_gateway_only | record.is_proxied) > 1)
+        return std::nullopt;
     return producer;
 }
 

@@ -71,7 +71,9 @@ inline constexpr uint32_t kStateFormat = 1;
 struct ProducerRecord {
     uint64_t last_sequence, records, opened_index, last_used_ms;
     uint32_t epoch;
-    uint32_t history_unknown;  // 1 if the producer may have appended under this name before
+    uint8_t history_unknown;                      // 1 if the producer may have appended under this name before
+    uint8_t is_gateway_only = 0, is_proxied = 0;  // see daemon/state/state.h
+    uint8_t reserved = 0;
 };
 static_assert(sizeof(ProducerRecord) == 40);
 
@@ -120,9 +122,10 @@ static_assert(sizeof(RetentionRecord) == 64);
 struct CursorRecord {
     uint64_t lsn, hold_bytes_max, set_ms;
     uint32_t hold, reserved;
-    ChangeId changed_by{};  // omitted from the encoding if it is 0
+    ChangeId changed_by{};        // omitted from the encoding if it and the next field are 0
+    int64_t negative_offset = 0;  // omitted from the encoding if it is 0
 };
-static_assert(sizeof(CursorRecord) == 48);
+static_assert(sizeof(CursorRecord) == 56);
 
 /// The stored metadata of a checkpoint or of an upload in progress.
 struct CheckpointRecord {

@@ -27,5 +27,5 @@ raftd_add_unit_tests(cluster LONG START_EARLY BUSY
         verify_test.cpp
     LINK raftd_sim raftd_gateway)
 raftd_add_unit_tests(kafka LONG
-    SOURCES kafka_coordinator_test.cpp kafka_fairness_test.cpp kafka_test.cpp tokens_test.cpp
+    SOURCES kafka_coordinator_test.cpp kafka_fairness_test.cpp kafka_producer_test.cpp kafka_test.cpp tokens_test.cpp
     LINK raftd_sim raftd_gateway)

@@ -40,6 +40,9 @@ constexpr Api<SaslAuthenticateRequest, SaslAuthenticateResponse> kSaslAuthentica
 constexpr Api<GroupsRequest, DeleteResponse> kDeleteGroups{42, 1};
 
 using Values = std::vector<std::string>;
+using Appended = std::pair<ErrorCode, int64_t>;
+
+inline Appended outcome(const ProduceResponse::Partition& result) { return {result.error, result.base_offset}; }
 
 /// Returns the encoded records of a batch, without its header.
 inline std::string encode_records(const Values& values) {
@@ -312,7 +315,7 @@ inline MemberIdentity join_alone(TestClient& member, const std::string& group) {
 
 /// A running cluster with two gateways and the topic `t`, which has two partitions.
 struct KafkaWorld : sim::SimFixture {
-    explicit KafkaWorld(uint64_t seed = 1) : SimFixture(seed) {
+    explicit KafkaWorld(uint64_t seed = 1, const sim::ClusterOptions& options = {}) : SimFixture(seed, options) {
         start_all();
         for (int32_t number : {0, 1}) restart_gateway(number);
         EXPECT_EQ(connect().create({"t", 2}), ErrorCode::none);

@@ -1,4 +1,4 @@
-// Tests the Kafka listener against simulated members: idempotence under faults, fetching, consumer groups, bad input,
+// Tests the Kafka listener against simulated members: pipelining, fetching, consumer groups, bad input,
 // authentication and quotas. Real clients rarely reach these paths, and cannot control their timing.
 #include <lz4frame.h>
 #include <snappy.h>
@@ -14,9 +14,6 @@ namespace raftd::gateway::kafka {
 namespace {
 
 using enum ErrorCode;
-using Appended = std::pair<ErrorCode, int64_t>;
-
-Appended outcome(const ProduceResponse::Partition& result) { return {result.error, result.base_offset}; }
 
 struct SimKafka : testing::Test, KafkaWorld {
     /// Returns how many kinds of Resource are in use in the first gateway.
@@ -38,146 +35,7 @@ struct SimKafka : testing::Test, KafkaWorld {
     TestClient client = connect();
 };
 
-// Idempotent producers
-
-/// Sends each batch to both partitions of `t`, and retries like a Kafka client with five requests in flight.
-struct RetryingProducer {
-    static constexpr int32_t kBatchRecords = 3;
-
-    static Values batch_values(int32_t batch) {
-        return {fmt::format("{}a", batch), fmt::format("{}b", batch), fmt::format("{}c", batch)};
-    }
-    void connect(int32_t gateway) {
-        connection.emplace(world, *world.gateways[gateway]);
-        next = acknowledged;
-        in_flight = ignored = 0;
-    }
-    void run(int32_t batch_count) {
-        for (; connection->has_response(); --in_flight) on_response(connection->receive(kProduce));
-        for (; in_flight < 5 && next < batch_count; ++in_flight, ++next) {
-            const std::string batch = make_batch(batch_values(next), next * kBatchRecords);
-            connection->send(kProduce, {.topics = {{"t", {{0, {batch}}, {1, {batch}}}}}});
-            const uint32_t leader = world.leader();
-            const auto* topic =
-                leader != 0 && world.cluster.is_up(leader) ? world.state(leader).topics().find("t") : nullptr;
-            repeated += topic != nullptr && std::cmp_greater(topic->next_position - 1, next * kBatchRecords);
-        }
-    }
-    void on_response(const ProduceResponse& response) {
-        if (ignored > 0) return void(--ignored);
-        for (const ProduceResponse::Partition& result : response.topics.at(0).partitions) {
-            if (result.error == none) {
-                EXPECT_EQ(result.base_offset, acknowledged * kBatchRecords);
-                continue;
-            }
-            EXPECT_TRUE(result.error == not_enough_replicas || result.error == request_timed_out)
-                << static_cast<int>(result.error);
-            ignored = in_flight - 1;
-            next = acknowledged;
-        }
-        acknowledged += next != acknowledged;
-    }
-
-    KafkaWorld& world;
-    std::optional<TestClient> connection = {};
-    int32_t acknowledged = 0, next = 0;  // numbers of batches
-    int32_t in_flight = 0, ignored = 0;  // `ignored` responses belong to batches that followed a failed batch
-    int32_t repeated = 0;                // batches that were sent although they were already committed
-};
-
-/// Injects a fault, and returns how long it should last.
-Duration inject_fault(KafkaWorld& world, RetryingProducer& producer, Random& random) {
-    const auto gateway = static_cast<int32_t>(random.below(2));
-    const uint32_t leader = world.leader();
-    switch (leader == 0 ? 0 : random.below(6)) {
-        case 0: producer.connect(gateway); return {};  // the gateway still handles the old connection's requests
-        case 1: world.restart_gateway(gateway); return {};
-        case 2: world.cluster.kill(leader); break;
-        case 3: world.cluster.cut_power(leader, sim::CrashPolicy::sample(random)); break;
-        case 4: world.isolate(leader, true); break;
-        default:
-            for (uint32_t member : {1u, 2u, 3u}) world.block_responses(member, gateway, true);
-    }
-    return milliseconds(static_cast<int64_t>(random.below(8000)));
-}
-
-TEST(SimKafkaFaults, IdempotentProducerStoresEveryRecordOnceAndInOrder) {
-    int32_t repeated = 0;
-    for (uint64_t seed = 1; seed <= 12; ++seed) {
-        SCOPED_TRACE(seed);
-        KafkaWorld world(seed);
-        Random random(seed);
-        RetryingProducer producer{world};
-        producer.connect(0);
-        int32_t batch_count = 0;
-        const auto run = [&] {
-            producer.run(batch_count);
-            // A client gives up on a gateway after its request timeout.
-            if (producer.connection->is_closed() || random.below(4000) == 0)
-                producer.connect(static_cast<int32_t>(random.below(2)));
-            return producer.acknowledged == batch_count;
-        };
-        for (int round = 0; round < 15; ++round) {
-            batch_count += 12;
-            run();
-            world.run_for(microseconds(static_cast<int64_t>(random.below(6000))));
-            const Instant end = world.kernel.now() + inject_fault(world, producer, random);
-            world.run_until([&] { return run() || world.kernel.now() >= end; });
-            world.network.heal_all();
-            for (uint32_t member : {1u, 2u, 3u}) world.cluster.start(member);
-            world.run_until(run);
-        }
-        Values expected;
-        for (int32_t batch = 0; batch < batch_count; ++batch)
-            std::ranges::copy(RetryingProducer::batch_values(batch), std::back_inserter(expected));
-        world.run_for(seconds(10));  // abandoned connections must not append anything either
-        for (int32_t partition : {0, 1}) ASSERT_EQ(world.connect().read("t", 0, partition), expected);
-        repeated += producer.repeated;
-    }
-    EXPECT_GT(repeated, 50);
-}
-
-TEST_F(SimKafka, SequenceNumbersDecideWhetherABatchIsAppended) {
-    client.produce("t", make_batch({"plain"}));  // makes offsets differ from sequence numbers
-    EXPECT_EQ(client.produce("t", make_batch({"x"}, 4)).error, unknown_producer_id);
-    for (int32_t sequence = 0; sequence < 12; sequence += 2)
-        EXPECT_EQ(outcome(client.produce("t", make_batch({"a", "b"}, sequence))), Appended(none, sequence + 1));
-    const std::pair<std::string, Appended> kCases[] = {
-        {make_batch({"a", "b"}, 10), {none, 11}},
-        {make_batch({"a", "b"}, 2), {none, 3}},                            // the oldest of the last five
-        {make_batch({"a", "b"}, 0), {duplicate_sequence_number, -1}},      // too old
-        {make_batch({"a"}, 10), {duplicate_sequence_number, -1}},          // another count
-        {make_batch({"b", "c"}, 11), {out_of_order_sequence_number, -1}},  // only its first record is stored
-        {make_batch({"x"}, 13), {out_of_order_sequence_number, -1}},
-        {make_batch({"x"}, INT32_MAX), {out_of_order_sequence_number, -1}},
-        {make_batch({"x"}, 12, 1), {unknown_producer_id, -1}},  // a new epoch starts at 0
-    };
-    TestClient other = connect(1);
-    for (TestClient* sender : {&client, &other})
-        for (const auto& [batch, expected] : kCases) EXPECT_EQ(outcome(sender->produce("t", batch)), expected);
-    EXPECT_EQ(outcome(other.produce("t", make_batch({"c"}, 12))), Appended(none, 13));
-    EXPECT_EQ(outcome(other.produce("t", make_batch({"d"}, 0, 1))), Appended(none, 14));
-    EXPECT_EQ(outcome(other.produce("t", make_batch({"e"}, 0), 1)), Appended(none, 0));
-    // The first connection still expects sequence number 12, but it has been fenced.
-    client.send(kProduce, {.topics = {{"t", {{0, {make_batch({"c"}, 12)}}}}}});
-    EXPECT_FALSE(client.wait());
-    EXPECT_EQ(other.read("t", 11), (Values{"a", "b", "c", "d"}));
-}
-
-// librdkafka starts a new epoch only if UNKNOWN_PRODUCER_ID is the response to a batch's first attempt.
-TEST_F(SimKafka, LostProducerStateIsReportedAtTheFirstAttempt) {
-    EXPECT_EQ(client.produce("t", make_batch({"a"}, 0)).error, none);
-    pb::Request eviction;
-    eviction.mutable_close_producer()->set_id(raw(state(leader()).applied()) - 1);  // the index before the batch
-    eviction.mutable_close_producer()->set_epoch(1);
-    administer(eviction);
-    EXPECT_EQ(client.produce("t", make_batch({"b"}, 1)).error, unknown_producer_id);
-    EXPECT_EQ(client.produce("t", make_batch({"b"}, 0, 1)).error, none);
-    EXPECT_EQ(connect(1).call(kDeleteTopics, {{"t"}}).results.at(0).error, none);
-    for (int attempt = 0; attempt < 2; ++attempt)  // with and without the cached topic ID
-        EXPECT_EQ(client.produce("t", make_batch({"c"}, 1, 1)).error, unknown_producer_id);
-    EXPECT_EQ(client.produce("t", make_batch({"c"}, 0, 2)).error, unknown_topic_or_partition);
-}
+// Pipelining
 
 TEST_F(SimKafka, ResponsesLeaveInRequestOrder) {
     client.produce("t", make_batch({"first"}));
@@ -232,6 +90,26 @@ TEST_F(SimKafka, FetchHonorsLimitsAndOffsets) {
         EXPECT_EQ(client.list_offset(topic, 0).offset, 2) << topic;
         EXPECT_EQ(client.list_offset(topic, INT64_MAX).offset, -1) << topic;
     }
+}
+
+// The consumer would otherwise skip the first records of the new topic (P11).
+TEST_F(SimKafka, ConnectionDoesNotContinueInARecreatedTopic) {
+    TestClient other = connect(1), idle = connect(), waiting = connect(), at_start = connect();
+    EXPECT_EQ(at_start.read("t"), Values());
+    other.produce("t", make_batch(Values(5, "old")));
+    for (TestClient* reader : {&client, &idle, &waiting}) EXPECT_EQ(reader->read("t").size(), 5u);
+    EXPECT_EQ(other.call(kDeleteTopics, {{"t"}}).results.at(0).error, none);
+    run_for(seconds(1));
+    EXPECT_EQ(waiting.fetch("t", 5).error, unknown_topic_or_partition);
+    EXPECT_EQ(other.create({"t"}), none);
+    other.produce("t", make_batch(Values(8, "new")));
+    EXPECT_EQ(client.fetch("t", 5).error, offset_out_of_range);
+    EXPECT_EQ(client.read("t"), Values(8, "new"));
+    EXPECT_EQ(at_start.read("t"), Values(8, "new"));
+    EXPECT_EQ(waiting.fetch("t", 3).error, offset_out_of_range);
+    EXPECT_EQ(waiting.read("t", 8), Values());
+    run_for(seconds(70));  // the connection discards its readers
+    EXPECT_EQ(idle.fetch("t", 5).error, offset_out_of_range);
 }
 
 TEST_F(SimKafka, BacklogInOnePartitionDoesNotStarveAnother) {
@@ -313,9 +191,9 @@ TEST_F(SimKafka, PartitionsAreCreatedAndDeletedByOneCommand) {
     EXPECT_EQ(client.create({"wide", 1024}), none);
     EXPECT_EQ(cluster.checker().committed(), before + 1);
     const std::vector<MetadataResponse::Topic> listed = client.call(kMetadata, {}).topics;
-    ASSERT_EQ(listed.size(), 3u);
-    EXPECT_TRUE(listed[0].name == "__all" && listed[0].is_internal);
-    EXPECT_EQ(listed[2].partitions.size(), 1024u);
+    ASSERT_EQ(listed.size(), 2u);  // a subscription to a pattern must not match __all
+    EXPECT_TRUE(client.describe("__all").is_internal);
+    EXPECT_EQ(listed[1].partitions.size(), 1024u);
     OffsetCommitRequest commit{.sender = {"g"}, .topics = {{"wide", {}}}};
     for (int32_t index = 0; index < 1024; ++index) commit.topics[0].partitions.push_back({index, INT64_MAX});
     EXPECT_EQ(TestClient::only(client.call(kOffsetCommit, commit)).error, none);
@@ -406,7 +284,8 @@ TEST_F(SimKafka, CommitStoresAnyOffsetAndWritesOnlyChanges) {
     trim.mutable_trim()->set_before(3);
     administer(trim);
     for (const char* topic : {"t", "__all"})
-        for (const int64_t offset : {int64_t{3}, int64_t{0}, int64_t{1000}, INT64_MAX}) {
+        for (const int64_t offset :
+             {int64_t{3}, int64_t{0}, int64_t{-2}, int64_t{0}, INT64_MIN, int64_t{1000}, INT64_MAX}) {
             EXPECT_EQ(client.commit({"g"}, topic, offset), none);
             EXPECT_EQ(connect(1).committed("g", topic).offset, offset);
             EXPECT_EQ(client.call(kListGroups, {}).groups.size(), 1u);  // the leader computes each cursor's lag
@@ -415,6 +294,37 @@ TEST_F(SimKafka, CommitStoresAnyOffsetAndWritesOnlyChanges) {
             EXPECT_EQ(cluster.checker().committed(), before);
         }
     EXPECT_EQ(client.committed("other", "t").offset, -1);
+    EXPECT_EQ(client.commit({"g"}, "t", -2), none);
+    EXPECT_EQ(state(leader()).retention().find_cursor(state(leader()).topics().find("t")->id, "kafka/g")->lsn, Lsn{1});
+    EXPECT_EQ(client.commit({"g"}, "t", -1), none);
+    EXPECT_EQ(client.committed("g", "t").offset, -1);
+}
+
+TEST_F(SimKafka, TopicSettingsNeverPromiseMoreThanThePolicyKeeps) {
+    const auto set_policy = [&](uint64_t records, uint64_t bytes) {
+        pb::Request request;
+        request.mutable_change_retention()->set_records(records);
+        request.mutable_change_retention()->set_bytes(bytes);
+        administer(request);
+        std::string described;
+        const DescribeConfigsResponse response =
+            client.call(kDescribeConfigs, {{{DescribeConfigsRequest::kTopic, "t"}}});
+        for (const auto& config : response.results.at(0).configs)
+            if (config.name.find("retention") != std::string::npos) described += config.name + "=" + config.value + " ";
+        return described;
+    };
+    int count = 0;
+    const auto create = [&](const char* name, const char* value) {
+        return client.create({.name = fmt::format("u{}", ++count), .configs = {{name, value}}});
+    };
+    EXPECT_EQ(set_policy(100, 0), "raftd.retention.records=100 ");
+    for (const char* name : {"retention.ms", "retention.bytes"})
+        for (const char* value : {"-1", "1000"}) EXPECT_EQ(create(name, value), policy_violation) << name << value;
+    EXPECT_EQ(set_policy(0, 1u << 30), "retention.bytes=1073741824 ");
+    EXPECT_EQ(create("retention.ms", "-1"), policy_violation);
+    EXPECT_EQ(create("retention.bytes", "1000"), none);
+    EXPECT_EQ(set_policy(0, 0), "retention.bytes=-1 retention.ms=-1 ");
+    EXPECT_EQ(create("retention.ms", "-1"), none);
 }
 
 // Bad input

@@ -23,6 +23,8 @@ public:
     /// Returns the workloads in the order in which they must run.
     static std::vector<Workload> workloads() {
         return {{"batches", &FullState::propose_batches},
+                {"proxied batches", &FullState::propose_proxied_batches},
+                {"proxied evictions", &FullState::propose_proxied_evictions},
                 {"cursor updates", &FullState::propose_cursor_updates},
                 {"offset commits", &FullState::propose_commits},
                 {"gateway changes", &FullState::propose_gateway_changes},
@@ -79,6 +81,10 @@ private:
         for (uint64_t i = 0; i < kLimits.producers_max; ++i) {
             emit_(log_.open_producer(name_of(i, kProducerNameBytesMax)));
             producers_.push_back({last_index(), 0});
+        }
+        for (uint64_t i = 0; i < kLimits.proxied_max; ++i) {
+            emit_(log_.open_proxied(name_of(i, kProducerNameBytesMax)));
+            proxied_.push_back({last_index(), 0});
         }
         for (uint64_t i = 0; i < proto::kStandaloneGatewaysMax; ++i) change_gateway(i);
         store_groups(proto::kGroupsMax);
@@ -168,6 +174,16 @@ private:
     }
 
     void propose_batches() { append_batches(kLimits.results_total_max / 4); }
+    void propose_proxied_batches() {
+        for (int i = 0; i < 30'000; ++i, ++log_.now_ms) {
+            Writer& producer = proxied_[random_.below(proxied_.size())];
+            emit_(log_.batch(producer.id, 1, ++producer.sequence));
+        }
+    }
+    void propose_proxied_evictions() {
+        for (uint64_t i = 0; i < 3000; ++i)
+            emit_(log_.open_proxied(name_of(kLimits.proxied_max + i, kProducerNameBytesMax), proxied_[i].id));
+    }
     void propose_cursor_updates() {
         for (uint64_t i = 0; i < kHolds; ++i) emit_(log_.advance_cursor(name_of(i, kCursorNameBytesMax), 100));
     }
@@ -217,7 +233,7 @@ private:
     StateLog log_;
     std::function<void(const LoggedEntry&)> emit_;
     std::vector<snapshot::TopicRecord> topics_;
-    std::vector<Writer> producers_;
+    std::vector<Writer> producers_, proxied_;
     uint64_t created_ = 0, coordinator_epoch_ = 0;
     std::optional<LogComponents> parts_;
     std::optional<TopicIndex> topic_index_;

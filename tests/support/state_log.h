@@ -51,6 +51,14 @@ public:
         command.set_last_sequence(last);
         return add(command);
     }
+    LoggedEntry open_proxied(const std::string& name, uint64_t victim = 0) {
+        pb::Command command;
+        command.mutable_request()->mutable_open_producer()->set_name(name);
+        command.mutable_request()->mutable_open_producer()->set_is_proxied(true);
+        command.set_is_gateway_only(true);
+        if (victim != 0) command.add_evict(victim);
+        return add(command);
+    }
     LoggedEntry close_producer(uint64_t id, uint32_t epoch) {
         pb::Request request;
         request.mutable_close_producer()->set_id(id);

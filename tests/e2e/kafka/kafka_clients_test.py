@@ -50,6 +50,12 @@ class Clients(unittest.TestCase):
     def test_kafkajs(self):
         modules = install_kafkajs(self.cluster.work / "npm")
         self.assertEqual(self.run_client("node", HERE / "kafkajs_client.cjs", NODE_PATH=modules), "passed\n")
+        self.cluster.run("topic", "create", "js-reuse")
+        followers = {"n1", "n2", "n3"} - {self.cluster.wait_leader()}
+        acknowledged = self.run_client("node", HERE / "kafkajs_client.cjs", NODE_PATH=modules,
+                                       FOLLOWERS=" ".join(str(self.cluster.pid(name)) for name in followers))
+        stored = self.cluster.run("tail", "--topic", "js-reuse", "-n", "all").stdout
+        self.assertEqual(stored.replace("failed\n", ""), acknowledged)
 
     @unittest.skipUnless(RSYSLOGD, "NOT TESTED: Kafka with rsyslog (rsyslog-kafka is not installed)")
     def test_rsyslog(self):

@@ -59,10 +59,43 @@ async function main() {
   assert.deepEqual(offsets(await admin.fetchTopicOffsets(topic)), [8, 8, 8, 8]);
   assert.deepEqual(offsets(await admin.fetchTopicOffsetsByTimestamp(topic, started)), [0, 0, 0, 0]);
   assert.ok((await admin.listGroups()).groups.some((item) => item.groupId === groupId));
+  await admin.resetOffsets({groupId, topic, earliest: true});
+  for (const [resolveOffsets, expected] of [[false, -2], [true, 0]]) {
+    const [committed] = await admin.fetchOffsets({groupId, topics: [topic], resolveOffsets});
+    assert.deepEqual(offsets(committed.partitions), partitions.map(() => expected));
+  }
+
+  // Unlike librdkafka, kafkajs cannot start a new epoch if the cluster has forgotten its producer.
+  const survivor = kafka.producer({idempotent: true, createPartitioner: Partitioners.DefaultPartitioner});
+  await survivor.connect();
+  const send = async () => (await survivor.send({topic, messages: [{partition: 0, value: "x"}]}))[0].baseOffset;
+  assert.equal(await send(), "8");
   await admin.deleteTopics({topics: [topic]});
   assert.ok(!(await admin.listTopics()).includes(topic));
+  await admin.createTopics(creation);
+  assert.deepEqual([await send(), await send()], ["0", "1"]);
+  await survivor.disconnect();
   await admin.disconnect();
   console.log("passed");
 }
 
-main();
+// kafkajs gives the sequence number of a failed send to the next record. Prints the records that were acknowledged.
+async function sendAfterFailure(followers) {
+  const impatient = new Kafka({brokers: process.argv[2].split(","), logLevel: logLevel.NOTHING, requestTimeout: 1000,
+                               enforceRequestTimeout: true});
+  const producer = impatient.producer({idempotent: true, retry: {retries: 1},
+                                       createPartitioner: Partitioners.DefaultPartitioner});
+  await producer.connect();
+  const send = (value) => producer.send({topic: "js-reuse", messages: [{value}]}).then(() => console.log(value));
+  await send("first");
+  followers.forEach((pid) => process.kill(pid, "SIGSTOP"));
+  await assert.rejects(send("failed")).finally(() => followers.forEach((pid) => process.kill(pid, "SIGCONT")));
+  // The next record is stored or refused, depending on whether the failed record is committed after all.
+  for (let isDecided = false; !isDecided;) {
+    isDecided = await send("next").then(() => true, (error) => error.type === "OUT_OF_ORDER_SEQUENCE_NUMBER");
+  }
+  await producer.disconnect();
+}
+
+if (process.env.FOLLOWERS) sendAfterFailure(process.env.FOLLOWERS.split(" ").map(Number));
+else main();

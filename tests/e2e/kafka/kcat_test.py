@@ -97,8 +97,11 @@ class Interfaces(unittest.TestCase):
             with self.assertRaises(urllib.error.HTTPError) as raised:
                 self.http(f"/v1/producers?name={name}", b"")
             self.assertIn(b"reserved for Kafka clients", raised.exception.read())
+        self.assertIn("reserved for Kafka clients",
+                      self.cluster.run("append", "--producer", "__kafka/shop/1/0/1024", "x", check=2).stderr)
 
     def test_the_topic_named_all_is_the_entire_log(self):
+        self.assertNotIn("__all", self.cluster.kcat("-L").stdout)  # a subscription to ^.* would match it
         self.cluster.run("append", "--topic", "some", "in a topic")
         self.cluster.kcat("-P", "-t", "__all", stdin="without a topic\n")
         last = json.loads(self.cluster.run("tail", "-n", 1, "-o", "jsonl").stdout)

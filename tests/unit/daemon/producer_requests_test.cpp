@@ -1,6 +1,7 @@
 // Tests how a leader handles requests that open, close and query producers (docs/protocol.md, Producers).
 #include <gtest/gtest.h>
 
+#include "proto/proxied_producer.h"
 #include "tests/unit/daemon/node_harness.h"
 
 namespace raftd::sim {
@@ -32,6 +33,18 @@ struct ProducerRequestsTest : testing::Test {
         request.mutable_query_producer()->set_id(id);
         request.mutable_query_producer()->set_sequence(sequence);
         return request;
+    }
+    static pb::Request proxied_request(const std::string& name) {
+        pb::Request request = open_request(name);
+        request.mutable_open_producer()->set_is_proxied(true);
+        request.mutable_open_producer()->set_initial_records(0);
+        return request;
+    }
+    void connect_with_append_permission(bool is_gateway) {
+        harness.reconnect_client(Principal{.cluster = harness.genesis.cluster_id,
+                                           .permissions = *parse_permissions("append"),
+                                           .name = "n1",
+                                           .is_gateway = is_gateway});
     }
     pb::ProducerResponse rpc_ok(const pb::Request& request) {
         pb::Response response = harness.rpc(request);
@@ -243,6 +256,72 @@ TEST_F(ProducerRequestsTest, EachCallerOfAGatewayHasItsOwnQuota) {
     client.is_gateway = true;
     harness.reconnect_client(client);
     rpc_ok(open_for("other"));
+}
+
+// An intruder's batches would take the sequence numbers of the owner's next batches, which then count as retries (P1).
+TEST_F(ProducerRequestsTest, OnlyGatewaysMayUseTheProducersOfTheirClients) {
+    lead();
+    connect_with_append_permission(true);
+    const pb::ProducerResponse victims[] = {rpc_ok(proxied_request("job")), rpc_ok(open_request(""))};
+    const uint64_t shared = rpc_ok(open_request("shared")).id();
+    connect_with_append_permission(false);
+    for (const pb::ProducerResponse& victim : victims) {
+        EXPECT_EQ(rpc_error(open_request("", victim.id())), Errc::denied);
+        EXPECT_EQ(rpc_error(close_request(victim.id(), 1)), Errc::denied);
+        EXPECT_EQ(rpc_error(query_request("", victim.id(), 1)), Errc::denied);
+        EXPECT_EQ(harness.append_and_wait(AppendDraft::of({"x"}).with_producer(victim.id(), 1, 1)).code,
+                  proto::AppendCode::denied);
+    }
+    EXPECT_EQ(rpc_error(proxied_request("job")), Errc::denied);
+    EXPECT_EQ(rpc_error(open_request("__kafka/a")), Errc::bad_input);
+    EXPECT_NE(rpc_ok(open_request("job")).id(), victims[0].id());
+    EXPECT_EQ(rpc_ok(open_request("shared")).id(), shared);
+    connect_with_append_permission(true);
+    for (const pb::ProducerResponse& victim : victims) append(victim, 1);
+}
+
+TEST_F(ProducerRequestsTest, ProxiedProducersHaveTheirOwnSlotsAndAlarm) {
+    harness.options.state_limits.producers_max = harness.options.state_limits.proxied_max = 2;
+    lead();
+    pb::Request status;
+    status.mutable_status();
+    const auto has_alarm = [&] {
+        const pb::Response response = harness.rpc(status);
+        return std::ranges::any_of(response.status().alarms(), [](const std::string& alarm) {
+            return alarm.find("kafka_producers") != alarm.npos;
+        });
+    };
+    for (const char* name : {"a", "b"}) rpc_ok(open_request(name));
+    EXPECT_FALSE(has_alarm());
+    for (const char* name : {"a", "b"}) EXPECT_EQ(rpc_ok(proxied_request(name)).epoch(), 1u);
+    EXPECT_EQ(rpc_error(proxied_request("c")), Errc::conflict);
+    EXPECT_TRUE(has_alarm());
+    harness.run_for(seconds(11));
+    for (const char* name : {"c", "d"}) rpc_ok(open_request(name));
+    EXPECT_EQ(rpc_ok(proxied_request("a")).epoch(), 2u);
+    harness.run_for(seconds(285));
+    EXPECT_EQ(rpc_error(proxied_request("c")), Errc::conflict);
+    harness.run_for(seconds(6));
+    EXPECT_FALSE(has_alarm());
+    rpc_ok(proxied_request("c"));
+    EXPECT_EQ(rpc_ok(proxied_request("a")).epoch(), 3u);
+}
+
+TEST_F(ProducerRequestsTest, RetryOfAProxiedProducerIsIdentifiedByItsTag) {
+    lead();
+    const uint64_t id = rpc_ok(proxied_request("job")).id();
+    const auto send = [&](const char* text, uint64_t sequence, uint32_t tag) {
+        return harness.append_and_wait(AppendDraft::of({text}).with_producer(id, 1, proto::tag_sequence(sequence, tag)))
+            .code;
+    };
+    EXPECT_EQ(send("a", 1, UINT32_MAX), proto::AppendCode::committed);
+    EXPECT_EQ(send("b", 2, 7), proto::AppendCode::committed);
+    EXPECT_EQ(send("c", 1, UINT32_MAX), proto::AppendCode::repeated);
+    EXPECT_EQ(send("b", 2, 8), proto::AppendCode::sequence_reused);
+    EXPECT_EQ(rpc_ok(query_request("", id, 2)).sequence().body_checksum(), 7u);
+    const uint64_t wrap = uint64_t{1} << 32;
+    EXPECT_EQ(proto::untag_sequence(proto::tag_sequence(wrap, 7), wrap - 1), wrap);
+    EXPECT_EQ(proto::untag_sequence(proto::tag_sequence(wrap - 1, 7), wrap + 1), wrap - 1);
 }
 
 TEST_F(ProducerRequestsTest, QueryReturnsEarlierSequences) {

@@ -1,4 +1,6 @@
 #include "daemon/state/state.h"
+#include "base/features.h"
+#include "base/format.h"
 
 #include <gtest/gtest.h>
 #include <malloc.h>
@@ -378,7 +380,7 @@ TEST(State, LoadingCorruptStoreNeverCrashes) {
 // P7: memory is bounded whatever the producers do. Usage is measured with the C library's allocator.
 // Sanitizers replace that allocator, so sanitized builds check only the state's own estimate.
 TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
-    StateLimits limits;
+    StateLimits limits{.proxied_max = 0};
     StateLog log;
     struct mallinfo2 before = mallinfo2();
     auto state = std::make_unique<State>(limits, LogPoint{}, 2);
@@ -415,6 +417,56 @@ TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
     snapshot::MemoryStore store;
     store.write(state->encode()).value();
     EXPECT_EQ(reload_state(limits, store).digest(), state->digest());
+}
+
+// Each producer has the longest name, all of its results and its own second of last use.
+TEST(State, MemoryOfProxiedProducersStaysWithinItsBound) {
+    const StateLimits limits{.proxied_max = 5000};
+    const uint64_t bytes_max = State::memory_bytes_max(limits) - State::memory_bytes_max({.proxied_max = 0});
+    EXPECT_LE(bytes_max / limits.proxied_max * StateLimits().proxied_max, 96u << 20);  // docs/reference.md
+    StateLog log;
+    State state(limits, LogPoint{}, kProducerPropertiesFeatureLevel);
+    [[maybe_unused]] const struct mallinfo2 before = mallinfo2();
+    for (uint64_t i = 0; i < limits.proxied_max; ++i, log.now_ms += 1000) {
+        const uint64_t id = apply(state, log.open_proxied(fmt::format("{:0128}", i))).producer_id;
+        for (uint64_t sequence = 1; sequence <= 7; ++sequence) apply(state, log.batch(id, 1, sequence));
+    }
+#ifndef RAFTD_SANITIZED  // mallinfo2() does not see a sanitizer's allocator
+    const struct mallinfo2 after = mallinfo2();
+    EXPECT_LE(after.uordblks + after.hblkhd - before.uordblks - before.hblkhd, bytes_max);
+#endif
+    EXPECT_EQ(apply(state, log.open_proxied("one more")).producer, ProducerEffect::full);
+    snapshot::MemoryStore store;
+    store.write(state.encode()).value();
+    const State loaded = reload_state(limits, store);
+    EXPECT_EQ(loaded.digest(), state.digest());
+    EXPECT_EQ(loaded.count_active_proxied(log.now_ms), 300u);
+    EXPECT_EQ(loaded.find_idle_proxied(log.now_ms, [](uint64_t) { return true; }), 1u);
+}
+
+// A Kafka client may retry a batch that a gateway of version 0.2.0 has committed.
+TEST(State, RaisingTheLevelTurnsKafkaProducersIntoProxiedOnes) {
+    StateLog log;
+    State state({}, LogPoint{}, kTopicsFeatureLevel);
+    const uint64_t coordinator = apply(state, log.open_producer("kafka-groups")).producer_id;
+    const uint64_t id = apply(state, log.open_proxied("__kafka/a")).producer_id;  // level 2 ignores the properties
+    for (uint64_t sequence = 1; sequence <= 9; ++sequence) apply(state, log.batch(id, 1, sequence, 2));
+    EXPECT_FALSE(state.find(id)->is_proxied || state.find(id)->is_gateway_only);
+    EXPECT_EQ(state.idle_producers(UINT64_MAX, 9), std::vector{id});
+    const uint64_t checksum = state.find(id)->result_of(5)->body_checksum;
+    pb::Request raise;
+    raise.mutable_raise_feature()->set_to(kProducerPropertiesFeatureLevel);
+    apply(state, log.add_request(raise));
+    EXPECT_EQ(state.idle_producers(UINT64_MAX, 9), std::vector{coordinator});
+    EXPECT_EQ(state.evicted_producers().size() + state.result_count(), 0u);
+    EXPECT_EQ(apply(state, log.open_proxied("__kafka/a")).producer_id, id);
+    snapshot::MemoryStore store;
+    store.write(state.encode()).value();
+    const State loaded = reload_state({}, store);
+    const Producer& producer = *loaded.find(id);
+    EXPECT_TRUE(producer.is_proxied && producer.is_gateway_only);
+    EXPECT_EQ(producer.records, 18u);
+    EXPECT_EQ(producer.result_of(5)->body_checksum, checksum);
 }
 
 // A forged backup could otherwise make the next evicted name get a number that is already in use.

@@ -18,6 +18,7 @@ void expect_full(const State& state) {
     const StateLimits& limits = state.limits();
     EXPECT_EQ(state.topics().size(), limits.topics.topics_max);
     EXPECT_EQ(state.producer_count(), limits.producers_max);
+    EXPECT_EQ(state.producer_count(true), limits.proxied_max);
     EXPECT_EQ(state.evicted_producers().size(), limits.evicted_max);
     EXPECT_GT(state.result_count(), limits.results_total_max * 7 / 8 - 1);
     EXPECT_EQ(state.retention().cursor_count(), limits.retention.cursors_max);
@@ -27,19 +28,12 @@ void expect_full(const State& state) {
 
 TEST(TurnWork, IsBoundedWithEveryTableAtItsLimit) {
     // These limits do not depend on ApplyResult::work, so they detect an expensive step that is not counted.
-    const std::map<std::string, uint64_t> entries_max{{"batches", 5000},
-                                                      {"cursor updates", 500},
-                                                      {"offset commits", 25},
-                                                      {"gateway changes", 25},
-                                                      {"stored groups", 25},
-                                                      {"token changes", 2},
-                                                      {"trims", 1},
-                                                      {"checkpoint chunks", 4},
-                                                      {"membership changes", 500},
-                                                      {"archive boundaries", 1000},
-                                                      {"single topics", 500},
-                                                      {"topic lists", 1},
-                                                      {"evictions", 10}};
+    const std::map<std::string, uint64_t> entries_max{
+        {"batches", 5000},        {"proxied batches", 3000},   {"proxied evictions", 250},
+        {"cursor updates", 500},  {"offset commits", 25},      {"gateway changes", 25},
+        {"stored groups", 25},    {"token changes", 2},        {"trims", 1},
+        {"checkpoint chunks", 4}, {"membership changes", 500}, {"archive boundaries", 1000},
+        {"single topics", 500},   {"topic lists", 1},          {"evictions", 10}};
     FullState full;
     expect_full(full.state());
     // No step of encoding a snapshot may exceed about 30 ms.
