@@ -23,9 +23,9 @@ inline std::string partition_name(std::string_view name, uint64_t partition) {
 
 /// The prefix of the cursors that store the offsets of Kafka consumer groups.
 inline constexpr std::string_view kGroupCursorPrefix = "kafka/";
-/// The producer with which the coordinator of Kafka consumer groups fences its predecessor. It is never evicted.
+/// Below feature level 3, the producer with which a Kafka coordinator fences its predecessor. It is never evicted.
 inline constexpr std::string_view kCoordinatorProducer = "kafka-groups";
-/// The prefix of the producers that represent Kafka clients. They are evicted like anonymous producers.
+/// The prefix of the producers that represent Kafka clients. Only at feature level 2 does it affect their eviction.
 inline constexpr std::string_view kKafkaProducerPrefix = "__kafka/";
 
 /// Returns the ID of topic number `ordinal`, counting from 0, among those that the command at `index` creates.
