@@ -158,6 +158,8 @@ Result<void> GatewayService::check_available(const GatewayInfo& row) const {
     if (lease.row.incarnation() == row.incarnation() || lease.row.state() != GatewayInfo::LIVE ||
         lease.state_after_expiry == GatewayInfo::DISCONNECTED)
         return {};
+    // A member's directory admits one gateway at a time, so the lease that this leader inherited is a predecessor's.
+    if (!row.is_standalone() && lease.conn == io::kNoConn) return {};
     return error(Errc::conflict, fmt::format("the gateway at {} is registered with ID {}", lease.row.url(), row.id()),
                  "stop one of the two gateways, or give each standalone gateway its own broker_id");
 }
