@@ -2,6 +2,8 @@
 
 #include "base/format.h"
 #include "base/topic.h"
+#include "conf/http_address.h"
+#include "conf/member_address.h"
 #include "conf/tokens.h"
 #include "conf/toml_reader.h"
 
@@ -12,6 +14,9 @@ constexpr uint64_t kGatewayCountMax = 1'000'000;
 /// Connections must leave this much memory for the minimums and the margin of gateway::MemoryBudget.
 constexpr uint64_t kOtherBytesMin = 104u << 20;
 constexpr uint64_t kMemoryBytesMin = 128u << 20;
+// These two values are also in lib/proto/gateways.h, on which conf/ must not depend.
+constexpr uint64_t kListenersMax = 8, kBrokerIdMin = 1'000'000;
+constexpr size_t kListenerNameBytesMax = 32;
 constexpr std::string_view kSigningSecretLabel = "raftgate signing secret: ";
 
 bool is_host_name(std::string_view text) { return !text.empty() && text.find_first_of("/*@ ") == text.npos; }
@@ -68,7 +73,128 @@ void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& 
         reader.report_error("body_timeout", "expected a duration in quotes, from \"1s\" to \"1d\"");
 }
 
+bool is_listener_name(std::string_view name) {
+    return !name.empty() && name.size() <= kListenerNameBytesMax &&
+           name.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789_-") == name.npos;
+}
+
+constexpr const char* kListenerNameRule = "a listener's name has 1 to 32 lowercase letters, digits, - or _";
+
+void read_listener(const toml::table& table, ProblemReport& report, KafkaListenerSettings& listener) {
+    const std::string prefix = "kafka." + listener.name + ".";
+    report.add_unknown_keys(table, prefix, {"listen", "advertise"});
+    TableReader reader(table, prefix, report);
+    if (listener.name != kDefaultListener)
+        listener.listen = reader.read_address("listen", true);
+    else if (table.contains("listen"))
+        reader.report_error("listen", "the default listener gets this address from `kafka` in cluster.toml or --kafka");
+    if (listener.name != kDefaultListener && table["listen"] == "") reader.report_error("listen", "must not be empty");
+    const std::string advertise = reader.read_string("advertise", false);
+    if (!table["advertise"].is_string()) return;
+    if (const Result<HostPort> address = parse_advertised_address(advertise))
+        listener.advertised = *address;
+    else
+        reader.report_error("advertise", address.error().message);
+}
+
+void read_listeners(const toml::node& node, ProblemReport& report, GatewaySettings& settings) {
+    constexpr const char* kExpected = "expected a table like [kafka.external] with the keys listen and advertise";
+    if (!node.is_table()) return report.add_at(node.source(), "kafka", kExpected);
+    for (const auto& [name, value] : *node.as_table()) {
+        const std::string key = "kafka." + std::string(name.str());
+        if (!value.is_table())
+            report.add_at(value.source(), key, kExpected);
+        else if (!is_listener_name(name.str()))
+            report.add_at(value.source(), key, kListenerNameRule);
+        else
+            read_listener(*value.as_table(), report, settings.listener(name.str()));
+    }
+    if (settings.kafka.size() > kListenersMax)
+        report.add_at(node.source(), "kafka", fmt::format("a gateway can have {} listeners", kListenersMax));
+}
+
 }  // namespace
+
+KafkaListenerSettings& GatewaySettings::listener(std::string_view name) {
+    const auto found = std::ranges::find(kafka, name, &KafkaListenerSettings::name);
+    if (found != kafka.end()) return *found;
+    return *kafka.insert(name == kDefaultListener ? kafka.begin() : kafka.end(), {std::string(name)});
+}
+
+std::optional<HostPort> parse_listen_address(const std::string& text) {
+    if (!text.ends_with(":0")) return parse_host_port(text);
+    std::optional<HostPort> address = parse_host_port(text.substr(0, text.size() - 1) + "1");
+    if (address) address->port = 0;
+    return address;
+}
+
+Result<HostPort> parse_advertised_address(const std::string& text) {
+    const std::optional<HostPort> address = parse_host_port(text);
+    if (!address) return error(Errc::bad_input, toml_quote(text) + " is not an address like \"log.example.org:9092\"");
+    if (!check_member_address("", text))
+        return error(Errc::bad_input,
+                     fmt::format("clients cannot connect to {}; use a machine's name or address", text));
+    return *address;
+}
+
+std::string reachable_host(const std::string& listen, const GatewaySettings& settings, const MemberSpec* member) {
+    const std::string host = parse_listen_address(listen).value_or(HostPort()).host;
+    if (check_member_address("", format_host_port({host, 1}))) return host;
+    if (member != nullptr) return parse_host_port(member->client).value_or(HostPort()).host;
+    if (settings.hosts.empty()) return {};
+    const std::string& name = settings.hosts.front();  // may have a port or brackets
+    return parse_host_port(name).value_or(parse_host_port(name + ":1").value_or(HostPort{name, 0})).host;
+}
+
+Result<void> resolve_listeners(GatewaySettings& settings, const MemberSpec* member) {
+    if (member != nullptr && settings.broker_id != 0)
+        return error(Errc::bad_input,
+                     "broker_id is only for standalone gateways; a member's gateway has the member's ID",
+                     "remove broker_id");
+    std::erase_if(settings.kafka, [&](const KafkaListenerSettings& listener) {
+        return member != nullptr && listener.name == kDefaultListener && listener.listen.empty();
+    });
+    if (settings.kafka.size() > kListenersMax)
+        return error(Errc::bad_input, fmt::format("a gateway can have {} Kafka listeners", kListenersMax));
+    for (KafkaListenerSettings& listener : settings.kafka) {
+        const auto fail = [&](std::string_view problem, std::string hint = {}) {
+            return error(Errc::bad_input, fmt::format("Kafka listener `{}`: {}", listener.name, problem), hint);
+        };
+        const std::string& listen = listener.listen;
+        if (!is_listener_name(listener.name)) return fail(kListenerNameRule);
+        if (listen.empty()) return fail("no address to listen on", "add --kafka " + listener.name + "=HOST:PORT");
+        const bool is_shared = std::ranges::count(settings.kafka, listen, &KafkaListenerSettings::listen) > 1 ||
+                               (member != nullptr && listen == member->http);
+        if (is_shared && !listen.ends_with(":0")) return fail("another listener also uses " + listen);
+        if (listener.advertised.host.empty()) listener.advertised.host = reachable_host(listen, settings, member);
+        if (listener.advertised.host.empty())
+            return fail("clients must be told an address at which they can reach " + listen,
+                        "add --advertise " + listener.name + "=HOST:PORT");
+    }
+    settings.has_kafka_listener = !settings.kafka.empty();
+    return {};
+}
+
+Result<GatewaySettings> load_member_gateway(const std::string& member_dir, const MemberSpec& member) {
+    Result<GatewaySettings> settings = load_gateway_settings(member_dir + "/gateway.toml");
+    if (!settings && settings.error().code == Errc::not_found) settings = GatewaySettings();
+    if (!settings) return settings;
+    if (has_kafka_listener(member)) settings->listener(kDefaultListener).listen = member.kafka;
+    TRY_VOID(resolve_listeners(*settings, &member));
+    return settings;
+}
+
+Result<void> require_loopback(const std::string& address, const MemberSpec* member) {
+    if (is_loopback(address)) return {};
+    return error(Errc::denied,
+                 fmt::format("the gateway cannot listen on {}: it is reachable from other machines, and without TLS "
+                             "the gateway cannot authenticate callers",
+                             address),
+                 fmt::format("raftctl tls init && raftctl tls gate {} --host HOST; or, on a trusted network, {}",
+                             member != nullptr ? member->name : "NAME",
+                             member != nullptr ? "set exposure = \"unencrypted\" under [listen] in raftd.toml"
+                                               : "pass --exposure unencrypted"));
+}
 
 GatewaySettings parse_gateway_settings(const std::string& text, const std::string& path,
                                        std::vector<Problem>& problems) {
@@ -80,7 +206,7 @@ GatewaySettings parse_gateway_settings(const std::string& text, const std::strin
         report.add_unknown_keys(*root, "",
                                 {"format", "hosts", "origins", "certificate", "key", "signing_secret_file",
                                  "memory_bytes_max", "connections_max", "caller_connections_max", "caller_streams_max",
-                                 "caller_buffer_bytes_max", "body_timeout", "kafka_partitions"});
+                                 "caller_buffer_bytes_max", "body_timeout", "kafka_partitions", "broker_id", "kafka"});
         TableReader reader(*root, "", report);
         settings.hosts = read_list(*root, reader, "hosts", is_host_name, "log.example.org");
         settings.origins = read_list(*root, reader, "origins", is_origin, "https://app.example.org");
@@ -90,6 +216,8 @@ GatewaySettings parse_gateway_settings(const std::string& text, const std::strin
         for (std::string* file : {&settings.certificate, &settings.key, &settings.signing_secret_file})
             if (!file->empty()) *file = resolve_relative_to_file(path, *file);
         settings.kafka_partitions = reader.read_number("kafka_partitions", 1, kTopicsPerCommandMax, 1);
+        settings.broker_id = reader.read_number("broker_id", kBrokerIdMin, INT32_MAX, 0);
+        if (const toml::node* listeners = root->get("kafka")) read_listeners(*listeners, report, settings);
         read_limits(*root, reader, settings);
     }
     report.sort();

@@ -44,8 +44,22 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The HTTP gateway of {{ $labels.member }} of {{ $labels.cluster }} is down"
-          description: "Run `raftctl start {{ $labels.member }}` on the member's machine."
+          summary: "The gateway of {{ $labels.member }} of {{ $labels.cluster }} is down or cut off"
+          description: "Run `raftctl why`, or `raftctl start {{ $labels.member }}` on the member's machine."
+      - alert: RaftdGatewayUnregistered
+        expr: raftgate_lease_missing == 1  # the cluster forgets a standalone gateway, so only the gateway can tell
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The gateway at {{ $labels.instance }} cannot register with the leader"
+          description: "Look for `not_registered` or `lease_expired` in the gateway's log."
+      - alert: RaftdKafkaUnavailable
+        expr: max by (cluster) (raftd_kafka_coordinator_up) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.cluster }} has no Kafka broker, or no coordinator for some consumer groups"
+          description: "Run `raftctl why` for an explanation and a suggested fix."
       - alert: RaftdAlarm
         expr: max by (cluster, member, name) (raftd_alarm{name!="limit_near", limit!="producer_names"}) > 0
         for: 1m

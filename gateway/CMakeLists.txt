@@ -7,7 +7,6 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         backend/append_queue.cpp
         backend/auth_config.cpp
         backend/cluster_poller.cpp
-        backend/gateway_monitor.cpp
         backend/history.cpp
         backend/quotas.cpp
         backend/registration.cpp

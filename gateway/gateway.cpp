@@ -53,12 +53,13 @@ bool has_current_member(const client::ConnectionPool& pool, Instant now) {
     });
 }
 
-/// Returns the headers for /healthz, which is how raftctl and the other gateways learn of this gateway's alarms. That
-/// request is exempt from quotas, so it also succeeds while a limit is reached.
-io::HttpHeaders health_headers(const std::vector<std::string>& alarms, bool is_isolated) {
-    io::HttpHeaders headers{{"Content-Type", "text/plain"}};
+/// Returns the headers for /healthz, which is how raftctl checks the gateways on its machine. That request is exempt
+/// from quotas, so it also succeeds while a limit is reached.
+io::HttpHeaders health_headers(const view::GatewayHealth& health, bool is_isolated) {
+    io::HttpHeaders headers{
+        {"Content-Type", "text/plain"}, {"Raftd-Registration", health.registration}, {"Raftd-Kafka", health.kafka}};
     if (is_isolated) headers.emplace_back("Raftd-Isolated", "true");
-    for (const std::string& alarm : alarms) headers.emplace_back("Raftd-Alarm", alarm);
+    for (const std::string& alarm : health.alarms) headers.emplace_back("Raftd-Alarm", alarm);
     return headers;
 }
 
@@ -92,9 +93,15 @@ Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const G
       session_(network, clock, query_options(options)),
       registration_(session_, options.self, options.log, [this] { return alarms(); }),
       append_queue_(network, clock, append_options(options)),
-      poller_(session_, clock, options.session.endpoints, options.spec,
-              {options.monitor.list, options.monitor.start_check, [this] { return alarms(); }},
-              options.has_background_polls),
+      poller_(
+          session_, clock, options.session.endpoints, options.spec,
+          [this, load = options.load_configured_gateways, self = options.self.value_or(pb::GatewayInfo())] {
+              view::ConfiguredGateways configured = load ? load() : view::ConfiguredGateways();
+              for (view::GatewayView& gateway : configured.gateways)
+                  if (gateway.member == self.name()) gateway.set_result(health());
+              return configured;
+          },
+          options.has_background_polls),
       fanout_(session_, MemoryBudget(settings_).broadcast_bytes),
       probe_(session_),
       context_{http_,   clock,  session_, append_queue_, poller_,
@@ -102,6 +109,7 @@ Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const G
     if (options.principal) auth_ = AuthConfig{*options.principal};
     session_.require_connection(true);
     context_.limits = [this] { return limits(); };
+    if (options.self) context_.registration = &registration_;
     if (!options.kafka) return;
     kafka_.emplace(
         kafka::Backend{clock, session_, registration_, append_queue_, fanout_, quotas_, rejections_, auth_, settings_},
@@ -119,6 +127,15 @@ std::vector<std::string> Gateway::alarms() const {
     std::vector<std::string> all;
     add_limit_alarms(limits(), all);
     return all;
+}
+
+view::GatewayHealth Gateway::health() const {
+    view::GatewayHealth result{.alarms = alarms(), .registration = view::kRegistrationPending, .kafka = "off"};
+    if (registration_.state() == Registration::State::live) result.registration = view::kRegistrationLive;
+    if (registration_.state() == Registration::State::unsupported) result.registration = view::kRegistrationUnsupported;
+    for (const conf::KafkaListenerSettings& listener : settings_.kafka)
+        if (listener.name == conf::kDefaultListener) result.kafka = listener.listen;
+    return result;
 }
 
 void Gateway::handle(io::Event& event) {
@@ -202,7 +219,7 @@ std::optional<HttpError> Gateway::parse_and_authorize(const io::HttpRequest& req
                                                       conf::Token& token, Instant arrived_at) const {
     std::optional<HttpError> http_error = check_parse_error(request.parse_error);
     if (http_error) return http_error;
-    if (!auth_) http_error = check_host_and_origin(request, settings_.hosts, settings_.origins);
+    if (!auth_) http_error = check_host_and_origin(request, settings_);
     // Load balancers send health checks with an arbitrary Host header or with none.
     if (is_health_check(request)) {
         if (http_error || auth_) parsed.permissions = {};
@@ -245,7 +262,7 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
         return http_.respond(id, {200, dashboard_headers()}, kPageHtml);
     if (parsed.route->operation == Operation::healthz) {
         const bool is_isolated = !has_current_member(session_.pool(), clock_.now());
-        return http_.respond(id, {200, health_headers(alarms(), is_isolated)}, "ok\n");
+        return http_.respond(id, {200, health_headers(health(), is_isolated)}, "ok\n");
     }
     if (parsed.route->operation == Operation::openapi)
         return http_.respond(id, {200, {{"Content-Type", "application/json"}}}, openapi_document());

@@ -26,7 +26,8 @@ struct GatewayOptions {
     std::optional<Principal> principal = {};     // the gateway's own identity; set only with TLS
     conf::GatewaySettings settings = {};
     LogSink* log = nullptr;  // receives log lines about rejected requests; may be null
-    MonitorOptions monitor = {};
+    /// Returns the gateways that should exist, so that the status can report those that have not registered.
+    std::function<view::ConfiguredGateways()> load_configured_gateways = {};
     bool has_background_polls = false;                 // extend the history even while no caller requests the status
     std::optional<pb::GatewayInfo> self = {};          // what the gateway registers; only tests omit it
     std::optional<kafka::ListenerOptions> kafka = {};  // requires `self` and settings.has_kafka_listener
@@ -104,6 +105,7 @@ private:
     bool run_handlers(Instant now);
     std::vector<LimitUsage> limits() const;
     std::vector<std::string> alarms() const;
+    view::GatewayHealth health() const;
 
     io::Clock& clock_;
     LogSink* const log_;

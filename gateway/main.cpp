@@ -1,7 +1,8 @@
 // raftgate: runs the gateway in the foreground on the real network. It listens on addresses other than
-// loopback only with TLS, which lets it authenticate callers.
+// loopback only with TLS, which lets it authenticate callers, or if the operator has chosen the unencrypted exposure.
 #include <unistd.h>
 
+#include <charconv>
 #include <cstdio>
 #include <filesystem>
 #include <optional>
@@ -15,7 +16,6 @@
 #include "gateway/credential_reloader.h"
 #include "gateway/gateway.h"
 #include "gateway/member_files.h"
-#include "io/asio/health_probe.h"
 #include "io/asio/http_server.h"
 #include "io/asio/listen_wait.h"
 #include "io/asio/log_file.h"
@@ -23,6 +23,7 @@
 #include "io/asio/process.h"
 #include "io/asio/tls.h"
 #include "view/errors.h"
+#include "view/gateways.h"
 
 namespace raftd::gateway {
 namespace {
@@ -36,12 +37,16 @@ int report_fatal(const Error& cause) {
 }
 
 struct Arguments {
-    std::string config, cluster, endpoints, listen, kafka, credentials;
+    std::string config, cluster, endpoints, listen, credentials;
     std::string member_dir;            // the directory of the --config file
     std::string member_name = "NAME";  // the member that --config describes
     std::string tls_dir;               // contains the gateway's certificate; empty without TLS
     std::vector<std::string> hosts;
     std::string settings;
+    std::vector<std::string> kafka, advertise;  // [NAME=]HOST:PORT
+    uint64_t broker_id = 0;
+    std::optional<conf::MemberSpec> member;  // set with --config
+    std::string exposure;
     bool shares_files = false;
     bool is_done = false;      // the help or the version was printed
     bool is_disabled = false;  // the member is configured without a gateway
@@ -56,9 +61,17 @@ Result<Arguments> apply_member_config(Arguments arguments) {
     arguments.member_name = settings.name;
     arguments.tls_dir = settings.tls.folder.empty() ? arguments.credentials : settings.tls.folder;
     arguments.cluster = (member_dir / settings.cluster).lexically_normal().string();
-    if (!arguments.listen.empty() || arguments.shares_files) return arguments;
+    if (arguments.exposure.empty()) arguments.exposure = settings.listen_exposure;
+    if (arguments.shares_files) return arguments;
     TRY(spec, conf::load_cluster_spec(arguments.cluster));
     const conf::MemberSpec* member = conf::find_member(spec, settings.name);
+    arguments.member = member != nullptr ? *member : conf::MemberSpec();
+    arguments.member->name = settings.name;
+    if (!arguments.listen.empty()) {  // replaces both addresses in cluster.toml
+        arguments.member->http = arguments.listen;
+        arguments.member->kafka.clear();
+        return arguments;
+    }
     // Every member's systemd unit starts the gateway's unit, so a missing `http` is not a failure under
     // systemd.
     arguments.is_disabled = member != nullptr && !conf::has_gateway(*member) &&
@@ -69,8 +82,44 @@ Result<Arguments> apply_member_config(Arguments arguments) {
                      fmt::format("member {} has no `http` address in {}", settings.name, arguments.cluster),
                      fmt::format("raftctl member set {} --http HOST:PORT", settings.name));
     arguments.listen = member->http;
-    if (arguments.kafka.empty() && conf::has_kafka_listener(*member)) arguments.kafka = member->kafka;
     return arguments;
+}
+
+void add_listener_options(conf::ArgumentParser& parser, Arguments& arguments) {
+    const auto add_to = [](std::vector<std::string>& values) {
+        return [&values](const std::string& value) {
+            values.push_back(value);
+            return true;
+        };
+    };
+    parser.add_string("--listen HOST:PORT", arguments.listen,
+                      "address to listen on, which must be a loopback address unless the gateway\n"
+                      "has a certificate (gate.pem) or --exposure; port 0 selects a free port");
+    parser.add_option("--kafka ADDRESS",
+                      "also accept Kafka clients on [NAME=]HOST:PORT, with the same rules as --listen\n"
+                      "(docs/kafka.md); may be repeated. Without a name, this is the listener\n"
+                      "`default`, which with --config has the member's `kafka` address",
+                      add_to(arguments.kafka));
+    parser.add_option("--advertise ADDRESS",
+                      "tell the Kafka clients of a listener to connect to [NAME=]HOST:PORT, for\n"
+                      "example behind a port mapping; may be repeated",
+                      add_to(arguments.advertise));
+    parser.add_option("--broker-id N", "without --config: be the Kafka broker N, from 1000000 to 2147483647",
+                      [&arguments](const std::string& text) {
+                          int32_t id = 0;
+                          const char* end = std::from_chars(text.data(), text.data() + text.size(), id).ptr;
+                          arguments.broker_id = static_cast<uint64_t>(std::max(id, 0));
+                          return *end == '\0' && arguments.broker_id >= proto::kStandaloneBrokerIdMin;
+                      });
+    parser.add_option("--exposure MODE",
+                      "`unencrypted` allows any address without TLS, so anyone who can reach it can\n"
+                      "read and append records; default: `loopback`, or the setting in raftd.toml",
+                      [&arguments](const std::string& mode) {
+                          arguments.exposure = mode;
+                          return mode == "unencrypted" || mode == "loopback";
+                      });
+    parser.add_option("--host NAME", "also accept requests with this Host header; may be repeated",
+                      add_to(arguments.hosts));
 }
 
 Result<Arguments> parse_arguments(int argc, char** argv) {
@@ -89,20 +138,10 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
                       "its directory, and exit if that directory is removed");
     parser.add_string("--cluster PATH", arguments.cluster, "a cluster.toml file or its directory");
     parser.add_string("--endpoint ADDRESS", arguments.endpoints, "comma-separated client addresses of members");
-    parser.add_string("--listen HOST:PORT", arguments.listen,
-                      "address to listen on, which must be a loopback address unless the gateway\n"
-                      "has a certificate (gate.pem); port 0 selects a free port");
-    parser.add_string("--kafka HOST:PORT", arguments.kafka,
-                      "also accept Kafka clients on this address, with the same rules as --listen\n"
-                      "(docs/kafka.md); with --config, the default is the member's `kafka` address");
+    add_listener_options(parser, arguments);
     parser.add_string("--settings FILE", arguments.settings,
-                      "limits, allowed hosts and origins, and a certificate (docs/gateway.md);\n"
+                      "limits, listeners, allowed hosts and origins, and a certificate (docs/gateway.md);\n"
                       "with --config, the default is gateway.toml next to that file, if it exists");
-    parser.add_option("--host NAME", "also accept requests with this Host header; may be repeated",
-                      [&](const std::string& host) {
-                          arguments.hosts.push_back(host);
-                          return true;
-                      });
     parser.add_string("--credentials DIR", arguments.credentials,
                       "for a cluster with TLS: a directory created by `raftctl tls gate`. The\ngateway then "
                       "serves HTTPS and requires a certificate or a token");
@@ -155,75 +194,71 @@ Result<std::shared_ptr<const io::asio::TlsKeys>> load_keys(const Arguments& argu
                       fmt::format("raftctl tls gate {} --host HOST", arguments.member_name));
 }
 
-Result<void> check_listen(const Arguments& arguments, std::string_view flag, const std::string& address,
-                          bool requires_auth) {
-    const size_t colon = address.rfind(':');
-    const bool any_port = colon != std::string::npos && address.substr(colon) == ":0";
-    if (!any_port && !conf::parse_host_port(address))
-        return error(Errc::bad_input, fmt::format("{}: `{}` is not a valid HOST:PORT address", flag, address),
-                     fmt::format("{} 127.0.0.1:{}", flag, flag == "--kafka" ? 7351 : 7301));
-    if (requires_auth || conf::is_loopback(any_port ? address.substr(0, colon) + ":1" : address)) return {};
-    return error(Errc::denied,
-                 fmt::format("cannot listen on {}: it is reachable from other machines, and the gateway "
-                             "needs its own certificate to authenticate callers",
-                             address),
-                 fmt::format("raftctl tls init && raftctl tls gate {} --host HOST", arguments.member_name));
-}
-
-/// Returns the options for checking the other gateways in `file`, which is read again for each round.
-MonitorOptions monitor_options(const Arguments& arguments, const std::string& file) {
-    const bool uses_tls = !arguments.tls_dir.empty();
-    auto list = [=, directory = cluster_directory(arguments).string()] {
-        const auto spec = conf::load_cluster_spec(file);
-        if (!spec) return std::vector<view::GatewayView>();
-        std::vector<view::GatewayView> gateways = view::list_gateways(*spec, directory, uses_tls);
-        for (view::GatewayView& gateway : gateways)
-            if (gateway.member == arguments.member_name &&
-                conf::find_member(*spec, gateway.member)->http == arguments.listen)
-                gateway.set_result({});
-        return gateways;
-    };
-    return {list, [uses_tls](const view::GatewayView& gateway) -> GatewayCheck {
-                return [probe = std::make_shared<io::asio::HealthProbe>(gateway.address, uses_tls)] {
-                    const std::optional<std::string> failure = probe->poll();
-                    return failure ? std::optional(view::GatewayHealth{*failure, probe->alarms()}) : std::nullopt;
-                };
-            }};
-}
-
 std::string cluster_file(const Arguments& arguments) {
     std::error_code ignored;
     return std::filesystem::is_directory(arguments.cluster, ignored) ? arguments.cluster + "/cluster.toml"
                                                                      : arguments.cluster;
 }
 
-/// Binds the Kafka port, and adds the address that clients are told to `self`.
-Result<kafka::ListenerOptions> bind_kafka(const Arguments& arguments, io::asio::HttpServer& server,
-                                          const GatewayOptions& options, pb::GatewayInfo& self) {
-    TRY(bound, server.streams().bind(arguments.kafka));
-    conf::HostPort address = conf::parse_host_port(arguments.kafka).value_or(*conf::parse_host_port(bound));
-    const conf::MemberSpec* member = self.is_standalone() ? nullptr : conf::find_member(*options.spec, self.name());
-    if (member != nullptr && member->kafka == arguments.kafka)
-        address = view::locate_listener(*member, member->kafka, cluster_directory(arguments).string())->address;
-    if (conf::is_wildcard_host(address.host) && arguments.hosts.empty())
-        return error(
-            Errc::bad_input,
-            fmt::format("--kafka {}: Kafka clients must be told a host name at which they can reach the gateway",
-                        arguments.kafka),
-            "add --host NAME");
-    pb::KafkaListener& listener = *self.add_listeners();
-    listener.set_name("default");
-    listener.set_host(conf::is_wildcard_host(address.host) ? arguments.hosts.front() : address.host);
-    listener.set_port(address.port);
-    return kafka::ListenerOptions{&server.streams(), {listener.name()}, server.address()};
+const conf::MemberSpec* member_of(const Arguments& arguments) {
+    return arguments.member ? &*arguments.member : nullptr;
 }
 
-Result<conf::GatewaySettings> load_settings(const Arguments& arguments) {
+Result<conf::GatewaySettings> read_settings_file(const Arguments& arguments) {
     if (!arguments.settings.empty()) return conf::load_gateway_settings(arguments.settings);
     if (arguments.member_dir.empty()) return conf::GatewaySettings();
     auto settings = conf::load_gateway_settings(arguments.member_dir + "/gateway.toml");
     if (!settings && settings.error().code == Errc::not_found) return conf::GatewaySettings();
     return settings;
+}
+
+/// Splits [NAME=]ADDRESS.
+std::pair<std::string, std::string> split_listener(const std::string& text) {
+    const size_t equals = text.find('=');
+    if (equals == std::string::npos) return {conf::kDefaultListener, text};
+    return {text.substr(0, equals), text.substr(equals + 1)};
+}
+
+Result<void> check_listen_flag(std::string_view flag, const std::string& address) {
+    if (conf::parse_listen_address(address)) return {};
+    return error(Errc::bad_input, fmt::format("{}: `{}` is not a valid HOST:PORT address", flag, address),
+                 fmt::format("{} 127.0.0.1:{}", flag, flag == "--kafka" ? 7351 : 7301));
+}
+
+/// Combines gateway.toml, cluster.toml and the command line, which takes precedence.
+Result<conf::GatewaySettings> load_settings(const Arguments& arguments) {
+    TRY_VOID(check_listen_flag("--listen", arguments.listen));
+    TRY(settings, read_settings_file(arguments));
+    for (const std::string& host : arguments.hosts) settings.hosts.push_back(host);
+    if (arguments.broker_id != 0) settings.broker_id = arguments.broker_id;
+    if (arguments.member && conf::has_kafka_listener(*arguments.member))
+        settings.listener(conf::kDefaultListener).listen = arguments.member->kafka;
+    for (const std::string& text : arguments.kafka) {
+        const auto [name, address] = split_listener(text);
+        TRY_VOID(check_listen_flag("--kafka", address));
+        settings.listener(name).listen = address;
+    }
+    for (const std::string& text : arguments.advertise) {
+        const auto [name, address] = split_listener(text);
+        const Result<conf::HostPort> parsed = conf::parse_advertised_address(address);
+        if (!parsed) return error(Errc::bad_input, "--advertise: " + parsed.error().message);
+        if (settings.listener(name).listen.empty())
+            return error(Errc::bad_input, fmt::format("--advertise: there is no Kafka listener `{}`", name),
+                         "add --kafka " + name + "=HOST:PORT");
+        settings.listener(name).advertised = *parsed;
+    }
+    TRY_VOID(conf::resolve_listeners(settings, member_of(arguments)));
+    settings.is_exposed = arguments.exposure == "unencrypted";
+    return settings;
+}
+
+/// Returns all addresses to listen on, or an error if one of them would expose plaintext without permission.
+Result<std::vector<std::string>> listen_addresses(const Arguments& arguments, const conf::GatewaySettings& settings) {
+    std::vector<std::string> addresses{arguments.listen};
+    for (const conf::KafkaListenerSettings& listener : settings.kafka) addresses.push_back(listener.listen);
+    if (arguments.tls_dir.empty() && !settings.is_exposed)
+        for (const std::string& address : addresses) TRY_VOID(conf::require_loopback(address, member_of(arguments)));
+    return addresses;
 }
 
 io::asio::HttpOptions http_options(const conf::GatewaySettings& settings) {
@@ -239,8 +274,6 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
     TRY(settings, load_settings(arguments));
     if (!settings.signing_secret_file.empty()) TRY_VOID(conf::read_signing_secret(settings.signing_secret_file));
     options.settings = std::move(settings);
-    options.settings.has_kafka_listener = !arguments.kafka.empty();
-    for (const std::string& host : arguments.hosts) options.settings.hosts.push_back(host);
     options.session.seed = static_cast<uint64_t>(::getpid());
     options.session.starts_at_random_endpoint = arguments.config.empty();
     if (!arguments.cluster.empty()) {
@@ -251,7 +284,11 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
             endpoints.insert(member.name == arguments.member_name ? endpoints.begin() : endpoints.end(), member.client);
         if (spec.id != ClusterId{}) options.session.cluster = spec.id;
         options.spec = std::move(spec);
-        options.monitor = monitor_options(arguments, cluster_file(arguments));
+        options.load_configured_gateways = [arguments] {
+            const auto current = conf::load_cluster_spec(cluster_file(arguments));
+            if (!current) return view::ConfiguredGateways();
+            return view::list_gateways(*current, cluster_directory(arguments).string(), !arguments.tls_dir.empty());
+        };
         return options;
     }
     std::string_view rest = arguments.endpoints;
@@ -268,26 +305,51 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
     return options;
 }
 
+/// Returns the address at which others reach the HTTP listener, which is bound to `bound`.
+conf::HostPort public_http_address(const Arguments& arguments, const conf::GatewaySettings& settings,
+                                   const std::string& bound) {
+    std::string host = conf::reachable_host(arguments.listen, settings, member_of(arguments));
+    if (host.empty() && !settings.kafka.empty()) host = settings.kafka.front().advertised.host;
+    if (char name[256] = {}; host.empty() && ::gethostname(name, sizeof name - 1) == 0) host = name;
+    return {host, conf::parse_host_port(bound)->port};
+}
+
+/// Opens the HTTP port, reserves the Kafka ports, and describes the gateway in `options.self`.
 Result<void> start_listening(const Arguments& arguments, io::asio::HttpServer& server, GatewayOptions& options) {
     TRY_VOID(server.listen(arguments.listen));
+    conf::GatewaySettings& settings = options.settings;
+    const conf::HostPort http = public_http_address(arguments, settings, server.address());
+    settings.own_hosts = {http.host};
     pb::GatewayInfo& self = options.self.emplace();
-    self.set_is_standalone(arguments.config.empty());
-    self.set_name(self.is_standalone() ? server.address() : arguments.member_name);
-    if (const conf::MemberSpec* member = self.is_standalone() ? nullptr : conf::find_member(*options.spec, self.name()))
-        self.set_id(raw(member->id));
+    self.set_is_standalone(!arguments.member);
+    self.set_name(arguments.member ? arguments.member->name : conf::format_host_port(http));
+    self.set_id(arguments.member ? raw(arguments.member->id) : settings.broker_id);
     self.set_version(RAFTD_VERSION);
-    self.set_url((options.principal ? "https://" : "http://") + server.address());
-    if (arguments.kafka.empty()) return {};
-    TRY(kafka, bind_kafka(arguments, server, options, self));
-    options.kafka = std::move(kafka);
+    self.set_url((options.principal ? "https://" : "http://") + conf::format_host_port(http));
+    if (settings.kafka.empty()) return {};
+    options.kafka = kafka::ListenerOptions{&server.streams(), {}, server.address()};
+    for (const auto& [name, listen, advertised] : settings.kafka) {
+        TRY(bound, server.streams().bind(listen));
+        options.kafka->names.push_back(name);
+        settings.own_hosts.push_back(advertised.host);
+        pb::KafkaListener& listener = *self.add_listeners();
+        listener.set_name(name);
+        listener.set_host(advertised.host);
+        listener.set_port(advertised.port != 0 ? advertised.port : conf::parse_host_port(bound)->port);
+    }
     return {};
 }
 
 void log_start(LogSink& log, const pb::GatewayInfo& self) {
+    if (self.is_standalone() && self.id() == 0 && !self.listeners().empty())
+        LogLine(log, LogLevel::warn, "not_a_broker")(
+            "why", "without a broker ID, this gateway only refers Kafka clients to the brokers")(
+            "hint", "pass --broker-id N, with a unique N of at least 1000000");
     LogLine line(log, LogLevel::info, "started");
     line("version", RAFTD_VERSION)("url", self.url())("pid", ::getpid());
     for (const pb::KafkaListener& listener : self.listeners())
-        line("kafka", conf::format_host_port({listener.host(), static_cast<uint16_t>(listener.port())}));
+        line(listener.name() == conf::kDefaultListener ? "kafka" : "kafka." + listener.name(),
+             view::format_address(listener));
 }
 
 /// Serves requests until the gateway is stopped or its member's directory is removed.
@@ -325,12 +387,10 @@ int run(const Arguments& arguments) {
     bool requires_auth = false;
     auto keys = load_keys(arguments, requires_auth);
     if (!keys) return report_fatal(keys.error());
-    auto checked = check_listen(arguments, "--listen", arguments.listen, requires_auth);
-    if (checked && !arguments.kafka.empty())
-        checked = check_listen(arguments, "--kafka", arguments.kafka, requires_auth);
-    if (!checked) return report_fatal(checked.error());
     auto options = make_gateway_options(arguments);
     if (!options) return report_fatal(options.error());
+    const auto addresses = listen_addresses(arguments, options->settings);
+    if (!addresses) return report_fatal(addresses.error());
     if (auto files = io::asio::raise_descriptor_limit(); !files) return report_fatal(files.error());
     io::asio::LogFileOptions log_options;
     // A gateway that runs as its own user cannot write to the member's directory and logs to the journal.
@@ -358,9 +418,7 @@ int run(const Arguments& arguments) {
         options->principal = (*keys)->principal();
     }
     // The only other early event is SIGHUP, which the gateway ignores.
-    if (!io::asio::wait_for_listen_addresses(
-            loop, {arguments.listen, arguments.kafka.empty() ? arguments.listen : arguments.kafka}))
-        return 0;
+    if (!io::asio::wait_for_listen_addresses(loop, *addresses)) return 0;
     if (auto listening = start_listening(arguments, http, *options); !listening) return report_fatal(listening.error());
     options->session.seed = loop.world().seed;
     options->log = &log;

@@ -14,6 +14,7 @@
 #include "cli/local/launch.h"
 #include "cli/local/preflight.h"
 #include "cli/local/stop_members.h"
+#include "conf/gateway.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "io/asio/health_probe.h"
@@ -25,6 +26,7 @@ namespace {
 
 constexpr Duration kGatewayStartTimeout = seconds(5), kGatewayPollInterval = milliseconds(10);
 constexpr Duration kProbeInterval = milliseconds(1), kSilentMachineTimeout = milliseconds(250);
+constexpr Duration kRegistrationGracePeriod = seconds(2), kRegistrationQueryTimeout = milliseconds(500);
 constexpr size_t kGatewayLogLines = 5;
 
 /// Returns the member's TLS directory, or an empty string if the member does not use TLS.
@@ -33,10 +35,12 @@ std::string tls_directory(const LocalMember& member) {
     return settings ? settings->tls.folder : std::string();
 }
 
-/// Returns the gateway's URL. A wildcard address is replaced by the first host in the certificate.
+/// Returns the gateway's URL. A wildcard address is replaced by the first host in the certificate or,
+/// without TLS, by the member's host.
 std::string gateway_url(const LocalMember& member) {
     const std::string tls = tls_directory(member);
-    if (tls.empty()) return "http://" + member.spec.http;
+    if (tls.empty())
+        return "http://" + conf::format_host_port(view::locate_listener(member.spec, member.spec.http, {})->address);
     const auto holder = load_gateway_holder(tls);
     auto address = conf::parse_host_port(member.spec.http);
     if (conf::is_wildcard_host(address->host) && holder && !holder->hosts.empty())
@@ -44,10 +48,28 @@ std::string gateway_url(const LocalMember& member) {
     return "https://" + conf::format_host_port(*address);
 }
 
-void add_addresses(const LocatedCluster& cluster, const LocalMember& member, GatewayAddresses& addresses) {
+/// Returns true if the gateway of the member in `member_dir` may listen on other addresses than loopback.
+bool can_listen_remotely(const std::string& member_dir) {
+    const auto settings = conf::load_node_settings(member_dir + "/raftd.toml");
+    return settings && (!settings->tls.folder.empty() || settings->listen_exposure == "unencrypted");
+}
+
+/// Adds the gateway's URL and the address that it advertises for its first Kafka listener.
+void add_addresses(const LocalMember& member, GatewayAddresses& addresses) {
     addresses.urls.push_back(gateway_url(member));
-    if (const auto kafka = view::locate_listener(member.spec, member.spec.kafka, cluster.dir))
-        addresses.kafka_brokers.push_back(conf::format_host_port(kafka->address));
+    const auto settings = conf::load_member_gateway(member.dir, member.spec);
+    if (!settings || settings->kafka.empty()) return;
+    conf::HostPort address = settings->kafka.front().advertised;
+    if (address.port == 0) address.port = conf::parse_host_port(settings->kafka.front().listen)->port;
+    addresses.kafka_brokers.push_back(conf::format_host_port(address));
+}
+
+view::GatewayHealth read_health(const io::asio::HealthProbe& probe, const std::string& failure) {
+    const auto header = [&](const char* name) {
+        const std::vector<std::string> values = probe.headers(name);
+        return values.empty() ? std::string() : values.front();
+    };
+    return {failure, probe.headers("Raftd-Alarm"), header("Raftd-Registration"), header("Raftd-Kafka")};
 }
 
 /// Runs the health checks in parallel and records their results. `timeout_of` returns the timeout for a
@@ -61,7 +83,7 @@ void probe_gateways(std::vector<GatewayView>& gateways, const std::function<Dura
             const Duration timeout = timeout_of(*entry->first);
             std::optional<std::string> result = entry->second.poll();
             if (!result && clock.elapsed() >= timeout) result = "no response within " + format_duration(timeout);
-            if (result) entry->first->set_result({*result, entry->second.alarms()});
+            if (result) entry->first->set_result(read_health(entry->second, *result));
             entry = result ? probes.erase(entry) : std::next(entry);
         }
         if (!probes.empty() && !sleep_interruptibly(kProbeInterval)) return;
@@ -131,7 +153,10 @@ Result<std::vector<std::string>> prepare_gateway(const Context& context, const L
     const LocalMember gateway = gateway_process_of(member);
     TRY(program, find_program(gateway.program));
     // Keep the running gateway if its replacement would be unable to start.
-    if (running_pid(gateway) != 0) TRY_VOID(check_gateway_addresses(cluster, member.spec));
+    if (running_pid(gateway) != 0) {
+        TRY_VOID(check_gateway_addresses(cluster, member.spec));
+        TRY_VOID(check_gateway_settings(member.dir, member.spec));
+    }
     TRY_VOID(provide_gateway_certificate(context, cluster, member));
     TRY_VOID(stop_members(context, {gateway}));
     wait_for_orphan(gateway);
@@ -178,7 +203,49 @@ std::vector<LocalMember> local_members_named(const LocatedCluster& cluster, cons
     return std::move(*members);
 }
 
+/// Returns true if `gateway` has no lease but can be expected to get one from the leader of `view`.
+bool is_registering(const LocatedCluster& cluster, const ClusterView& view, const GatewayView& gateway) {
+    const conf::MemberSpec* listed = conf::find_member(*cluster.spec, gateway.member);
+    // The gateway of a member that has not joined yet cannot register.
+    const auto member = std::ranges::find(view.members, listed == nullptr ? 0 : raw(listed->id), &MemberView::id);
+    if (view.leader == nullptr || view.refusal() == Reason::no_majority || member == view.members.end()) return false;
+    const bool has_table = view::find_gateway_table(view) != nullptr;
+    if (!gateway.health) return has_table && member->status && gateway.state == GatewayView::State::down;
+    // Only the gateway knows whether a live row is its own or that of its predecessor.
+    return gateway.health->registration == view::kRegistrationPending ||
+           (gateway.health->registration == view::kRegistrationUnsupported && has_table);
+}
+
 }  // namespace
+
+ClusterView wait_for_gateways(const Context& context, const LocatedCluster& cluster,
+                              const std::vector<std::string>& names) {
+    const Deadline deadline(context.timeout), grace(kRegistrationGracePeriod);
+    while (true) {
+        ClusterView view = observe(cluster, kRegistrationQueryTimeout);
+        check_gateways(cluster, view, kGatewayCheckTimeout);
+        if (!cluster.spec) return view;
+        std::vector<const GatewayView*> required;
+        bool is_waiting = false;
+        for (const GatewayView& gateway : view.gateways) {
+            if (!is_registering(cluster, view, gateway)) continue;
+            const bool is_named = std::ranges::count(names, gateway.member) != 0;
+            if (gateway.is_local && (is_named || names.empty())) required.push_back(&gateway);
+            is_waiting |= !required.empty() || ((gateway.is_local || is_named) && !grace.has_expired());
+        }
+        if (is_waiting && deadline.wait_to_poll(kGatewayPollInterval)) continue;
+        for (const GatewayView* gateway : required) {
+            print_note(context, fmt::format("warning: {} has not registered with the leader", gateway->subject()));
+            print_hint(context, fmt::format("look for the reason in {}'s raftgate.log", gateway->member));
+        }
+        return view;
+    }
+}
+
+void wait_for_kafka(const Context& context, const LocatedCluster& cluster) {
+    if (cluster.spec && std::ranges::any_of(cluster.spec->members, conf::has_kafka_listener))
+        wait_for_gateways(context, cluster, {});
+}
 
 GatewayAddresses start_gateways(const Context& context, const LocatedCluster& cluster,
                                 const std::vector<std::string>& names, const std::vector<std::string>& running) {
@@ -190,7 +257,7 @@ GatewayAddresses start_gateways(const Context& context, const LocatedCluster& cl
             if (std::ranges::find(running, member.spec.name) != running.end())
                 print_note(context, "started the gateway for " + member.spec.name);
         }
-        add_addresses(cluster, member, addresses);
+        add_addresses(member, addresses);
     }
     return addresses;
 }
@@ -199,6 +266,12 @@ void print_gateway_addresses(const Context& context, const GatewayAddresses& add
     if (!addresses.urls.empty()) print_note(context, fmt::format("also over HTTP: {}", fmt::join(addresses.urls, " ")));
     if (!addresses.kafka_brokers.empty())
         print_note(context, fmt::format("Kafka brokers: {}", fmt::join(addresses.kafka_brokers, ",")));
+}
+
+void print_kafka_warnings(const Context& context, const ClusterView& view) {
+    if (!view.kafka) return;
+    for (const view::KafkaProblem& problem : view.kafka->problems)
+        print_note(context, "warning: " + problem.message + "; " + problem.hint);
 }
 
 void supervise_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
@@ -220,12 +293,13 @@ void reconcile_gateways(const Context& context, LocatedCluster cluster, const st
         if (conf::has_gateway(member.spec)) {
             if (!is_gateway_serving(cluster, member) &&
                 warn_if_failed(context, member, start_gateway(context, cluster, member)))
-                add_addresses(cluster, member, started);
+                add_addresses(member, started);
         } else if (running_pid(gateway_process_of(member)) != 0 &&
                    warn_if_failed(context, member, stop_gateways(context, {member}))) {
             print_note(context, "stopped the gateway for " + member.spec.name);
         }
     }
+    if (!started.urls.empty() || !names.empty()) wait_for_gateways(context, cluster, names);
     print_gateway_addresses(context, started);
 }
 
@@ -236,11 +310,22 @@ Result<std::vector<std::string>> stop_gateways(const Context& context, const std
     return stop_members(context, processes, kill);
 }
 
+Result<std::vector<std::string>> stop_with_gateways(const Context& context, const std::vector<LocalMember>& members,
+                                                    std::vector<std::string>& stopped_gateways, bool kill) {
+    const auto gateways = stop_gateways(context, members, kill);
+    if (!gateways && is_interrupted()) return gateways.error();
+    TRY(stopped, stop_members(context, members, kill));
+    if (!gateways) return gateways.error();
+    stopped_gateways = *gateways;
+    return stopped;
+}
+
 bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member) {
     if (!is_gateway_listening(member)) return false;
     conf::ClusterSpec single_member;
     single_member.members = {member.spec};
-    std::vector<GatewayView> gateways = list_gateways(single_member, cluster.dir, !tls_directory(member).empty());
+    std::vector<GatewayView> gateways =
+        list_gateways(single_member, cluster.dir, !tls_directory(member).empty()).gateways;
     probe_gateways(gateways, [](const GatewayView&) { return kGatewayCheckTimeout; });
     return !gateways.empty() && gateways.front().state == GatewayView::State::up;
 }
@@ -254,18 +339,22 @@ std::string actual_listener_address(const LocalMember& member, const conf::Liste
     if (is_bound_to(pid, configured)) return configured;
     const std::vector<std::string> addresses = listening_addresses(pid);  // the HTTP listener is opened first
     if (is_http) return addresses.empty() ? "starting" : addresses.front();
+    // A Kafka port is closed until the gateway has registered, and other ports may belong to named listeners.
+    std::vector<GatewayView> gateway{{member.spec.name, "", addresses.empty() ? "" : addresses.front()}};
+    probe_gateways(gateway, [](const GatewayView&) { return kGatewayCheckTimeout; });
+    if (const auto& health = gateway.front().health; health && !health->kafka.empty()) return health->kafka;
     return addresses.size() < 2 ? conf::kHttpOff : addresses.back();
 }
 
 Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::MemberSpec& member,
                                    const conf::ListenerKey& key, const std::string& address) {
     const std::optional<LocalMember> local = find_local_member(cluster, member.name);
-    if (!conf::is_loopback(address) && (local ? tls_directory(*local) : cluster.tls_dir).empty())
-        return error(Errc::bad_input,
-                     fmt::format("the gateway cannot listen on {}: without TLS it cannot authenticate "
-                                 "callers, so it needs a loopback address",
-                                 address),
-                     fmt::format("raftctl tls init && raftctl tls gate {} --host HOST", member.name));
+    // Without TLS, a member that has a non-loopback address must have the unencrypted exposure.
+    const bool is_allowed = local
+                                ? can_listen_remotely(local->dir)
+                                : !cluster.tls_dir.empty() || (!member.peer.empty() && !conf::is_loopback(member.peer));
+    if (const auto checked = conf::require_loopback(address, &member); !checked && !is_allowed)
+        return error(Errc::bad_input, checked.error().message, checked.error().hint);
     const std::string hint = fmt::format("raftctl member set {} --{} HOST:PORT", member.name, key.name);
     const bool is_per_machine =
         conf::is_loopback(address) || conf::is_wildcard_host(conf::parse_host_port(address)->host);
@@ -291,6 +380,14 @@ Result<void> check_gateway_addresses(const LocatedCluster& cluster, const conf::
     return {};
 }
 
+Result<void> check_gateway_settings(const std::string& member_dir, const conf::MemberSpec& member) {
+    TRY(settings, conf::load_member_gateway(member_dir, member));
+    if (can_listen_remotely(member_dir)) return {};
+    for (const conf::KafkaListenerSettings& listener : settings.kafka)
+        TRY_VOID(conf::require_loopback(listener.listen, &member));
+    return {};
+}
+
 std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, std::vector<conf::MemberSpec> members) {
     if (!cluster.spec) return {};
     const std::vector<LocalMember> local = scan_member_dirs(cluster);
@@ -306,7 +403,7 @@ std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, s
         known.push_back(member);
     }
     candidates.members = members;
-    std::vector<GatewayView> gateways = list_gateways(candidates, cluster.dir, !cluster.tls_dir.empty());
+    std::vector<GatewayView> gateways = list_gateways(candidates, cluster.dir, !cluster.tls_dir.empty()).gateways;
     probe_gateways(gateways, [](const GatewayView&) { return kGatewayCheckTimeout; });
     std::erase_if(members, [&](const conf::MemberSpec& member) {
         const auto gateway = std::ranges::find(gateways, member.name, &GatewayView::member);
@@ -316,15 +413,17 @@ std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, s
 }
 
 void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration timeout) {
-    if (!cluster.spec) return;
-    std::vector<GatewayView> gateways = list_gateways(*cluster.spec, cluster.dir, !cluster.tls_dir.empty());
-    probe_gateways(gateways, [&](const GatewayView& gateway) {
+    view::ConfiguredGateways configured;
+    if (cluster.spec) configured = list_gateways(*cluster.spec, cluster.dir, !cluster.tls_dir.empty());
+    for (GatewayView& gateway : configured.gateways)
+        if (!gateway.is_local && view::find_gateway_table(view) != nullptr) gateway.address.clear();
+    probe_gateways(configured.gateways, [&](const GatewayView& gateway) {
         // Do not wait a second time for a machine that is probably down.
         const MemberView* member = view.find(gateway.member);
         const bool has_responded = member != nullptr && (member->status || member->is_denied || is_stopped(*member));
         return has_responded ? timeout : std::min(timeout, kSilentMachineTimeout);
     });
-    add_gateways(view, std::move(gateways));
+    add_gateways(view, std::move(configured));
 }
 
 ClusterView observe_with_gateways(const LocatedCluster& cluster, Duration timeout) {

@@ -24,8 +24,18 @@ inline constexpr Duration kGatewayCheckTimeout = seconds(2);
 /// `running`.
 GatewayAddresses start_gateways(const Context& context, const LocatedCluster& cluster,
                                 const std::vector<std::string>& names, const std::vector<std::string>& running);
+/// Waits until the gateways have registered, which opens their Kafka ports, and returns the last view of the cluster.
+/// Does not wait if the cluster has no quorum or is below feature level 3. The local gateways in `names` (all of them
+/// if it is empty) get the command's timeout, and a warning if they fail. The remote gateways in `names` and the other
+/// local gateways get two seconds.
+ClusterView wait_for_gateways(const Context& context, const LocatedCluster& cluster,
+                              const std::vector<std::string>& names);
+/// Calls wait_for_gateways() for all local gateways if cluster.toml has a `kafka` address.
+void wait_for_kafka(const Context& context, const LocatedCluster& cluster);
 /// Prints one note with the URLs and one with the Kafka brokers, omitting a list that is empty.
 void print_gateway_addresses(const Context& context, const GatewayAddresses& addresses);
+/// Prints a warning for each problem that affects Kafka clients.
+void print_kafka_warnings(const Context& context, const ClusterView& view);
 /// Starts the member's gateway under a supervisor that keeps it running until this process exits, and returns
 /// immediately. Does nothing if the member has no gateway or the gateway has a systemd unit. A failure only
 /// prints a warning.
@@ -39,6 +49,11 @@ void reconcile_gateways(const Context& context, LocatedCluster cluster, const st
 Result<std::vector<std::string>> stop_gateways(const Context& context, const std::vector<LocalMember>& members,
                                                bool kill = false);
 
+/// Stops the gateways of `members` and then the members, so that a coordinator can still hand over its role. Returns
+/// the names of the members that were running. The members are stopped even if a gateway fails to stop.
+Result<std::vector<std::string>> stop_with_gateways(const Context& context, const std::vector<LocalMember>& members,
+                                                    std::vector<std::string>& stopped_gateways, bool kill = false);
+
 /// Returns true if the local member's gateway is running and passes a health check at its configured address.
 bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member);
 /// Returns the address of one listener of the local member's gateway, spelled as in cluster.toml if the two
@@ -46,18 +61,22 @@ bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member
 /// and "unknown" if the address cannot be determined.
 std::string actual_listener_address(const LocalMember& member, const conf::ListenerKey& key);
 /// Checks that the gateway of `member` may use `address` for the listener `key` and, if the member is local, that the
-/// address is available on this machine. Errors: bad_input for a non-loopback address without TLS; conflict if the
+/// address is available on this machine. Errors: bad_input for a non-loopback address without TLS or the
+/// unencrypted exposure; conflict if the
 /// address is unavailable or assigned to a member.
 Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::MemberSpec& member,
                                    const conf::ListenerKey& key, const std::string& address);
-/// Calls check_gateway_address() for each listener that `member` has, and returns the first error.
+/// Calls check_gateway_address() for each listener that `member` has in cluster.toml, and returns the first error.
 Result<void> check_gateway_addresses(const LocatedCluster& cluster, const conf::MemberSpec& member);
+
+/// Checks that the gateway.toml in `member_dir`, if there is one, suits `member` and the member's raftd.toml.
+Result<void> check_gateway_settings(const std::string& member_dir, const conf::MemberSpec& member);
 
 /// Probes the default gateway address of each remote member in `members` that has no `http` in cluster.toml.
 /// Returns the members whose gateway responded, with `http` set to that address.
 std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, std::vector<conf::MemberSpec> members);
-/// Checks the health of all gateways in cluster.toml in parallel, and adds the results to `view`. Waits up to
-/// `timeout`, but at most 250 ms for a gateway whose member's machine did not respond.
+/// Adds the gateways to `view`, and checks the health of those on this machine or, below feature level 3, of all in
+/// cluster.toml. Waits up to `timeout`, but at most 250 ms for a gateway whose member's machine did not respond.
 void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration timeout);
 /// Observes the members and then checks their gateways. `timeout` applies to each round of requests.
 ClusterView observe_with_gateways(const LocatedCluster& cluster, Duration timeout);

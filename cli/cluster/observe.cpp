@@ -65,6 +65,7 @@ ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query) {
 ClusterView observe(const LocatedCluster& cluster, Duration timeout) {
     pb::Request request;
     request.mutable_status()->set_with_metrics(true);
+    request.mutable_status()->set_with_gateways(true);
     return observe(cluster, [&](const std::vector<std::string>& endpoints) {
         return query_each(endpoints, request, timeout, known_cluster_id(cluster));
     });
@@ -167,7 +168,8 @@ NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster
         ++down;
     }
     for (const GatewayView* gateway : failed_gateways(view))
-        if (std::ranges::any_of(*local,
+        if (gateway->health && !gateway->health->failure.empty() &&  // `start` leaves a responsive gateway alone
+            std::ranges::any_of(*local,
                                 [&](const LocalMember& candidate) { return candidate.spec.name == gateway->member; })) {
             names += " " + gateway->member;
             ++down;

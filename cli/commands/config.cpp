@@ -3,6 +3,7 @@
 #include <filesystem>
 
 #include "base/format.h"
+#include "cli/cluster/gateways.h"
 #include "cli/files/files.h"
 #include "cli/framework/flags.h"
 #include "cli/local/local_member.h"
@@ -23,14 +24,15 @@ bool is_cluster_file(const std::string& path, const std::string& text) {
     return std::filesystem::path(path).filename() == "cluster.toml" || text.find("[[member]]") != std::string::npos;
 }
 
-/// Also recognizes a file for `raftgate --settings`, which can have any name but has no tables.
+/// Also recognizes a file for `raftgate --settings`, which can have any name but has no tables other than
+/// Kafka listeners.
 bool is_gateway_file(const std::string& path, const std::string& text) {
     const std::filesystem::path name = std::filesystem::path(path).filename();
     if (name == "gateway.toml") return true;
     const auto has_line = [&](const char* start) { return ("\n" + text).find(std::string("\n") + start) != text.npos; };
-    const auto keys = {"hosts",           "origins", "certificate", "memory_bytes_max",
-                       "connections_max", "caller_", "body_timeout"};
-    return name != "raftd.toml" && !has_line("[") && std::ranges::any_of(keys, has_line);
+    const auto keys = {"hosts",   "origins",      "certificate", "memory_bytes_max", "connections_max",
+                       "caller_", "body_timeout", "broker_id",   "kafka_partitions"};
+    return name != "raftd.toml" && (has_line("[kafka") || (!has_line("[") && std::ranges::any_of(keys, has_line)));
 }
 
 void add_gateway_file(const std::string& directory, std::vector<std::string>& files) {
@@ -68,6 +70,18 @@ Result<std::vector<std::string>> select_config_files(const Context& context, con
     return files;
 }
 
+/// Checks `path` against the other files of its member, if it is the gateway.toml of a member whose files are valid.
+Result<void> check_member_gateway(const std::string& path) {
+    if (std::filesystem::path(path).filename() != "gateway.toml") return {};
+    const std::string config = conf::resolve_relative_to_file(path, "raftd.toml");
+    const auto settings = conf::load_node_settings(config);
+    if (!settings) return {};
+    const auto spec = conf::load_cluster_spec(conf::resolve_relative_to_file(config, settings->cluster));
+    const conf::MemberSpec* member = spec ? conf::find_member(*spec, settings->name) : nullptr;
+    if (member == nullptr) return {};
+    return check_gateway_settings(conf::resolve_relative_to_file(path, "."), *member);
+}
+
 /// Returns the errors in the configuration file at `path`. For a member's file, also checks that the member
 /// is in cluster.toml and owns the data directory. Adds valid but risky settings to `warnings`.
 Result<std::vector<conf::Problem>> find_config_problems(const std::string& path, std::vector<conf::Problem>& warnings) {
@@ -75,6 +89,8 @@ Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
     std::vector<conf::Problem> problems;
     if (is_gateway_file(path, text)) {
         conf::parse_gateway_settings(text, path, problems);
+        if (const auto checked = problems.empty() ? check_member_gateway(path) : Result<void>(); !checked)
+            problems.push_back({path, checked.error().message, checked.error().hint});
         return problems;
     }
     if (is_cluster_file(path, text)) {

@@ -172,6 +172,9 @@ void examine_ports(const LocalMember& member, const conf::NodeSettings& settings
 void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, DoctorFindings& findings) {
     if (!conf::has_gateway(member.spec)) return;
     const std::string &name = member.spec.name, &address = member.spec.http;
+    if (const auto checked = check_gateway_settings(member.dir, member.spec); !checked)
+        return findings.push_back({Verdict::bad, name, checked.error().message + "; " + checked.error().hint});
+    // examine_cluster() reports a gateway that responds but cannot register.
     if (is_gateway_serving(cluster, member))
         return findings.push_back({Verdict::good, name, fmt::format("the gateway at {} is up", address)});
     if (const auto checked = check_gateway_addresses(cluster, member.spec); !checked)
@@ -256,9 +259,21 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
              fmt::format("{} certificates; the earliest expires on {}", certificates.size(), first_expiry)});
 }
 
-void examine_limits(const LocatedCluster& cluster, DoctorFindings& findings) {
-    for (const view::LimitProblem& limit :
-         view::find_limit_problems(observe_with_gateways(cluster, kDoctorQueryTimeout)))
+void examine_cluster(const LocatedCluster& cluster, DoctorFindings& findings) {
+    const ClusterView view = observe_with_gateways(cluster, kDoctorQueryTimeout);
+    for (const GatewayView* gateway : failed_gateways(view)) {
+        const bool is_reported =
+            find_local_member(cluster, gateway->member) && gateway->health && !gateway->health->failure.empty();
+        if (!is_reported)
+            findings.push_back(
+                {Verdict::bad, gateway->member,
+                 fmt::format("the gateway at {} cannot serve: {}; run raftctl why", gateway->url, gateway->failure)});
+    }
+    if (view.kafka)
+        for (const view::KafkaProblem& problem : view.kafka->problems)
+            findings.push_back({problem.degrades_cluster ? Verdict::bad : Verdict::warning, "kafka",
+                                problem.message + "; " + problem.hint});
+    for (const view::LimitProblem& limit : view::find_limit_problems(view))
         findings.push_back(
             {limit.degrades_cluster ? Verdict::bad : Verdict::warning, "limits", limit.message + "; " + limit.hint});
 }
@@ -292,7 +307,7 @@ Result<ExitCode> run_doctor(const Context& context) {
         examine_member(member, findings);
         examine_gateway(cluster, member, findings);
     }
-    examine_limits(cluster, findings);
+    examine_cluster(cluster, findings);
     if (is_interrupted()) return ExitCode::interrupted;
     print_doctor_findings(context, findings);
     const bool has_bad = std::ranges::count(findings, Verdict::bad, &DoctorFinding::verdict) != 0;

@@ -4,6 +4,7 @@
 #include "base/features.h"
 #include "base/topic.h"
 #include "cli/cluster/confirm.h"
+#include "cli/cluster/gateways.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
 #include "cli/membership/membership.h"
@@ -113,6 +114,7 @@ Result<ExitCode> feature_raise(const Context& context, const FeatureOptions& opt
     }
     request.mutable_raise_feature()->set_to(options.to);
     TRY(features, query_features(context, cluster, request));
+    if (features.raised() && cluster.spec) wait_for_gateways(context, cluster, {});
     if (context.output != Output::text)
         print_json(features_to_json(features));
     else

@@ -8,7 +8,6 @@
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/local/preflight.h"
-#include "cli/local/stop_members.h"
 #include "conf/http_address.h"
 
 namespace raftd::cli {
@@ -30,8 +29,8 @@ ExitCode invoke_start(const Context& context, const std::vector<LocalMember>& me
 }
 
 ExitCode stop_and_start(const Context& context, const std::vector<LocalMember>& members) {
-    auto stopped = stop_members(context, members);
-    if (stopped) stopped = stop_gateways(context, members);  // the gateway binary may have been upgraded too
+    std::vector<std::string> gateways;  // their binary may have been upgraded too
+    const auto stopped = stop_with_gateways(context, members, gateways);
     if (!stopped) {
         Error failure = stopped.error();
         std::string names;
@@ -99,10 +98,14 @@ ExitCode restart_member(const Context& context, const LocatedCluster& cluster, c
     if (exit != ExitCode::success) return exit;
     const Deadline deadline(context.timeout);
     while (true) {
-        const ClusterView after = observe(cluster, kRestartQueryTimeout);
+        ClusterView after = observe(cluster, kRestartQueryTimeout);
         // A gateway that does not come back must stop the restart before all gateways are down.
-        const bool has_lost_gateway = had_gateway && !is_gateway_serving(cluster, member);
-        if (after.is_intact && !has_lost_gateway) return ExitCode::success;
+        const bool is_intact = after.is_intact;  // the other gateways do not count
+        if (had_gateway) check_gateways(cluster, after, kGatewayCheckTimeout);
+        const auto gateway = std::ranges::find(after.gateways, member.spec.name, &GatewayView::member);
+        const bool is_live = gateway != after.gateways.end() && gateway->state == GatewayView::State::up;
+        const bool has_lost_gateway = had_gateway && !(is_live && is_gateway_serving(cluster, member));
+        if (is_intact && !has_lost_gateway) return ExitCode::success;
         if (deadline.wait_to_poll(kRestartPollInterval)) continue;
         if (is_interrupted()) return ExitCode::interrupted;
         const std::string problem = has_lost_gateway ? "its gateway is down" : format_summary(after);

@@ -383,9 +383,14 @@ Result<ExitCode> run_start(const Context& context, const StartOptions& options) 
     auto view = wait_until_started(context, plan, launched, options.wait);
     if (!view) return fail_start(context, plan, launched, options.nodes, view.error());
     const GatewayAddresses gateways = start_planned_gateways(context, plan, options.nodes);
-    check_gateways(plan.cluster, *view, kGatewayCheckTimeout);
+    if (gateways.urls.empty())
+        check_gateways(plan.cluster, *view, kGatewayCheckTimeout);
+    else
+        *view = wait_for_gateways(context, plan.cluster, options.nodes);
+    if (is_interrupted()) return ExitCode::interrupted;
     if (context.output == Output::text) print_note(context, format_summary(*view));
     print_gateway_addresses(context, gateways);
+    print_kafka_warnings(context, *view);
     if (context.output != Output::text) print_started_json(plan, launched, &*view, gateways);
     return finish_output(ExitCode::success);
 }

@@ -85,6 +85,7 @@ void print_alarm_warnings(Context context, const ClusterView& view) {
     for (const Finding& finding : diagnose(view, {}, 0))
         if (find_alarm(finding.cause) != nullptr)
             print_note(context, "warning: " + finding.message + "; " + finding.hint);
+    print_kafka_warnings(context, view);
 }
 
 ExitCode print_status(const Context& context, const LocatedCluster& cluster, const StatusOptions& options) {

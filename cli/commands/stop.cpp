@@ -4,7 +4,6 @@
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/framework/flags.h"
-#include "cli/local/stop_members.h"
 #include "conf/load.h"
 
 namespace raftd::cli {
@@ -67,13 +66,13 @@ Result<ExitCode> run_stop(const Context& context, const StopOptions& options) {
     TRY(cluster, find_local_cluster(context));
     TRY_VOID(check_unambiguous_target(context, cluster, Scope::directory));
     TRY(members, members_to_stop(cluster, options.nodes));
-    const auto stopped = stop_members(context, members, options.kill);
-    const auto stopped_gateways = stopped ? stop_gateways(context, members, options.kill) : stopped;
-    if (!stopped_gateways) return fail_interruptible(context, stopped_gateways.error());
+    std::vector<std::string> stopped_gateways;
+    auto stopped = stop_with_gateways(context, members, stopped_gateways, options.kill);
+    if (!stopped) return fail_interruptible(context, stopped.error());
     if (context.output == Output::text) {
-        for (const auto* names : {&*stopped, &*stopped_gateways})
+        for (const auto* names : {&*stopped, &stopped_gateways})
             for (const std::string& name : *names) print_verbose(context, name + " stopped");
-        if (stopped->empty() && stopped_gateways->empty())
+        if (stopped->empty() && stopped_gateways.empty())
             print_note(context, "no members are running on this machine");
         else if (!stopped->empty())
             warn_if_quorum_lost(context, cluster);

@@ -62,6 +62,7 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
     if (listed != nullptr) {
         const CertificateHolder current = gateway_holder(cluster.dir, dir, *cluster.spec, *listed);
         if (holder.hosts.empty()) holder.hosts = current.hosts;
+        add_advertised_hosts(cluster.dir, *listed, holder.hosts);
         if (!has_permissions) holder.principal.permissions = current.principal.permissions;
     }
     if (holder.hosts.empty())

@@ -62,6 +62,7 @@ Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
         ClusterView view = observe(cluster, std::min(context.timeout, kWaitQueryTimeout));
         if (view.is_intact && options.condition == WaitCondition::healthy)
             check_gateways(cluster, view, std::min(context.timeout, kWaitQueryTimeout));
+        if (options.condition == WaitCondition::leader && view.leader != nullptr) wait_for_kafka(context, cluster);
         if (is_interrupted()) return ExitCode::interrupted;
         if (is_condition_met(view, options)) {
             if (context.output == Output::text)

@@ -14,7 +14,6 @@
 #include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
-#include "view/gateways.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
@@ -157,10 +156,19 @@ CertificateHolder gateway_holder(const fs::path& cluster_dir, const fs::path& di
         address && !conf::is_wildcard_host(address->host) && !(previous && conf::is_loopback(member.http));
     if (is_needed && std::ranges::find(gateway.hosts, address->host) == gateway.hosts.end())
         gateway.hosts.insert(previous ? gateway.hosts.end() : gateway.hosts.begin(), address->host);
-    if (const auto kafka = view::locate_listener(member, member.kafka, cluster_dir.string());
-        kafka && std::ranges::find(gateway.hosts, kafka->address.host) == gateway.hosts.end())
-        gateway.hosts.push_back(kafka->address.host);
+    add_advertised_hosts(cluster_dir, member, gateway.hosts);
     return gateway;
+}
+
+void add_advertised_hosts(const fs::path& cluster_dir, const conf::MemberSpec& member,
+                          std::vector<std::string>& hosts) {
+    const auto add = [&](const std::string& host) {
+        if (std::ranges::find(hosts, host) == hosts.end()) hosts.push_back(host);
+    };
+    if (conf::has_kafka_listener(member)) add(conf::reachable_host(member.kafka, {}, &member));
+    if (member.data.empty()) return;
+    if (const auto settings = conf::load_member_gateway((cluster_dir / member.data).string(), member))
+        for (const conf::KafkaListenerSettings& listener : settings->kafka) add(listener.advertised.host);
 }
 
 Result<void> save_gateway_certificate(DirectoryBuilder& builder, const fs::path& cluster_dir,

@@ -80,9 +80,13 @@ Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas
                                 const IssueOptions& issue_options, WrittenPaths& written);
 
 /// Describes the certificate that the gateway of `member` should have in `dir`. The permissions and hosts
-/// of an earlier certificate are kept, and the host of the member's `http` is added.
+/// of an earlier certificate are kept, and the host of the member's `http` and its advertised hosts are added.
 CertificateHolder gateway_holder(const std::filesystem::path& cluster_dir, const std::filesystem::path& dir,
                                  const conf::ClusterSpec& spec, const conf::MemberSpec& member);
+/// Adds the hosts that the gateway of `member` advertises to Kafka clients. The hosts in the member's gateway.toml are
+/// known only if its directory is on this machine.
+void add_advertised_hosts(const std::filesystem::path& cluster_dir, const conf::MemberSpec& member,
+                          std::vector<std::string>& hosts);
 /// Creates or repairs the certificate of the member's gateway in `dir`. Does nothing if the member has
 /// neither a gateway nor such a certificate.
 Result<void> ensure_gateway_certificate(DirectoryBuilder& builder, const ClusterCas& cas,

@@ -221,12 +221,27 @@ const ObjectSchema kNonMemberSchema{"NonMember",
                                      {"client", kString, R"("127.0.0.1:7204")", "The address for clients."},
                                      {"removed", kBoolean, "true", "True if it was removed, false if not yet added."}}};
 
-const ObjectSchema kGatewaySchema{"Gateway",
-                                  {{"member", kString, R"("n1")", "The member next to which the gateway runs."},
-                                   {"url", kString, R"("http://127.0.0.1:7301")", "The gateway's address."},
-                                   {"state", kString, R"("up")", "`up`, `down` or `unknown`."},
-                                   {"alarms", kStrings, "[]", "The gateway's active alarms."},
-                                   {"error", kString, "null", "Why the gateway is down.", kNullable}}};
+const ObjectSchema kKafkaListenerSchema{
+    "KafkaListener",
+    {{"name", kString, R"("default")", "The listener's name."},
+     {"address", kString, R"("127.0.0.1:7351")", "The address that the listener advertises."}}};
+
+const ObjectSchema kKafkaSchema{
+    "GatewayKafka",
+    {{"broker_id", kInteger, "1", "Null if the gateway only refers clients to the brokers.", kNullable},
+     {"coordinator", kBoolean, "true", "True if the gateway coordinates the consumer groups."},
+     {"listeners", kObjects, "", "The gateway's Kafka listeners.", kAlways, &kKafkaListenerSchema}}};
+
+const ObjectSchema kGatewaySchema{
+    "Gateway",
+    {{"member", kString, R"("n1")", "The member next to which the gateway runs, or a standalone gateway's address."},
+     {"url", kString, R"("http://127.0.0.1:7301")", "The gateway's address."},
+     {"state", kString, R"("up")", "`up`, `down` or `unknown`."},
+     {"alarms", kStrings, "[]", "The gateway's active alarms."},
+     {"error", kString, "null", "Why the gateway is not up.", kNullable},
+     {"standalone", kBoolean, "false", "True if the gateway does not belong to a member."},
+     {"version", kString, R"("0.2.0")", "The gateway's version, if it has registered.", kNullable},
+     {"kafka", kObject, "", "Present if the gateway has registered a Kafka listener.", kOptional, &kKafkaSchema}}};
 
 const FieldSchema kClusterStateField{"state", kString, R"("healthy")",
                                      "`healthy`, `degraded`, `unavailable` or `unknown`."};
@@ -250,7 +265,8 @@ const ObjectSchema kStatusSchema{
      {"members", kObjects, "", "All members.", kAlways, &kMemberSchema},
      {"appends_refused", kString, "", "The error code with which appends currently fail.", kOptional},
      {"others", kObjects, "", "Processes that responded but are not members.", kOptional, &kNonMemberSchema},
-     {"gateways", kObjects, "", "The members' gateways.", kOptional, &kGatewaySchema}}};
+     {"gateways", kObjects, "", "The configured and the registered gateways.", kOptional, &kGatewaySchema},
+     {"gateways_stale", kBoolean, "", "True if `gateways` may be stale because there is no leader.", kOptional}}};
 
 const ObjectSchema kFindingSchema{
     "Finding",

@@ -284,14 +284,17 @@ const std::vector<Route> kRoutes{
      kPublic,
      "Liveness check. Returns 200 while the gateway is running, regardless of the state of the cluster. The "
      "response has a `Raftd-Alarm` header for each limit of the gateway that is nearly or completely used up. "
-     "It has the header `Raftd-Isolated` while the gateway's streams cannot receive new records from any member.",
+     "It has the header `Raftd-Isolated` while the gateway's streams cannot receive new records from any member. "
+     "`Raftd-Registration` is `live` while the gateway holds a lease, `unsupported` below feature level 3, and "
+     "otherwise `pending`. `Raftd-Kafka` is the address of the default Kafka listener, or `off`.",
      {},
      "URL/healthz"},
     {"GET",
      "/readyz",
      Operation::readyz,
      kPublic,
-     "Readiness check. Returns 200 if the cluster accepts appends, and 503 with the reason otherwise.",
+     "Readiness check. Returns 200 if the cluster accepts appends and, from feature level 3 on, the gateway "
+     "holds a lease from the leader. Returns 503 with the reason otherwise.",
      {},
      "URL/readyz"},
 };

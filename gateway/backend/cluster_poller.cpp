@@ -10,7 +10,6 @@ namespace {
 
 constexpr Duration kPollInterval = seconds(1), kResponseTimeout = seconds(2), kStragglerTimeout = milliseconds(500);
 constexpr Duration kPollIdleTimeout = seconds(3);  // since the last request_refresh()
-constexpr Duration kMonitorPollInterval = milliseconds(5);
 constexpr size_t kEventsMax = 1000;
 
 template <class Members>
@@ -23,11 +22,12 @@ Members make_member_map(std::vector<std::string>& endpoints) {
 }  // namespace
 
 ClusterPoller::ClusterPoller(client::Session& session, io::Clock& clock, std::vector<std::string> endpoints,
-                             std::optional<conf::ClusterSpec> spec, MonitorOptions monitor, bool has_background_polls)
+                             std::optional<conf::ClusterSpec> spec, ListGateways list_gateways,
+                             bool has_background_polls)
     : session_(session),
       clock_(clock),
       spec_(std::move(spec)),
-      monitor_(std::move(monitor)),
+      list_gateways_(std::move(list_gateways)),
       members_(make_member_map<decltype(members_)>(endpoints)),
       has_background_polls_(has_background_polls),
       history_(clock.now()) {}
@@ -57,7 +57,6 @@ Instant ClusterPoller::next_poll_at(Instant now) const {
 }
 
 Instant ClusterPoller::deadline() const {
-    if (monitor_.is_busy()) return clock_.now() + kMonitorPollInterval;
     if (!is_polling_) return next_poll_at(clock_.now());
     if (clock_.now() < poll_started_at_ + kStragglerTimeout) return poll_started_at_ + kStragglerTimeout;
     Instant earliest = kNever;
@@ -73,6 +72,7 @@ void ClusterPoller::send_requests(const std::string& endpoint, Member& member, I
     if (member.call == nullptr) member.call = &session_.open_member_call(endpoint);
     pb::Request status, events;
     status.mutable_status()->set_with_metrics(true);
+    status.mutable_status()->set_with_gateways(true);
     events.mutable_events()->set_after(member.last_event);
     events.mutable_events()->set_boot(member.boot);
     member.call->send(status);
@@ -151,7 +151,7 @@ void ClusterPoller::finish_poll(Instant now) {
     for (const auto& [endpoint, member] : members_)
         if (member.latest) results.push_back(*member.latest);
     view_ = view::build_cluster_view(results, spec_);
-    view::add_gateways(view_, monitor_.gateways());
+    if (!is_background_poll_) view::add_gateways(view_, list_gateways_());
     const bool has_new_endpoints = update_endpoints();
     is_polling_ = has_new_endpoints;
     if (has_new_endpoints) {
@@ -174,12 +174,10 @@ void ClusterPoller::run(Instant now) {
         // The session stays connected and tracks membership changes even while the poller is idle.
         for (const client::ConnectionPool::Link& link : session_.pool().links())
             if (!link.is_seed || link.state == client::ConnectionPool::State::ready) members_.try_emplace(link.address);
-        if (!is_background_poll_) monitor_.start_checks(now);
         for (auto& [endpoint, member] : members_) send_requests(endpoint, member, now);
     }
-    monitor_.poll(now);
     if (!is_polling_) return;
-    bool all_responded = !monitor_.is_busy(), all_known = true;
+    bool all_responded = true, all_known = true;
     for (const auto& [endpoint, member] : members_) {
         all_responded &= member.responses_due == 0;
         all_known &= member.latest.has_value();

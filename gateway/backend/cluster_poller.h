@@ -2,8 +2,8 @@
 // share the results. An unresponsive member does not block a poll: its last response is used for up to two
 // seconds.
 //
-// Without requests, a background poll every five seconds extends the history. A background poll does not check
-// other gateways and never counts as fresh, so the first request after an idle period starts its own poll.
+// Without requests, a background poll every five seconds extends the history. A background poll never counts as
+// fresh, so the first request after an idle period starts its own poll.
 //
 // Read next: lib/view/cluster.h.
 #pragma once
@@ -12,7 +12,6 @@
 #include <map>
 
 #include "client/session.h"
-#include "gateway/backend/gateway_monitor.h"
 #include "gateway/backend/history.h"
 #include "view/cluster.h"
 #include "view/diagnosis.h"
@@ -23,8 +22,10 @@ namespace raftd::gateway {
 /// Maintains a cached view of the cluster and a merged list of its members' recent events.
 class ClusterPoller {
 public:
+    using ListGateways = std::function<view::ConfiguredGateways()>;
+
     ClusterPoller(client::Session& session, io::Clock& clock, std::vector<std::string> endpoints,
-                  std::optional<conf::ClusterSpec> spec, MonitorOptions monitor, bool has_background_polls);
+                  std::optional<conf::ClusterSpec> spec, ListGateways list_gateways, bool has_background_polls);
     ~ClusterPoller();
 
     /// Starts polling or keeps it active for three more seconds. Returns true if the last poll finished less
@@ -65,7 +66,7 @@ private:
     client::Session& session_;
     io::Clock& clock_;
     std::optional<conf::ClusterSpec> spec_;  // updated with the last known membership
-    GatewayMonitor monitor_;
+    const ListGateways list_gateways_;
     std::map<std::string, Member> members_;  // by endpoint
     const bool has_background_polls_;
     History history_;

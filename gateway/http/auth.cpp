@@ -37,6 +37,13 @@ bool is_allowed_host(const std::string& host, std::span<const std::string> hosts
     return std::ranges::any_of(hosts, [&](const std::string& allowed) { return extract_host(allowed) == host; });
 }
 
+/// Returns true if a web page of a stranger cannot have `host` as its origin, which rules out DNS rebinding: `host`
+/// is an IP address, a name that only a local resolver knows, or one of the gateway's own names.
+bool is_own_host(const std::string& host, const conf::GatewaySettings& settings) {
+    return host.find('.') == host.npos || host.find_first_not_of("0123456789.") == host.npos ||
+           is_allowed_host(host, settings.own_hosts);
+}
+
 HttpError unauthenticated_error(std::string message) {
     return {401, error(Errc::denied, std::move(message),
                        "present a client certificate or send `Authorization: Bearer TOKEN`; raftctl token "
@@ -155,17 +162,17 @@ bool is_allowed_origin(std::string_view origin, std::span<const std::string> hos
            std::ranges::any_of(origins, [&](const std::string& allowed) { return to_lower(allowed) == origin; });
 }
 
-std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, std::span<const std::string> hosts,
-                                               std::span<const std::string> origins) {
+std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, const conf::GatewaySettings& settings) {
     if (auto http_error = check_host_header(request)) return http_error;
     const std::string_view target = request.target;
     const std::string_view authority = target.starts_with('/') ? request.header("host") : extract_authority(target);
     const std::string host = extract_host(authority);
-    if (!conf::is_loopback(host + ":1") && !is_allowed_host(host, hosts))
+    if (!conf::is_loopback(host + ":1") && !is_allowed_host(host, settings.hosts) &&
+        !(settings.is_exposed && is_own_host(host, settings)))
         return HttpError{421, error(Errc::denied, fmt::format("the host `{}` is not allowed", host.substr(0, 200)),
                                     "add the name to `hosts` in gateway.toml, or pass --host NAME")};
     const std::string_view origin = request.header("origin");
-    if (is_allowed_origin(origin, hosts, origins)) return std::nullopt;
+    if (is_allowed_origin(origin, settings.hosts, settings.origins)) return std::nullopt;
     // An image or a link on another site causes a GET without an Origin header. A producer query is not a
     // safe GET, because resolving a batch can fence its producer.
     const std::string_view site = request.header("sec-fetch-site");

@@ -1,24 +1,24 @@
 // Authenticates and authorizes HTTP requests.
 //
 // With TLS, a caller authenticates with a client certificate or a bearer token. Without TLS, the gateway
-// listens only on loopback and grants all permissions. Scripts on other websites can reach loopback through a
-// browser, so the gateway checks the Host header (against DNS rebinding) and the Origin header (against
+// listens only on loopback or on a trusted network, and grants all permissions. Scripts on other websites can reach
+// both through a browser, so the gateway checks the Host header (against DNS rebinding) and the Origin header (against
 // cross-site request forgery).
 #pragma once
 
 #include <span>
 
+#include "conf/gateway.h"
 #include "gateway/api/routes.h"
 #include "gateway/backend/auth_config.h"
 #include "io/http.h"
 
 namespace raftd::gateway {
 
-/// Checks the Host and Origin headers of a request to a gateway without TLS. `hosts` lists the host names
-/// that are accepted in addition to loopback names, and `origins` lists the other origins that may write.
+/// Checks the Host and Origin headers of a request to a gateway without TLS. Accepts loopback names and
+/// `settings.hosts` and, with the unencrypted exposure, IP addresses, names without a dot and `settings.own_hosts`.
 /// Returns std::nullopt if the request is allowed, and an error with status 400, 403 or 421 otherwise.
-std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, std::span<const std::string> hosts,
-                                               std::span<const std::string> origins = {});
+std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, const conf::GatewaySettings& settings);
 /// Returns true if pages of `origin` may send requests and read the responses. That is the case if the origin
 /// is in `origins` or its host is in `hosts`.
 bool is_allowed_origin(std::string_view origin, std::span<const std::string> hosts,

@@ -17,6 +17,7 @@ class TailFanout;
 class LeaderProbe;
 class ClusterPoller;
 class Quotas;
+class Registration;
 class RejectionLog;
 
 /// The gateway's components and counters that all request handlers share.
@@ -35,6 +36,7 @@ struct Context {
     size_t open_requests = 0;                                             // requests whose response is not complete
     std::function<std::vector<view::MetricFamily>()> kafka_metrics = {};  // set if there is a Kafka listener
     std::function<std::vector<LimitUsage>()> limits = {};                 // returns the use of the gateway's limits
+    const Registration* registration = nullptr;                           // null if the gateway does not register
 };
 
 /// Processes one HTTP request and sends its response, possibly over many turns of the event loop.

@@ -2,6 +2,7 @@
 // drives the dashboard.
 #include "gateway/backend/cluster_poller.h"
 #include "gateway/backend/quotas.h"
+#include "gateway/backend/registration.h"
 #include "gateway/backend/rejection_log.h"
 #include "gateway/http/request_handler.h"
 #include "view/metrics.h"
@@ -22,6 +23,12 @@ view::Json events_json(const ClusterPoller& poller, uint64_t count) {
 
 view::Json diagnosis_json(const view::ClusterView& cluster, uint64_t lsn) {
     return view::to_json(cluster, view::diagnose(cluster, {}, lsn));
+}
+
+/// Returns true if the gateway needs a lease and has none. Below feature level 3, there are no leases.
+bool lacks_lease(const Context& context) {
+    return context.registration != nullptr && context.registration->state() != Registration::State::live &&
+           context.registration->state() != Registration::State::unsupported;
 }
 
 /// Returns the gateway's own metrics, which /metrics reports after those of the members.
@@ -50,6 +57,10 @@ std::vector<view::MetricFamily> gateway_metrics(const Context& context) {
             buffered,
             used,
             max,
+            {"raftgate_lease_missing",
+             "1 if the gateway cannot register with the leader, otherwise 0.",
+             false,
+             {{{}, lacks_lease(context) ? 1.0 : 0.0}}},
             {"raftgate_requests_open",
              "Requests in progress, including streams.",
              false,
@@ -90,6 +101,9 @@ private:
     }
 
     bool respond_readiness(const view::ClusterView& cluster) {
+        if (cluster.refusal_name.empty() && lacks_lease(context_))
+            return respond_error(error(Errc::unavailable, "the gateway is not registered with the leader",
+                                       "look for not_registered or lease_expired in the gateway's log"));
         if (cluster.refusal_name.empty())
             return respond_json(view::Json::object().add("ready", true).add("state", view::to_string(cluster.state)));
         // With TLS, /readyz needs no authentication, so the details are limited to callers with read

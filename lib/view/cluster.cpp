@@ -195,6 +195,8 @@ ClusterState compute_state(const ClusterView& view) {
                    return entry.write_failure != nullptr || entry.degrades_cluster;
                }) == nullptr;
     });
+    if (view.kafka && std::ranges::any_of(view.kafka->problems, &KafkaProblem::degrades_cluster))
+        return ClusterState::degraded;
     const bool is_healthy = all_healthy && view.refusal_name.empty() && failed_gateways(view).empty();
     return is_healthy ? ClusterState::healthy : ClusterState::degraded;
 }
@@ -363,6 +365,8 @@ std::string format_summary_details(const ClusterView& view) {
             problems += "; " + member.name + " " + alarm->description;
     for (const GatewayView* gateway : failed_gateways(view))
         problems += fmt::format("; {}'s gateway is down", gateway->member);
+    if (view.kafka && std::ranges::any_of(view.kafka->problems, &KafkaProblem::degrades_cluster))
+        problems += "; Kafka groups lack a coordinator";
     for (const LimitProblem& limit : find_limit_problems(view)) problems += "; " + limit.message;
     if (view.leader == nullptr) {
         // The first election may require a minimum number of members, which is set by `raftctl init`.
@@ -539,6 +543,7 @@ Json to_json(const ClusterView& view) {
     if (!view.refusal_name.empty()) json.add("appends_refused", view.refusal_name);
     if (!view.non_members.empty()) json.add("others", others);
     if (!view.gateways.empty()) json.add("gateways", to_json(view.gateways));
+    if (view.are_gateways_stale) json.add("gateways_stale", true);
     return json;
 }
 

@@ -86,6 +86,8 @@ struct ClusterView {
     std::string refusal_name = "no_leader";
     std::vector<EndpointAttempt> failed_endpoints;  // endpoints that did not return a status
     std::vector<GatewayView> gateways;              // empty until add_gateways() is called
+    bool are_gateways_stale = false;                // there is no leader that could update the table of gateways
+    std::optional<KafkaView> kafka;                 // set by add_gateways() if the cluster uses Kafka and has a leader
     /// Returns `refusal_name` as a Reason, or Reason::none if the name is empty or unknown to this version.
     Reason refusal() const { return parse_reason(refusal_name); }
     /// Returns the number of members that responded, including learners.

@@ -33,10 +33,7 @@ public:
         check_joint_config();
         for (const MemberView& member : view_.members) check_member(member);
         for (const MemberView& other : view_.non_members) diagnose_non_member(other);
-        for (const GatewayView* gateway : failed_gateways(view_))
-            add({"gateway_down", gateway->member,
-                 fmt::format("{}'s gateway at {} is down: {}", gateway->member, gateway->url, gateway->failure),
-                 "raftctl start " + gateway->member + (processes_.contains(gateway->member) ? "" : " on its machine")});
+        check_gateways();
         for (const LimitProblem& limit : find_limit_problems(view_))
             add({std::string(alarm_name(limit.is_reached ? AlarmKind::limit_reached : AlarmKind::limit_near)),
                  limit.member, limit.message, limit.hint});
@@ -56,6 +53,22 @@ private:
         for (const MemberView& member : view_.members)
             if (member.id == id) return &member;
         return nullptr;
+    }
+
+    void check_gateways() {
+        for (const GatewayView* gateway : failed_gateways(view_)) {
+            std::string hint =
+                "raftctl start " + gateway->member + (processes_.contains(gateway->member) ? "" : " on its machine");
+            const char* const check = "read its raftgate.log, and check its network connection to the members";
+            if (!gateway->health) hint += std::string("; if the gateway is running, ") + check;
+            if (gateway->health && gateway->health->failure.empty())
+                hint = std::string("the gateway is running; ") + check;
+            add({"gateway_down", gateway->member,
+                 fmt::format("{} at {} is down: {}", gateway->subject(), gateway->url, gateway->failure), hint});
+        }
+        if (!view_.kafka) return;
+        for (const KafkaProblem& problem : view_.kafka->problems)
+            add({problem.cause, problem.member, problem.message, problem.hint});
     }
 
     void diagnose_unknown_state() {

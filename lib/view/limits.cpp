@@ -39,6 +39,8 @@ constexpr LimitInfo kLimitInfos[] = {
      "look for a program that creates a new Kafka producer for each record", true},
     {"producer_names", "remembered producer names",
      "reuse producer names; beyond the limit, omit --resume the first time that you use a name", true, false},
+    {"tokens", "tokens", "find unused tokens with raftctl token list, and run raftctl token revoke NAME", true},
+    {"standalone_gateways", "standalone gateways", "stop unneeded standalone gateways", true},
     {"connections", "client connections", kConnectionsHint},
     {"client_connections", "connections of one client", kConnectionsHint},
     {"tails", "readers", kTailsHint},
@@ -79,14 +81,13 @@ std::vector<LimitProblem> find_limit_problems(const ClusterView& view) {
     std::set<std::string_view> replicated;
     for (const bool is_reached : {true, false}) {
         // `status` is null for the alarm of a gateway.
-        const auto add = [&](std::string_view alarm, const std::string& member, const pb::Status* status) {
+        const auto add = [&](std::string_view alarm, const std::string& member, const std::string& owner,
+                             const pb::Status* status) {
             const AlarmParts parts = split_alarm(alarm);
             if (parts.name != alarm_name(is_reached ? AlarmKind::limit_reached : AlarmKind::limit_near)) return;
             const LimitInfo info = describe_limit(parts.detail);
             if (info.is_replicated && !replicated.insert(info.name).second) return;
-            const std::string subject = info.is_replicated  ? "the cluster"
-                                        : status == nullptr ? member + "'s gateway"
-                                                            : member;
+            const std::string subject = info.is_replicated ? "the cluster" : owner;
             problems.push_back({is_reached, is_reached && info.can_be_freed, info.is_replicated ? "" : member,
                                 fmt::format("{} {} its limit on {}{}", subject, is_reached ? "has reached" : "is near",
                                             info.what, status == nullptr ? "" : format_limit_usage(*status, info.name)),
@@ -94,9 +95,10 @@ std::vector<LimitProblem> find_limit_problems(const ClusterView& view) {
         };
         for (const MemberView& member : view.members)
             if (member.status)
-                for (const std::string& alarm : member.status->alarms()) add(alarm, member.name, &*member.status);
+                for (const std::string& alarm : member.status->alarms())
+                    add(alarm, member.name, member.name, &*member.status);
         for (const GatewayView& gateway : view.gateways)
-            for (const std::string& alarm : gateway.alarms) add(alarm, gateway.member, nullptr);
+            for (const std::string& alarm : gateway.alarms) add(alarm, gateway.member, gateway.subject(), nullptr);
     }
     return problems;
 }

@@ -140,6 +140,11 @@ public:
             return member.status ? std::optional<double>(value(*member.status)) : std::nullopt;
         });
     }
+    /// Adds a gauge that describes the entire cluster.
+    void add_for_cluster(std::string name, std::string help, double value) {
+        families_.push_back({std::move(name), std::move(help), false, {{{{"cluster", view_.name}}, value}}});
+    }
+    void add_gateways();
     void add_build_info();
     void add_alarms();
     /// Adds a gauge with the label `limit`.
@@ -175,21 +180,36 @@ void MetricsBuilder::add_build_info() {
 /// Other details (a file name, a growing clock offset) would create a new time series for every change.
 void MetricsBuilder::add_alarms() {
     MetricFamily family{"raftd_alarm", "Number of active alarms with this name. Absent if there are none.", false, {}};
-    for (const MemberView* member : members_) {
-        std::map<Labels, double> counts;
-        const auto count_alarm = [&](const std::string& alarm) {
-            const AlarmParts parts = split_alarm(alarm);
-            Labels labels = member_labels(*member);
-            labels.emplace_back("name", std::string(parts.name));
-            if (is_limit_alarm(alarm)) labels.emplace_back("limit", std::string(parts.detail));
-            ++counts[labels];
-        };
-        if (member->status) std::ranges::for_each(member->status->alarms(), count_alarm);
-        for (const GatewayView& gateway : view_.gateways)
-            if (gateway.member == member->name) std::ranges::for_each(gateway.alarms, count_alarm);
-        for (const auto& [labels, count] : counts) family.samples.push_back({labels, count});
-    }
+    std::map<Labels, double> counts;
+    const auto count_alarm = [&](Labels labels, const std::string& alarm) {
+        const AlarmParts parts = split_alarm(alarm);
+        labels.emplace_back("name", std::string(parts.name));
+        if (is_limit_alarm(alarm)) labels.emplace_back("limit", std::string(parts.detail));
+        ++counts[labels];
+    };
+    for (const MemberView* member : members_)
+        if (member->status)
+            for (const std::string& alarm : member->status->alarms()) count_alarm(member_labels(*member), alarm);
+    for (const GatewayView& gateway : view_.gateways)
+        if (gateway.row.is_standalone() || std::ranges::count(members_, gateway.member, &MemberView::name) != 0)
+            for (const std::string& alarm : gateway.alarms)
+                count_alarm({{"cluster", view_.name}, {"member", gateway.member}}, alarm);
+    for (const auto& [labels, count] : counts) family.samples.push_back({labels, count});
     families_.push_back(std::move(family));
+}
+
+void MetricsBuilder::add_gateways() {
+    add("raftd_gateway_up", "1 if the member's gateway can serve, otherwise 0. Absent if its state is unknown.",
+        [&](const MemberView& member) -> std::optional<double> {
+            const auto gateway = std::ranges::find(view_.gateways, member.name, &GatewayView::member);
+            if (gateway == view_.gateways.end() || gateway->state == GatewayView::State::unknown) return {};
+            return gateway->state == GatewayView::State::up ? 1 : 0;
+        });
+    if (!view_.kafka) return;
+    add_for_cluster("raftd_kafka_brokers", "Live Kafka brokers.", to_double(view_.kafka->broker_count));
+    add_for_cluster("raftd_kafka_coordinator_up",
+                    "1 if consumer groups have a coordinator on every listener, otherwise 0.",
+                    view_.kafka->can_coordinate ? 1 : 0);
 }
 
 void MetricsBuilder::add_per_limit(std::string name, std::string help, uint64_t (pb::LimitStatus::*value)() const) {
@@ -295,12 +315,7 @@ std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::st
                 [](const MemberView& m) -> Value { return m.status ? 1 : 0; });
     metrics.add("raftd_connected", "1 if the member is the leader or is in contact with the leader, otherwise 0.",
                 [](const MemberView& m) -> Value { return m.is_connected ? 1 : 0; });
-    metrics.add("raftd_gateway_up", "1 if the member's gateway responds, otherwise 0. Absent if it cannot be checked.",
-                [&](const MemberView& m) -> Value {
-                    const auto gateway = std::ranges::find(view.gateways, m.name, &GatewayView::member);
-                    if (gateway == view.gateways.end() || gateway->state == GatewayView::State::unknown) return {};
-                    return gateway->state == GatewayView::State::up ? 1 : 0;
-                });
+    metrics.add_gateways();
     metrics.select(member_name);
     metrics.add("raftd_lag_records", "Number of records by which the member trails the leader.",
                 [](const MemberView& m) { return m.lag_records ? Value(to_double(*m.lag_records)) : Value(); });

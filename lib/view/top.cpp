@@ -4,6 +4,7 @@
 #include <cmath>
 
 #include "base/format.h"
+#include "conf/gateway.h"
 #include "view/text.h"
 
 namespace raftd::view {
@@ -144,18 +145,35 @@ std::string format_other_processes(const ClusterView& view, bool color) {
         text += was_removed(other) ? fmt::format("{0} was removed but is still running: raftctl stop {0}\n", name)
                                    : fmt::format("{} is running but has not joined yet\n", name);
     }
+    std::string coordinator;
     for (const GatewayView& gateway : view.gateways) {
-        if (gateway.state != GatewayView::State::up && !view.find(gateway.member)->status) continue;
-        const std::string subject = escape_unprintable(fmt::format("{}'s gateway at {}", gateway.member, gateway.url));
+        if (gateway.is_coordinator) coordinator = "Kafka coordinator: " + escape_unprintable(gateway.subject()) + "\n";
+        const MemberView* member = view.find(gateway.member);
+        if (gateway.state != GatewayView::State::up && (member == nullptr || !member->status)) continue;
+        const std::string subject = escape_unprintable(fmt::format("{} at {}", gateway.subject(), gateway.url));
         if (gateway.state == GatewayView::State::up)
             up += " " + escape_unprintable(gateway.url);
         else if (gateway.state == GatewayView::State::down)
             others += subject + ": " + colorize("down", color ? Highlight::error : Highlight::none) + ", " +
                       escape_unprintable(gateway.failure) + "\n";
         else
-            others += subject + ": status is available only on the gateway's machine\n";
+            others += fmt::format("{}: {}\n", subject,
+                                  gateway.failure.empty() ? "status is available only on the gateway's machine"
+                                                          : "stopped or turned off");
     }
-    return text + (up.empty() ? "" : "gateways up:" + up + "\n") + others;
+    if (view.are_gateways_stale) text += "without a leader, the list of gateways may be stale\n";
+    if (!up.empty()) text += "gateways up:" + up + "\n";
+    for (const auto& [name, addresses] : list_brokers(view))
+        text += escape_unprintable(fmt::format("Kafka brokers{}: {}",
+                                               name == conf::kDefaultListener ? "" : " (" + name + ")",
+                                               fmt::join(addresses, ","))) +
+                "\n";
+    text += coordinator;
+    if (!view.kafka) return text + others;
+    for (const KafkaProblem& problem : view.kafka->problems)
+        text += colorize("warning", color ? Highlight::warning : Highlight::none) + ": " +
+                escape_unprintable(problem.message + "; " + problem.hint) + "\n";
+    return text + others;
 }
 
 std::string format_top(const ClusterView& view, const RateHistory& rates, size_t width, bool color) {

@@ -51,7 +51,7 @@ raftd_e2e_programs(e2e/membership apply churn feature member member_change membe
     recover)
 raftd_e2e_programs(e2e/storage backup catch_up directories disk_format fsck repair restore snapshot state verify)
 raftd_e2e_programs(e2e/daemon bounded graceful_stop hostnames limit_alarms limits metrics reload service)
-raftd_e2e_programs(e2e/kafka confluent_kafka kafka_clients kafka_limits kafka_requests kcat)
+raftd_e2e_programs(e2e/kafka confluent_kafka kafka_clients kafka_limits kafka_listeners kafka_requests kcat)
 raftd_e2e_programs(e2e/security malformed_input names ownership tls tls_files)
 raftd_e2e_programs(e2e/gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api
     python_sharing python_topics examples openapi tokens)

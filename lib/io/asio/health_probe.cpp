@@ -11,21 +11,6 @@
 #include "io/asio/resolver.h"
 
 namespace raftd::io::asio {
-namespace {
-
-/// Returns the values of the Raftd-Alarm headers in `response`. The sender is not authenticated, so a value ends at
-/// the first character that no alarm of a gateway contains.
-std::vector<std::string> parse_alarm_headers(std::string_view response) {
-    constexpr std::string_view kHeader = "\r\nRaftd-Alarm: ";
-    std::vector<std::string> alarms;
-    for (size_t at = 0; (at = response.find(kHeader)) != std::string_view::npos;) {
-        response.remove_prefix(at + kHeader.size());
-        alarms.emplace_back(response.substr(0, response.find_first_not_of("abcdefghijklmnopqrstuvwxyz_ ")));
-    }
-    return alarms;
-}
-
-}  // namespace
 
 struct HealthProbe::Request {
     static constexpr int kResponseBytesMax = 4096;
@@ -109,6 +94,17 @@ HealthProbe::HealthProbe(const std::string& address, bool uses_tls) : request_(s
 
 HealthProbe::~HealthProbe() = default;
 
+// The sender is not authenticated, so a value ends at the first character that is not printable ASCII.
+std::vector<std::string> HealthProbe::headers(const std::string& name) const {
+    const std::string prefix = "\r\n" + name + ": ";
+    std::vector<std::string> values;
+    for (size_t at = 0; (at = response_.find(prefix, at)) != std::string::npos;) {
+        std::string& value = values.emplace_back();
+        for (at += prefix.size(); response_[at] >= ' ' && response_[at] <= '~'; ++at) value += response_[at];
+    }
+    return values;
+}
+
 std::optional<std::string> HealthProbe::poll() {
     Request& request = *request_;
     int failure = 0;
@@ -124,7 +120,7 @@ std::optional<std::string> HealthProbe::poll() {
     const std::string response = std::move(request.response);
     request.disconnect();
     if (response.starts_with("HTTP/1.1 200 ") && response.ends_with("\r\n\r\nok\n")) {
-        alarms_ = parse_alarm_headers(response);
+        response_ = response;
         return std::string();
     }
     // The request is valid, so a gateway rejects it as bad input only if the port requires TLS.

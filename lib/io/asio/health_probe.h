@@ -23,13 +23,14 @@ public:
     /// the gateway is healthy, and otherwise the reason for the failure. The caller enforces the timeout and
     /// must not call poll() again after it has returned a result.
     std::optional<std::string> poll();
-    /// Returns the alarms that a healthy gateway listed in its response. Call this after poll() has returned a result.
-    const std::vector<std::string>& alarms() const { return alarms_; }
+    /// Returns the values of the header `name` in the response of a healthy gateway. Call this after poll() has
+    /// returned a result.
+    std::vector<std::string> headers(const std::string& name) const;
 
 private:
     struct Request;
     std::unique_ptr<Request> request_;
-    std::vector<std::string> alarms_;
+    std::string response_;
 };
 
 }  // namespace raftd::io::asio

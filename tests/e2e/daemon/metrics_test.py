@@ -41,7 +41,7 @@ def dashboard_expressions():
 class Metrics(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.cluster = cluster = cls.enterClassContext(Cluster(1))
+        cls.cluster = cluster = cls.enterClassContext(Cluster(1, flags=["--kafka"]))
         with urllib.request.urlopen(cluster.url() + "/metrics", timeout=TIMEOUT) as response:
             cls.type, cls.text = response.headers["Content-Type"], response.read().decode()
 
@@ -111,6 +111,8 @@ class Rules(unittest.TestCase):
             "RaftdMetricsStale": series("node_textfile_mtime_seconds", "0x30", file="/var/lib/x/raftd.prom"),
             "RaftdAlarm": series("raftd_alarm", "_ _ 1x30", name="disk_full"),
             "RaftdLimit": series("raftd_alarm", "_ _ 1x30", name="limit_near", limit="cursors"),
+            "RaftdGatewayUnregistered": series("raftgate_lease_missing", "0 0 1x30"),
+            "RaftdKafkaUnavailable": series("raftd_kafka_coordinator_up", "1 1 0x30"),
             "RaftdMemberBehind": series("raftd_lag_records", "0 200000x30"),
             "RaftdConsumerLag": series("raftd_cursor_lag_seconds", "0+60x30", cursor="c"),
             "RaftdConsumerBacklog": series("raftd_cursor_lag_records", "0 2000000x30", cursor="c"),

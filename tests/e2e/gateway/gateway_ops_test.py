@@ -226,6 +226,8 @@ class Monitoring(unittest.TestCase):
         down = 'raftd_gateway_up{cluster="demo",member="n2"} 0\n'
         with Cluster(2, gateways=2) as cluster:
             self.assertIn(f"gateways up: {cluster.url()} http://", cluster.run("status", "--check").stdout)
+            for command in (["status"], ["status", "-o", "json"], ["debug", "metrics"]):
+                self.assertNotIn("kafka", cluster.run(*command).stdout.lower().replace('limit="kafka', ""))
             kill_gateway(cluster, "n2")
             self.assertIn("hint: raftctl start n2\n", cluster.run("status").stderr)
             self.assertRegex(cluster.run("status", "--check", check=10).stdout,

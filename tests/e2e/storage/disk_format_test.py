@@ -10,6 +10,7 @@ import os
 import pathlib
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import unittest
@@ -62,6 +63,19 @@ class DiskFormat(unittest.TestCase):
             with self.subTest(directory.name), KafkaCluster(1, start=False) as cluster:
                 self.check_fixture(directory, cluster)
 
+    def check_kafka_opens_at_level_3(self, cluster):
+        if json.loads(cluster.run("feature", "show", "-o", "json").stdout)["level"] >= 3:
+            return
+        pid = cluster.gateway_pid("n1")
+        self.assertRegex(cluster.run("status", "--check").stdout, "Kafka ports stay closed.*raftctl feature raise")
+        self.assertIn("raftctl feature raise", cluster.run("start").stderr)
+        cluster.run("member", "diff")
+        host, port = cluster.bootstrap().split(":")
+        self.assertRaises(ConnectionRefusedError, socket.create_connection, (host, port))
+        cluster.run("feature", "raise")
+        socket.create_connection((host, port)).close()
+        self.assertEqual(cluster.gateway_pid("n1"), pid)
+
     def check_fixture(self, directory, cluster):
         shutil.rmtree(cluster.dir)
         cluster.dir.mkdir()
@@ -82,6 +96,7 @@ class DiskFormat(unittest.TestCase):
         cluster.run("append", "--producer", "job", "--resume", stdin="\n".join([*JOB, "job 21"]))
         self.assertEqual(cluster.records("n1"), list(enumerate([*records, "job 21"], 1)))
         if has_topics:
+            self.check_kafka_opens_at_level_3(cluster)
             self.assertEqual(cluster.kcat("-C", "-t", "orders", "-c", 3, "-f", "%o %k %h %s\n").stdout.splitlines(),
                              [f"{offset} key name=value order {offset + 1}" for offset in range(3)])
             self.assertEqual(cluster.run("cursor", "get", "kafka/billing", "--topic", "orders").stdout, "3\n")

@@ -2,6 +2,7 @@
 #include "cli/cluster/observe.h"
 
 #include <gtest/gtest.h>
+#include "view/diagnosis.h"
 
 namespace raftd::cli {
 namespace {
@@ -359,14 +360,117 @@ TEST(ClusterView, AGatewayOnTheLoopbackOfAnotherMachineIsNotChecked) {
     spec.members[0].http = "127.0.0.1:7301";
     spec.members[1].http = "0.0.0.0:7301";
     spec.members[2].http = "off";
-    const std::vector<GatewayView> gateways = list_gateways(spec, "/nonexistent", true);
+    const view::ConfiguredGateways configured = list_gateways(spec, "/nonexistent", true);
+    const std::vector<GatewayView>& gateways = configured.gateways;
     ASSERT_EQ(gateways.size(), 2u);
     EXPECT_EQ(gateways[0].address, "");
     EXPECT_EQ(gateways[1].url, "https://10.0.0.2:7301");
     ClusterView view = build_cluster_view(
         {status_from(1, "leader", 2), status_from(2, "follower", 2), status_from(3, "follower", 2)}, spec);
-    add_gateways(view, gateways);
+    add_gateways(view, configured);
     EXPECT_EQ(view.state, ClusterState::healthy);
+}
+
+/// Three members on three machines, each with a live broker. n1 is the leader and its gateway is the coordinator.
+class GatewayTableView : public testing::Test {
+protected:
+    GatewayTableView() {
+        table().set_coordinator(1);
+        for (conf::MemberSpec& member : spec_.members) {
+            const std::string host = "10.0.0." + std::to_string(raw(member.id));
+            member.peer = host + ":7101";
+            member.http = host + ":7301";
+            member.data.clear();
+            leader().mutable_members(table().gateways_size())->set_peer(member.peer);
+            pb::GatewayInfo& added = *table().add_gateways();
+            added.set_id(raw(member.id));
+            added.set_name(member.name);
+            added.set_can_append(true);
+            add_listener(added, "default", host);
+        }
+    }
+
+    static void add_listener(pb::GatewayInfo& gateway, const std::string& name, const std::string& host) {
+        pb::KafkaListener& listener = *gateway.add_listeners();
+        listener.set_name(name);
+        listener.set_host(host);
+        listener.set_port(9092);
+    }
+    pb::Status& leader() { return *leader_.response->mutable_status(); }
+    pb::GatewayTable& table() { return *leader().mutable_gateways(); }
+    pb::GatewayInfo& row(int id) { return *table().mutable_gateways(id - 1); }
+    ClusterView build() const {
+        ClusterView view =
+            build_cluster_view({leader_, status_from(2, "follower", 2), status_from(3, "follower", 2)}, spec_);
+        add_gateways(view, list_gateways(spec_, "/nonexistent", true));
+        return view;
+    }
+    /// Returns the state of the cluster, followed by the cause and the member of each finding.
+    std::string report() const {
+        const ClusterView view = build();
+        std::string text = to_string(view.state);
+        for (const view::Finding& finding : view::diagnose(view, {}, 0))
+            text += " " + finding.cause + ":" + finding.member;
+        return text;
+    }
+
+    conf::ClusterSpec spec_ = three_member_spec();
+    MemberResponse leader_ = status_from(1, "leader", 2);
+};
+
+TEST_F(GatewayTableView, ReportsGatewaysThatAreNotLiveOrNeverRegistered) {
+    EXPECT_EQ(report(), "healthy");
+    row(2).set_state(pb::GatewayInfo::DISCONNECTED);
+    table().mutable_gateways()->RemoveLast();
+    EXPECT_EQ(report(), "degraded gateway_down:n2 gateway_down:n3");
+    EXPECT_EQ(build().gateways[1].failure, "it lost its connection to the leader");
+    EXPECT_EQ(build().gateways[2].failure, "it has never registered with the leader");
+}
+
+TEST_F(GatewayTableView, AGatewayThatWasTurnedOffIsNoProblem) {
+    row(2).set_state(pb::GatewayInfo::DISCONNECTED);
+    spec_.members[1].http = "off";
+    row(3).set_state(pb::GatewayInfo::STOPPED);
+    spec_.members[2].http = "";
+    EXPECT_EQ(report(), "healthy");
+    row(3).set_state(pb::GatewayInfo::SILENT);
+    EXPECT_EQ(report(), "degraded gateway_down:n3");
+}
+
+TEST_F(GatewayTableView, ExplainsMissingCoordinator) {
+    add_listener(row(2), "a", "a");
+    EXPECT_EQ(report(), "degraded coordinator_lacks_listener:n1");
+    add_listener(row(3), "b", "b");
+    table().set_coordinator(0);
+    ASSERT_EQ(report(), "degraded no_coordinator:");
+    EXPECT_TRUE(build().kafka->problems[0].message.ends_with("all of the listeners a, b, default"));
+}
+
+TEST_F(GatewayTableView, WarnsOfAddressesThatLeadElsewhere) {
+    row(2).mutable_listeners(0)->set_host("127.0.0.1");
+    row(3).mutable_listeners(0)->set_host("10.0.0.1");
+    EXPECT_EQ(report(), "healthy kafka_loopback:n2 kafka_address_shared:n3");
+}
+
+TEST_F(GatewayTableView, TakesAlarmsOfStandaloneGatewaysFromTheLeader) {
+    pb::GatewayInfo& standalone = *table().add_gateways();
+    standalone.set_id(UINT64_MAX);
+    standalone.set_is_standalone(true);
+    standalone.set_name("edge:80");
+    standalone.add_alarms("limit_reached streams");
+    EXPECT_EQ(report(), "degraded limit_reached:edge:80");
+}
+
+TEST_F(GatewayTableView, IsStaleWithoutLeaderAndMissingBelowLevel3) {
+    table().mutable_gateways()->RemoveLast();
+    leader().set_role("follower");
+    EXPECT_TRUE(build().are_gateways_stale);
+    EXPECT_EQ(build().gateways[2].state, GatewayView::State::unknown);
+    leader().set_role("leader");
+    leader().clear_gateways();
+    EXPECT_EQ(report(), "healthy");
+    spec_.members[0].kafka = "10.0.0.1:9092";
+    EXPECT_EQ(report(), "healthy kafka_feature_level:");
 }
 
 TEST(ClusterView, UsesMembersOfNewestConfiguration) {

@@ -67,7 +67,7 @@ TEST(HostCheck, AcceptsOnlyAllowedHostsAndOrigins) {
     const auto status = [&](const std::string& method, const std::string& host, const std::string& origin = {}) {
         io::HttpRequest request{.method = method, .target = "/", .headers = {{"host", host}}, .body_bytes = 0};
         if (!origin.empty()) request.headers.emplace_back("origin", origin);
-        const auto rejection = check_host_and_origin(request, hosts);
+        const auto rejection = check_host_and_origin(request, {.hosts = {hosts.begin(), hosts.end()}});
         return rejection ? rejection->status : 200;
     };
     for (const char* host : {"localhost", "LOCALHOST:80", "127.0.0.1:7301", "127.9.9.9", "[::1]:7301", "[::1]",
