@@ -56,8 +56,8 @@ bool has_current_member(const client::ConnectionPool& pool, Instant now) {
 /// Returns the headers for /healthz, which is how raftctl checks the gateways on its machine. That request is exempt
 /// from quotas, so it also succeeds while a limit is reached.
 io::HttpHeaders health_headers(const view::GatewayHealth& health, bool is_isolated) {
-    io::HttpHeaders headers{
-        {"Content-Type", "text/plain"}, {"Raftd-Registration", health.registration}, {"Raftd-Kafka", health.kafka}};
+    io::HttpHeaders headers{{"Content-Type", "text/plain"}, {"Raftd-Registration", health.registration}};
+    if (!health.kafka.empty()) headers.emplace_back("Raftd-Kafka", health.kafka);
     if (is_isolated) headers.emplace_back("Raftd-Isolated", "true");
     for (const std::string& alarm : health.alarms) headers.emplace_back("Raftd-Alarm", alarm);
     return headers;
@@ -130,7 +130,7 @@ std::vector<std::string> Gateway::alarms() const {
 }
 
 view::GatewayHealth Gateway::health() const {
-    view::GatewayHealth result{.alarms = alarms(), .registration = view::kRegistrationPending, .kafka = "off"};
+    view::GatewayHealth result{.alarms = alarms(), .registration = view::kRegistrationPending};
     if (registration_.state() == Registration::State::live) result.registration = view::kRegistrationLive;
     if (registration_.state() == Registration::State::unsupported) result.registration = view::kRegistrationUnsupported;
     for (const conf::KafkaListenerSettings& listener : settings_.kafka)

@@ -342,7 +342,8 @@ std::string actual_listener_address(const LocalMember& member, const conf::Liste
     // A Kafka port is closed until the gateway has registered, and other ports may belong to named listeners.
     std::vector<GatewayView> gateway{{member.spec.name, "", addresses.empty() ? "" : addresses.front()}};
     probe_gateways(gateway, [](const GatewayView&) { return kGatewayCheckTimeout; });
-    if (const auto& health = gateway.front().health; health && !health->kafka.empty()) return health->kafka;
+    if (const auto& health = gateway.front().health; health && !health->registration.empty())
+        return health->kafka.empty() ? conf::kHttpOff : health->kafka;
     return addresses.size() < 2 ? conf::kHttpOff : addresses.back();
 }
 

@@ -286,7 +286,7 @@ const std::vector<Route> kRoutes{
      "response has a `Raftd-Alarm` header for each limit of the gateway that is nearly or completely used up. "
      "It has the header `Raftd-Isolated` while the gateway's streams cannot receive new records from any member. "
      "`Raftd-Registration` is `live` while the gateway holds a lease, `unsupported` below feature level 3, and "
-     "otherwise `pending`. `Raftd-Kafka` is the address of the default Kafka listener, or `off`.",
+     "otherwise `pending`. `Raftd-Kafka` is the address of the default Kafka listener, if any.",
      {},
      "URL/healthz"},
     {"GET",

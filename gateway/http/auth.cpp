@@ -167,8 +167,8 @@ std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, c
     const std::string_view target = request.target;
     const std::string_view authority = target.starts_with('/') ? request.header("host") : extract_authority(target);
     const std::string host = extract_host(authority);
-    if (!conf::is_loopback(host + ":1") && !is_allowed_host(host, settings.hosts) &&
-        !(settings.is_exposed && is_own_host(host, settings)))
+    const bool is_own = conf::is_loopback(host + ":1") || (settings.is_exposed && is_own_host(host, settings));
+    if (!is_own && !is_allowed_host(host, settings.hosts))
         return HttpError{421, error(Errc::denied, fmt::format("the host `{}` is not allowed", host.substr(0, 200)),
                                     "add the name to `hosts` in gateway.toml, or pass --host NAME")};
     const std::string_view origin = request.header("origin");

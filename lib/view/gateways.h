@@ -25,7 +25,7 @@ struct GatewayHealth {
     std::string failure = {};  // empty if the gateway responds
     std::vector<std::string> alarms = {};
     std::string registration = {};
-    std::string kafka = {};  // the address of the default Kafka listener, even if its port is still closed, or "off"
+    std::string kafka = {};  // the address of the default Kafka listener, if any, even while its port is closed
 };
 
 /// The address and health of one gateway.
