@@ -109,6 +109,7 @@ Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const G
     if (options.principal) auth_ = AuthConfig{*options.principal};
     session_.require_connection(true);
     context_.limits = [this] { return limits(); };
+    registration_.set_id_source(options.load_member_id);
     if (options.self) context_.registration = &registration_;
     if (!options.kafka) return;
     kafka_.emplace(

@@ -28,6 +28,7 @@ struct GatewayOptions {
     LogSink* log = nullptr;  // receives log lines about rejected requests; may be null
     /// Returns the gateways that should exist, so that the status can report those that have not registered.
     std::function<view::ConfiguredGateways()> load_configured_gateways = {};
+    std::function<uint64_t()> load_member_id = {};     // see Registration::set_id_source()
     bool has_background_polls = false;                 // extend the history even while no caller requests the status
     std::optional<pb::GatewayInfo> self = {};          // what the gateway registers; only tests omit it
     std::optional<kafka::ListenerOptions> kafka = {};  // requires `self` and settings.has_kafka_listener

@@ -268,6 +268,16 @@ io::asio::HttpOptions http_options(const conf::GatewaySettings& settings) {
             .tls_required_body = format_error_body({400, plaintext_error})};
 }
 
+/// Returns the ID of the member that cluster.toml now places in the gateway's directory, or 0 if there is none.
+uint64_t load_member_id(const Arguments& arguments) {
+    const auto spec = conf::load_cluster_spec(cluster_file(arguments));
+    const conf::MemberSpec* member = spec ? conf::find_member(*spec, arguments.member_name) : nullptr;
+    std::error_code ignored;
+    const bool is_here = member != nullptr && !member->data.empty() &&
+                         equivalent(cluster_directory(arguments) / member->data, arguments.member_dir, ignored);
+    return is_here ? raw(member->id) : 0;
+}
+
 Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
     GatewayOptions options;
     options.has_background_polls = true;
@@ -284,6 +294,7 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
             endpoints.insert(member.name == arguments.member_name ? endpoints.begin() : endpoints.end(), member.client);
         if (spec.id != ClusterId{}) options.session.cluster = spec.id;
         options.spec = std::move(spec);
+        if (arguments.member) options.load_member_id = [arguments] { return load_member_id(arguments); };
         options.load_configured_gateways = [arguments] {
             const auto current = conf::load_cluster_spec(cluster_file(arguments));
             if (!current) return view::ConfiguredGateways();

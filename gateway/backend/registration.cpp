@@ -111,6 +111,7 @@ void Registration::on_lease(const pb::GatewayLease& lease, Instant now) {
 
 void Registration::on_refusal(const Error& cause, Instant now) {
     retry_at_ = now + kRefusalRetryDelay;
+    if (const uint64_t id = cause.code == Errc::not_found && load_id_ ? load_id_() : 0; id != 0) self_.set_id(id);
     // A leader of version 0.2.0 or older rejects the heartbeat as an unknown request.
     const bool is_unsupported = cause.reason == Reason::feature_level || cause.code == Errc::bad_input;
     if (state_ == State::live) expires_at_ = now;

@@ -37,6 +37,9 @@ public:
     bool run(Instant now);
     /// Returns the time at which run() must be called even if no event arrives, or kNever.
     Instant deadline() const;
+    /// Sets a function that returns the gateway's current ID, or 0 if that is unknown. It is called when the leader
+    /// does not know the gateway's member, which may have been replaced in the same directory.
+    void set_id_source(std::function<uint64_t()> load_id) { load_id_ = std::move(load_id); }
     /// Gives up the lease, which also hands over the role of coordinator.
     void leave(Instant now);
 
@@ -65,6 +68,7 @@ private:
     pb::GatewayInfo self_;
     LogSink* const log_;
     const std::function<std::vector<std::string>()> alarms_;
+    std::function<uint64_t()> load_id_;
     State state_;
     Instant expires_at_ = kNever;  // when State::live or State::leaving ends; kNever in the other states
     Instant retry_at_ = kDistantPast;
