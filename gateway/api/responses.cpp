@@ -471,7 +471,14 @@ data: {"schema":1,"state":"healthy","findings":[]}
        "The body contains all metrics, shortened here.",
        {},
        "# TYPE raftd_up gauge\nraftd_up{cluster=\"demo\",member=\"n1\"} 1\n"}}},
-    {Operation::healthz, "checkLiveness", {{200, "text/plain", "The gateway is running.", {}, "ok\n"}}},
+    {Operation::healthz,
+     "checkLiveness",
+     {{200,
+       "text/plain",
+       "The gateway is running.",
+       {},
+       "ok\n",
+       {"Raftd-Alarm", "Raftd-Isolated", "Raftd-Registration", "Raftd-Kafka"}}}},
     {Operation::readyz, "checkReadiness", {json_response("The cluster accepts appends.", kReadinessSchema)}, {503}},
 };
 
