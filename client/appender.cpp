@@ -62,7 +62,7 @@ const char* find_problem(const Batch& batch) {
 uint64_t Appender::submit(Batch&& batch, Instant now) {
     if (window_.size() >= options_.window_batches) return 0;
     if (bytes_ > 0 && bytes_ + batch.frame.size() > options_.window_bytes) return 0;
-    if (!has_unsent() && in_flight_ == 0) progress_at_ = now;
+    if (reportable_ == window_.size()) progress_at_ = now;
     Pending& pending = window_.emplace_back();
     bytes_ += batch.frame.size();
     pending.result.ticket = first_ticket_ + window_.size() - 1;
@@ -85,6 +85,8 @@ bool Appender::take_result(AppendResult& into) {
     into = std::move(window_.front().result);
     window_.pop_front();
     ++first_ticket_;
+    CHECK(reportable_ > 0);
+    --reportable_;
     if (next_unsent_ > 0) --next_unsent_;  // 0 if a refused batch was among deferred ones
     return true;
 }
@@ -146,7 +148,8 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
                                                               pending.result.ticket + pending.absorbed});
     bytes_ -= pending.batch.frame.size();
     pending.batch.frame = {};
-    progress_at_ = now;
+    // Outcomes are reported in order, so only that of the oldest unfinished batch restarts the timeout.
+    for (; reportable_ < window_.size() && window_[reportable_].state == State::done; ++reportable_) progress_at_ = now;
     if (outcome != Outcome::committed && pending.batch.series) pending.batch.series->has_failed = true;
     had_unknown_ |= outcome == Outcome::unknown;
     if (outcome == Outcome::unknown) producer_.mark_reported_unknown(pending.sequence());
@@ -446,13 +449,14 @@ void Appender::on_producer_expired(Instant now) {
     producer_.expire();
 }
 
-/// Handles a fenced producer: queries the outcome of each batch that may be in the log, one at a time, and
-/// then refuses the rest if the producer is named.
+/// Handles a fenced producer: queries the outcome of each batch that may be in the log, one at a time. A named
+/// producer refuses the other batches first, because they would hold up the outcomes of those after them.
 void Appender::resolve_fenced(Instant now) {
+    if (producer_.is_named()) refuse_unsent(producer_.terminal_error(), now);
     auto in_doubt = std::find_if(window_.begin(), window_.end(), [](const Pending& pending) {
         return pending.state != State::done && pending.is_in_doubt;
     });
-    if (in_doubt == window_.end() && producer_.is_named()) return refuse_unsent(producer_.terminal_error(), now);
+    if (in_doubt == window_.end() && producer_.is_named()) return;
     if (in_doubt == window_.end()) return on_producer_expired(now);  // send the rest under a new anonymous producer
     if (!query_.is_active()) query_.start(query_producer_request({}, producer_.id(), in_doubt->sequence()));
     query_.run(now);

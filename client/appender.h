@@ -159,6 +159,7 @@ private:
     // Grows with each rewind, so that no two attempts share a stream ID. Otherwise a late response to an earlier
     // attempt could refuse a batch that the current attempt commits (H10).
     uint64_t stream_offset_ = 0;
+    size_t reportable_ = 0;   // number of batches at the front of the window that are done
     size_t next_unsent_ = 0;  // earlier batches are sent, deferred or done; the rest are queued or done
     uint64_t bytes_ = 0;
     uint32_t in_flight_ = 0;  // batches sent on conn_ that await a response

@@ -52,6 +52,19 @@ struct ClientAppend : ::testing::Test {
     }
 };
 
+// Outcomes are reported in order, so the outcome of a later batch is no progress for the application.
+TEST_F(ClientAppend, RefusalsOfLaterBatchesDoNotRestartTheTimeout) {
+    cluster.set_leader(0);
+    start();
+    submit("r1");
+    for (int second = 0; second < 11; ++second) {
+        session->submit(Batch{});  // refused at once
+        cluster.run_for(seconds(1));
+    }
+    ASSERT_TRUE(wait_for(12, milliseconds(1)));
+    EXPECT_EQ(completed[0].error->code, Errc::unavailable);
+}
+
 TEST_F(ClientAppend, FindsTheLeaderAndCommitsInOrder) {
     cluster.set_leader(3);
     start();
