@@ -296,6 +296,7 @@ void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& i
     pending.result.term = Term{item.term};
     pending.result.timestamp_ms = item.timestamp_ms;
     pending.result.is_duplicate = item.code != AppendCode::committed;
+    pool_.record_commit(raw(pending.result.first_lsn));
     finish(pending, Outcome::committed, now);
     leader_confirmed_ = true;
     backoff_ = {};

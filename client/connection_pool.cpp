@@ -201,6 +201,10 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
     cluster_ = cluster_id;
     cluster_name_ = accept.cluster_name();
     genesis_ = accept.genesis();
+    if (link.state != State::ready) {
+        link.pong = {};
+        link.due_lsn = commit_lsn_;
+    }
     link.state = State::ready;
     link.supports_topics = accept.version() == proto::kClientProtocolVersion;
     link.stale_pongs = 0;
@@ -257,11 +261,21 @@ void ConnectionPool::drop_removed(const pb::HelloAccept& accept) {
     });
 }
 
-void ConnectionPool::on_pong(Link& link, ByteView payload) {
+void ConnectionPool::on_pong(Link& link, Instant now, ByteView payload) {
     pb::Response response;
     ByteView message = proto::extract_message(payload);
     if (!response.ParseFromArray(message.data(), static_cast<int>(message.size())) || !response.has_status()) return;
-    link.stale_pongs = is_stale(response.status()) ? link.stale_pongs + 1 : 0;
+    const pb::Status& status = response.status();
+    link.stale_pongs = is_stale(status) ? link.stale_pongs + 1 : 0;
+    const bool is_follower = status.leader() != 0 && status.leader() != status.node_id();
+    link.pong = {.at = now,
+                 .commit_index = status.commit_index(),
+                 .commit_lsn = status.commit_lsn(),
+                 .is_follower = is_follower,
+                 .is_behind = is_follower && status.commit_lsn() < link.due_lsn,
+                 .is_applying = is_follower && status.applied_index() < link.pong.commit_index};
+    record_commit(status.commit_lsn());
+    link.due_lsn = commit_lsn_;
 }
 
 void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) {
@@ -296,7 +310,7 @@ void ConnectionPool::on_frame(Link& link, io::Frame& frame, Instant now, bool& s
     if (type == proto::FrameType::hello_accept)
         return on_hello_accept(link, now, frame.bytes.view());  // membership update
     bool pong = type == proto::FrameType::response && frame.stream == kPingStream;
-    if (pong) on_pong(link, frame.bytes.view());
+    if (pong) on_pong(link, now, frame.bytes.view());
     should_forward = !pong;
 }
 

@@ -41,6 +41,16 @@ public:
         rejected,  // wrong cluster or version (never retried), or access denied (retried occasionally)
     };
     static constexpr Duration kNoTimeout{INT64_MAX};
+    /// What a member reported in its response to a ping.
+    struct Pong {
+        Instant at = kDistantPast;
+        uint64_t commit_index = 0, commit_lsn = 0;
+        bool is_follower = false;
+        /// The follower lacks a record that the pool already knew of at the previous response or the handshake. Newer
+        /// records do not count, because under load every follower is slightly behind.
+        bool is_behind = false;
+        bool is_applying = false;  // the follower has not applied all entries that were committed at its last response
+    };
     /// The state of the connection to one address.
     struct Link {
         std::string address;
@@ -57,6 +67,8 @@ public:
         bool watched = false;           // watch() was called in the previous turn
         bool pinged = false;            // no frame has arrived since the last ping
         Instant pinged_at = kDistantPast;
+        Pong pong;                                // the latest on this connection
+        uint64_t due_lsn = 0;                     // the commit LSN that the next pong must report
         bool supports_topics = false;             // according to the protocol version in the handshake
         Duration requested_timeout = kNoTimeout;  // shortest timeout passed to watch() in this turn
         Duration silence_timeout = kNoTimeout;    // the same value from the previous turn
@@ -128,6 +140,8 @@ public:
     bool is_leader_pending();
     /// Sets the presumed leader from a hint in a response. An `id` of 0 means that the leader is unknown.
     void suggest_leader(NodeId id) { leader_ = id; }
+    /// Records that `lsn` is committed, which lets the pool recognize the members that are behind.
+    void record_commit(uint64_t lsn) { commit_lsn_ = std::max(commit_lsn_, lsn); }
     /// Closes the connection of `link`, records the error and schedules the next attempt with backoff.
     void fail(Link& link, Instant now, Errc code, std::string_view description, Reason reason = Reason::none);
 
@@ -158,7 +172,7 @@ private:
     void connect(Link& link, Instant now);
     void send_hello(Link& link);
     void on_hello_accept(Link& link, Instant now, ByteView payload);
-    void on_pong(Link& link, ByteView payload);
+    void on_pong(Link& link, Instant now, ByteView payload);
     void on_hello_reject(Link& link, Instant now, ByteView payload);
     void mark_rejected(Link& link, Errc code, std::string description);
     void send_ping(Link& link, Instant now);
@@ -185,6 +199,7 @@ private:
     uint64_t genesis_ = 0;
     Limits limits_, lowest_limits_;
     uint64_t config_index_ = 0;  // Raft index of the newest membership seen
+    uint64_t commit_lsn_ = 0;    // the highest LSN that is known to be committed
     NodeId leader_{};
     uint64_t leader_term_ = 0;
     Duration election_timeout_{};  // from the handshake; 0 if not reported

@@ -72,7 +72,9 @@ void TailStream::add_demand(ConnectionDemand& demand) const {
 ConnectionPool::Link* TailStream::select_any_link() {
     using Link = ConnectionPool::Link;
     const auto is_other = [this](const Link& link) { return !link.pinged && link.conn != avoid_conn_; };
-    const auto is_current = [&](const Link& link) { return is_other(link) && link.stale_pongs < kStalePongsMax; };
+    const auto is_current = [&](const Link& link) {
+        return is_other(link) && link.stale_pongs < kStalePongsMax && !link.pong.is_behind && !link.pong.is_applying;
+    };
     if (Link* leader = pool_.ready_leader(); needs_leader_ && leader != nullptr && is_current(*leader)) return leader;
     if (Link* link = pool_.next_ready(is_current)) return link;
     if (Link* link = pool_.next_ready(is_other)) return link;
@@ -290,6 +292,7 @@ void TailStream::on_data(Slice payload, Instant now) {
         return on_invalid_data(violation, now);
     }
     resume_lsn_ = {};
+    pool_.record_commit(data.commit_lsn);
     enqueue(std::move(frame), data.commit_lsn, data.flags, now);
 }
 
@@ -338,6 +341,7 @@ void TailStream::on_topic_data(Slice payload, Instant now) {
     }
     is_topic_confirmed_ = true;
     caught_up_lsn_ = Lsn{data.last_lsn};
+    pool_.record_commit(data.last_lsn);
     enqueue({std::move(payload), entries, entries.size()}, data.last_position, data.flags, now);
 }
 
@@ -478,16 +482,29 @@ void TailStream::on_link_lost(Instant now) {
     pool_.ping_idle(now);
 }
 
-/// Leaves a member that is silent or that would never send new records, unless the caller has named the member.
+/// Returns true if the tail has been idle on a follower that has nothing to send because it is behind. A start in the
+/// future looks the same, so such a tail ends up on the leader.
+bool TailStream::is_held_back(const ConnectionPool::Pong& pong) const {
+    if (!pong.is_follower || !queue_.empty() || pong.at < heard_at_ + pool_.silence_timeout() / 4) return false;
+    if (position_ && pong.commit_index < raw(position_->index)) return true;
+    // Positions and topic names come from the applied state.
+    if (pong.is_applying && (topic_id_ != 0 || tail_options_.with_topic_names)) return true;
+    const uint64_t last = topic_id_ != 0 ? commit_lsn_ : pong.commit_lsn;
+    return caught_up_ && (pong.is_behind || last + 1 < raw(next_lsn_));
+}
+
+/// Leaves a member that is silent, is behind or would never send new records, unless the caller has named the member.
 void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
     const bool can_move = tail_options_.member.empty();
     pool_.watch(link, can_move && !is_link_slow_ ? pool_.silence_timeout() : ConnectionPool::kNoTimeout);
     if (!can_move || !tail_options_.follow) return;
     pool_.ping_if_due(link, heard_at_, now);  // other traffic on the connection says nothing about the member's log
     stale_pongs_at_open_ = std::min(stale_pongs_at_open_, link.stale_pongs);
-    if (link.stale_pongs < std::max(kStalePongsMax, stale_pongs_at_open_ + 1)) return;
+    const bool is_stale = link.stale_pongs >= std::max(kStalePongsMax, stale_pongs_at_open_ + 1);
+    if (!is_stale && !is_held_back(link.pong)) return;
     needs_leader_ = true;
-    retry(now, Errc::unavailable, display_name(&link) + " is not receiving entries from the leader");
+    retry(now, Errc::unavailable,
+          display_name(&link) + (is_stale ? " is not receiving entries from the leader" : " is behind the leader"));
 }
 
 void TailStream::run(Instant now) {

@@ -4,8 +4,8 @@
 // verifies the body, position and hash chain of every entry itself, so a diverging history is always reported
 // as an error (H24). TailOptions::window_bytes bounds the unconsumed data.
 //
-// A tail moves to another member if its member stops responding, or responds but receives no new entries
-// (docs/decisions/0038-paused-processes.md).
+// A tail moves to another member if its member stops responding, receives no new entries, or keeps the tail waiting
+// while it catches up (docs/decisions/0038-paused-processes.md).
 //
 // A tail of one topic receives only that topic's entries. The client then verifies each entry's body and chain value,
 // and detects gaps by position. In such a tail, positions take the place of LSNs (see TailOptions).
@@ -108,6 +108,7 @@ private:
     ConnectionPool::Link* select_link();
     ConnectionPool::Link* select_any_link();
     void on_link_lost(Instant now);
+    bool is_held_back(const ConnectionPool::Pong& pong) const;
     void monitor(ConnectionPool::Link& link, Instant now);
 
     io::Network& network_;

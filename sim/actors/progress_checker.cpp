@@ -52,8 +52,6 @@ void ProgressChecker::check() {
         if (member.start_count != cluster_.start_count(i)) member.healthy_since = kNever;
         member.start_count = cluster_.start_count(i);
         update(member.healthy_since, is_healthy(i));
-        const Lsn applied_end = cluster_.node(i) != nullptr ? cluster_.node(i)->state().point().lsn_next : Lsn{};
-        member.is_advancing = applied_end > std::exchange(member.applied_end, applied_end);
     }
     auto update_link = [&](uint32_t a, uint32_t b, bool up) {
         update(links_.try_emplace({a, b}, kNever).first->second,
@@ -88,12 +86,7 @@ void ProgressChecker::check_reader(const SimClient& client) {
                           return cluster_.is_paused(member.first);
                       }));
     const bool is_behind = position && leader != 0 && cluster_.node(leader)->state().point().lsn_next > position->next;
-    const auto is_catching_up = [&](const auto& entry) {
-        return entry.second.is_advancing && entry.second.applied_end <= position->next;
-    };
-    if (!is_behind || std::ranges::any_of(members_, is_catching_up) || position != reader.position ||
-        leader != reader.leader)
-        reader = {position, leader, now};
+    if (!is_behind || position != reader.position || leader != reader.leader) reader = {position, leader, now};
     if (now - reader.since <= window_ / 2) return;
     MemberSet candidates = stable_members(cutoff);
     for (const auto& [number, member] : members_)

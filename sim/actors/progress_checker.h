@@ -7,7 +7,6 @@
 //
 // If such a majority includes the leader, then a reader that follows the log and can reach the majority must not wait
 // for more than 5 election timeouts for a record that the leader has applied, whatever happens to the other members.
-// The exception is a member that is catching up and has not reached the record yet, because a reader waits for it.
 #pragma once
 
 #include <map>
@@ -41,8 +40,6 @@ private:
     struct Member {
         Since healthy_since = kNever;
         uint64_t start_count = 0;
-        Lsn applied_end{};          // the end of the applied records at the last check
-        bool is_advancing = false;  // `applied_end` has grown since the check before
     };
     /// The state of a following reader. `since` is when the reader last made progress or had no record to wait for.
     struct Reader {

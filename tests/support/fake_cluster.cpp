@@ -233,6 +233,9 @@ void FakeCluster::on_request(FakeMember& to, io::ConnId conn, uint32_t stream, B
         ++to.pings;
         response.mutable_status()->set_node_id(to.id);
         response.mutable_status()->set_leader(to.leader);
+        response.mutable_status()->set_commit_index(to.log->entries.size());
+        response.mutable_status()->set_applied_index(std::min<uint64_t>(to.log->entries.size(), to.applied_index_max));
+        response.mutable_status()->set_commit_lsn(raw(to.log->end().lsn_next) - 1);
         for (const std::string& alarm : to.alarms) response.mutable_status()->add_alarms(alarm);
     } else if (request.has_list_members()) {
         response.mutable_member_list()->set_leader(to.leader);

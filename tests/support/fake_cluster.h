@@ -39,10 +39,11 @@ struct FakeMember {
     std::optional<proto::TailCode> tail_code;       // if set, every tail ends at once with this code
     uint64_t tail_lsn = 0;                          // the LSN sent with tail_code, except for `end`
     uint64_t record_bytes_max = 1u << 20;
-    bool repeats_responses = false;        // each append response is sent again when the next append arrives
-    std::vector<std::string> alarms;       // reported in the status
-    bool holds_responses = false;          // appends are committed, but responses wait for release()
-    uint64_t frame_bytes_max = 64u << 10;  // limit for one TailData frame
+    bool repeats_responses = false;           // each append response is sent again when the next append arrives
+    std::vector<std::string> alarms;          // reported in the status
+    uint64_t applied_index_max = UINT64_MAX;  // limits the applied index in the status
+    bool holds_responses = false;             // appends are committed, but responses wait for release()
+    uint64_t frame_bytes_max = 64u << 10;     // limit for one TailData frame
     /// If set, modifies the entries of each TailData frame before it is sent.
     std::function<void(std::vector<std::byte>&)> edit_entries;
     std::function<void(proto::TailData&)> edit_tail_header;

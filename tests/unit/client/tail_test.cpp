@@ -522,6 +522,110 @@ TEST_F(ClientTail, FollowLeavesFollowerWhoseDiskIsFullOrStalled) {
     }
 }
 
+/// Member 1, which a tail tries first, follows member 2 and has its own copy of the log.
+struct LaggingMember : ClientTail {
+    raftd::fakes::FakeLog lagging;
+
+    void SetUp() override {
+        ClientTail::SetUp();
+        cluster.election_timeout_ms = 1000;
+        cluster.set_leader(2);
+        fill(1);
+        lagging = cluster.log();
+        cluster.member(1).log = &lagging;
+    }
+    uint32_t opens() { return cluster.member(1).tails + cluster.member(2).tails + cluster.member(3).tails; }
+    /// Follows a topic without records. The fake members know no topics, so their frames are rewritten.
+    void follow_empty_topic(uint64_t position) {
+        cluster.edit_frame = [position](uint16_t& type, uint32_t&, std::vector<std::byte>& payload) {
+            if (type != static_cast<uint16_t>(proto::FrameType::tail_data)) return;
+            const proto::TopicData data{sizeof data, proto::kTailCaughtUp, position, 0, 0};
+            const ByteView bytes = proto::fixed_bytes(data);
+            payload.assign(bytes.begin(), bytes.end());
+        };
+        start({.from = StartPosition::lsn, .value = position, .follow = true, .topic_id = 7});
+    }
+    /// Appends a record through the session, and then waits for 100 ms.
+    void append_and_wait() {
+        session->submit(Batch::encode(as_bytes("other")));
+        cluster.run_for(milliseconds(100));
+    }
+};
+
+TEST_F(LaggingMember, IsLeftByAReaderThatIsAheadOfIt) {
+    cluster.log().add_text({"t4", "t5"});
+    cluster.log().add_text({"t6"});
+    start({.from = StartPosition::lsn, .value = 6, .follow = true});
+    ASSERT_TRUE(read(1, seconds(1)));
+    expect_records(6, 6);
+}
+
+TEST_F(LaggingMember, IsLeftByAReaderThatIsAheadOfItInATopic) {
+    follow_empty_topic(5);
+    cluster.run_for(seconds(30));
+    EXPECT_EQ(cluster.member(2).streams.size(), 1u);
+    EXPECT_LE(opens(), 3u);
+}
+
+TEST_F(LaggingMember, IsLeftOnceTheSessionKnowsOfNewerRecords) {
+    start({.follow = true});
+    ASSERT_TRUE(read(3));
+    append_and_wait();
+    EXPECT_TRUE(read(4, seconds(2)));
+}
+
+TEST_F(LaggingMember, IsLeftByTheReadersThatNeedItsAppliedState) {
+    cluster.member(1).applied_index_max = 1;
+    start({.follow = true});
+    ASSERT_TRUE(read(3));
+    cluster.run_for(seconds(5));
+    EXPECT_EQ(opens(), 1u);
+    start({.follow = true, .with_topic_names = true});
+    ASSERT_TRUE(read(6));
+    cluster.run_for(seconds(2));
+    EXPECT_EQ(cluster.member(2).streams.size(), 1u);
+    follow_empty_topic(1);
+    cluster.run_for(seconds(2));
+    EXPECT_EQ(cluster.member(2).tails, 2u);
+}
+
+// The idle tail causes pings, whose responses show that the member is behind.
+TEST_F(LaggingMember, IsNotLeftWhileItDeliversRecords) {
+    start({.follow = true});
+    ASSERT_TRUE(read(3));
+    session->open_tail({.from = StartPosition::lsn, .value = 1, .follow = true, .window_bytes = 1});
+    for (int i = 0; i < 100; ++i) {
+        append_and_wait();
+        if (i % 3 == 0) lagging.add_text({"old"});
+        cluster.serve_tails();
+        drain();
+    }
+    EXPECT_GT(cluster.member(1).pings, 10u);
+    EXPECT_EQ(opens(), 2u);
+}
+
+// Under load, every follower is slightly behind the commits that a client has heard of.
+TEST_F(LaggingMember, IsNotLeftIfItsLagIsShort) {
+    follow_empty_topic(1);
+    cluster.run_for(milliseconds(10));
+    cluster.member(1).streams.clear();  // no frames for the records of other topics
+    for (int i = 0; i < 100; ++i) {
+        lagging = cluster.log();
+        append_and_wait();
+    }
+    EXPECT_EQ(opens(), 1u);
+    for (int i = 0; i < 20; ++i) append_and_wait();
+    EXPECT_EQ(cluster.member(2).streams.size(), 1u);
+}
+
+// No member has the record, and only the leader can be sure of that.
+TEST_F(LaggingMember, ReaderOfAFutureLsnSettlesOnTheLeader) {
+    start({.from = StartPosition::lsn, .value = 1000, .follow = true});
+    cluster.run_for(seconds(30));
+    EXPECT_EQ(cluster.member(2).streams.size(), 1u);
+    EXPECT_LE(opens(), 3u);
+}
+
 // If the link is too slow for the short timeout, reconnecting again and again would never deliver a record.
 TEST_F(ClientTail, WaitsLongerForAFrameAfterAnAttemptWithoutProgress) {
     cluster.election_timeout_ms = 1000;
