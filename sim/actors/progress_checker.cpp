@@ -52,6 +52,10 @@ void ProgressChecker::check() {
         if (member.start_count != cluster_.start_count(i)) member.healthy_since = kNever;
         member.start_count = cluster_.start_count(i);
         update(member.healthy_since, is_healthy(i));
+        const Index last = cluster_.node(i) != nullptr ? cluster_.node(i)->core().last() : member.last;
+        const bool has_grown = last > std::exchange(member.last, last);
+        if (has_grown && raw(last) < cluster_.checker().committed() && cluster_.disk(i).read_bytes_per_second != 0)
+            slow_catch_up_at_ = now;
     }
     auto update_link = [&](uint32_t a, uint32_t b, bool up) {
         update(links_.try_emplace({a, b}, kNever).first->second,
@@ -70,7 +74,8 @@ void ProgressChecker::check() {
     if (!can_extend_to_quorum(0, stable_members(cutoff), cutoff)) return;
     last_check_ = now;
     if (!all_healthy) coverage_.hit(CoveragePoint::majority_whole);
-    if (checker.last_commit_at() < cutoff && !checker.is_leader_idle())
+    // A commit may need the member with the shortest log, and slow reads can make its catch-up take any time.
+    if (checker.last_commit_at() < cutoff && slow_catch_up_at_ < cutoff && !checker.is_leader_idle())
         throw Violation(
             FailureKind::liveness,
             "no entry was committed for 10 election timeouts although a majority was healthy and connected");

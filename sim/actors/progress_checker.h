@@ -40,6 +40,7 @@ private:
     struct Member {
         Since healthy_since = kNever;
         uint64_t start_count = 0;
+        Index last{};  // the end of the log at the previous check
     };
     /// The state of a following reader. `since` is when the reader last made progress or had no record to wait for.
     struct Reader {
@@ -66,6 +67,7 @@ private:
     std::vector<const Configuration*> configs_;             // the configurations that need a quorum
     std::map<uint32_t, Reader> readers_;                    // by client number
     Instant last_check_{};
+    Instant slow_catch_up_at_ = kDistantPast;  // when a member last received old entries from a throttled disk
     bool checks_members_ = false;
 };
 
