@@ -18,7 +18,7 @@ import urllib.request
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from browser import PROGRAM, Browser
-from cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, running, until
 from kafka import KafkaCluster, requires_kcat
 
 FIRST, SECOND, THIRD = (f"127.0.0.1:{BASE_PORT + offset}" for offset in (270, 271, 272))
@@ -222,7 +222,10 @@ class Operations(unittest.TestCase):
             other = next(gateway["member"] for gateway in cluster.status()["gateways"]
                          if not gateway["kafka"]["coordinator"])
             write_settings(cluster, other, f'[kafka.outside]\nlisten = "{FIRST}"\n')
-            self.assertIn("warning: consumer groups do not work", cluster.run("restart", other).stderr)
+            pid = cluster.gateway_pid(other)
+            os.kill(pid, signal.SIGTERM)  # restarting the member would cost the quorum, and could move the coordinator
+            until(lambda: not running(pid), "the gateway exits")
+            self.assertIn("warning: consumer groups do not work", cluster.run("start", other).stderr)
             self.assertIn("coordinator_lacks_listener: ", cluster.run("why", check=10).stdout)
             self.assertRegex(cluster.run("doctor", check=1).stdout, "bad +kafka: consumer groups do not work")
             self.assertIn('raftd_kafka_coordinator_up{cluster="demo"} 0\n', cluster.run("debug", "metrics").stdout)
