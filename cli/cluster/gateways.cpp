@@ -211,6 +211,8 @@ bool is_registering(const LocatedCluster& cluster, const ClusterView& view, cons
     if (view.leader == nullptr || view.refusal() == Reason::no_majority || member == view.members.end()) return false;
     const bool has_table = view::find_gateway_table(view) != nullptr;
     if (!gateway.health) return has_table && member->status && gateway.state == GatewayView::State::down;
+    // The health check is newer than the table, so the gateway may have registered in between.
+    if (gateway.health->registration == view::kRegistrationLive) return gateway.state == GatewayView::State::down;
     // Only the gateway knows whether a live row is its own or that of its predecessor.
     return gateway.health->registration == view::kRegistrationPending ||
            (gateway.health->registration == view::kRegistrationUnsupported && has_table);
