@@ -79,7 +79,8 @@ class Faults:
                 cluster.on(name, "restart", name)
                 load.progress()
             self.assertEqual(load.count_repeated(), repeated, "records were delivered twice in a rolling restart")
-            self.check_failure(cluster, load, cluster.cut_off_gateway, lambda name: cluster.cut_off_gateway(name, False))
+            self.check_failure(cluster, load, cluster.cut_off_gateway,
+                               lambda name: cluster.cut_off_gateway(name, False))
             self.check_failure(cluster, load, lambda name: cluster.signal_gateway(name, signal.SIGSTOP),
                                lambda name: cluster.signal_gateway(name, signal.SIGCONT))
             cluster.replace(cluster.coordinator())
@@ -102,7 +103,7 @@ class Faults:
 
 
 @unittest.skipIf(SKIP_REASON and not REQUIRED, f"NOT TESTED: Kafka in network namespaces ({SKIP_REASON})")
-@unittest.skipUnless(has_debian_module("confluent_kafka"), "NOT TESTED: librdkafka (python3-confluent-kafka is missing)")
+@unittest.skipUnless(has_debian_module("confluent_kafka"), "NOT TESTED: librdkafka (no python3-confluent-kafka)")
 class Librdkafka(Faults, unittest.TestCase):
     command = KafkaLoad.LIBRDKAFKA
 

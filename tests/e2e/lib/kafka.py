@@ -27,12 +27,13 @@ def has_debian_module(name):
 
 
 def install_kafkajs(directory):
-    """Installs kafkajs below `directory` and returns the value for NODE_PATH. Raises SkipTest if that is impossible."""
+    """Installs kafkajs below `directory` and returns the value for NODE_PATH. Skips the test if that fails."""
     if not shutil.which("npm"):
         raise unittest.SkipTest("NOT TESTED: Kafka with kafkajs (npm is not installed)")
-    done = subprocess.run(["npm", "install", "--prefix", directory, "--prefer-offline", "--ignore-scripts", "--no-audit",
-                           "--no-fund", "--no-update-notifier", "--fetch-retries=0", f"--fetch-timeout={TIMEOUT * 1000}",
-                           KAFKAJS], text=True, capture_output=True, timeout=3 * TIMEOUT, check=False)
+    done = subprocess.run(["npm", "install", "--prefix", directory, "--prefer-offline", "--ignore-scripts",
+                           "--no-audit", "--no-fund", "--no-update-notifier", "--fetch-retries=0",
+                           f"--fetch-timeout={TIMEOUT * 1000}", KAFKAJS],
+                          text=True, capture_output=True, timeout=3 * TIMEOUT, check=False)
     if done.returncode != 0:
         print(done.stderr)
         raise unittest.SkipTest(f"NOT TESTED: Kafka with kafkajs (npm cannot install {KAFKAJS})")

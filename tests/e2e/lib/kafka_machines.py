@@ -104,7 +104,8 @@ class KafkaMachines(Cluster):
                    "--kafka", f"{address}:{KAFKA_PORT}", "--yes"]
         self.on(other, *command, "--make-folder", self.work / "spare")
         settings = self.work / "spare" / name / "raftd.toml"
-        settings.write_text(re.sub(r"^#? ?exposure = .*$", 'exposure = "unencrypted"', settings.read_text(), flags=re.M))
+        text = re.sub(r"^#? ?exposure = .*$", 'exposure = "unencrypted"', settings.read_text(), flags=re.M)
+        settings.write_text(text)
         self.on("spare", "start", "--wait", "ready")
         self.on(other, *command)
         self.host_of[name] = "spare"
@@ -141,7 +142,7 @@ class KafkaWorker:
 class KafkaLoad:
     """An idempotent producer and a group of two consumers. The value of each record is the offset that it must get.
 
-    `request_timeout_ms` and `session_timeout_ms` determine how soon the clients leave a gateway that does not respond."""
+    `request_timeout_ms` and `session_timeout_ms` determine how soon the clients leave a silent gateway."""
 
     LIBRDKAFKA = (DEBIAN_PYTHON, "-B", __file__)
 
@@ -180,7 +181,8 @@ class KafkaLoad:
         marks = [count + 20 for count in self.acknowledged()]
         counts = [len(consumer.records()) for consumer in self.consumers]
         until(lambda: all(map(int.__gt__, self.acknowledged(), marks)), f"{self.topic} acknowledges {marks}")
-        until(lambda: self.processed() and all(map(int.__gt__, self.committed(), marks)), f"{self.topic} commits {marks}")
+        until(lambda: self.processed() and all(map(int.__gt__, self.committed(), marks)),
+              f"{self.topic} commits {marks}")
         until(lambda: all(len(consumer.records()) > count for consumer, count in zip(self.consumers, counts)),
               f"both consumers of {self.topic} have partitions")
 
