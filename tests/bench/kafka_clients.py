@@ -172,7 +172,7 @@ def measure_stalls(cluster, options):
 def measure_idle(cluster, options):
     # The coordinator's gateway leads the topic, so it receives all fetches and heartbeats.
     name = next(item["member"] for item in json.loads(cluster.ctl("status", "-o", "json"))["gateways"]
-                if item["coordinator"])
+                if item["kafka"]["coordinator"])
     topic, gateway = cluster.create_topic(name), cluster.gateway_process(name)
     with subprocess.Popen([cluster.generator, "idle", cluster.brokers, topic, str(IDLE_CONSUMERS)],
                           stdin=subprocess.PIPE, stdout=subprocess.PIPE) as consumers:

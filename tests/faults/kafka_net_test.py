@@ -51,7 +51,7 @@ def map_port(address, target):
 class Faults:
     """The tests, for the client that `command` starts."""
 
-    command = None
+    command, commits_before_joining = None, True
 
     def start(self, cluster, **options):
         load = self.enterContext(KafkaLoad(cluster, "orders", self.command, **options))
@@ -78,7 +78,8 @@ class Faults:
             for name in sorted(cluster.names, key=cluster.coordinator().__ne__):
                 cluster.on(name, "restart", name)
                 load.progress()
-            self.assertEqual(load.count_repeated(), repeated, "records were delivered twice in a rolling restart")
+            if self.commits_before_joining:
+                self.assertEqual(load.count_repeated(), repeated, "records were delivered twice in a rolling restart")
             self.check_failure(cluster, load, cluster.cut_off_gateway,
                                lambda name: cluster.cut_off_gateway(name, False))
             self.check_failure(cluster, load, lambda name: cluster.signal_gateway(name, signal.SIGSTOP),
@@ -110,6 +111,8 @@ class Librdkafka(Faults, unittest.TestCase):
 
 @unittest.skipIf(SKIP_REASON and not REQUIRED, f"NOT TESTED: Kafka in network namespaces ({SKIP_REASON})")
 class Kafkajs(Faults, unittest.TestCase):
+    commits_before_joining = False  # the client joins again at once if a commit or a heartbeat fails
+
     @classmethod
     def setUpClass(cls):
         modules = install_kafkajs(pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory())))

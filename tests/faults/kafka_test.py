@@ -167,7 +167,8 @@ class KafkaTest(unittest.TestCase):
     def coordinator(self, other_than=None):
         """Waits until a gateway is the coordinator, and returns the name of its member."""
         return until(lambda: [item["member"] for item in self.cluster.status()["gateways"]
-                              if item["coordinator"] and item["member"] != other_than], "a coordinator")[0]
+                              if item["member"] != other_than and item.get("kafka", {}).get("coordinator")],
+                     "a coordinator")[0]
 
     def partition_leaders(self, producer):
         """Refreshes the producer's metadata and returns the name of the broker that leads each partition."""

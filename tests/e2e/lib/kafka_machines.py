@@ -22,7 +22,7 @@ CLIENT_PORT, HTTP_PORT, KAFKA_PORT = 7201, 7301, 7351
 class KafkaMachines(Cluster):
     """Three members on the hosts n1, n2 and n3. The host `spare` is empty, and clients run on the host `app`.
 
-    `gateway_settings` maps the name of a member to the contents of its gateway.toml."""
+    `gateway_settings` maps the name of a member to settings for its gateway.toml."""
 
     def __init__(self, gateway_settings=None):
         super().__init__(3)
@@ -40,7 +40,7 @@ class KafkaMachines(Cluster):
                 text = text.replace('"127.0.0.1:', f'"{self.hosts.address[name]}:', 2)
                 self.configure(name, "listen", exposure="unencrypted")  # the network is private to this process
                 self.configure(name, "log", segment_bytes="4MiB")
-                (self.dir / name / "gateway.toml").write_text(self.gateway_settings.get(name, ""))
+                (self.dir / name / "gateway.toml").write_text("format = 1\n" + self.gateway_settings.get(name, ""))
             (self.dir / "cluster.toml").write_text(text)
             for name in self.names:
                 (self.work / name).mkdir()
@@ -80,7 +80,8 @@ class KafkaMachines(Cluster):
 
     def coordinator(self):
         """Waits until a gateway is the coordinator, and returns the name of its member."""
-        return until(lambda: [item["member"] for item in self.gateways() if item["coordinator"]], "a coordinator")[0]
+        return until(lambda: [item["member"] for item in self.gateways() if item.get("kafka", {}).get("coordinator")],
+                     "a coordinator")[0]
 
     def signal_gateway(self, name, number):
         os.kill(int((self.work / self.host_of[name] / name / "raftgate.pid").read_text().split()[0]), number)
