@@ -8,6 +8,9 @@ namespace raftd::daemon {
 namespace {
 
 constexpr Duration kPolicyCheckInterval = seconds(1);
+/// A new leader stops waiting for a silent follower when this many archives have ended. The follower then had
+/// the time of a whole archive to respond, and a longer wait would exceed the documented disk space.
+constexpr uint64_t kUncheckedArchivesMax = 2;
 /// Smaller differences between two checks are normal clock adjustments.
 constexpr int64_t kClockJumpMinMs = 1000;
 /// Archives are deleted as a unit, so an age limit is divided into this many archives.
@@ -37,13 +40,26 @@ void AutoTrimmer::end_turn() {
     const raft::Core& core = replica_.core();
     const bool is_leader = core.role() == raft::Role::leader;
     if (context_.now >= clock_checked_at_ + kPolicyCheckInterval) detect_clock_jump();
-    if (is_leader && context_.now < next_check_at_) return end_oversized_archive();
+    if (is_leader && !is_check_due()) return end_oversized_archive();
     has_checked_ = is_leader;
-    // A new leader waits for one interval. By then its followers have responded and any divergence is known.
+    archives_ended_ = 0;
     next_check_at_ = context_.now + kPolicyCheckInterval;
     held_by_.clear();
     if (is_leader && !context_.stopping && core.accepts_proposals() && context_.divergent_member().empty())
         enforce_policy();
+}
+
+/// Returns true if the leader should check the policy: once per interval, and whenever an archive ends.
+///
+/// A new leader must first learn from its followers' responses whether any of them has diverged. It cannot always
+/// wait a whole interval for that: many archives can end within one, and each election would start it again.
+bool AutoTrimmer::is_check_due() const {
+    if (context_.now >= next_check_at_) return true;
+    if (archives_ended_ == 0) return false;
+    if (has_checked_ || archives_ended_ >= kUncheckedArchivesMax) return true;
+    return std::ranges::all_of(replica_.core().status().followers, [this](const raft::Status::Follower& follower) {
+        return follower.match != Index{} || !peers_.is_connected(follower.id);
+    });
 }
 
 /// Records forward jumps of the wall clock, which make recent records look old. A jump is excluded from
@@ -131,8 +147,7 @@ bool AutoTrimmer::needs_age_boundary() const {
 }
 
 void AutoTrimmer::on_applied(const EntryHeader& header, const ApplyResult& effects) {
-    // At a high append rate, many archives end within a second.
-    if (effects.ends_archive && has_checked_) next_check_at_ = context_.now;
+    if (effects.ends_archive && Term{header.term} == replica_.core().term()) ++archives_ended_;
     if (!effects.retention) return;
     const RetentionResult& retention = *effects.retention;
     log_trim(retention, header.index);

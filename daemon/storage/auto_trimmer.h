@@ -30,6 +30,7 @@ public:
     void add_alarms(std::vector<std::string>& alarms) const override;
 
 private:
+    bool is_check_due() const;
     bool needs_age_boundary() const;
     bool is_proposing() const;
     bool is_archive_oversized() const;
@@ -43,7 +44,8 @@ private:
     const Peers& peers_;
     const Compaction& compaction_;
     Instant next_check_at_{};
-    bool has_checked_ = false;  // since this member became leader
+    bool has_checked_ = false;     // since this member became leader
+    uint64_t archives_ended_ = 0;  // in the current term, since the last check
 
     struct ClockJump {
         Instant at;
