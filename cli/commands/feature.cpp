@@ -141,7 +141,7 @@ void add_feature(Command& raftctl) {
                                              .examples = "raftctl feature raise\nraftctl feature raise --to 2"});
     raise.add_number("--to N", raise.set_handler(feature_raise).to,
                      "target level; default: the highest level that all members support. From level 2 on, clients of "
-                     "version 0.1.0 can no longer connect",
+                     "version 0.1.0 can no longer connect. Kafka and replicated tokens need level 3",
                      {1, 1000});
 }
 

@@ -133,8 +133,7 @@ void add_restart(Command& raftctl) {
                                                .examples = "raftctl restart\nraftctl restart --rolling"});
     RestartOptions& options = command.set_handler(run_restart);
     command.add_string("NODE", options.nodes, "members to restart; default: all on this machine");
-    command.add_flag("--rolling", options.rolling,
-                     "restart one member at a time, waiting for a healthy cluster in between");
+    command.add_flag("--rolling", options.rolling, "restart one member at a time, waiting for each to catch up");
 }
 
 }  // namespace raftd::cli

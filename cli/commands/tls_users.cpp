@@ -89,7 +89,7 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
     else if (listed != nullptr)
         print_note(context, fmt::format("move the files to tls/ in {}'s directory on its machine", options.user));
     else
-        print_hint(context, "raftgate --credentials " + shell_quote(dir) + " --cluster PATH --listen 0.0.0.0:7301");
+        print_hint(context, "raftgate --credentials " + shell_quote(dir) + " --cluster PATH --listen 0.0.0.0:7400");
     return ExitCode::success;
 }
 

@@ -403,7 +403,7 @@ Result<conf::Tokens> load_shown_tokens(Context context, const std::string& dir) 
 void add_tls_token(Command& tls) {
     Command& token = tls.add_subcommand({.name = "token",
                                          .group = kHiddenGroup,
-                                         .summary = "create or revoke a token; replaced by the commands above",
+                                         .summary = "create or revoke a token; replaced by `raftctl token`",
                                          .examples = "raftctl token create alice --rights read\n"
                                                      "raftctl token revoke alice"});
     TokenOptions& options = token.set_handler(tls_token);

@@ -15,7 +15,7 @@ constexpr int64_t kElectionTimeoutsPerLease = 4;
 constexpr Duration kLeasePeriodMin = seconds(2);
 /// A client closes its connection to a leader that was paused. A gateway that is still alive reconnects in this time.
 constexpr Duration kReconnectTime = milliseconds(250);
-constexpr size_t kGatewayInfoBytesMax = 3072;
+constexpr size_t kGatewayInfoBytesMax = 3584;  // with alarms; leaves the request below 4 KiB
 
 uint64_t to_ms(Duration time) { return static_cast<uint64_t>(time.ns / 1'000'000); }
 
@@ -123,14 +123,18 @@ bool GatewayService::check_ready(const Requester& from) {
 
 /// Validates a gateway's description of itself, and fills in the fields that the leader decides.
 Result<GatewayInfo> GatewayService::make_row(const ClientConn& conn, GatewayInfo row) const {
-    row.clear_alarms();
     row.set_can_append(!conn.principal || has_permission(conn.principal->permissions, Permission::append));
     const bool has_valid_id =
         !row.is_standalone() || row.id() == 0 || (row.id() >= proto::kStandaloneBrokerIdMin && row.id() <= INT32_MAX);
-    if (!has_valid_id || row.incarnation() == 0 || row.ByteSizeLong() > kGatewayInfoBytesMax ||
+    const auto is_valid = [&row](const pb::KafkaListener& listener) {
+        return proto::find_listener(row, listener.name()) == &listener && listener.port() <= UINT16_MAX;
+    };
+    if (!has_valid_id || !std::ranges::all_of(row.listeners(), is_valid) || row.incarnation() == 0 ||
+        row.ByteSizeLong() > kGatewayInfoBytesMax ||
         static_cast<uint64_t>(row.listeners_size()) > proto::kKafkaListenersMax ||
         (row.state() != GatewayInfo::LIVE && row.state() != GatewayInfo::STOPPED))
         return error(Errc::conflict, "the gateway's ID, name or addresses are invalid or too long");
+    row.clear_alarms();
     if (row.is_standalone()) {
         if (row.id() == 0) row.set_id(row.incarnation() | uint64_t{1} << 63);
         return row;

@@ -62,17 +62,18 @@ uint64_t count_group_members(const pb::GatewayState& state) {
     return sum_after(state.groups(), {}, std::mem_fn(&pb::StoredGroup::members_size));
 }
 
-/// Returns the live broker with the lowest ID that can append and has every listener name in use, or 0.
-uint64_t choose_coordinator(const pb::GatewayTable& table) {
+/// Returns the live brokers that can append and have every listener name in use, in order of ID.
+std::vector<uint64_t> find_candidates(const pb::GatewayTable& table) {
     std::set<std::string_view> names;
     for (const pb::GatewayInfo& gateway : table.gateways())
         for (const pb::KafkaListener& listener : gateway.listeners())
             if (proto::is_live_broker(gateway)) names.insert(listener.name());
+    std::vector<uint64_t> ids;
     for (const pb::GatewayInfo& gateway : table.gateways())
         if (proto::is_live_broker(gateway) && gateway.can_append() &&
             std::ranges::all_of(names, [&](auto name) { return proto::find_listener(gateway, name) != nullptr; }))
-            return gateway.id();
-    return 0;
+            ids.push_back(gateway.id());
+    return ids;
 }
 
 /// Returns the incarnation of the coordinator, or 0 if there is none or if it can no longer serve.
@@ -89,8 +90,12 @@ void change_gateways(pb::GatewayState& state, Index index, const RowChanges<pb::
     const uint64_t coordinator = serving_coordinator(table);
     merge_rows(*table.mutable_gateways(), changes);
     table.set_version(raw(index));
-    if (coordinator != 0 && serving_coordinator(table) == coordinator) return;
-    table.set_coordinator(choose_coordinator(table));
+    const std::vector<uint64_t> candidates = find_candidates(table);
+    // A coordinator that lacks a listener still serves the other listeners, which is better than none.
+    if (coordinator != 0 && serving_coordinator(table) == coordinator &&
+        (candidates.empty() || std::ranges::count(candidates, table.coordinator()) != 0))
+        return;
+    table.set_coordinator(candidates.empty() ? 0 : candidates.front());
     table.set_epoch(table.coordinator() != 0 ? raw(index) : 0);
     state.clear_groups_serial();
 }

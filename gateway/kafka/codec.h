@@ -51,7 +51,6 @@ enum class ErrorCode : int16_t {
     unsupported_for_message_format = 43,
     policy_violation = 44,
     out_of_order_sequence_number = 45,
-    duplicate_sequence_number = 46,
     transactional_id_authorization_failed = 53,
     kafka_storage_error = 56,
     sasl_authentication_failed = 58,

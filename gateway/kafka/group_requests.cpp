@@ -178,14 +178,10 @@ void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request,
 /// Adds the members of the groups, and responds. Their subscriptions and assignments can take megabytes, so a request
 /// must not hold copies of them while it waits.
 void respond_with_members(Exchange& exchange, DescribeGroupsResponse response) {
-    exchange.await([&exchange, response = std::move(response)](Instant) mutable {
-        for (DescribeGroupsResponse::Item& item : response.groups)
-            if (const Group* group = exchange.services.coordinator.find(item.name);
-                group && item.error == ErrorCode::none)
-                group->describe(item);
-        exchange.respond(std::move(response));
-        return true;
-    });
+    for (DescribeGroupsResponse::Item& item : response.groups)
+        if (const Group* group = exchange.services.coordinator.find(item.name); group && item.error == ErrorCode::none)
+            group->describe(item);
+    exchange.respond(std::move(response));
 }
 
 /// Describes the first group of `names`, and continues with the other groups.

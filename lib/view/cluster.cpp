@@ -366,7 +366,7 @@ std::string format_summary_details(const ClusterView& view) {
     for (const GatewayView* gateway : failed_gateways(view))
         problems += fmt::format("; {}'s gateway is down", gateway->member);
     if (view.kafka && std::ranges::any_of(view.kafka->problems, &KafkaProblem::degrades_cluster))
-        problems += "; Kafka groups lack a coordinator";
+        problems += "; Kafka groups do not work";
     for (const LimitProblem& limit : find_limit_problems(view)) problems += "; " + limit.message;
     if (view.leader == nullptr) {
         // The first election may require a minimum number of members, which is set by `raftctl init`.

@@ -89,7 +89,7 @@ std::optional<KafkaProblem> check_coordinator(const ClusterView& view) {
         if (coordinator == view.gateways.end() || proto::find_listener(coordinator->row, name) == nullptr)
             missing.push_back(name);
     if (!has_listener || (has_broker && missing.empty())) return std::nullopt;
-    const char* const same_names = "give every gateway the same listener names in gateway.toml, and restart it";
+    const char* const same_names = "give all gateways the same listener names, and restart those that change";
     if (coordinator != view.gateways.end())
         return KafkaProblem{"coordinator_lacks_listener", coordinator->member,
                             fmt::format("consumer groups do not work on the Kafka listener {}, which the coordinator, "
@@ -126,7 +126,7 @@ void check_addresses(const ClusterView& view, const GatewayView& broker, std::ve
             problems.push_back({"kafka_loopback", broker.member, claim + ", which other machines cannot reach",
                                 "use the machine's own address: raftctl member set NODE --kafka HOST:PORT, or set "
                                 "`advertise` in gateway.toml"});
-        else if (&*twin != &broker)
+        else if (twin != view.gateways.end() && &*twin != &broker)
             problems.push_back({"kafka_address_shared", broker.member, claim + ", and so does " + twin->subject(),
                                 "give each gateway its own `advertise` address in gateway.toml"});
     }
@@ -135,7 +135,8 @@ void check_addresses(const ClusterView& view, const GatewayView& broker, std::ve
 KafkaView examine_kafka(const ClusterView& view) {
     KafkaView kafka;
     if (find_gateway_table(view) == nullptr)
-        kafka.problems.push_back({"kafka_feature_level", "", "the Kafka ports stay closed until the feature level is 3",
+        kafka.problems.push_back({"kafka_feature_level", "",
+                                  "the Kafka ports stay closed in upgraded gateways until the feature level is 3",
                                   "upgrade all members, then run raftctl feature raise"});
     const std::optional<KafkaProblem> problem = check_coordinator(view);
     if (problem) kafka.problems.push_back(*problem);

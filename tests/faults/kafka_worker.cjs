@@ -10,7 +10,9 @@ let isRunning = true;
 const stdinClosed = new Promise((resolve) => process.stdin.on("end", resolve).resume()).then(() => isRunning = false);
 
 async function produce() {
-  const producer = kafka.producer({idempotent: true, retry, createPartitioner: Partitioners.DefaultPartitioner});
+  // A request that times out does not make the client refresh its metadata.
+  const producer = kafka.producer({idempotent: true, retry, metadataMaxAge: 2000,
+                                   createPartitioner: Partitioners.DefaultPartitioner});
   await producer.connect();
   await Promise.all(Array.from({length: settings.partitions}, async (_, partition) => {
     for (let value = 0; isRunning; ++value) {

@@ -222,6 +222,8 @@ class Operations(unittest.TestCase):
             other = next(gateway["member"] for gateway in cluster.status()["gateways"]
                          if not gateway["kafka"]["coordinator"])
             write_settings(cluster, other, f'[kafka.outside]\nlisten = "{FIRST}"\n')
+            spec = cluster.dir / "cluster.toml"  # without the default listener, the role cannot move to `other`
+            spec.write_text(spec.read_text().replace(cluster.brokers()[other], "off"))
             pid = cluster.gateway_pid(other)
             os.kill(pid, signal.SIGTERM)  # restarting the member would cost the quorum, and could move the coordinator
             until(lambda: not running(pid), "the gateway exits")

@@ -44,10 +44,11 @@ TEST_F(GatewayState, CoordinatorChangesOnlyWhenItCannotServe) {
     change(3);
     const uint64_t first = epoch();
     change(2);
-    change(4, "can_append: true incarnation: 1 listeners { name: 'b' }");
+    change(1, "incarnation: 1 listeners { name: 'b' }");
     EXPECT_EQ(std::pair(coordinator(), epoch()), std::pair(uint64_t{3}, first));
-    change(3, "can_append: true incarnation: 1 state: SILENT");
-    EXPECT_EQ(coordinator(), 4u) << "the only gateway with both listeners";
+    change(4, "can_append: true incarnation: 1 listeners { name: 'b' }");
+    EXPECT_EQ(coordinator(), 4u) << "the only gateway that can append and has both listeners";
+    change(1, "incarnation: 1 state: SILENT");
     const uint64_t second = epoch();
     change(4, "can_append: true incarnation: 2 listeners { name: 'b' }");
     EXPECT_GT(epoch(), second) << "a new process knows none of the groups";
@@ -120,8 +121,10 @@ TEST_F(GatewayRequests, SilenceEndsALeaseAndRemovesAStandaloneGateway) {
 
 TEST_F(GatewayRequests, InvalidOrSurplusGatewaysAreRefused) {
     for (const char* fields : {"name: 'n1'", "name: 'other' incarnation: 1", "id: 9 name: 'n1' incarnation: 1",
-                               "id: 1 is_standalone: true incarnation: 1", "name: 'n1' incarnation: 1 state: SILENT"})
+                               "id: 1 is_standalone: true incarnation: 1", "name: 'n1' incarnation: 1 state: SILENT",
+                               "name: 'n1' incarnation: 1 listeners {} listeners {}"})
         EXPECT_TRUE(heartbeat(fields).has_error()) << fields;
+    EXPECT_TRUE(heartbeat("name: 'n1' incarnation: 1 alarms: '" + std::string(5000, 'x') + "'").has_error());
     for (uint64_t count = 1; count <= proto::kStandaloneGatewaysMax + 1; ++count)
         EXPECT_EQ(heartbeat(fmt::format("is_standalone: true incarnation: {}", count)).has_error(),
                   count > proto::kStandaloneGatewaysMax);
