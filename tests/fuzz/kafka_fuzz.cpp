@@ -70,8 +70,8 @@ void run_request(const RequestHeader& header, std::string_view body, Group& grou
         case 9: decode_checked<OffsetFetchRequest>(body, version); break;
         case 10: decode_checked<FindCoordinatorRequest>(body, version); break;
         case 11:  // A new member's ID is the client ID, which is easier to guess than a random number.
-            group.join(decode_checked<JoinGroupRequest>(body, version), {header.client_id, version >= 4, {}, {}, {}},
-                       now);
+            group.join(decode_checked<JoinGroupRequest>(body, version),
+                       {header.client_id, version >= 4, {}, {}, 100, {}}, now);
             break;
         case 12: group.heartbeat(decode_checked<HeartbeatRequest>(body, version).sender, now); break;
         case 13:
