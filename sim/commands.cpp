@@ -39,6 +39,7 @@ bool read_scenario(CommandLine& command) {
     Result<SimulationOptions> read = parse_scenario(text);
     if (!read) return usage_error(fmt::format("{}: {}", command.scenario, read.error().message));
     read->trace = command.simulation.trace;
+    read->skipped_checks = command.simulation.skipped_checks;
     command.simulation = std::move(*read);
     return true;
 }
@@ -68,8 +69,10 @@ SimulationOptions options_of(const CommandLine& command, uint64_t seed) {
 }
 
 std::string repro_command(const CommandLine& command, uint64_t seed) {
-    if (!command.scenario.empty()) return "raftsim --scenario " + command.scenario;
-    std::string text = fmt::format("raftsim --seed {} --profile {}", seed, text_of(command.simulation.profile));
+    std::string text = "raftsim";
+    for (const std::string& name : command.simulation.skipped_checks) text += " --skip-check " + name;
+    if (!command.scenario.empty()) return text + " --scenario " + command.scenario;
+    text += fmt::format(" --seed {} --profile {}", seed, text_of(command.simulation.profile));
     if (command.simulation.members != 0) text += fmt::format(" --nodes {}", command.simulation.members);
     if (command.simulation.length) text += fmt::format(" --time {}", command.simulation.length->ns / 1'000'000'000);
     return text;

@@ -5,6 +5,7 @@
 
 #include "conf/argument_parser.h"
 #include "sim/commands.h"
+#include "sim/gateways/workload.h"
 
 namespace raftd::sim {
 namespace {
@@ -15,7 +16,7 @@ constexpr const char* kHelpHeader =
        raftsim --scenario FILE [--seeds COUNT] [--html FILE] [--explain] [--trace] [--shrink]
        raftsim --replay FILE
 
-Runs the real daemon and client code in virtual time and injects faults chosen by a random seed.
+Runs the real daemon, gateway and client code in virtual time and injects faults chosen by a random seed.
 )";
 
 constexpr const char* kHelpFooter = R"(A scenario file consists of these lines:
@@ -27,7 +28,7 @@ constexpr const char* kHelpFooter = R"(A scenario file consists of these lines:
                     during membership changes), restore (starting from a backup) or topics
   at SECONDS GROUP SEED
                     an event from topology, process, disk, clock, client, damage, change,
-                    retention or topic
+                    retention, topic or gateway
   end SECONDS       stop injecting faults at this time and let the cluster recover
 
 A batch of 200 or more seeds without --nodes, --time or --scenario must also reach every coverage
@@ -72,7 +73,7 @@ Result<bool> parse_arguments(int argc, char** argv, CommandLine& command) {
                [&](uint64_t n) { command.seeds = n; });
     parser.add_option(
         "--profile P",
-        "swarm (default), quiet, crash, disk, network, damage, churn, install,\nbounded, restored or speed",
+        "swarm (default), quiet, crash, disk, network, damage, churn, install,\nbounded, restored, gateways or speed",
         [&](const std::string& name) { return (profile = parse_profile(name)).has_value(); });
     add_number("--nodes N", "number of members, 1 to 9 (default: random)", 1, 9,
                [&](uint64_t n) { run.members = static_cast<uint32_t>(n); });
@@ -88,6 +89,12 @@ Result<bool> parse_arguments(int argc, char** argv, CommandLine& command) {
                [&](uint64_t n) { command.index = n; });
     parser.add_flag("--trace", run.trace, "print every event");
     parser.add_flag("--shrink", command.shrink, "minimize the failing run and print it as a scenario");
+    parser.add_option("--skip-check NAME",
+                      "with the profile gateways: ignore failures whose message starts with NAME;\nmay be repeated",
+                      [&](const std::string& name) {
+                          run.skipped_checks.insert(name);
+                          return is_gateway_check(name);
+                      });
     add_file("--scenario FILE", command.scenario, "run a scenario; with --seeds, try COUNT different timings");
     add_file("--replay FILE", command.replay, "replay the black box that raftd wrote when a check failed");
     TRY(should_run, parser.parse(argc, argv));

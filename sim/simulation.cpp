@@ -8,6 +8,7 @@
 #include "sim/actors/membership_churn.h"
 #include "sim/actors/progress_checker.h"
 #include "sim/actors/source_cluster.h"
+#include "sim/gateways/workload.h"
 #include "sim/world/files.h"
 
 namespace raftd::sim {
@@ -23,6 +24,7 @@ public:
     explicit Simulation(const SimulationOptions& options)
         : knobs_(Knobs::generate(options.seed, options.profile, options.members, options.length)),
           profile_(options.profile),
+          skipped_checks_(options.skipped_checks),
           schedule_(options.schedule ? *options.schedule : Schedule::generate(knobs_, options.seed)),
           context_(options.seed ^ schedule_.timing << 32) {
         schedule_.apply_to(knobs_);
@@ -47,6 +49,7 @@ private:
     void check_reconfiguration(const std::set<uint32_t>& healed);
     void check_full_reads(const std::set<uint32_t>& healed);
     SimClient& add_idle_client(const std::set<uint32_t>& healed);
+    void check_gateways(const std::set<uint32_t>& all);
     void check_stable_leader();
     void expect_append(const std::set<uint32_t>& members, const std::string& description);
     void check_reader_failover(const std::set<uint32_t>& all);
@@ -64,6 +67,7 @@ private:
 
     Knobs knobs_;
     Profile profile_;
+    std::set<std::string> skipped_checks_;
     Schedule schedule_;
     Instant started_at_{};  // when the schedule started
     SimContext context_;
@@ -79,6 +83,7 @@ private:
     std::optional<TopicOperator> topic_operator_;
     std::optional<CursorWorkers> cursor_workers_;
     std::unique_ptr<ProgressChecker> progress_;
+    std::optional<GatewayWorkload> gateways_;
 };
 
 template <class Done>
@@ -118,6 +123,11 @@ void Simulation::set_up() {
     log_operator_ = std::make_unique<LogOperator>(context_, *cluster_, 198);
     if (knobs_.cursor_workers != 0) cursor_workers_.emplace(context_, *cluster_, 180, knobs_.cursor_workers);
     progress_ = std::make_unique<ProgressChecker>(context_, *cluster_, clients_, knobs_.rate_spread);
+    if (knobs_.gateways) {
+        cluster_->checker().topics.emplace(knobs_.cluster.state.topics.topics_max);
+        oracle_->foreign_prefix = kGatewayRecordPrefix;
+        gateways_.emplace(context_, *cluster_, knobs_, skipped_checks_);
+    }
     for (uint32_t i = 1; i <= cluster_->count(); ++i)
         cluster_->start_in(i, random_below(kernel_.random, milliseconds(500)));
     if (knobs_.retention_bytes != 0) set_retention();
@@ -165,6 +175,9 @@ void Simulation::run_fault_phase() {
             case Schedule::Group::retention: log_operator_->start_operation(event); break;
             case Schedule::Group::topic:
                 if (topic_operator_) topic_operator_->start_operation(event);
+                break;
+            case Schedule::Group::gateway:
+                if (gateways_) gateways_->inject(event);
                 break;
             default: faults_->inject(event);
         }
@@ -296,6 +309,19 @@ void Simulation::check_full_reads(const std::set<uint32_t>& healed) {
     }
 }
 
+/// Requires that the clients of the gateways recover and survive maintenance. Then stops those clients, so that the
+/// log no longer grows.
+void Simulation::check_gateways(const std::set<uint32_t>& all) {
+    gateways_->heal();
+    gateways_->check_progress("after healing everything");
+    gateways_->check_maintenance();
+    gateways_->check_shutdown();
+    wait_for(catch_up_timeout(), "the members did not converge after the gateways' clients had stopped",
+             [&] { return have_converged(all); });
+    result.faults = gateways_->counts();
+    gateways_.reset();
+}
+
 /// L7: requires that a voter with the highest priority becomes leader and, without faults, stays leader.
 void Simulation::check_stable_leader() {
     const InvariantChecker& checker = cluster_->checker();
@@ -408,10 +434,13 @@ void Simulation::run() {
     cursor_workers_.reset();
     for (auto& client : clients_) client->set_appending(false);
     cluster_->auto_restart = false;
+    if (gateways_) gateways_->heal();
     std::set<uint32_t> healed = faults_->heal_majority();
     if (knobs_.churn && knobs_.corruption && faults_->is_majority_lost())
         return coverage_.hit(CoveragePoint::majority_corrupt);
     converge(healed, "after healing a majority");
+    if (gateways_) gateways_->check_progress("after healing a majority");
+    if (gateways_) gateways_->check_outage();
     check_full_reads(healed);
     // An idempotent producer resends its appends to the new leader. Any other client waits until its timeout
     // for the member that may have received the append.
@@ -427,6 +456,7 @@ void Simulation::run() {
     for (uint32_t i : cluster_->machines()) all.insert(i);
     converge(members_in(all), "after healing all members");
     all = members_in(all);
+    if (gateways_) check_gateways(all);
     check_full_reads(all);
     oracle_->check_complete(cluster_->checker().committed_lsn_end());
     check_stable_leader();
@@ -468,7 +498,7 @@ void Simulation::collect_result() {
             for (uint32_t i = 1; i <= cluster_->count(); ++i) result.dumps += cluster_->dump(i);
     }
     if (oracle_ != nullptr) result.acked = oracle_->records_acked();
-    if (faults_ != nullptr) result.faults = faults_->counts();
+    if (faults_ != nullptr) result.faults.insert(faults_->counts().begin(), faults_->counts().end());
     if (churn_ != nullptr) result.changes = churn_->stats();
     const NetStats& net = result.net = context_.network.stats;
     coverage_.hit(CoveragePoint::client_frame_doubled, net.appends_duplicated);

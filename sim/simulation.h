@@ -16,11 +16,12 @@ namespace raftd::sim {
 struct SimulationOptions {
     uint64_t seed = 1;
     Profile profile = Profile::swarm;
-    uint32_t members = 0;                // initial cluster size; 0 chooses a random size
-    std::optional<Duration> length;      // duration of the fault phase
-    bool trace = false;                  // print every event to stdout
-    bool history = false;                // record SimulationResult::history
-    std::optional<Schedule> schedule{};  // replaces the randomly generated schedule
+    uint32_t members = 0;                    // initial cluster size; 0 chooses a random size
+    std::optional<Duration> length;          // duration of the fault phase
+    bool trace = false;                      // print every event to stdout
+    bool history = false;                    // record SimulationResult::history
+    std::optional<Schedule> schedule{};      // replaces the randomly generated schedule
+    std::set<std::string> skipped_checks{};  // names of the checks of gateways that do not fail the run
 };
 
 /// The outcome and the statistics of one simulation run.

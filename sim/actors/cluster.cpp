@@ -108,7 +108,7 @@ Cluster::Cluster(SimContext& context, const ClusterOptions& options, const snaps
     };
     if (trace_.enabled)
         checker_.on_frame = [this](uint32_t from, uint32_t to, const std::string& text) {
-            auto name = [](uint32_t host) { return (host > 100 ? "c" : "n") + std::to_string(host % 100); };
+            auto name = [](uint32_t host) { return "ncg"[host / 100] + std::to_string(host % 100); };
             trace_.print(kernel_.now(), name(to), fmt::format("<- {} {}", name(from), text));
         };
 }

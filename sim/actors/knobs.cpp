@@ -4,7 +4,7 @@ namespace raftd::sim {
 namespace {
 
 constexpr std::string_view kProfiles[] = {"swarm",  "quiet", "crash",   "disk",     "network", "speed",
-                                          "damage", "churn", "install", "restored", "bounded"};
+                                          "damage", "churn", "install", "restored", "bounded", "gateways"};
 
 Duration random_time(Random& random, Duration low, Duration high) {
     return {static_cast<int64_t>(random.between(static_cast<uint64_t>(low.ns), static_cast<uint64_t>(high.ns)))};
@@ -48,6 +48,7 @@ void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
     switch (profile) {
         case Profile::swarm:
         case Profile::restored:
+        case Profile::gateways:
             knobs.network = random.chance(0.5);
             knobs.topology = random.chance(0.5);
             knobs.process = random.chance(0.5);
@@ -170,7 +171,7 @@ void randomize_segment_growth(Knobs& knobs, uint64_t seed) {
 /// Half of the runs use topics. Only those runs restore to a point, so the others do not depend on this function.
 void randomize_topics(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0x70c0de ^ static_cast<uint64_t>(profile) << 32);
-    if (random.chance(0.5)) return;
+    if (random.chance(0.5) || knobs.gateways) return;  // gateways have their own topics
     knobs.load.topics = static_cast<uint32_t>(random.between(2, 6));
     if (random.chance(0.3)) knobs.cluster.state.topics.topics_max = random.between(1, knobs.load.topics - 1);
     knobs.topic_operator_every = random_time(random, milliseconds(300), seconds(4));
@@ -216,6 +217,25 @@ void randomize_state_limits(Knobs& knobs, Profile profile, uint64_t seed) {
         knobs.cluster.state.archive.marks_max = random.between(7, 12);
 }
 
+/// Leaves most of the load to the clients of the gateways, and keeps the run short.
+void randomize_gateways(Knobs& knobs, uint64_t seed) {
+    Random random(seed ^ 0x6a7e);
+    knobs.gateways = true;
+    knobs.gateway_every = random_time(random, seconds(1), seconds(6));
+    knobs.length = random_time(random, seconds(15), seconds(50));
+    knobs.change_every_min = knobs.change_every_min * 3;
+    knobs.clients = 1;
+    knobs.shared_names = 0;
+    knobs.load.appends_per_second = 2;
+    knobs.load.bytes_max = 64;
+    knobs.load.reads_per_second = 0.2;
+    // The clients that run at one time need fewer producers than the low limit, so that all can make progress.
+    knobs.few_producers = random.chance(0.4);
+    knobs.cluster.state.producers_max = knobs.few_producers ? 24 : 1000;
+    knobs.cluster.state.proxied_max = knobs.few_producers ? 16 : 1000;
+    knobs.cluster.state.producer_idle_ms = knobs.cluster.state.proxied_idle_ms = random.between(1000, 4000);
+}
+
 /// Calls `number` with the name and the value of each limit on archives and turns.
 void describe_state_limits(const ClusterOptions& cluster, const auto& number) {
     number("archive_bytes", static_cast<double>(cluster.state.archive.bytes));
@@ -237,12 +257,13 @@ void describe_network(const NetModel& net, const auto& number) {
     number("stray_s", static_cast<double>(net.reorder_delay_max.ns) / 1e9);
 }
 
-void describe_topics(const Knobs& knobs, const auto& number) {
+void describe_topics_and_gateways(const Knobs& knobs, const auto& number) {
     const uint64_t topics_max = knobs.cluster.state.topics.topics_max;
     number("topics", knobs.load.topics);
     if (topics_max < knobs.load.topics) number("topics_max", static_cast<double>(topics_max));
     number("no_rebuild", !knobs.cluster.rebuild_topic_rows);
     number("restore_point", knobs.source_members != 0 && knobs.has_restore_point);
+    if (knobs.gateways) number("[gateways] every_s", static_cast<double>(knobs.gateway_every.ns) / 1e9);
 }
 
 }  // namespace
@@ -262,6 +283,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     // Always draw the count, so that overriding it does not affect the other random values.
     const uint32_t random_count = kCounts[random.below(std::size(kCounts))];
     knobs.cluster.members = members != 0 ? members : random_count;
+    if (profile == Profile::gateways && members == 0) knobs.cluster.members = 3;
     if (profile == Profile::speed) {
         knobs.cluster.members = members != 0 ? members : 5;
         knobs.load.appends_per_second = 10;
@@ -284,6 +306,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     knobs.load.expects_corruption = knobs.corruption || knobs.net.corrupt > 0;
     // Most runs are short and a few are long: roughly log-uniform between 10 and 170 s.
     knobs.length = seconds(10) * (int64_t{1} << random.below(5)) + random_time(random, {}, seconds(10));
+    if (profile == Profile::gateways) randomize_gateways(knobs, seed);
     if (length) knobs.length = *length;
     randomize_archives(knobs, profile, seed);
     randomize_log_operator(knobs, profile, seed);
@@ -353,7 +376,7 @@ std::string Knobs::text() const {
     if (log_operator) number("every_s", static_cast<double>(log_operator_every.ns) / 1e9);
     number("cursor_workers", cursor_workers);
     if (slow_archives > Duration{}) number("slow_archives_s", static_cast<double>(slow_archives.ns) / 1e9);
-    describe_topics(*this, number);
+    describe_topics_and_gateways(*this, number);
     flag("[damage]", corruption);
     if (corruption) number("every_s", static_cast<double>(corruption_every.ns) / 1e9);
     return line;

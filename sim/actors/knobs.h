@@ -32,9 +32,11 @@ struct Knobs {
     uint32_t operators = 1;                      // the number of operators that change the membership
     /// Each operator starts a change at intervals of one to three times this duration.
     Duration change_every_min = milliseconds(1700);
-    double change_crash_chance = 0.15;  // probability of a crash after each step of a change
-    double power_loss_share = 0.5;      // fraction of crashes that are power losses rather than kills
-    double rate_spread = 0;             // clock rates range from 1 - spread to 1 + spread
+    double change_crash_chance = 0.15;    // probability of a crash after each step of a change
+    double power_loss_share = 0.5;        // fraction of crashes that are power losses rather than kills
+    double rate_spread = 0;               // clock rates range from 1 - spread to 1 + spread
+    bool gateways = false;                // each member has a gateway with HTTP and Kafka clients
+    Duration gateway_every = seconds(3);  // mean time between the faults of gateways and their clients
     uint32_t clients = 2;
     /// If true, the producer limit is below the number of clients, which forces evictions. The first client
     /// is then not a producer, because it must make progress regardless of the log's time.

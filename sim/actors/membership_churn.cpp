@@ -29,7 +29,10 @@ void MembershipChurn::start_change(Schedule::Event& event) {
     const auto idle = std::ranges::find_if(operators_, [](const auto& admin) { return !admin->is_busy(); });
     if (idle == operators_.end()) return;
     random_ = Random(~event.seed);  // inverted, because the operator uses the seed itself
-    (*idle)->start({.timeout = seconds(static_cast<int64_t>(random_.between(4, 25))),
+    // Replacements keep the number of gateways.
+    const bool is_replacement = knobs_.gateways && random_.chance(0.6);
+    (*idle)->start({.kind = is_replacement ? std::optional(ChangeKind::replace) : std::nullopt,
+                    .timeout = seconds(static_cast<int64_t>(random_.between(4, 25))),
                     .allows_overlap = random_.chance(0.3),
                     .event = &event});
     if (random_.chance(0.1))

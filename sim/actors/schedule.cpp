@@ -28,6 +28,7 @@ Schedule Schedule::generate(const Knobs& knobs, uint64_t seed) {
     add(knobs.log_operator, Group::retention, knobs.log_operator_every / 2, knobs.log_operator_every * 3 / 2);
     // A quiet run is checked more strictly if it has no events.
     add(knobs.load.topics != 0 && !schedule.events.empty(), Group::topic, {}, knobs.topic_operator_every * 2);
+    add(knobs.gateways, Group::gateway, {}, knobs.gateway_every * 2);
     std::ranges::stable_sort(schedule.events, {}, &Event::at);
     return schedule;
 }

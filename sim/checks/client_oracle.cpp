@@ -178,10 +178,17 @@ void ClientOracle::on_delivered(Lsn lsn, ByteView record) {
 }
 
 void ClientOracle::on_delivered(const client::Record& record) {
-    on_delivered(record.lsn, record.data);
+    const bool is_foreign = !foreign_prefix.empty() && as_text(record.data).starts_with(foreign_prefix);
+    if (is_foreign) {
+        records_by_lsn_.resize(std::max<size_t>(raw(record.lsn) + 1, records_by_lsn_.size()));
+        records_by_lsn_[raw(record.lsn)].client = UINT32_MAX;
+    } else {
+        on_delivered(record.lsn, record.data);
+    }
     if (!checker_.topics) return;
     if (topics().locate(record.lsn) != TopicChecker::Location{record.topic, record.position})
         fail_run("LSN {} was delivered as position {} of topic {}", record.lsn, record.position, record.topic);
+    if (is_foreign) return;
     const TopicChecker::Topic* topic = record.topic != 0 ? &topics().at(record.topic) : nullptr;
     const bool may_lack_name = topic == nullptr || topic->deleted_at != Index{};
     if (record.topic_name.empty() ? !may_lack_name : topic == nullptr || record.topic_name != topic->name)

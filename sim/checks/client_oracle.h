@@ -42,6 +42,9 @@ public:
     /// Extracts the ID from a record. Returns false if `record` is not an intact result of encode().
     static bool decode(ByteView record, RecordId& id);
 
+    /// If not empty, records that start with this text come from other clients and are checked elsewhere.
+    std::string_view foreign_prefix;
+
     /// Returns the LSN after the highest acknowledged record. An append sent now must get at least this LSN.
     Lsn acked_end() const { return acked_end_; }
     /// Records that `count` records starting with `first` were acknowledged at `lsn`. `lsn_min` is the value

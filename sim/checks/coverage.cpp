@@ -25,6 +25,7 @@ constexpr ProfileSet kChurn = profile_set({Profile::churn});
 constexpr ProfileSet kInstall = profile_set({Profile::install, Profile::bounded});
 constexpr ProfileSet kRestored = profile_set({Profile::swarm, Profile::restored});
 constexpr ProfileSet kCorruption = profile_set({Profile::swarm, Profile::damage});
+constexpr ProfileSet kGateways = profile_set({Profile::gateways});
 
 struct PointInfo {
     std::string_view name;
@@ -132,6 +133,23 @@ constexpr PointInfo kPoints[] = {
     {"topic_rows_in_archives", kFaultProfiles},
     {"topic_log_scanned", kCrashProfiles},
     {"restored_to_point", profile_set({Profile::restored})},
+    {"gateway_removed", kGateways},
+    {"gateway_outage_passed", kGateways},
+    {"request_after_close", kGateways},
+    {"coordinator_moved", kGateways},
+    {"group_rebalanced", kGateways},
+    {"busy_in_rebalance", kGateways},
+    {"offset_committed", kGateways},
+    {"kafka_retry_acked", kGateways},
+    {"kafka_record_repeated", kGateways},
+    {"kafka_batch_abandoned", kGateways},
+    {"kafka_producer_failed", kGateways},
+    {"kafka_producer_evicted", kGateways},
+    {"kafka_offset_reset", kGateways},
+    {"http_append_repeated", kGateways},
+    {"revoked_token_refused", kGateways},
+    {"election_unnoticed", kGateways},
+    {"rolling_restart_passed", kGateways},
 };
 static_assert(std::size(kPoints) == kCoveragePointCount);
 

@@ -23,7 +23,8 @@ enum class Profile : uint8_t {
     churn,     // membership changes under random faults
     install,   // crashes and partitions with a short log, to force snapshot transfers
     restored,  // like swarm, but the cluster starts from a backup
-    bounded    // crashes and partitions with a retention policy and small disks
+    bounded,   // crashes and partitions with a retention policy and small disks
+    gateways   // like swarm, with gateways and their HTTP and Kafka clients
 };
 /// Returns the profile named `text`, or std::nullopt if there is none.
 std::optional<Profile> parse_profile(std::string_view text);
@@ -132,6 +133,23 @@ enum class CoveragePoint : uint8_t {
     topic_rows_in_archives,  // a member searched the index rows of archives
     topic_log_scanned,       // a restarted member scanned the log because it had no rows yet
     restored_to_point,       // the restore dropped the end of the backup
+    gateway_removed,         // a gateway was killed because its member was removed
+    gateway_outage_passed,   // all clients made progress during a lasting fault of one gateway
+    request_after_close,     // a request reached a gateway after its client had closed the connection
+    coordinator_moved,       // a later coordinator epoch began
+    group_rebalanced,        // a consumer received an assignment
+    busy_in_rebalance,       // a rebalance had to wait for a busy consumer
+    offset_committed,
+    kafka_retry_acked,       // an idempotent batch was acknowledged after an unknown outcome
+    kafka_record_repeated,   // a retry stored a record twice
+    kafka_batch_abandoned,   // a producer gave up on a batch
+    kafka_producer_failed,   // a producer restarted after a fatal error
+    kafka_producer_evicted,  // an idempotent record was stored after an eviction
+    kafka_offset_reset,      // a consumer got OFFSET_OUT_OF_RANGE
+    http_append_repeated,    // an HTTP retry received the result of an earlier attempt
+    revoked_token_refused,
+    election_unnoticed,  // a consumer group stayed stable during an election
+    rolling_restart_passed,
     count_,
 };
 inline constexpr size_t kCoveragePointCount = static_cast<size_t>(CoveragePoint::count_);

@@ -160,6 +160,7 @@ void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
     if (node.state().applied() != member.applied) {
         member.applied = node.state().applied();
         check_size_limit(number, node.state());
+        if (on_applied) on_applied(node.state());
         // Sampling by chain value makes all members choose the same indexes.
         if (node.state().point().chain % kStateCheckInterval == 0) check_state(number, node.state());
     }
@@ -482,6 +483,7 @@ bool InvariantChecker::is_leader_idle() const {
 void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass, const proto::FrameHeader& header,
                                ByteView payload) {
     using proto::FrameType;
+    if (on_request && static_cast<FrameType>(header.type) == FrameType::request) on_request(from, payload);
     if (from == 0 || from >= members_.size()) return;
     switch (static_cast<FrameType>(header.type)) {
         case FrameType::hello_reject: {

@@ -89,6 +89,10 @@ public:
     std::function<void(uint32_t from, uint32_t to, const std::string& message)> on_frame;
     /// If set, called when a member sends a promise: a vote (`vote` is true) or an acknowledgment of entries.
     std::function<void(uint32_t member, bool vote)> on_promise;
+    /// If set, called with the payload of each control request that a client sends.
+    std::function<void(uint32_t from, ByteView payload)> on_request;
+    /// If set, called after each turn in which a member has applied entries.
+    std::function<void(const daemon::State& state)> on_applied;
     /// Throws Violation if recovering with the hard state `hard` and a log that ends at `last` would lose a
     /// term, vote or acknowledgment that the member has sent.
     void check_promises(uint32_t member, const HardState& hard, const LogPoint& last) const;

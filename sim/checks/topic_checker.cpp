@@ -19,8 +19,9 @@ uint64_t TopicChecker::Topic::position_at_time(uint64_t time_ms) const {
 void TopicChecker::on_created(ByteView entry) {
     EntryCursor cursor(entry);
     const EntryHeader& header = *cursor.next();
-    if (header.kind == EntryKind::command) uncommitted_[header.chain] = {header, std::string(as_text(cursor.body()))};
-    if (header.topic != 0) uncommitted_[header.chain].first = header;
+    if (header.kind != EntryKind::command && header.topic == 0) return;
+    const bool needs_body = header.topic == 0 || on_entry;
+    uncommitted_[header.chain] = {header, needs_body ? std::string(as_text(cursor.body())) : ""};
 }
 
 void TopicChecker::on_committed(uint64_t chain) {
@@ -28,6 +29,7 @@ void TopicChecker::on_committed(uint64_t chain) {
     if (entry.empty()) return;
     const auto& [header, body] = entry.mapped();
     header.topic != 0 ? apply_batch(header) : apply_command(Index{header.index}, body);
+    if (on_entry) on_entry(header, as_bytes(body));
 }
 
 void TopicChecker::apply_batch(const EntryHeader& header) {

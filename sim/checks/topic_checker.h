@@ -2,6 +2,7 @@
 // gap and must precede the topic's deletion. ClientOracle and TopicReader compare what clients observe with this model.
 #pragma once
 
+#include <functional>
 #include <map>
 #include <string>
 #include <vector>
@@ -41,6 +42,9 @@ public:
 
     explicit TopicChecker(uint64_t topics_max) : topics_max_(topics_max) {}
 
+    /// If set, is called with each committed command and each committed batch that has a topic.
+    std::function<void(const EntryHeader& header, ByteView body)> on_entry;
+
     /// Remembers an encoded entry that a leader has created. Call on_committed() if the entry is committed.
     void on_created(ByteView entry);
     /// Applies the entry with the chain value `chain`. Entries must be committed in log order.
@@ -62,7 +66,7 @@ private:
     void apply_command(Index index, const std::string& body);
 
     uint64_t topics_max_;
-    std::map<uint64_t, std::pair<EntryHeader, std::string>> uncommitted_;  // by chain value; only commands have a body
+    std::map<uint64_t, std::pair<EntryHeader, std::string>> uncommitted_;  // by chain value, with the body
     std::map<TopicId, Topic> topics_;
     std::map<std::string, TopicId> ids_;  // IDs of the topics that are not deleted
     std::vector<Location> locations_;     // by LSN

@@ -101,6 +101,8 @@ public:
     /// Resets the established connections between hosts `a` and `b`. If `a` equals `b`, resets all
     /// established connections of that host.
     void reset_between(uint32_t a, uint32_t b);
+    /// Returns the latency of one transmission according to `model`.
+    Duration random_delay(uint32_t from, uint32_t to);
 
 private:
     class Endpoint;
@@ -178,7 +180,6 @@ private:
     bool is_host_up(uint32_t host) const { return !down_hosts_.contains(host); }
     std::optional<Principal> principal_of(uint32_t host) const;
     // Frame delivery.
-    Duration random_delay(uint32_t from, uint32_t to);
     void enqueue(Conn& conn, size_t end, std::span<const Slice> frames);
     void enqueue_close(Conn& conn, size_t end, io::CloseReason reason);
     void abort_end(Conn& conn, size_t end, io::CloseReason reason);

@@ -2,46 +2,25 @@
 // the HTTP clients follow docs/http.md.
 #include <sstream>
 
-#include "gateway/gateway.h"
-#include "tests/support/fake_http.h"
+#include "sim/gateways/process.h"
 #include "tests/support/sim_fixture.h"
 
 namespace raftd::sim {
 namespace {
 
-/// One gateway process. It shares no state with other instances.
-class GatewayProcess final : public io::Handler {
+/// A gateway process that serves only HTTP.
+class HttpGateway final : public GatewayProcess {
 public:
-    GatewayProcess(SimFixture& world, uint32_t host, uint64_t seed, Duration timeout = seconds(5))
-        : machine_(world.kernel, storage_, disk_, clock_, world.network, host, seed) {
-        gateway::GatewayOptions options;
-        for (const std::string& name : world.cluster.names()) options.session.endpoints.push_back(name + ":7002");
-        options.session.timeout = timeout;
-        options.session.seed = seed;
-        gateway_ = std::make_unique<gateway::Gateway>(machine_.io().network, machine_.io().clock, http_, options);
-        machine_.set_handler(this);
-        machine_.io().clock.wake_at(machine_.io().clock.now());
-    }
-    void handle(io::Event& event) override { gateway_->handle(event); }
-    void end_turn(Instant now) override {
-        gateway_->end_turn(now);
-        if (http_.has_events()) machine_.io().clock.wake_at(now + microseconds(200));  // paces request bodies
-    }
+    HttpGateway(SimFixture& world, uint32_t host, uint64_t seed, Duration timeout = seconds(5))
+        : GatewayProcess(
+              world, host,
+              {.session = {.endpoints = world.cluster.committed_addresses(), .timeout = timeout, .seed = seed}}) {}
     io::HttpId send(const std::string& method, const std::string& target, const std::string& body = {},
                     io::HttpHeaders headers = {}, size_t chunk_bytes = SIZE_MAX) {
-        const io::HttpId id = http_.send_request(method, target, body, std::move(headers), chunk_bytes);
-        machine_.io().clock.wake_at(machine_.io().clock.now());
-        return id;
+        wake();
+        return http().send_request(method, target, body, std::move(headers), chunk_bytes);
     }
-    const fakes::FakeResponse& response(io::HttpId id) { return http_.responses.at(id); }
-
-private:
-    SimStorage storage_;
-    DiskModel disk_;
-    ClockModel clock_;
-    Machine machine_;
-    fakes::FakeHttp http_;
-    std::unique_ptr<gateway::Gateway> gateway_;
+    const fakes::FakeResponse& response(io::HttpId id) { return http().responses.at(id); }
 };
 
 constexpr uint32_t kGatewayHost = 180;
@@ -53,7 +32,7 @@ struct GatewayWorld : SimFixture {
     }
     void restart_gateway() {
         gateway.reset();
-        gateway = std::make_unique<GatewayProcess>(*this, kGatewayHost, ++starts);
+        gateway = std::make_unique<HttpGateway>(*this, kGatewayHost, ++starts);
     }
     /// Retries the request until the status is 200. Restarts the gateway if a response takes longer than a
     /// random deadline.
@@ -119,7 +98,7 @@ struct GatewayWorld : SimFixture {
     }
 
     Random random;
-    std::unique_ptr<GatewayProcess> gateway;
+    std::unique_ptr<HttpGateway> gateway;
     uint64_t starts = 0;
     uint32_t kills = 0;
 };
@@ -332,8 +311,8 @@ TEST(SimGateway, ARetryDoesNotOverwriteANewerChange) {
     GatewayWorld world(1);
     world.request_until_ok("POST", "/v1/records", "record");
     world.gateway.reset();
-    world.gateway = std::make_unique<GatewayProcess>(world, kGatewayHost, 98, seconds(30));
-    GatewayProcess other(world, kGatewayHost + 1, 99);
+    world.gateway = std::make_unique<HttpGateway>(world, kGatewayHost, 98, seconds(30));
+    HttpGateway other(world, kGatewayHost + 1, 99);
     const auto& retention = world.state(world.leader()).retention();
     const uint64_t before = world.cluster.checker().committed();
     const io::HttpId older = world.gateway->send("PUT", "/v1/cursors/audit?lsn=1");
@@ -353,8 +332,8 @@ TEST(SimGateway, StreamsContinueWithinThreeSecondsIfAMemberIsPausedOrCutOff) {
     for (uint32_t run = 0; run < 12; ++run) {
         GatewayWorld world(1 + run / 6);
         world.gateway.reset();
-        world.gateway = std::make_unique<GatewayProcess>(world, kGatewayHost, 1, seconds(10));
-        GatewayProcess &gateway = *world.gateway, writer(world, kGatewayHost + 1, 2, seconds(10));
+        world.gateway = std::make_unique<HttpGateway>(world, kGatewayHost, 1, seconds(10));
+        HttpGateway &gateway = *world.gateway, writer(world, kGatewayHost + 1, 2, seconds(10));
         const auto append = [&](const std::string& text) {
             const io::HttpId id = writer.send("POST", "/v1/records?topic=t", text);
             world.run_until([&] { return writer.response(id).is_finished(); });

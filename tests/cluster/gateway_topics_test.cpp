@@ -2,8 +2,7 @@
 // to the shared tail, and deletions at awkward moments.
 #include <sstream>
 
-#include "gateway/gateway.h"
-#include "tests/support/fake_http.h"
+#include "sim/gateways/process.h"
 #include "tests/support/sim_fixture.h"
 
 namespace raftd::sim {
@@ -12,32 +11,22 @@ namespace {
 using fakes::FakeResponse;
 
 /// A gateway process and the HTTP client that uses it.
-class TopicGateway final : public io::Handler {
+class TopicGateway final : public GatewayProcess {
 public:
     TopicGateway(SimFixture& world, uint32_t host)
-        : world_(world), machine_(world.kernel, storage_, disk_, clock_, world.network, host, host) {
-        gateway::GatewayOptions options;
-        for (const std::string& name : world.cluster.names()) options.session.endpoints.push_back(name + ":7002");
-        options.session.seed = host;
-        options.settings.memory_bytes_max = 512u << 20;
-        options.settings.connections_max = 4096;
-        options.settings.caller_connections_max = options.settings.caller_streams_max = 4096;
-        gateway_ = std::make_unique<gateway::Gateway>(machine_.io().network, machine_.io().clock, http_, options);
-        machine_.set_handler(this);
-        wake();
-    }
-    void handle(io::Event& event) override { gateway_->handle(event); }
-    void end_turn(Instant now) override {
-        gateway_->end_turn(now);
-        if (http_.has_events()) machine_.io().clock.wake_at(now + microseconds(200));  // paces request bodies
-    }
-    void wake() { machine_.io().clock.wake_at(machine_.io().clock.now()); }
+        : GatewayProcess(world, host,
+                         {.session = {.endpoints = world.cluster.committed_addresses(), .seed = host},
+                          .settings = {.memory_bytes_max = 512u << 20,
+                                       .connections_max = 4096,
+                                       .caller_connections_max = 4096,
+                                       .caller_streams_max = 4096}}),
+          world_(world) {}
 
     /// Starts a request. The result fills in as the simulation runs.
     FakeResponse& send(const std::string& method, const std::string& target, const std::string& body = {},
                        io::HttpHeaders headers = {}, size_t chunk_bytes = SIZE_MAX) {
         wake();
-        return http_.responses.at(http_.send_request(method, target, body, std::move(headers), chunk_bytes));
+        return http().responses.at(http().send_request(method, target, body, std::move(headers), chunk_bytes));
     }
     const FakeResponse& wait(const FakeResponse& response) {
         world_.run_until([&] { return response.is_finished(); }, seconds(20));
@@ -66,12 +55,6 @@ public:
 
 private:
     SimFixture& world_;
-    SimStorage storage_;
-    DiskModel disk_;
-    ClockModel clock_;
-    Machine machine_;
-    fakes::FakeHttp http_;
-    std::unique_ptr<gateway::Gateway> gateway_;
 };
 
 /// `other` changes topics without the knowledge of `gate`.

@@ -31,7 +31,7 @@ LAYERS = {
     "daemon": ["raft", "wal", "snapshot", "proto", "conf", "io", "base"],
     "client": ["proto", "io", "base"],
     "io/asio": ["io", "proto", "base"],
-    "sim": ["daemon", "client", "view", "io", "raft", "wal", "snapshot", "proto", "conf", "base"],
+    "sim": ["daemon", "gateway", "client", "view", "io", "raft", "wal", "snapshot", "proto", "conf", "base"],
     "view": ["conf", "proto", "base"],
     "gateway": ["view", "client", "conf", "proto", "io", "base"],
     "cli": ["view", "client", "proto", "io", "io/asio", "conf", "snapshot", "wal", "raft", "base"],
@@ -41,7 +41,7 @@ SUBDIRECTORIES = {
     "cli": ("framework files local cluster records membership commands", ""),
     "daemon": ("state peers log storage clients", "component context event_log log_clock"),
     "gateway": ("api backend http kafka", ""),
-    "sim": ("history world checks actors", ""),
+    "sim": ("history world checks actors gateways", ""),
     "snapshot": ("state datadir backup", "*"),
 }
 # These files choose the real implementation of the I/O interfaces.

@@ -4,8 +4,8 @@
 #include <gtest/gtest.h>
 
 #include "gateway/gateway.h"
+#include "sim/gateways/fake_http.h"
 #include "tests/support/fake_cluster.h"
-#include "tests/support/fake_http.h"
 
 namespace raftd::gateway {
 

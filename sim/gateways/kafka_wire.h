@@ -1,0 +1,68 @@
+// The client's side of the Kafka protocol, for simulated clients and for tests. It uses the listener's own codec, so
+// the end-to-end tests with real clients check the encoding.
+#pragma once
+
+#include "gateway/kafka/messages.h"
+#include "gateway/kafka/record_batch.h"
+
+namespace raftd::gateway::kafka {
+
+/// The key and the version with which the client sends a request.
+template <class Request, class Response>
+struct Api {
+    int16_t key, version;
+};
+constexpr Api<ProduceRequest, ProduceResponse> kProduce{0, 8};
+constexpr Api<FetchRequest, FetchResponse> kFetch{1, 11};
+constexpr Api<ListOffsetsRequest, ListOffsetsResponse> kListOffsets{2, 5};
+constexpr Api<MetadataRequest, MetadataResponse> kMetadata{3, 8};
+constexpr Api<OffsetCommitRequest, OffsetCommitResponse> kOffsetCommit{8, 7};
+constexpr Api<OffsetFetchRequest, OffsetFetchResponse> kOffsetFetch{9, 5};
+constexpr Api<FindCoordinatorRequest, FindCoordinatorResponse> kFindCoordinator{10, 2};
+constexpr Api<JoinGroupRequest, JoinGroupResponse> kJoinGroup{11, 3}, kJoinGroupInTwoSteps{11, 5};
+constexpr Api<HeartbeatRequest, HeartbeatResponse> kHeartbeat{12, 3};
+constexpr Api<LeaveGroupRequest, LeaveGroupResponse> kLeaveGroup{13, 2};
+constexpr Api<SyncGroupRequest, SyncGroupResponse> kSyncGroup{14, 3};
+constexpr Api<GroupsRequest, DescribeGroupsResponse> kDescribeGroups{15, 4};
+constexpr Api<EmptyRequest, ListGroupsResponse> kListGroups{16, 2};
+constexpr Api<SaslHandshakeRequest, SaslHandshakeResponse> kSaslHandshake{17, 1};
+constexpr Api<EmptyRequest, ApiVersionsResponse> kApiVersions{18, 0};
+constexpr Api<CreateTopicsRequest, CreateTopicsResponse> kCreateTopics{19, 4};
+constexpr Api<DeleteTopicsRequest, DeleteResponse> kDeleteTopics{20, 3};
+constexpr Api<InitProducerIdRequest, InitProducerIdResponse> kInitProducerId{22, 1};
+constexpr Api<DescribeConfigsRequest, DescribeConfigsResponse> kDescribeConfigs{32, 2};
+constexpr Api<SaslAuthenticateRequest, SaslAuthenticateResponse> kSaslAuthenticate{36, 1};
+constexpr Api<GroupsRequest, DeleteResponse> kDeleteGroups{42, 1};
+
+using Values = std::vector<std::string>;
+
+/// Returns the encoded records of a batch, without its header.
+inline std::string encode_records(const Values& values) {
+    RecordBatchWriter writer;
+    for (const std::string& value : values) writer.try_add({.data = as_bytes(value)}, 0, UINT64_MAX);
+    return writer.finish().substr(BatchHeader::kBytes);
+}
+inline std::string seal(const BatchHeader& header, const std::string& records) {
+    std::string batch = std::string(BatchHeader::kBytes, '\0') + records;
+    seal_batch(header, batch);
+    return batch;
+}
+/// Returns the values of the records in a valid batch.
+inline Values values_of(const DecodedBatch& decoded) {
+    Values values;
+    const ByteView body = decoded.batch.frame.view().subspan(client::Batch::kHeaderBytes);
+    RecordReader reader(make_batch_header(decoded.batch.count, body), body);
+    while (const auto record = reader.next()) values.emplace_back(as_text(*record));
+    return values;
+}
+/// Returns a request with its size and header. `id` is the correlation ID.
+template <class Request, class Response>
+std::string encode_request(Api<Request, Response> api, std::type_identity_t<Request> request, int32_t id) {
+    std::string bytes(4, '\0');
+    RequestHeader header{api.key, api.version, id, "tester"};
+    Codec::encoder(bytes, api.version)(header, request);
+    patch_int32(bytes, 0, bytes.size() - 4);
+    return bytes;
+}
+
+}  // namespace raftd::gateway::kafka
