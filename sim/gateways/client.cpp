@@ -38,7 +38,7 @@ std::shared_ptr<GatewayConnection> GatewayClient::connect(const std::string& gat
 
 std::string GatewayClient::bootstrap_gateway() {
     const std::vector<uint32_t> gateways = context_.fleet.numbers();
-    return GatewayFleet::name_of(gateways[random_.below(gateways.size())]);
+    return GatewayFleet::name_of(gateways[(number_ + bootstrap_count_++) % gateways.size()]);
 }
 
 const std::string& GatewayClient::token() {

@@ -60,7 +60,7 @@ protected:
     Instant now() const { return kernel_.now(); }
     Duration random_time(Duration low, Duration high) { return low + random_below(random_, high - low); }
     std::shared_ptr<GatewayConnection> connect(const std::string& gateway);
-    /// Returns the host name of a random gateway from the bootstrap list.
+    /// Returns the host name of the next gateway in the bootstrap list.
     std::string bootstrap_gateway();
     /// Returns the secret with which new connections authenticate, or an empty string in a run without tokens.
     const std::string& token();
@@ -87,6 +87,7 @@ private:
     std::map<std::string, Instant> progress_;  // by activity
     std::string token_, last_error_ = "none";
     Instant resume_at_{};
+    size_t bootstrap_count_ = 0;
 };
 
 /// How a Kafka producer handles sequence numbers.

@@ -1,4 +1,4 @@
-// The simulated HTTP clients, which follow docs/http.md. Each has one request in flight, and moves to a random gateway
+// The simulated HTTP clients, which follow docs/http.md. Each has one request in flight, and moves to the next gateway
 // after an error.
 #include "sim/gateways/client.h"
 
