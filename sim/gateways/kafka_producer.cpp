@@ -120,7 +120,7 @@ private:
         --partition.in_flight;
         kafka::ProduceResponse::Partition result{.error = ErrorCode::request_timed_out};
         if (response != nullptr) result = response->topics.at(0).partitions.at(0);
-        if (result.error == ErrorCode::none || result.error == ErrorCode::duplicate_sequence_number) {
+        if (result.error == ErrorCode::none) {
             checker_.on_acked(name, result.base_offset, batch.values);
             on_progress("produce to " + name, checker_.created_at(batch.values.front()));
             coverage_.hit(CoveragePoint::kafka_retry_acked, batch.may_be_stored && id_ >= 0);
