@@ -171,6 +171,10 @@ void Gateway::end_streams(bool (*should_end)(const RequestHandler&), const std::
 }
 
 void Gateway::on_registration_changed(Instant now) {
+    if (registration_.state() == Registration::State::stopped && !is_stopping()) {
+        failure_ = error(Errc::not_found, "the gateway's member was removed from the cluster");
+        return stop();
+    }
     const Result<void> updated = kafka_ ? kafka_->update_registration(now) : Result<void>();
     if (updated) return;
     failure_ = updated.error();

@@ -111,7 +111,15 @@ void Registration::on_lease(const pb::GatewayLease& lease, Instant now) {
 
 void Registration::on_refusal(const Error& cause, Instant now) {
     retry_at_ = now + kRefusalRetryDelay;
-    if (const uint64_t id = cause.code == Errc::not_found && load_id_ ? load_id_() : 0; id != 0) self_.set_id(id);
+    if (cause.code == Errc::not_found && load_id_) {
+        const uint64_t current_id = load_id_();
+        if (current_id != 0) self_.set_id(current_id);
+        if (current_id == 0 && id() != 0) {  // the member was removed, and its successor may need the ports
+            state_ = State::stopped;
+            expires_at_ = kNever;
+            return;
+        }
+    }
     // A leader of version 0.2.0 or older rejects the heartbeat as an unknown request.
     const bool is_unsupported = cause.reason == Reason::feature_level || cause.code == Errc::bad_input;
     if (state_ == State::live) expires_at_ = now;

@@ -38,6 +38,7 @@ ErrorCode check_change(Exchange& exchange, const std::string& group) {
 }
 
 /// Returns the size of what the response has copied from its group.
+uint64_t copied_bytes(const LeaveGroupResponse&) { return 0; }  // the decoded request covers it
 uint64_t copied_bytes(const SyncGroupResponse& response) { return response.assignment.data.size(); }
 uint64_t copied_bytes(const JoinGroupResponse& response) {
     uint64_t bytes = 0;
@@ -55,11 +56,13 @@ void respond_when_stored(Exchange& exchange, const MemberIdentity& sender, Reply
     exchange.await([&exchange, sender, reply, failure](Instant now) {
         Coordinator& coordinator = exchange.services.coordinator;
         exchange.is_long_poll = true;
-        if (coordinator.epoch() != exchange.origin.epoch) {
+        if (*reply && (*reply)->error != ErrorCode::none) {
+            exchange.respond(std::move(**reply));
+        } else if (coordinator.epoch() != exchange.origin.epoch) {
             exchange.respond(failure);
         } else if (*reply) {
             if (Group* group = coordinator.find(sender.group)) group->heartbeat(sender, now);
-            if ((*reply)->error != ErrorCode::none || coordinator.request_stored(sender.group))
+            if (coordinator.request_stored(sender.group))
                 exchange.respond(std::move(**reply));
             else
                 exchange.hold_response(copied_bytes(**reply));
@@ -343,7 +346,10 @@ void handle_leave_group(Exchange& exchange, LeaveGroupRequest request) {
         }
         if (response.error == ErrorCode::none && exchange.header.version < 3)
             response.error = leave(request.member_id, {});
-        exchange.respond(std::move(response));
+        // Otherwise, the next coordinator could wait for the session of a member that has left.
+        respond_when_stored(exchange, {request.group},
+                            std::make_shared<std::optional<LeaveGroupResponse>>(std::move(response)),
+                            {ErrorCode::not_coordinator});
         return true;
     });
 }

@@ -109,6 +109,11 @@ TEST_F(SimCoordinator, StoredGroupIsRemovedWhenItsMembersTimeOut) {
     run_until([&] { return stored() == 0; });
 }
 
+TEST_F(SimCoordinator, MemberIsNoLongerStoredOnceItHasLeft) {
+    EXPECT_EQ(client.call(kLeaveGroup, {"g", join_alone(client, "g").member_id}).error, none);
+    EXPECT_EQ(shared_state().groups_size(), 0);
+}
+
 TEST_F(SimCoordinator, NewCoordinatorKnowsARestartedStaticMemberBeforeItsSync) {
     JoinGroupRequest request = join_request("g");
     request.instance_id = "worker";

@@ -51,20 +51,21 @@ def map_port(address, target):
 class Faults:
     """The tests, for the client that `command` starts."""
 
-    command, commits_before_joining = None, True
+    command, commits_before_joining, waits_for_coordinator = None, True, False
 
     def start(self, cluster, **options):
         load = self.enterContext(KafkaLoad(cluster, "orders", self.command, **options))
         load.progress()
         return load
 
-    def check_failure(self, cluster, load, fail, repair):
+    def check_failure(self, cluster, load, fail, repair, blocks_clients=False):
         """Makes the coordinator's gateway fail. The clients must make progress before and after the repair."""
         name = cluster.coordinator()
         fail(name)
         until(lambda: name not in cluster.live_gateways(), f"status reports the gateway of {name}")
         self.assertIn(f"{name}'s gateway", cluster.run("why", check=False).stdout)
-        load.progress()
+        if not blocks_clients:
+            load.progress()
         successor = cluster.coordinator()
         repair(name)
         until(lambda: cluster.live_gateways() == cluster.names, f"the gateway of {name} returns")
@@ -83,7 +84,7 @@ class Faults:
             self.check_failure(cluster, load, cluster.cut_off_gateway,
                                lambda name: cluster.cut_off_gateway(name, False))
             self.check_failure(cluster, load, lambda name: cluster.signal_gateway(name, signal.SIGSTOP),
-                               lambda name: cluster.signal_gateway(name, signal.SIGCONT))
+                               lambda name: cluster.signal_gateway(name, signal.SIGCONT), self.waits_for_coordinator)
             cluster.replace(cluster.coordinator())
             until(lambda: cluster.live_gateways() == cluster.names, "the new member's gateway registers")
             load.progress()
@@ -112,6 +113,7 @@ class Librdkafka(Faults, unittest.TestCase):
 @unittest.skipIf(SKIP_REASON and not REQUIRED, f"NOT TESTED: Kafka in network namespaces ({SKIP_REASON})")
 class Kafkajs(Faults, unittest.TestCase):
     commits_before_joining = False  # the client joins again at once if a commit or a heartbeat fails
+    waits_for_coordinator = True  # a timeout does not make the client look for another coordinator
 
     @classmethod
     def setUpClass(cls):

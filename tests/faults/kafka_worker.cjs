@@ -4,12 +4,12 @@ const {Kafka, Partitioners, logLevel} = require("kafkajs");
 
 const role = process.argv[2], settings = JSON.parse(process.argv[3]), {topic} = settings;
 const retry = {retries: 1000, initialRetryTime: 100, maxRetryTime: 1000};
-const kafka = new Kafka({brokers: settings.brokers.split(","), requestTimeout: settings.request_timeout_ms,
-                         retry: {...retry, retries: 5}, logLevel: logLevel.NOTHING});
+const common = {brokers: settings.brokers.split(","), retry: {...retry, retries: 5}, logLevel: logLevel.NOTHING};
 let isRunning = true;
 const stdinClosed = new Promise((resolve) => process.stdin.on("end", resolve).resume()).then(() => isRunning = false);
 
 async function produce() {
+  const kafka = new Kafka({...common, requestTimeout: settings.request_timeout_ms});
   // A request that times out does not make the client refresh its metadata.
   const producer = kafka.producer({idempotent: true, retry, metadataMaxAge: 2000,
                                    createPartitioner: Partitioners.DefaultPartitioner});
@@ -24,8 +24,9 @@ async function produce() {
   await producer.disconnect();
 }
 
-// The client commits after each batch.
+// The client commits after each batch. Its request timeout also applies to JoinGroup, so it keeps the default.
 async function consume() {
+  const kafka = new Kafka(common);
   const consumer = kafka.consumer({groupId: topic, sessionTimeout: settings.session_timeout_ms, heartbeatInterval: 500,
                                    maxWaitTimeInMs: 200, retry: {...retry, retries: 5}});
   consumer.on(consumer.events.CRASH, ({payload}) => {

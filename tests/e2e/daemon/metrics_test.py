@@ -242,7 +242,8 @@ class Prometheus(unittest.TestCase):
 
         missing = "RaftdMemberMissing n1", "RaftdMemberMissing n2", "RaftdGatewayDown n2"
         self.kill_machine("n2")
-        self.expect("RaftdNoLeader", *missing)
+        # Without a leader, the table of gateways is stale, and the remaining gateway has no lease.
+        self.expect("RaftdNoLeader", *missing, gateways=["RaftdNoLeader", *missing[:2], "RaftdGatewayUnregistered"])
         cluster.run("stop", "n1", "--kill")
         self.expect("RaftdNobodyAnswers", "RaftdGatewayDown n1", *missing, gateways=["RaftdNoMetrics"])
 

@@ -35,6 +35,8 @@ class GatewayCase(unittest.TestCase):
             (self.node / "gateway.toml").write_text("format = 1\n" + settings)
         if is_admin:
             self.cluster.run("tls", "gate", "n1", "--rights", "admin")
+        # The gateway must keep its lease, and therefore accept tokens, while a test pauses the member.
+        self.cluster.configure("n1", "raft", election_timeout="60s")
         self.cluster.run("start")
         self.tls = ssl.create_default_context(cafile=self.node / "tls/clients-ca.pem") if tls else None
 

@@ -12,7 +12,7 @@ import threading
 import time
 
 import namespaces
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, raftctl, until
+from cluster import ENVIRONMENT, TIMEOUT, Cluster, raftctl, stop_processes_in, until
 from kafka import DEBIAN_PYTHON
 
 PARTITIONS = 6
@@ -97,9 +97,9 @@ class KafkaMachines(Cluster):
         namespaces.ip("rule", "add" if is_cut_off else "del", *rule, namespace=namespace)
 
     def replace(self, name):
-        """Destroys the machine of `name`, and replaces the member with one on the host `spare`."""
+        """Kills the processes of `name`, and replaces the member with one on the host `spare`."""
         other = next(host for member, host in self.host_of.items() if member != name)
-        self.hosts.unplug(self.host_of[name])
+        stop_processes_in(self.work / self.host_of[name])
         address = self.hosts.address["spare"]
         command = ["member", "replace", name, "--peer", f"{address}:7101", "--http", f"{address}:{HTTP_PORT}",
                    "--kafka", f"{address}:{KAFKA_PORT}", "--yes"]
