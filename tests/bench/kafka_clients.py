@@ -1,7 +1,8 @@
 """Compares librdkafka with the native client, and prints a Markdown table with the goals.
 
 Each ratio is the median of the ratios of interleaved runs with records of 256 bytes. docs/performance.md describes the
-measurements. A run takes up to three minutes, and needs a C compiler, librdkafka-dev and 20 GiB of disk space.
+measurements. A run takes up to five minutes, and needs a C compiler, librdkafka-dev and 20 GiB of disk space. The part
+`faults` also needs network namespaces and python3-confluent-kafka.
 
 Exits with code 1 if a topic does not have exactly the acknowledged records, or if a consumer misses a record.
 """
@@ -17,6 +18,7 @@ import statistics
 import subprocess
 import sys
 import time
+import unittest
 import urllib.request
 from functools import partial
 from pathlib import Path
@@ -198,11 +200,39 @@ def measure_idle(cluster, options):
                    at_most=2)
 
 
-def measure_faults(cluster, _):
-    """Uses the fixture of the end-to-end tests, which has its own cluster in network namespaces."""
+def import_test_module(cluster, name):
+    """Imports a module of the end-to-end tests, which then starts its own clusters from the same programs."""
     os.environ["RAFTD_BUILD"] = str(cluster.programs)
-    sys.path.insert(0, str(ROOT / "tests/e2e/lib"))
-    machines = importlib.import_module("kafka_machines")
+    sys.path[:0] = [str(ROOT / "tests/e2e" / directory) for directory in ("lib", "kafka")]
+    return importlib.import_module(name)
+
+
+def measure_attacks(cluster, _):
+    tests = import_test_module(cluster, "kafka_limits_test")
+    waits, peaks = [], []
+
+    class Timed(tests.TwoCallers):
+        def call(self, connection, data):
+            start = time.monotonic()
+            response = super().call(connection, data)
+            if connection is getattr(self, "victim", None) and hasattr(self, "member"):
+                waits.append(time.monotonic() - start)
+            return response
+
+        def tearDown(self):
+            status = Path(f"/proc/{self.cluster.gateway_pid('n1')}/status").read_text()
+            peaks.append(int(re.search(r"VmHWM:\s+(\d+)", status)[1]) / 1024)
+
+    result = unittest.defaultTestLoader.loadTestsFromTestCase(Timed).run(unittest.TestResult())
+    if not result.wasSuccessful():
+        fail((result.errors + result.failures)[0][1])
+    yield make_row("Slowest response to a caller while another one attacks", max(waits),
+                   f"{len(waits)} requests in {len(peaks)} attacks", "s", at_most=1)
+    yield make_row("Peak memory of the gateway in those attacks", max(peaks), "", "MiB", at_most=256)
+
+
+def measure_faults(cluster, _):
+    machines = import_test_module(cluster, "kafka_machines")
     if reason := machines.namespaces.skip_reason():
         fail(f"the part `faults` needs network namespaces: {reason}")
     with machines.KafkaMachines() as hosts, machines.KafkaLoad(hosts, "bench", request_timeout_ms=30_000,
@@ -234,7 +264,7 @@ def measure_faults(cluster, _):
 
 
 PARTS = {"latency": measure_latency, "stalls": measure_stalls, "idle": measure_idle, "consuming": measure_consuming,
-         "rate": measure_rate, "faults": measure_faults}
+         "rate": measure_rate, "attacks": measure_attacks, "faults": measure_faults}
 
 
 def measure(options, programs, work):

@@ -234,7 +234,7 @@ class TwoCallers(GatewayCase):
         data = produce_request(NONE, RECORD, invalid_partitions=32_000) * 64
         with paused(self.cluster.pid("n1")):
             for connection in connections:
-                connection.settimeout(0.15)  # a longer pause would end the gateway's lease
+                connection.settimeout(0.15)
                 with contextlib.suppress(TimeoutError):  # the gateway has stopped reading
                     connection.sendall(data)
             self.assertEqual(self.call(self.victim, request(HEARTBEAT, 0, self.member)), bytes(2))
