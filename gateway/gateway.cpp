@@ -299,7 +299,7 @@ HandlerPtr Gateway::make_handler(io::HttpId id, const ParsedRequest& parsed, con
         case Operation::list_checkpoints:
         case Operation::put_checkpoint:
         case Operation::get_checkpoint: return make_checkpoint_handler(context_, id, parsed, request, caller);
-        default: return make_status_handler(context_, id, parsed);
+        default: return make_status_handler(context_, id, parsed, caller);
     }
 }
 
@@ -309,6 +309,13 @@ void Gateway::dispatch_http_events() {
         if (const auto* incoming = std::get_if<io::HttpRequestEvent>(&event)) {
             on_request(incoming->id, incoming->request, clock_.now());
         } else if (auto* body = std::get_if<io::HttpBodyChunk>(&event)) {
+            // An upload can last indefinitely, and no revocation reaches a gateway without a lease.
+            if (const auto it = handlers_.find(body->id);
+                it != handlers_.end() && it->second->needs_current_token && !auth_->tokens.is_current()) {
+                http_.abort_response(body->id);
+                handlers_.erase(it);
+                continue;
+            }
             if (const auto it = handlers_.find(body->id); it != handlers_.end()) http_.deliver(*it->second, *body);
         } else if (const auto* closed = std::get_if<io::HttpClosed>(&event)) {
             if (const auto it = handlers_.find(closed->id); it != handlers_.end() && !it->second->detach())

@@ -24,6 +24,8 @@ const char* state_text(GatewayInfo::State state) {
     return kNames[state];
 }
 
+std::string certificate_name(const ClientConn& conn) { return conn.principal ? conn.principal->name : ""; }
+
 Result<void> check_tokens(const pb::ChangeTokens& params) {
     for (const pb::TokenInfo& token : params.put()) {
         const auto parsed =
@@ -55,7 +57,8 @@ struct GatewayService::Lease {
     std::optional<Waiter> waiter = {};
     bool is_responding = false;  // the gateway cannot send a heartbeat, because the leader's read is in progress
     Index proposed{};
-    uint64_t tokens_version = 0;  // that the gateway has reported
+    uint64_t tokens_version = 0;             // that the gateway has reported
+    std::optional<std::string> holder = {};  // the name in the certificate, while `conn` is open
 };
 
 GatewayService::GatewayService(Context& context, Replica& replica, const State& state, const Peers& peers,
@@ -123,7 +126,8 @@ bool GatewayService::check_ready(const Requester& from) {
 
 /// Validates a gateway's description of itself, and fills in the fields that the leader decides.
 Result<GatewayInfo> GatewayService::make_row(const ClientConn& conn, GatewayInfo row) const {
-    row.set_can_append(!conn.principal || has_permission(conn.principal->permissions, Permission::append));
+    row.set_can_append(!conn.principal || (has_permission(conn.principal->permissions, Permission::append) &&
+                                           has_permission(conn.principal->permissions, Permission::read)));
     const bool has_valid_id =
         !row.is_standalone() || row.id() == 0 || (row.id() >= proto::kStandaloneBrokerIdMin && row.id() <= INT32_MAX);
     const auto is_valid = [&row](const pb::KafkaListener& listener) {
@@ -139,6 +143,11 @@ Result<GatewayInfo> GatewayService::make_row(const ClientConn& conn, GatewayInfo
         if (row.id() == 0) row.set_id(row.incarnation() | uint64_t{1} << 63);
         return row;
     }
+    if (conn.principal && conn.principal->name != row.name())
+        return error(Errc::denied,
+                     fmt::format("the certificate of gateway {} is not valid for the gateway of member {}",
+                                 conn.principal->name, row.name()),
+                     fmt::format("raftctl tls gate {}", row.name()));
     for (const auto& [id, member] : context_.members) {
         if (member.name != row.name() || (row.id() != 0 && row.id() != raw(id))) continue;
         row.set_id(raw(id));
@@ -175,7 +184,10 @@ void GatewayService::handle_heartbeat(const Requester& from, const pb::Request& 
     if (!row) return send_error(clients_, from, row.error());
     if (const Result<void> available = check_available(*row); !available)
         return send_error(clients_, from, available.error());
+    const std::string holder = certificate_name(*clients_.find(from.conn));
     std::unique_ptr<Lease>& lease = leases_[row->id()];
+    if (lease && lease->holder.value_or(holder) != holder)
+        return send_error(clients_, from, error(Errc::denied, "the lease belongs to another gateway's certificate"));
     if (lease) refuse_waiter(*lease, error(Errc::conflict, "the gateway has sent a newer heartbeat"));
     // A heartbeat on a new connection is a retry, so little of the gateway's lease may be left.
     const uint64_t wait_ms = lease && lease->conn == from.conn ? params.wait_ms() : 0;
@@ -187,7 +199,8 @@ void GatewayService::handle_heartbeat(const Requester& from, const pb::Request& 
               .alarms = {params.gateway().alarms().begin(), params.gateway().alarms().end()},
               .waiter = Waiter{from, params.table_version(), params.tokens_version(), context_.now, wait},
               .proposed = lease ? lease->proposed : Index{},
-              .tokens_version = params.tokens_version()});
+              .tokens_version = params.tokens_version(),
+              .holder = holder});
     deadline_ = context_.now;
 }
 
@@ -307,9 +320,19 @@ void GatewayService::respond(uint64_t id, const Waiter& waiter) {
 void GatewayService::handle_store_groups(const Requester& from, const pb::Request& request) {
     if (!check_ready(from)) return;
     const pb::StoreGroups& params = request.store_groups();
-    const auto is_valid = [](const pb::StoredGroup& group) { return group.name().size() <= proto::kGroupNameBytesMax; };
+    const auto is_valid = [](const pb::StoredGroup& group) {
+        return group.name().size() <= proto::kGroupNameBytesMax && group.caller().size() <= proto::kCallerNameBytesMax;
+    };
     if (!std::ranges::all_of(params.groups(), is_valid))
-        return send_error(clients_, from, error(Errc::bad_input, "a group's name is too long"));
+        return send_error(clients_, from, error(Errc::bad_input, "the name of a group or of its caller is too long"));
+    // The epoch is no secret. The coordinator may have to send a heartbeat to this leader first.
+    const auto coordinator = leases_.find(contents().table().coordinator());
+    if (state_.gateways().is_current_epoch(params.epoch()) &&
+        (coordinator == leases_.end() || coordinator->second->holder != certificate_name(*clients_.find(from.conn))))
+        return send_error(clients_, from, error(Errc::unavailable, "the client does not hold the coordinator's lease"),
+                          context_.dir.identity.id);
+    if (params.epoch() > raw(state_.applied()))
+        return send_error(clients_, from, error(Errc::bad_input, "the epoch has not begun"));
     const auto on_applied = [this, epoch = params.epoch(), serial = params.serial()](const Requester& to,
                                                                                      const ApplyResult&) {
         if (!state_.gateways().is_current_epoch(epoch))

@@ -124,7 +124,9 @@ bool may_act_as_gateway(const ClientConn& conn) { return !conn.principal || conn
 Permission permission_to_parse(const ClientConn& conn, ByteView bytes) {
     constexpr size_t kSmallRequestBytesMax = 4096;
     if (bytes.size() <= kSmallRequestBytesMax) return Permission::any;
-    return may_act_as_gateway(conn) || is_topic_creation(bytes) ? Permission::append : Permission::admin;
+    constexpr size_t kStoredGroupsBytesMax = 1u << 20;
+    const bool may_store_groups = may_act_as_gateway(conn) && bytes.size() <= kStoredGroupsBytesMax;
+    return may_store_groups || is_topic_creation(bytes) ? Permission::append : Permission::admin;
 }
 
 }  // namespace

@@ -17,7 +17,7 @@ using Rows = google::protobuf::RepeatedPtrField<Row>;
 constexpr uint64_t kStoredGroupsMax = 2 * proto::kGroupsMax, kStoredMembersMax = 2 * proto::kGroupMembersMax;
 constexpr uint64_t kMemberGatewaysMax = 128;  // a joint configuration has up to 2 x 64 members
 // Upper estimates of the memory for one row.
-constexpr uint64_t kGatewayRowBytes = 4096, kTokenRowBytes = 320, kGroupRowBytes = 256, kMemberRowBytes = 72;
+constexpr uint64_t kGatewayRowBytes = 4096, kTokenRowBytes = 320, kGroupRowBytes = 384, kMemberRowBytes = 72;
 
 uint64_t key_of(const pb::GatewayInfo& gateway) { return gateway.id(); }
 std::string_view key_of(const pb::TokenInfo& token) { return token.name(); }

@@ -132,7 +132,8 @@ void Registration::on_refusal(const Error& cause, Instant now) {
             "why", "the cluster is below feature level 3, which Kafka and replicated tokens need")(
             "hint", "upgrade all members, then run raftctl feature raise");
     else
-        LogLine(*log_, LogLevel::error, "not_registered")("why", cause.message)("hint", cause.hint);
+        LogLine(*log_, cause.code == Errc::not_found ? LogLevel::warn : LogLevel::error, "not_registered")(
+            "why", cause.message)("hint", cause.hint);
 }
 
 }  // namespace raftd::gateway

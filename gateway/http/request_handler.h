@@ -120,6 +120,6 @@ HandlerPtr make_checkpoint_handler(Context& context, io::HttpId id, const Parsed
                                    const io::HttpRequest& request, const std::string& caller);
 /// Creates the handler for a route that reports cluster status: /v1/status, /v1/why, /v1/events, /v1/watch,
 /// /metrics or /readyz.
-HandlerPtr make_status_handler(Context& context, io::HttpId id, const ParsedRequest& parsed);
+HandlerPtr make_status_handler(Context& context, io::HttpId id, const ParsedRequest& parsed, const std::string& caller);
 
 }  // namespace raftd::gateway

@@ -1,5 +1,6 @@
 // Serves the ClusterPoller's results as JSON documents, as Prometheus metrics, and as the event stream that
 // drives the dashboard.
+#include "base/checksum.h"
 #include "gateway/backend/cluster_poller.h"
 #include "gateway/backend/quotas.h"
 #include "gateway/backend/registration.h"
@@ -120,7 +121,8 @@ private:
 /// Streams changes to the status, the diagnosis and the events as server-sent events.
 class WatchHandler final : public RequestHandler {
 public:
-    WatchHandler(Context& context, io::HttpId id) : RequestHandler(context, id) {
+    WatchHandler(Context& context, io::HttpId id, const std::string& caller)
+        : RequestHandler(context, id), usage_(context.quotas, caller) {
         context.http.begin_response(
             id,
             {200, {{"Content-Type", "text/event-stream"}, {"Cache-Control", "no-store"}, {"X-Accel-Buffering", "no"}}});
@@ -130,7 +132,8 @@ public:
         ClusterPoller& poller = context_.poller;
         const bool is_fresh = poller.request_refresh(now);
         // A slow client skips polls, and gets the latest poll once its send buffer has drained.
-        if (context_.http.queued_bytes(id_) == 0 && is_fresh && poller.poll_count() != sent_poll_) {
+        if (context_.http.queued_bytes(id_) == 0 && is_fresh && poller.poll_count() != sent_poll_ &&
+            !usage_.is_exceeding(Resource::download_bytes)) {
             sent_poll_ = poller.poll_count();
             const view::ClusterView& cluster = poller.cluster();
             send_if_changed("status", view::to_json(cluster).to_line(), last_status_, now);
@@ -138,12 +141,13 @@ public:
             if (sent_events_ != poller.events_seen() || !has_begun_) {
                 const uint64_t new_events = has_begun_ ? poller.events_seen() - sent_events_ : kDefaultEventCount;
                 sent_events_ = poller.events_seen();
-                std::string no_previous;
+                uint64_t no_previous = 0;
                 send_if_changed("events", events_json(poller, new_events).to_line(), no_previous, now);
             }
             has_begun_ = true;
         }
         if (now >= sent_at_ + kWatchHeartbeat) send(":\n\n", now);
+        usage_.set(Resource::download_bytes, context_.http.queued_bytes(id_));
         return false;
     }
     bool is_unbounded_stream() const override { return true; }
@@ -154,24 +158,25 @@ private:
         context_.http.send_body(id_, bytes);
         sent_at_ = now;
     }
-    /// Sends `document` as an event unless it equals `previous`. `document` is one line that ends with a
-    /// newline.
-    void send_if_changed(const char* event, std::string document, std::string& previous, Instant now) {
-        if (document == previous) return;
-        send(std::string("event: ") + event + "\ndata: " + document + "\n", now);
-        previous = std::move(document);
+    /// Sends `document` as an event unless `previous` is its hash. `document` is one line that ends with a newline.
+    void send_if_changed(const char* event, const std::string& document, uint64_t& previous, Instant now) {
+        const uint64_t hash = checksum(as_bytes(document));
+        if (std::exchange(previous, hash) != hash)
+            send(std::string("event: ") + event + "\ndata: " + document + "\n", now);
     }
 
+    Quotas::Usage usage_;
     uint64_t sent_poll_ = 0, sent_events_ = 0;
     bool has_begun_ = false;
-    std::string last_status_, last_diagnosis_;
+    uint64_t last_status_ = 0, last_diagnosis_ = 0;
     Instant sent_at_ = context_.clock.now();
 };
 
 }  // namespace
 
-HandlerPtr make_status_handler(Context& context, io::HttpId id, const ParsedRequest& parsed) {
-    if (parsed.route->operation == Operation::watch) return std::make_unique<WatchHandler>(context, id);
+HandlerPtr make_status_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
+                               const std::string& caller) {
+    if (parsed.route->operation == Operation::watch) return std::make_unique<WatchHandler>(context, id, caller);
     return std::make_unique<StatusHandler>(context, id, parsed);
 }
 

@@ -7,7 +7,7 @@ namespace {
 
 constexpr Duration kGroupSweepInterval = milliseconds(100), kStoreRetryDelay = milliseconds(500);
 /// The largest encoding of a pb::StoredGroup::Member, and of everything else in a command that stores one group.
-constexpr uint64_t kStoredMemberBytes = 31, kStoreOverheadBytes = 256;
+constexpr uint64_t kStoredMemberBytes = 31, kStoreOverheadBytes = 320;
 
 }  // namespace
 
@@ -27,8 +27,12 @@ void Coordinator::update_role(Instant now) {
     storing_.clear();
     groups_.clear();
     if (epoch_ == 0) return;
-    for (const pb::StoredGroup& stored : registration.take_groups())
-        groups_[stored.name()].restore(stored, now + grace);
+    for (const pb::StoredGroup& stored : registration.take_groups()) {
+        Group& group = groups_[stored.name()];
+        group.restore(stored, now + grace, backend_.quotas);
+        group.slot = std::make_unique<Quotas::Usage>(backend_.quotas, stored.caller());
+        group.slot->set(Resource::groups, 1);
+    }
     ++takeover_count_;
 }
 
@@ -53,15 +57,11 @@ void Coordinator::add_limits(std::vector<LimitUsage>& limits) const {
 }
 
 Group* Coordinator::find_or_create(const std::string& name, bool adds_member, Quotas::Usage& usage) {
-    // Groups and members that were restored from the cluster count toward the totals, but have no caller.
-    const Quotas& quotas = backend_.quotas;
-    if (adds_member &&
-        (count_members() >= quotas.limit(Resource::group_members) || !usage.try_add(Resource::group_members, 1)))
-        return nullptr;
+    if (adds_member && !usage.try_add(Resource::group_members, 1)) return nullptr;
     usage.set(Resource::group_members, 1);
     if (const auto found = groups_.find(name); found != groups_.end()) return &found->second;
     auto slot = std::make_unique<Quotas::Usage>(backend_.quotas, usage.caller());
-    if (groups_.size() >= quotas.limit(Resource::groups) || !slot->try_add(Resource::groups, 1)) return nullptr;
+    if (!slot->try_add(Resource::groups, 1)) return nullptr;
     Group& group = groups_[name];
     group.slot = std::move(slot);
     return &group;
@@ -127,7 +127,8 @@ void Coordinator::start_store() {
         const size_t size = group.member_count() + kStoreOverheadBytes / kStoredMemberBytes;
         if (members != 0 && members + size > group_size_max()) continue;
         members += size;
-        *params.add_groups() = group.take_record(name);
+        pb::StoredGroup& record = *params.add_groups() = group.take_record(name);
+        record.set_caller(group.slot->caller().substr(0, proto::kCallerNameBytesMax));
         storing_.insert(name);
     }
     // No caller has this name, so no caller can delay the request.

@@ -62,7 +62,7 @@ void Client::release_download() {
 
 bool Client::charge_state() {
     const uint64_t bytes =
-        (producers.size() + readers.size()) * kPartitionStateBytes + read_topics.size() * kListedPartitionBytes;
+        (producers.size() + readers.size()) * kPartitionStateBytes + read_topics.size() * 2 * kListedPartitionBytes;
     const uint64_t held = usage.held(Resource::kafka_state_bytes);
     if (bytes > held) return usage.try_add(Resource::kafka_state_bytes, bytes - held);
     usage.set(Resource::kafka_state_bytes, bytes);
@@ -188,6 +188,12 @@ void Exchange::release_request() {
     request = std::string();
     request.shrink_to_fit();
     usage_.set(Resource::upload_bytes, usage_.held(Resource::upload_bytes) - std::exchange(request_charge_, 0));
+}
+
+void Exchange::release_decoded() {
+    release_request();
+    decoded_charge_ = 0;
+    set_buffer_bytes(0);
 }
 
 bool Exchange::acquire_buffer(uint64_t bytes) {

@@ -107,8 +107,12 @@ struct Client {
     bool has_stale_topic = false;  // `series` has failed because a batch had the ID of a deleted topic
 
     std::map<std::string, PartitionReader> readers;  // by the name of the raftd topic
-    /// The ID of the topic that the connection last read under each name, by a hash of the name. Outlives `readers`.
-    std::map<uint64_t, TopicId> read_topics;
+    /// The positions at which a client would continue after its last fetch of a partition.
+    struct LastRead {
+        TopicId topic;
+        uint64_t first, next;  // both inclusive
+    };
+    std::map<uint64_t, LastRead> read_topics;  // by a hash of the partition's name; outlives `readers`
     uint64_t fetch_count = 0;
     bool has_download = false;  // reserve_download() has succeeded
     /// Reads records that the shared tail does not have. Stays open between fetches in order to read ahead.
@@ -183,6 +187,8 @@ public:
     void log_rejection(std::string_view reason, const std::string& detail);
     /// Frees the request's bytes and their charge. The decoded request stays charged until the response is written.
     void release_request();
+    /// Like release_request(), but also releases the charge for the decoded request, which the handler must not keep.
+    void release_decoded();
     /// Charges `bytes` more for the handler's own buffers. Returns false if the step has to wait, because the caller is
     /// above its share of memory or has used up its time in this turn.
     bool acquire_buffer(uint64_t bytes);

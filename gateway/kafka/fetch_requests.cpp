@@ -75,6 +75,7 @@ private:
         PartitionReader& reader;
         FetchResponse::Partition& result;
         uint64_t bytes_max;
+        uint64_t first;  // the requested position
         RecordBatchWriter batch = {};
         bool is_complete = false;   // the next record does not fit in the response, or the partition has failed
         bool is_in_lookup = false;  // the lookup in progress is for this partition
@@ -95,7 +96,7 @@ private:
             reader.requested_at = now;
             const uint64_t position = request.offset < 0 ? 0 : static_cast<uint64_t>(request.offset) + 1;
             if (std::exchange(reader.next, position) != position) reset_reader(name, reader);
-            items_.push_back({topic, name, reader, result, to_unsigned(request.max_bytes)});
+            items_.push_back({topic, name, reader, result, to_unsigned(request.max_bytes), position});
         }
         has_error_ |= result.error != ErrorCode::none;
     }
@@ -169,11 +170,16 @@ private:
         return false;
     }
 
-    /// Remembers that the item's partition is now the topic `current`. Returns true if the connection last read another
-    /// topic under that name, so that continuing at the requested offset would skip the first records of `current`.
+    /// Remembers that the item's partition is now the topic `current`. Returns true if the fetch continues a read of
+    /// another topic with that name, and would therefore skip the first records of `current`. Any other position was
+    /// chosen by the client, for example from a commit in `current`.
     bool has_lost_topic(const Item& item, TopicId current) {
-        TopicId& last = client_.read_topics.try_emplace(checksum(as_bytes(item.partition)), current).first->second;
-        return std::exchange(last, current) != current && item.reader.next != 1;
+        const uint64_t position = item.reader.next;
+        const Client::LastRead read{current, position, position};
+        Client::LastRead& stored =
+            client_.read_topics.try_emplace(checksum(as_bytes(item.partition)), read).first->second;
+        const Client::LastRead last = std::exchange(stored, read);
+        return last.topic != current && position != 1 && position >= last.first && position <= last.next;
     }
 
     void on_lookup(const Result<TopicListing>& listing) {
@@ -269,6 +275,9 @@ private:
                 static_cast<int64_t>(std::max(item.reader.end, item.reader.next)) - 1;
             item.result.log_start_offset = item.reader.log_start_offset;
             item.result.records.data = item.batch.finish();
+            if (const auto last = client_.read_topics.find(checksum(as_bytes(item.partition)));
+                last != client_.read_topics.end() && last->second.topic == item.reader.topic)
+                last->second = {last->second.topic, item.first, item.reader.next};
         }
         exchange_.response.reserve(bytes_ + items_.size() * 64 + 1024);
         exchange_.respond(std::move(response_));

@@ -53,12 +53,14 @@ void Group::Member::fail_replies(ErrorCode error) {
     complete(sync_reply, {.error = error});
 }
 
-void Group::restore(const pb::StoredGroup& record, Instant start) {
+void Group::restore(const pb::StoredGroup& record, Instant start, Quotas& quotas) {
     CHECK(members_.empty());
     for (const pb::StoredGroup::Member& stored : record.members()) {
         Member& member = members_.emplace_back(Member{stored.id_hash(), stored.instance_hash(), true});
         member.session_timeout = milliseconds(stored.session_timeout_ms());
         member.rebalance_timeout = milliseconds(stored.rebalance_timeout_ms());
+        member.memory = std::make_unique<Quotas::Usage>(quotas, record.caller());
+        member.memory->set(Resource::group_members, 1);
     }
     assigned_generation_ = generation_ = record.generation();
     is_restored_ = true;

@@ -32,8 +32,8 @@ public:
     };
 
     /// Starts a rebalance that waits for the members in `record`, who may commit until it ends. Their timeouts begin at
-    /// `start`. Requires a new group.
-    void restore(const pb::StoredGroup& record, Instant start);
+    /// `start`. They are charged to the record's caller until they join. Requires a new group.
+    void restore(const pb::StoredGroup& record, Instant start, Quotas& quotas);
     /// Adds or updates a member, and starts a rebalance if necessary. The reply is filled in when all members have
     /// joined or the rebalance has timed out.
     Reply<JoinGroupResponse> join(JoinGroupRequest request, Joiner joiner, Instant now);

@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "gateway/kafka/brokers.h"
 #include "gateway/kafka/exchange.h"
+#include "io/http.h"
 
 namespace raftd::gateway::kafka {
 namespace {
@@ -38,7 +39,12 @@ ErrorCode check_change(Exchange& exchange, const std::string& group) {
 }
 
 /// Returns the size of what the response has copied from its group.
-uint64_t copied_bytes(const LeaveGroupResponse&) { return 0; }  // the decoded request covers it
+uint64_t copied_bytes(const LeaveGroupResponse& response) {
+    uint64_t bytes = 0;
+    for (const auto& member : response.members)
+        bytes += sizeof member + member.id.size() + member.instance_id.value_or("").size();
+    return bytes;
+}
 uint64_t copied_bytes(const SyncGroupResponse& response) { return response.assignment.data.size(); }
 uint64_t copied_bytes(const JoinGroupResponse& response) {
     uint64_t bytes = 0;
@@ -52,7 +58,7 @@ uint64_t copied_bytes(const JoinGroupResponse& response) {
 /// `failure` instead if this gateway stops being the coordinator. The session of `sender` does not expire meanwhile.
 template <class Response>
 void respond_when_stored(Exchange& exchange, const MemberIdentity& sender, Reply<Response> reply, Response failure) {
-    exchange.release_request();
+    exchange.release_decoded();
     exchange.await([&exchange, sender, reply, failure](Instant now) {
         Coordinator& coordinator = exchange.services.coordinator;
         exchange.is_long_poll = true;
@@ -62,10 +68,12 @@ void respond_when_stored(Exchange& exchange, const MemberIdentity& sender, Reply
             exchange.respond(failure);
         } else if (*reply) {
             if (Group* group = coordinator.find(sender.group)) group->heartbeat(sender, now);
+            const uint64_t bytes = copied_bytes(**reply);
+            exchange.hold_response(bytes);
             if (coordinator.request_stored(sender.group))
                 exchange.respond(std::move(**reply));
-            else
-                exchange.hold_response(copied_bytes(**reply));
+            else if (bytes > io::kSmallWriteBytes && !exchange.has_memory_for_response())
+                exchange.respond(failure);  // the client tries again
         }
         return exchange.is_finished;
     });
@@ -91,17 +99,26 @@ ErrorCode commit_error(Exchange& exchange, const Error& cause) {
     return cause.code == Errc::denied ? ErrorCode::group_authorization_failed : ErrorCode::coordinator_not_available;
 }
 
+/// Calls `proceed` once the group's earlier commits have finished. Calls `fail` instead if that takes too long.
+void await_turn(Exchange& exchange, const std::string& group, const Coordinator::CommitTicket& ticket,
+                std::function<void(ErrorCode)> fail, std::function<void()> proceed) {
+    const Instant deadline = exchange.backend.clock.now() + exchange.backend.session.options().timeout;
+    exchange.await([=, &exchange, proceed = std::move(proceed)](Instant now) {
+        const bool is_next = exchange.services.coordinator.is_next(group, ticket);
+        exchange.wake_at(deadline);
+        if (is_next)
+            proceed();
+        else if (now >= deadline)
+            fail(ErrorCode::coordinator_not_available);
+        return is_next || now >= deadline;
+    });
+}
+
 /// Applies `changes` after the group's earlier commits, and then calls `then` with the first error.
 void commit_cursors(Exchange& exchange, const std::string& group, const Coordinator::CommitTicket& ticket,
                     CursorChanges changes, std::function<void(ErrorCode)> then) {
     if (changes.empty()) return then(ErrorCode::none);
-    const Instant deadline = exchange.backend.clock.now() + exchange.backend.session.options().timeout;
-    exchange.await([=, &exchange, changes = std::move(changes)](Instant now) mutable {
-        if (!exchange.services.coordinator.is_next(group, ticket)) {
-            exchange.wake_at(deadline);
-            if (now >= deadline) then(ErrorCode::coordinator_not_available);
-            return now >= deadline;
-        }
+    await_turn(exchange, group, ticket, then, [=, &exchange, changes = std::move(changes)]() mutable {
         pb::Request request;
         pb::CommitOffsets& commit = *request.mutable_commit_offsets();
         commit.set_name(cursor_name(group));
@@ -118,7 +135,6 @@ void commit_cursors(Exchange& exchange, const std::string& group, const Coordina
             result ? commit_cursors(exchange, group, ticket, changes, then)
                    : then(commit_error(exchange, result.error()));
         });
-        return true;
     });
 }
 
@@ -171,9 +187,9 @@ void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request,
     }
     for (const PerTopic<int32_t>& topic : *request.topics) {
         response.topics.push_back({topic.name});
+        std::map<int32_t, int64_t>& of_topic = offsets[topic.name];
         for (const int32_t index : topic.partitions)
-            response.topics.back().partitions.push_back(
-                {index, offsets[topic.name].try_emplace(index, -1).first->second, error});
+            response.topics.back().partitions.push_back({index, of_topic.try_emplace(index, -1).first->second, error});
     }
     exchange.respond(std::move(response));
 }
@@ -216,12 +232,15 @@ void delete_group(Exchange& exchange, const std::string& name, const std::functi
     Coordinator& coordinator = exchange.services.coordinator;
     if (const ErrorCode error = check_change(exchange, name); error != ErrorCode::none) return then(error);
     if (coordinator.find(name) != nullptr) return then(ErrorCode::non_empty_group);
-    query_cursors(exchange, name, [=, &exchange, ticket = coordinator.queue_commit(name)](const QueryResult& result) {
+    const Coordinator::CommitTicket ticket = coordinator.queue_commit(name);
+    const auto remove_all = [=, &exchange](const QueryResult& result) {
         if (!result) return then(ErrorCode::coordinator_not_available);
         CursorChanges removals;
         for (const pb::CursorInfo& cursor : (*result)->retained().cursors()) removals[cursor.topic()] = 0;
         removals.empty() ? then(ErrorCode::group_id_not_found) : commit_cursors(exchange, name, ticket, removals, then);
-    });
+    };
+    // Only one request per group holds a list of its cursors.
+    await_turn(exchange, name, ticket, then, [=, &exchange] { query_cursors(exchange, name, remove_all); });
 }
 
 /// Deletes the group at index `next` of `response`, and continues with the following groups.

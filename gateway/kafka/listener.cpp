@@ -69,13 +69,14 @@ Result<void> Listener::update_registration(Instant now) {
     impl.services.coordinator.update_role(now);
     const State state = impl.services.backend.registration.state();
     const State previous = std::exchange(impl.registration_state, state);
-    if (previous == State::live && state == State::expired)
-        for (auto& [id, connection] : impl.connections) {
-            connection.close();
-            impl.activate(id, connection);
-        }
-    const bool is_first_lease = state == State::live && (previous == State::joining || previous == State::unsupported);
-    return is_first_lease ? impl.options.streams->start_accepting() : Result<void>();
+    if (state == State::live && previous != State::live) return impl.options.streams->start_accepting();
+    if (state != State::expired || previous != State::live) return {};
+    for (auto& [id, connection] : impl.connections) {
+        connection.close();
+        impl.activate(id, connection);
+    }
+    // Some clients try another address only if they cannot connect.
+    return impl.options.streams->stop_accepting();
 }
 
 void Listener::close_revoked(const TokenVerifier& tokens) {

@@ -29,8 +29,8 @@ public:
     /// Returns the time at which run() must be called even if no event arrives, or kNever.
     Instant deadline() const;
 
-    /// Follows a change of the registration. Starts accepting connections with the first lease, and closes all
-    /// connections when a lease expires, so that their clients go elsewhere. Fails if a port cannot be opened.
+    /// Follows a change of the registration. Accepts connections only while the gateway has a lease, and closes all
+    /// connections when the lease expires, so that their clients go elsewhere. Fails if a port cannot be opened.
     Result<void> update_registration(Instant now);
     /// Closes the connections that were authenticated with a token that `tokens` has revoked.
     void close_revoked(const TokenVerifier& tokens);

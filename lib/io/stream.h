@@ -39,6 +39,8 @@ public:
     /// Starts accepting connections on all of the server's addresses, which refuse them until then. Fails if another
     /// process has taken an address in the meantime.
     virtual Result<void> start_accepting() = 0;
+    /// Makes the addresses refuse new connections again. Fails like start_accepting().
+    virtual Result<void> stop_accepting() = 0;
     /// Moves the next event to `into`. Returns false if there is none.
     virtual bool take_event(StreamEvent& into) = 0;
     /// Requests up to `bytes_max` bytes, which TLS can exceed by one record. A `data` or `closed` event follows. Only

@@ -17,6 +17,7 @@ inline constexpr uint64_t kTokensMax = 10'000;
 /// The most groups, and the most members in all groups together, that a coordinator serves.
 inline constexpr uint64_t kGroupsMax = 1000, kGroupMembersMax = 10'000;
 inline constexpr size_t kGroupNameBytesMax = 122;  // a cursor's name has at most 128 bytes
+inline constexpr size_t kCallerNameBytesMax = 64;
 
 /// Returns the gateway with this ID, or nullptr if there is none.
 inline const pb::GatewayInfo* find_gateway(const pb::GatewayTable& table, uint64_t id) {

@@ -103,7 +103,7 @@ std::optional<KafkaProblem> check_coordinator(const ClusterView& view) {
         return none("no live gateway is a broker",
                     "give a standalone gateway a broker ID: raftgate --broker-id 1000000");
     if (!can_append)
-        return none("no broker has the append permission",
+        return none("no broker has the append and read permissions",
                     "raftctl tls gate NODE --rights append+read, and restart the gateway");
     return none(fmt::format("no broker that can append has all of the listeners {}", fmt::join(missing, ", ")),
                 same_names);

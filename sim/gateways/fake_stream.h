@@ -58,6 +58,10 @@ public:
         is_accepting = true;
         return {};
     }
+    Result<void> stop_accepting() override {
+        is_accepting = false;
+        return {};
+    }
     bool take_event(io::StreamEvent& into) override {
         if (events_.empty()) return false;
         into = std::move(events_.front());

@@ -23,9 +23,7 @@ TEST_F(SimCoordinator, MetadataNamesLiveBrokersWithTheAddressesOfTheClientsListe
     EXPECT_EQ(TestClient(*this, *gateways[1], {}, 1).call(kFindCoordinator, {"g"}).host, "g0.external");
     cut_off(0, true);
     run_until([&] { return client.is_closed() && hosts(0) == Values({"g1.internal"}); });
-    TestClient stranded = connect(0);
-    stranded.send(kFindCoordinator, {"g"});
-    EXPECT_FALSE(stranded.wait());
+    EXPECT_FALSE(gateways[0]->is_accepting);
     cut_off(0, false);
     run_until([&] { return hosts(0).size() == 2; });
     EXPECT_EQ(connect(1).call(kFindCoordinator, {"g"}).host, "g1.internal");  // the role does not move back
@@ -105,6 +103,7 @@ TEST_F(SimCoordinator, StoredGroupIsRemovedWhenItsMembersTimeOut) {
     EXPECT_EQ(stored(), 1);
     gateways[0].reset();
     wait_for_coordinator(1);
+    EXPECT_EQ(gateways[1]->used(Resource::groups) + gateways[1]->used(Resource::group_members), 2u);
     EXPECT_EQ(connect(1).call(kDeleteGroups, {{"g"}}).results.at(0).error, non_empty_group);
     run_until([&] { return stored() == 0; });
 }

@@ -94,10 +94,10 @@ TEST_F(SimKafka, FetchHonorsLimitsAndOffsets) {
 
 // The consumer would otherwise skip the first records of the new topic (P11).
 TEST_F(SimKafka, ConnectionDoesNotContinueInARecreatedTopic) {
-    TestClient other = connect(1), idle = connect(), waiting = connect(), at_start = connect();
+    TestClient other = connect(1), idle = connect(), waiting = connect(), at_start = connect(), moved = connect();
     EXPECT_EQ(at_start.read("t"), Values());
     other.produce("t", make_batch(Values(5, "old")));
-    for (TestClient* reader : {&client, &idle, &waiting}) EXPECT_EQ(reader->read("t").size(), 5u);
+    for (TestClient* reader : {&client, &idle, &waiting, &moved}) EXPECT_EQ(reader->read("t").size(), 5u);
     EXPECT_EQ(other.call(kDeleteTopics, {{"t"}}).results.at(0).error, none);
     run_for(seconds(1));
     EXPECT_EQ(waiting.fetch("t", 5).error, unknown_topic_or_partition);
@@ -106,7 +106,8 @@ TEST_F(SimKafka, ConnectionDoesNotContinueInARecreatedTopic) {
     EXPECT_EQ(client.fetch("t", 5).error, offset_out_of_range);
     EXPECT_EQ(client.read("t"), Values(8, "new"));
     EXPECT_EQ(at_start.read("t"), Values(8, "new"));
-    EXPECT_EQ(waiting.fetch("t", 3).error, offset_out_of_range);
+    EXPECT_EQ(waiting.fetch("t", 5).error, offset_out_of_range);
+    EXPECT_EQ(moved.read("t", 7), Values{"new"});  // as after a rebalance, from a commit in the new topic
     EXPECT_EQ(waiting.read("t", 8), Values());
     run_for(seconds(70));  // the connection discards its readers
     EXPECT_EQ(idle.fetch("t", 5).error, offset_out_of_range);

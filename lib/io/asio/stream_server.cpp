@@ -73,6 +73,7 @@ struct StreamServer::Acceptor {
     boost::asio::posix::stream_descriptor socket;
     Factory factory;
     bool is_accepting = false, is_waiting = false;
+    bool is_for_streams = false;
 };
 
 struct StreamServer::Timer {
@@ -127,7 +128,9 @@ Instant StreamServer::now() const { return loop_.world().clock.now(); }
 Result<std::string> StreamServer::bind(const std::string& address) {
     auto bound = bind(
         address, [this, index = listener_count_](int fd) { return std::make_shared<PlainStream>(*this, fd, index); });
-    if (bound) ++listener_count_;
+    if (!bound) return bound;
+    ++listener_count_;
+    acceptors_.back()->is_for_streams = true;
     return bound;
 }
 
@@ -160,6 +163,20 @@ Result<std::string> StreamServer::listen(const std::string& address, Factory fac
 Result<void> StreamServer::start_accepting() {
     for (const auto& acceptor : acceptors_)
         if (!acceptor->is_accepting) TRY_VOID(open(acceptor));
+    return {};
+}
+
+// A listening socket cannot portably return to being only bound, so it is replaced.
+Result<void> StreamServer::stop_accepting() {
+    for (const auto& acceptor : std::vector(acceptors_)) {
+        if (!acceptor->is_for_streams || !std::exchange(acceptor->is_accepting, false)) continue;
+        const std::string address = text_of(local_address(acceptor->socket.native_handle()));
+        boost::system::error_code ignored;
+        acceptor->socket.close(ignored);
+        std::erase(acceptors_, acceptor);
+        TRY_VOID(bind(address, acceptor->factory));
+        acceptors_.back()->is_for_streams = true;
+    }
     return {};
 }
 

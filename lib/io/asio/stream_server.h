@@ -72,6 +72,7 @@ public:
     bool is_idle() const;
 
     Result<void> start_accepting() override;
+    Result<void> stop_accepting() override;
     bool take_event(StreamEvent& into) override;
     void read(StreamId id, size_t bytes_max) override;
     void write(StreamId id, std::string bytes) override;

@@ -131,6 +131,19 @@ TEST_F(GatewayRequests, InvalidOrSurplusGatewaysAreRefused) {
     EXPECT_FALSE(heartbeat("name: 'n1' incarnation: 1").has_error());
 }
 
+TEST_F(GatewayRequests, AnotherCertificateCannotActForAGateway) {
+    const auto connect_as = [&](const std::string& name) {
+        harness.reconnect_client(Principal{harness.genesis.cluster_id, {}, {.read = true, .append = true}, name, true});
+    };
+    connect_as("n1");
+    const uint64_t epoch = heartbeat("name: 'n1' incarnation: 1 listeners {}").gateway_lease().table().epoch();
+    const pb::Request store = parse_gateway_request(fmt::format("store_groups {{ epoch: {} serial: 1 }}", epoch));
+    EXPECT_FALSE(harness.rpc(store).has_error());
+    connect_as("edge");
+    EXPECT_TRUE(harness.rpc(store).has_error());
+    EXPECT_TRUE(heartbeat("name: 'n1' incarnation: 1 state: STOPPED").has_error());
+}
+
 TEST_F(GatewayRequests, PermissionToAppendComesFromTheCertificate) {
     harness.reconnect_client(Principal{harness.genesis.cluster_id, {}, {.read = true}, "n1", true});
     const pb::GatewayLease lease = heartbeat("name: 'n1' incarnation: 1 can_append: true listeners {}").gateway_lease();

@@ -65,7 +65,7 @@ TEST_F(HttpLimits, StreamsReportTheirListenerAndACloseAfterUnreadData) {
     StreamServer& streams = server->streams();
     for (const uint32_t listener : {0u, 1u}) {
         const std::string address = *streams.bind("127.0.0.1:0");
-        ASSERT_TRUE(streams.start_accepting());
+        ASSERT_TRUE(streams.start_accepting() && streams.stop_accepting() && streams.start_accepting());
         RawSocket client(address);
         client.write("first");
         StreamEvent event;
