@@ -19,6 +19,7 @@ struct RetryingProducer {
         return {fmt::format("{}a", batch), fmt::format("{}b", batch), fmt::format("{}c", batch)};
     }
     void connect(int32_t gateway) {
+        if (!world.gateways[gateway]->is_accepting) return;  // the gateway has no lease
         connection.emplace(world, *world.gateways[gateway]);
         next = acknowledged;
         in_flight = ignored = 0;
