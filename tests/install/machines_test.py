@@ -147,13 +147,20 @@ def check_firewall(hosts):
 
 
 def check_metrics(machines, name, down=()):
-    """Runs the documented cron job once and checks that the metrics file reports the members in `down` as down."""
+    """Runs the documented cron job and checks that the metrics file reports the members in `down` as down."""
     machine = machines.all[name]
     *settings, job = machine.run("cat", "/etc/cron.d/raftd").stdout.splitlines()
     minute, user, command = re.fullmatch(r"((?:\S+ ){5})(\w+) (.*)", job).groups()
     assert (minute, user) == ("* * * * * ", "root"), job
-    machine.run("env", "-i", *settings, "sh", "-c", command)
-    text = machine.run("cat", "/var/lib/prometheus/node-exporter/raftd.prom").stdout
+
+    def export_metrics():
+        machine.run("env", "-i", *settings, "sh", "-c", command)
+        return machine.run("cat", "/var/lib/prometheus/node-exporter/raftd.prom").stdout
+
+    for member in down:
+        until(lambda member=member: re.search(rf'^raftd_gateway_up{{.*"{member}"}} 0', export_metrics(), re.M),
+              f"the lease of the gateway of {member} expires")
+    text = export_metrics()
     assert re.findall(r'^raftd_term{.*member="(\w+)"', text, re.M) == [name], text
     for metric in ("raftd_up", "raftd_gateway_up"):
         found = dict(re.findall(rf'^{metric}{{.*member="(\w+)"}} (\d)', text, re.M))
