@@ -117,8 +117,8 @@ TEST(SimDisk, MembersRestartOnFullDisksAfterCrashes) {
         world.expect_states_equal();
     }
     EXPECT_GT(starts_when_full, 80u);
-    // A crash during a snapshot installation is the documented exception. Any other refusal fails the run.
-    EXPECT_LE(refused_when_full, starts_when_full / 20);
+    // Seed 34 crashes during a snapshot installation, which is the documented exception. No other seed does.
+    EXPECT_LE(refused_when_full, 1u) << "of " << starts_when_full;
 }
 
 /// A cluster for filling disks while about one segment of large appends is in flight.
