@@ -1,5 +1,9 @@
 raftd_add_library(raftd_cli PCH raftd_daemon_pch
     SOURCES
+        backup/backup_dir.cpp
+        backup/backup_file.cpp
+        backup/restore_source.cpp
+        backup/restored_cluster.cpp
         cluster/confirm.cpp
         cluster/connect.cpp
         cluster/divergence.cpp
@@ -53,29 +57,23 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         commands/version.cpp
         commands/wait.cpp
         commands/why.cpp
-        files/authority.cpp
-        files/backup_dir.cpp
-        files/backup_file.cpp
         files/directories.cpp
         files/directory_builder.cpp
         files/disk_probe.cpp
         files/files.cpp
-        files/fsck_check.cpp
-        files/fsck_log.cpp
-        files/fsck_snapshot.cpp
         files/initial_members.cpp
         files/owner.cpp
         files/ports.cpp
-        files/restore_source.cpp
-        files/restored_cluster.cpp
         files/staging_dir.cpp
-        files/stored_state.cpp
-        files/tls_files.cpp
         framework/aliases.cpp
         framework/command.cpp
         framework/deadline.cpp
         framework/flags.cpp
         framework/terminal.cpp
+        fsck/check.cpp
+        fsck/log.cpp
+        fsck/snapshot.cpp
+        fsck/stored_state.cpp
         local/address_check.cpp
         local/bundle.cpp
         local/credentials.cpp
@@ -102,6 +100,8 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         records/resume_skipper.cpp
         records/shell_command.cpp
         records/trim_preview.cpp
+        tls/authority.cpp
+        tls/tls_files.cpp
     LINK raftd_client_asio raftd_view raftd_conf raftd_snapshot raftd_wal raftd_raft raftd_asio raftd_proto fmt::fmt
          OpenSSL::Crypto)
 target_link_libraries(raftd_cli PRIVATE CLI11::CLI11)

@@ -3,8 +3,8 @@
 #include "base/format.h"
 #include "base/uuid.h"
 #include "cli/files/files.h"
-#include "cli/files/stored_state.h"
 #include "cli/framework/flags.h"
+#include "cli/fsck/stored_state.h"
 #include "cli/local/local_member.h"
 #include "snapshot/state/leveldb_store.h"
 

@@ -3,8 +3,8 @@
 
 #include "base/format.h"
 #include "cli/files/files.h"
-#include "cli/files/fsck_check.h"
 #include "cli/framework/flags.h"
+#include "cli/fsck/check.h"
 #include "cli/local/discover.h"
 #include "cli/local/local_member.h"
 #include "snapshot/state/leveldb_store.h"

@@ -6,7 +6,7 @@
 
 #include "base/format.h"
 #include "base/uuid.h"
-#include "cli/files/backup_dir.h"
+#include "cli/backup/backup_dir.h"
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
 #include "cli/framework/flags.h"

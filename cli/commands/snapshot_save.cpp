@@ -8,10 +8,10 @@
 
 #include "base/format.h"
 #include "base/uuid.h"
+#include "cli/backup/backup_dir.h"
+#include "cli/backup/backup_file.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/snapshots.h"
-#include "cli/files/backup_dir.h"
-#include "cli/files/backup_file.h"
 #include "cli/files/directory_builder.h"
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"

@@ -4,9 +4,9 @@
 
 #include "base/format.h"
 #include "cli/cluster/confirm.h"
-#include "cli/files/tls_files.h"
 #include "cli/framework/flags.h"
 #include "cli/local/local_member.h"
+#include "cli/tls/tls_files.h"
 #include "conf/load.h"
 
 namespace raftd::cli {

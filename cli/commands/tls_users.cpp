@@ -1,8 +1,8 @@
 // `raftctl tls client` and `gate`: issue certificates and permissions to clients and gateways.
 #include "base/format.h"
-#include "cli/files/tls_files.h"
 #include "cli/framework/flags.h"
 #include "cli/local/local_member.h"
+#include "cli/tls/tls_files.h"
 #include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"

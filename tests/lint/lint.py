@@ -38,7 +38,7 @@ LAYERS = {
 }
 # For each large layer: its subdirectories from lowest to highest, and the top-level headers that they may include.
 SUBDIRECTORIES = {
-    "cli": ("framework files local cluster records membership commands", ""),
+    "cli": ("framework files tls backup fsck local cluster records membership commands", ""),
     "daemon": ("state peers log storage clients", "component context event_log log_clock"),
     "gateway": ("api backend http kafka", ""),
     "sim": ("history world checks actors gateways", ""),
@@ -57,7 +57,7 @@ HEAVY = {
     "CLI/": ["cli/framework/flags.cpp", "conf/argument_parser.cpp", "examples/kv/*main.cpp"],
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
     "nlohmann/": ["snapshot/*", "daemon/*", "cli/*", "examples/kv/*"],
-    "openssl/": ["snapshot/*", "lib/base/*", "lib/io/asio/tls*", "cli/files/authority.cpp", "conf/tokens.cpp",
+    "openssl/": ["snapshot/*", "lib/base/*", "lib/io/asio/tls*", "cli/tls/authority.cpp", "conf/tokens.cpp",
                  "lib/io/asio/health_probe.cpp", "gateway/http/checkpoint_handler.cpp", "examples/kv/checkpoint.cpp"],
     "leveldb/": ["snapshot/state/leveldb_store.cpp", "tests/*"],
     "gtest/": ["tests/*"],

@@ -1,7 +1,7 @@
 // Helpers for restore tests: a disk with a backup, a restore plan, and checks of the restored cluster.
 #pragma once
 
-#include "cli/files/restored_cluster.h"
+#include "cli/backup/restored_cluster.h"
 #include "conf/load.h"
 #include "daemon/state/config_history.h"
 #include "sim/world/machine.h"

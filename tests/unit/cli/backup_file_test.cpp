@@ -2,8 +2,8 @@
 // member never gets the final file name. Also verifies that a backup directory always contains a usable backup.
 #include <gtest/gtest.h>
 
-#include "cli/files/backup_dir.h"
-#include "cli/files/backup_file.h"
+#include "cli/backup/backup_dir.h"
+#include "cli/backup/backup_file.h"
 #include "sim/world/machine.h"
 #include "snapshot/backup/backup_reader.h"
 #include "tests/support/backup_source.h"

@@ -1,6 +1,6 @@
 // Checks the contents of issued certificates and verifies them with OpenSSL. An error here would keep members
 // from connecting or give a client extra permissions.
-#include "cli/files/authority.h"
+#include "cli/tls/authority.h"
 
 #include <gtest/gtest.h>
 #include <openssl/pem.h>
@@ -9,7 +9,7 @@
 
 #include <fstream>
 
-#include "cli/files/tls_files.h"
+#include "cli/tls/tls_files.h"
 #include "conf/load.h"
 
 namespace raftd::cli {

@@ -2,7 +2,7 @@
 // severity, its repairs survive a restart and power loss, and it does not modify unrecognized data.
 #include <gtest/gtest.h>
 
-#include "cli/files/fsck_check.h"
+#include "cli/fsck/check.h"
 #include "sim/world/machine.h"
 #include "tests/support/backup_source.h"
 #include "wal/format.h"

@@ -3,7 +3,7 @@
 #include <gtest/gtest.h>
 
 #include "base/checksum.h"
-#include "cli/files/restored_cluster.h"
+#include "cli/backup/restored_cluster.h"
 #include "daemon/state/config_history.h"
 #include "sim/world/machine.h"
 #include "tests/support/restore_fixture.h"

@@ -2,7 +2,7 @@
 // blocking and goes through io::Files, so tests can simulate a power loss at any call.
 #pragma once
 
-#include "cli/files/restore_source.h"
+#include "cli/backup/restore_source.h"
 #include "conf/settings.h"
 
 namespace raftd::cli {

@@ -12,8 +12,8 @@
 #include <string>
 #include <vector>
 
-#include "cli/files/authority.h"
 #include "cli/files/directory_builder.h"
+#include "cli/tls/authority.h"
 #include "conf/settings.h"
 #include "conf/tokens.h"
 

@@ -1,8 +1,8 @@
-// The individual checks of fsck_directory() (fsck_check.h). Each examines one part of the data directory and
+// The individual checks of fsck_directory() (cli/fsck/check.h). Each examines one part of the data directory and
 // adds its findings to the report.
 #pragma once
 
-#include "cli/files/fsck_check.h"
+#include "cli/fsck/check.h"
 #include "snapshot/datadir/data_dir.h"
 #include "wal/wal.h"
 

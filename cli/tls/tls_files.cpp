@@ -1,4 +1,4 @@
-#include "cli/files/tls_files.h"
+#include "cli/tls/tls_files.h"
 
 #include "snapshot/datadir/identity.h"
 

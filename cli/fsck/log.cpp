@@ -6,9 +6,9 @@
 #include <set>
 
 #include "base/format.h"
-#include "cli/files/fsck_run.h"
-#include "cli/files/stored_state.h"
 #include "cli/framework/command.h"
+#include "cli/fsck/run.h"
+#include "cli/fsck/stored_state.h"
 #include "snapshot/incoming.h"
 #include "wal/dump.h"
 #include "wal/offline.h"

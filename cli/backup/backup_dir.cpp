@@ -1,4 +1,4 @@
-#include "cli/files/backup_dir.h"
+#include "cli/backup/backup_dir.h"
 
 #include <fcntl.h>
 #include <sys/file.h>

@@ -1,9 +1,9 @@
 // Checks the snapshot directory: verifies the files that CURRENT references and reports all others.
 #include "base/format.h"
-#include "cli/files/fsck_run.h"
 #include "cli/files/staging_dir.h"
-#include "cli/files/stored_state.h"
 #include "cli/framework/command.h"
+#include "cli/fsck/run.h"
+#include "cli/fsck/stored_state.h"
 #include "snapshot/archive_reader.h"
 #include "snapshot/incoming.h"
 

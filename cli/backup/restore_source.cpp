@@ -1,9 +1,9 @@
-#include "cli/files/restore_source.h"
+#include "cli/backup/restore_source.h"
 
 #include <algorithm>
 
 #include "base/format.h"
-#include "cli/files/backup_dir.h"
+#include "cli/backup/backup_dir.h"
 #include "proto/control.pb.h"
 #include "snapshot/backup/restored_state.h"
 #include "snapshot/incoming.h"

@@ -1,4 +1,4 @@
-#include "cli/files/fsck_check.h"
+#include "cli/fsck/check.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -6,8 +6,8 @@
 
 #include "base/format.h"
 #include "base/uuid.h"
-#include "cli/files/fsck_run.h"
 #include "cli/framework/command.h"
+#include "cli/fsck/run.h"
 #include "snapshot/datadir/boots.h"
 #include "snapshot/datadir/identity.h"
 

@@ -1,4 +1,4 @@
-#include "cli/files/restored_cluster.h"
+#include "cli/backup/restored_cluster.h"
 
 #include <algorithm>
 #include <cstring>

@@ -1,4 +1,4 @@
-#include "cli/files/authority.h"
+#include "cli/tls/authority.h"
 
 #include <arpa/inet.h>
 #include <openssl/bn.h>

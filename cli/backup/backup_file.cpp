@@ -1,4 +1,4 @@
-#include "cli/files/backup_file.h"
+#include "cli/backup/backup_file.h"
 
 #include <cerrno>
 

@@ -1,4 +1,4 @@
-#include "cli/files/stored_state.h"
+#include "cli/fsck/stored_state.h"
 
 #include "base/format.h"
 #include "cli/framework/command.h"
