@@ -1,5 +1,5 @@
 // Lists the member's limits at which requests fail, and raises their alarms. The status and the metrics report the
-// same list, so a new limit needs only a row in limits() and an explanation in lib/view/limits.cpp. Loop thread only.
+// same list, so a new limit needs only a row in limits() and an explanation in view/limits.cpp. Loop thread only.
 #pragma once
 
 #include "daemon/clients/clients.h"

@@ -5,7 +5,7 @@
 // Without requests, a background poll every five seconds extends the history. A background poll never counts as
 // fresh, so the first request after an idle period starts its own poll.
 //
-// Read next: lib/view/cluster.h.
+// Read next: view/cluster.h.
 #pragma once
 
 #include <deque>

@@ -1,5 +1,5 @@
 // The alarms that a member can raise. In status responses and logs, an alarm is its name, optionally followed
-// by a space and a detail. The names are published; lib/view/alarms.cpp explains each alarm.
+// by a space and a detail. The names are published; view/alarms.cpp explains each alarm.
 #pragma once
 
 #include <algorithm>
@@ -74,7 +74,7 @@ inline std::string format_alarm(AlarmKind kind, std::string_view detail = {}) {
 }
 
 /// The current use of a limit at which requests fail. Members and gateways list their limits in this form, and the
-/// alarms and metrics derive from those lists. lib/view/limits.cpp explains each limit.
+/// alarms and metrics derive from those lists. view/limits.cpp explains each limit.
 struct LimitUsage {
     std::string_view name;  // a string literal; published as the detail of the alarms
     uint64_t used = 0, max = 0;

@@ -1,5 +1,5 @@
 // Records a run: the roles, logs and messages of the members, the injected faults, and the outcomes of
-// appends. lib/view/timeline/page.h renders the history as HTML, and explain.h formats it as text.
+// appends. view/timeline/page.h renders the history as HTML, and explain.h formats it as text.
 #pragma once
 
 #include <deque>

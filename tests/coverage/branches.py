@@ -21,7 +21,7 @@ import sys
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 EXPLAINED = ("raft", "wal", "snapshot", "lib/proto", "daemon")
-PRODUCT = (*EXPLAINED, "lib/base", "lib/io", "client", "gateway", "conf", "lib/view", "cli")
+PRODUCT = (*EXPLAINED, "lib/base", "lib/io", "client", "gateway", "conf", "view", "cli")
 QUOTED_MAX = 56  # Conditions are truncated to this length, so that a branch fits on one line.
 # For a branch, `count` and `false` are the number of times that the condition was true and false.
 Region = collections.namedtuple("Region", "begin end count false file expands kind")

@@ -75,11 +75,11 @@ def events(tree):
                     yield path, text.count("\n", 0, found.start()) + 1, f"{name} isn't in docs/reference.md"
 
 
-@rule("alarms", "`raftctl why` and docs/reference.md explain each alarm: lib/view/alarms.cpp has them all",
-      {"lib/view/alarms.cpp": '// A.\n{AlarmKind::known, "is bad"},\n', "docs/reference.md": "| `known` | it is |\n",
+@rule("alarms", "`raftctl why` and docs/reference.md explain each alarm: view/alarms.cpp has them all",
+      {"view/alarms.cpp": '// A.\n{AlarmKind::known, "is bad"},\n', "docs/reference.md": "| `known` | it is |\n",
        "lib/base/alarm.h": '// A.\ncase AlarmKind::unknown: return "unknown";\n'})
 def alarms(tree):
-    table = set(re.findall(r"^ *\{AlarmKind::(\w+),", tree.text.get("lib/view/alarms.cpp", ""), re.M))
+    table = set(re.findall(r"^ *\{AlarmKind::(\w+),", tree.text.get("view/alarms.cpp", ""), re.M))
     page = set(re.findall(r"`(\w+)[` ]", tree.text.get("docs/reference.md", "")))
     for number, line in enumerate(tree.text.get("lib/base/alarm.h", "").splitlines(), 1):
         found = re.search(r'case AlarmKind::(\w+): return "(\w+)"', line)

@@ -194,7 +194,7 @@ class QuotedCommands(unittest.TestCase):
         return raftctl(*command, "--help").stdout
 
     def phrases(self):
-        for file in sorted(path for directory in ("cli", "conf", "daemon", "snapshot", "lib/view")
+        for file in sorted(path for directory in ("cli", "conf", "daemon", "snapshot", "view")
                            for path in (ROOT / directory).rglob("*.cpp")):
             text = re.sub(r"//[^\n]*", "", file.read_text())
             text = re.sub(r'"\s*\n\s*"', "", text)  # join adjacent literals

@@ -132,7 +132,7 @@ class Tables(LimitCase):
         reported = set(re.findall(r'^raft\w+_limit_max\{.*limit="(\w+)"', self.metrics(), re.M))
         section = (ROOT / "docs/reference.md").read_text().split("## Limits\n")[1].split("\n## ")[0]
         self.assertEqual(reported, set(re.findall(r"^\| `(\w+)`", section, re.M)))
-        table = (ROOT / "lib/view/limits.cpp").read_text()
+        table = (ROOT / "view/limits.cpp").read_text()
         self.assertEqual(reported, set(re.findall(r'^    \{"(\w+)",', table, re.M)))
 
     def test_cursors_of_kafka_groups(self):

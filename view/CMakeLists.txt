@@ -22,7 +22,7 @@ raftd_add_library(raftd_view PCH raftd_daemon_pch
 # The timeline page is opened as a local file, so it needs no Content-Security-Policy.
 raftd_read_page(timeline/page.html html)
 file(CONFIGURE OUTPUT ${RAFTD_GENERATED_DIR}/view/timeline/page_html.h @ONLY CONTENT [[
-// Generated from lib/view/timeline/page.html. Do not edit.
+// Generated from view/timeline/page.html. Do not edit.
 #pragma once
 namespace raftd::view {
 inline constexpr char kRunPage[] = R"page(@html@)page";

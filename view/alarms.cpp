@@ -65,7 +65,7 @@ constexpr AlarmInfo kAlarms[] = {
      "active",
      "look for a client that keeps registering new producers; raftctl append --no-producer works without "
      "registering a producer"},
-    // lib/view/limits.cpp has the details, and decides whether a limit degrades the cluster.
+    // view/limits.cpp has the details, and decides whether a limit degrades the cluster.
     {AlarmKind::limit_near, "is near a limit", "raftctl why"},
     {AlarmKind::limit_reached, "has reached a limit", "raftctl why"},
     {AlarmKind::certificate_ends_soon, "has a certificate that expires within 30 days",

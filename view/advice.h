@@ -1,4 +1,4 @@
-// Findings and hints of lib/view/diagnosis.cpp that do not depend on the state of the other members.
+// Findings and hints of view/diagnosis.cpp that do not depend on the state of the other members.
 #pragma once
 
 #include <string>
