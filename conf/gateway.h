@@ -1,4 +1,4 @@
-// The settings of a gateway, which raftgate reads from the optional file gateway.toml (docs/gateway.md).
+// The settings of a gateway, which raftgate reads from the optional file gateway.toml (docs/guides/gateway.md).
 #pragma once
 
 #include <string>

@@ -1,5 +1,5 @@
 // The settings of one member (NODE/raftd.toml) and the desired membership of a cluster (cluster.toml).
-// conf/settings_table.cpp has the range and description of each setting. docs/howto.md explains how to add a
+// conf/settings_table.cpp has the range and description of each setting. docs/internals/howto.md explains how to add a
 // setting.
 #pragma once
 

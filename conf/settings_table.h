@@ -1,5 +1,5 @@
 // The table of member settings. It drives parsing, validation, the generated raftd.toml, `raftctl config
-// show` and docs/settings.md. The defaults are defined in conf/settings.h.
+// show` and docs/reference/settings.md. The defaults are defined in conf/settings.h.
 #pragma once
 
 #include <span>
@@ -49,7 +49,7 @@ std::string describe_syntax(const Setting& setting);
 /// Returns a warning for each setting that is valid but likely to cause failures, for example on a full disk.
 std::vector<std::string> find_warnings(const NodeSettings& settings);
 
-/// Returns the Markdown contents of docs/settings.md.
+/// Returns the Markdown contents of docs/reference/settings.md.
 std::string render_settings_page();
 
 }  // namespace raftd::conf

@@ -1,5 +1,5 @@
 // The top-level object of a cluster member. The same code runs on lib/io/asio and in the simulator. Loop
-// thread only. See also daemon/pump.h and docs/tour.md.
+// thread only. See also daemon/pump.h and docs/internals/tour.md.
 #pragma once
 
 #include <memory>

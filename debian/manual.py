@@ -109,14 +109,14 @@ def main():
         body += "".join(terms(text) if text.startswith(" ") else escaped(text) + "\n\n" for text in rest)
         if program == "raftd":
             for heading in ("Files", "Exit codes", "Signals"):
-                body += f"# {heading.upper()}\n{section('reference.md', heading)}"
+                body += f"# {heading.upper()}\n{section('reference/operations.md', heading)}"
         write(program, number, description, body, see)
 
-    settings = (DOCS / "settings.md").read_text(encoding="utf-8").split("\n\n", 2)[2]
+    settings = (DOCS / "reference/settings.md").read_text(encoding="utf-8").split("\n\n", 2)[2]
     settings = re.sub("^## ", "# ", settings, flags=re.M)
     write("raftd.toml", 5, "settings of a raftd member", f"# DESCRIPTION\n\n{settings}", see)
     write("cluster.toml", 5, "the members of a raftd cluster",
-          "# DESCRIPTION\n" + section("reference.md", "Cluster file"), see)
+          "# DESCRIPTION\n" + section("reference/operations.md", "Cluster file"), see)
 
     for shell, path in COMPLETIONS.items():
         into = SHARE / path

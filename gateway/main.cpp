@@ -97,7 +97,7 @@ void add_listener_options(conf::ArgumentParser& parser, Arguments& arguments) {
                       "has a certificate (gate.pem) or --exposure; port 0 selects a free port");
     parser.add_option("--kafka ADDRESS",
                       "also accept Kafka clients on [NAME=]HOST:PORT, with the same rules as --listen\n"
-                      "(docs/kafka.md); may be repeated. Without a name, this is the listener\n"
+                      "(docs/guides/kafka.md); may be repeated. Without a name, this is the listener\n"
                       "`default`, which with --config has the member's `kafka` address",
                       add_to(arguments.kafka));
     parser.add_option("--advertise ADDRESS",
@@ -140,7 +140,7 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
     parser.add_string("--endpoint ADDRESS", arguments.endpoints, "comma-separated client addresses of members");
     add_listener_options(parser, arguments);
     parser.add_string("--settings FILE", arguments.settings,
-                      "limits, listeners, allowed hosts and origins, and a certificate (docs/gateway.md);\n"
+                      "limits, listeners, allowed hosts and origins, and a certificate (docs/guides/gateway.md);\n"
                       "with --config, the default is gateway.toml next to that file, if it exists");
     parser.add_string("--credentials DIR", arguments.credentials,
                       "for a cluster with TLS: a directory created by `raftctl tls gate`. The\ngateway then "

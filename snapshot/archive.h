@@ -5,7 +5,7 @@
 // frame at the end, so `zstd -dc FILE` prints exactly the content. Archives are named and compared by the
 // SHA-256 of the content, because the compressed bytes differ between zstd versions (H13).
 //
-// File I/O blocks, so the daemon runs it in background jobs. See docs/formats.md for the byte layout and
+// File I/O blocks, so the daemon runs it in background jobs. See docs/internals/formats.md for the byte layout and
 // snapshot/archive_reader.h for the reader.
 #pragma once
 

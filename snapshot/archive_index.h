@@ -1,6 +1,6 @@
 // Encodes the part of an archive that follows its data frames: the topic rows and the frame index. Both are derived
 // from the frames, so a new archive and an archive with a rebuilt index end with the same bytes. Performs no I/O
-// itself. See docs/formats.md for the byte layout.
+// itself. See docs/internals/formats.md for the byte layout.
 #pragma once
 
 #include <functional>

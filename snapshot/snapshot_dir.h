@@ -5,7 +5,7 @@
 // Files that CURRENT does not reference are leftovers (H11). The daemon's Compaction class removes obsolete
 // segments and trimmed archives afterward.
 //
-// File I/O blocks and runs at startup or in background jobs. See docs/formats.md for the file formats.
+// File I/O blocks and runs at startup or in background jobs. See docs/internals/formats.md for the file formats.
 #pragma once
 
 #include <optional>

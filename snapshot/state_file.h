@@ -2,7 +2,7 @@
 // position, in key order (see snapshot/state/state_format.h). The snapshot manifest records the file's
 // SHA-256.
 //
-// File I/O blocks and runs at startup or in background jobs. See docs/formats.md for the byte layout.
+// File I/O blocks and runs at startup or in background jobs. See docs/internals/formats.md for the byte layout.
 #pragma once
 
 #include <string>

@@ -10,7 +10,7 @@
 namespace raftd::view {
 namespace {
 
-/// Describes one limit. docs/reference.md repeats the table.
+/// Describes one limit. docs/reference/operations.md repeats the table.
 struct LimitInfo {
     std::string_view name;
     std::string_view what;  // completes "its limit on"

@@ -1,7 +1,7 @@
 // The on-disk format of a segment file. Block 0 holds the SegmentHeader, and block 1 holds the Seal (zeros
 // until the segment is sealed). Groups follow, each aligned to 4 KiB and padded with zeros. A sealed segment
 // has a footer after its last group. The rest of the file contains zeros or, in a recycled file, stale data.
-// All integers are little-endian. See docs/formats.md for byte layouts. The functions here are pure and
+// All integers are little-endian. See docs/internals/formats.md for byte layouts. The functions here are pure and
 // thread-safe.
 //
 // The checksums of groups, seal and footer are seeded with a random per-segment salt that never leaves the

@@ -1,6 +1,6 @@
 // Crash recovery for the write-ahead log. Two decision tables classify the files and the groups found at
 // startup, and tests prove that both tables are exhaustive and unambiguous. Recovery blocks and runs before
-// the event loop starts. docs/durability.md analyzes each possible crash.
+// the event loop starts. docs/internals/durability.md analyzes each possible crash.
 #pragma once
 
 #include <span>

@@ -15,7 +15,7 @@
 //   2. the footer of the old segment
 //   3. the seal of the old segment, after which the log continues in the new segment
 //
-// See wal/recovery.h for recovery, and docs/durability.md for the crash analysis.
+// See wal/recovery.h for recovery, and docs/internals/durability.md for the crash analysis.
 #pragma once
 
 #include <cerrno>

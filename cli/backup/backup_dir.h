@@ -1,5 +1,5 @@
 // Reads and updates a backup directory, which `raftctl snapshot save --into` maintains. The directory holds the
-// files of one snapshot under their original names, plus the files BACKUP and LOCK (docs/formats.md).
+// files of one snapshot under their original names, plus the files BACKUP and LOCK (docs/internals/formats.md).
 //
 // A save adds the missing files and then renames CURRENT, so the directory contains the previous backup or the
 // new backup at every moment. File access is blocking and, except for the lock, goes through io::Files, so tests

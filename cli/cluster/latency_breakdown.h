@@ -1,5 +1,5 @@
 // Breaks down append latency by step and by member, so that the user can see which disk or network link is
-// slow. docs/running.md explains the steps.
+// slow. docs/guides/running.md explains the steps.
 #pragma once
 
 #include <array>

@@ -1,4 +1,4 @@
-// Generates docs/http.md from the route table and the response schemas.
+// Generates docs/reference/http.md from the route table and the response schemas.
 #include "base/format.h"
 #include "conf/units.h"
 #include "gateway/api/responses.h"
@@ -33,11 +33,11 @@ This page is generated from the files in `gateway/api/`. Edit those files to cha
 
 A gateway without a certificate listens only on loopback and does not authenticate callers. It accepts requests whose
 `Host` header is `localhost`, a loopback address or a name in the `hosts` setting. Web pages from other origins cannot
-write unless you allow their origin. [Configuring the gateway](gateway.md) describes these settings, as well as quotas,
-upload timeouts and proxies.
+write unless you allow their origin. [Configuring the gateway](../guides/gateway.md) describes these settings, as
+well as quotas, upload timeouts and proxies.
 
-A gateway [with a certificate](running.md#http-access) serves HTTPS and can listen on any address. Callers must
-authenticate with a bearer token or a client certificate, each of which grants a set of permissions:
+A gateway [with a certificate](../guides/running.md#http-access) serves HTTPS and can listen on any address. Callers
+must authenticate with a bearer token or a client certificate, each of which grants a set of permissions:
 
 ```
 $ raftctl token create alice --rights append+read   # prints the token only once
@@ -75,7 +75,7 @@ $ curl -X PUT 'URL/v1/cursors/billing?topic=orders&position=2'
 - To read a topic's complete history, pass `from=1`, which fails with 410 if records were [trimmed](#trimmed-records).
 - A read that follows a missing topic returns 200 without `Raftd-Topic-Id` and waits for the topic, unless it has a
   `topic_id`. `last` and `from=end` then start at position 1. Any other read of a missing topic fails with 404.
-- Each [Kafka partition](kafka.md#how-kafka-maps-to-raftd) is a topic, so `topic=t` selects only partition 0.
+- Each [Kafka partition](../guides/kafka.md#how-kafka-maps-to-raftd) is a topic, so `topic=t` selects only partition 0.
 
 **A name that is deleted and created again is a new topic**, with a new ID and positions that start at 1. To stay with
 one topic, pass its ID as `topic_id`. The ID is in the response to an append and in the `Raftd-Topic-Id` header of a
@@ -123,9 +123,9 @@ response or a 504, repeat the request, which resumes the upload. The status is 4
 the same or a later LSN exists, 416 if the LSN does not exist yet, and 410 if the records after it were trimmed.
 
 The gateway holds an upload in memory, so the limit is 16 MiB, and the status is 429 if too little of the caller's
-[upload quota](gateway.md) is free. The limit can be lower if `memory_bytes_max` is below its default. Store larger
-checkpoints with `raftctl checkpoint put`. Downloads have no size limit. A download has a `Content-Length`, and the
-gateway aborts it before the last byte if the SHA-256 does not match.
+[upload quota](../guides/gateway.md) is free. The limit can be lower if `memory_bytes_max` is below its default.
+Store larger checkpoints with `raftctl checkpoint put`. Downloads have no size limit. A download has a `Content-Length`,
+and the gateway aborts it before the last byte if the SHA-256 does not match.
 
 ## Appending exactly once
 

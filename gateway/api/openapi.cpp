@@ -14,7 +14,7 @@ using view::Json;
 constexpr std::string_view kApiDescription =
     "The HTTP API of a raftd cluster. A gateway without a certificate does not authenticate callers and ignores the "
     "security requirements. Later versions may add fields to responses. For a stream, `x-item-schema` describes each "
-    "line, or the data of each event. See docs/http.md for retries, streams and error codes.";
+    "line, or the data of each event. See docs/reference/http.md for retries, streams and error codes.";
 
 const std::map<int, std::string_view> kErrorDescriptions{
     {400, "A parameter, a header or the body is invalid."},

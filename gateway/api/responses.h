@@ -1,5 +1,6 @@
 // Describes the responses of the HTTP API. Each JSON field is declared once, with its type, its meaning and an
-// example value. The OpenAPI document and the examples in docs/http.md are both generated from these declarations.
+// example value. The OpenAPI document and the examples in docs/reference/http.md are both generated from these
+// declarations.
 #pragma once
 
 #include "gateway/api/routes.h"

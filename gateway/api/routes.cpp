@@ -404,7 +404,8 @@ HttpError unknown_path_error(std::string_view path) {
     for (const Route& route : kRoutes) paths.push_back(route.path);
     const auto suggestion = conf::closest_match(path, paths);
     return {404, error(Errc::not_found, fmt::format("unknown path {}", path.substr(0, 200)),
-                       suggestion ? fmt::format("did you mean {}?", *suggestion) : "docs/http.md lists all paths")};
+                       suggestion ? fmt::format("did you mean {}?", *suggestion)
+                                  : "docs/reference/http.md lists all paths")};
 }
 
 std::optional<HttpError> parse_parameter(const Route& route, std::string_view pair, ParsedRequest& into) {

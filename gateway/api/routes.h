@@ -1,5 +1,5 @@
 // Defines the HTTP API as one table of routes. The table drives dispatch, parameter validation, suggestions
-// for misspelled names, the OpenAPI document and docs/http.md. Performs no I/O.
+// for misspelled names, the OpenAPI document and docs/reference/http.md. Performs no I/O.
 //
 // Read next: gateway/gateway.h, which executes the requests.
 #pragma once
@@ -87,7 +87,7 @@ struct Route {
     std::vector<Parameter> parameters;
     std::string_view example;  // arguments for curl; URL stands for the gateway's address
 };
-/// Returns all routes, in the order in which docs/http.md lists them.
+/// Returns all routes, in the order in which docs/reference/http.md lists them.
 std::span<const Route> routes();
 /// Returns the placeholder at the end of the route's path, such as "LSN", or an empty string if there is none.
 std::string_view placeholder_of(const Route& route);
@@ -139,7 +139,7 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
 /// Decodes %XX escapes. Returns std::nullopt if an escape is malformed. Does not convert `+` to a space.
 std::optional<std::string> percent_decode(std::string_view text);
 
-/// Returns the contents of docs/http.md, generated from routes().
+/// Returns the contents of docs/reference/http.md, generated from routes().
 std::string render_api_docs();
 
 }  // namespace raftd::gateway

@@ -28,8 +28,8 @@ struct BudgetRow {
     uint64_t minimum_mib, default_mib;
 };
 
-/// Lists all uses of memory except connections, for records and batches of up to 1 MiB. docs/gateway.md summarizes
-/// the table.
+/// Lists all uses of memory except connections, for records and batches of up to 1 MiB. docs/guides/gateway.md
+/// summarizes the table.
 constexpr BudgetRow kBudgetRows[] = {
     // The code, the connections to the members, the cluster's status and events, and the dashboard's history.
     {&MemoryBudget::fixed_bytes, 16, 16},

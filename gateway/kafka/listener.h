@@ -1,5 +1,5 @@
-// The gateway's Kafka listener (docs/kafka.md). It performs no I/O of its own, and shares the gateway's connections to
-// the cluster, its authentication, its quotas and its memory limit. Single-threaded.
+// The gateway's Kafka listener (docs/guides/kafka.md). It performs no I/O of its own, and shares the gateway's
+// connections to the cluster, its authentication, its quotas and its memory limit. Single-threaded.
 //
 // Read next: connection.cpp (the table of requests), produce_requests.cpp, fetch_requests.cpp and coordinator.h.
 #pragma once

@@ -1,6 +1,7 @@
 // The client library: append records to a cluster's log, read them, and consume them through a cursor. A record's
-// position in the log is its log sequence number (LSN). LSNs are consecutive and start at 1. docs/cpp.md has examples.
-// A record may also belong to a topic, a named stream within the log that numbers its records 1, 2, 3 and so on.
+// position in the log is its log sequence number (LSN). LSNs are consecutive and start at 1. docs/guides/cpp.md has
+// examples. A record may also belong to a topic, a named stream within the log that numbers its records 1, 2, 3 and so
+// on.
 //
 // Threads: the library works on the caller's thread, inside its functions, and makes no progress between calls. Calls
 // on a Client and its tails must not overlap, so use one Client per thread. The process aborts if two calls overlap, or

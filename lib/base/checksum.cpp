@@ -4,7 +4,7 @@
 #ifdef __x86_64__
 #include <immintrin.h>
 // Selects the widest vector instructions at run time. The baseline instructions produce the same values but
-// take up to 17 times as long (docs/performance.md).
+// take up to 17 times as long (docs/reference/performance.md).
 #include <xxh_x86dispatch.h>
 #endif
 

@@ -1,4 +1,4 @@
-// The log entry format, which is the same on disk, on the wire and in memory (docs/formats.md).
+// The log entry format, which is the same on disk, on the wire and in memory (docs/internals/formats.md).
 //
 // An entry is a 96-byte little-endian header followed by a body. The body of a batch consists of
 // `record_count` u32 lengths followed by the concatenated records and an optional metadata block. The chain is

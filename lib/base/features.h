@@ -10,7 +10,7 @@ namespace raftd {
 // Level 1: version 0.1.0.
 // Level 2: topics and record metadata, which clients of version 0.1.0 cannot read. Once a trim passes a cursor whose
 //          hold exceeded its limit, that hold is released permanently. Kafka producers and committed offsets.
-// Level 3: the changes below. docs/formats.md has the details.
+// Level 3: the changes below. docs/internals/formats.md has the details.
 
 /// From this level on, the state stores the ChangeId of the last change of each cursor and of the policy.
 inline constexpr uint32_t kChangeIdFeatureLevel = 3;

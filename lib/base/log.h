@@ -1,5 +1,5 @@
 // Structured logging in the form `event key=value ...`. Event names are a stable interface
-// (docs/reference.md). A LogSink adds the timestamp and writes the line. LogLine skips all formatting if the
+// (docs/reference/operations.md). A LogSink adds the timestamp and writes the line. LogLine skips all formatting if the
 // level is disabled.
 #pragma once
 

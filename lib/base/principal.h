@@ -1,5 +1,5 @@
 // Authenticated identities and their permissions. A certificate identifies its holder as a member or a client
-// of one cluster by a URI (docs/protocol.md):
+// of one cluster by a URI (docs/reference/protocol.md):
 //   raftd://<cluster id>/member/3          raftd://<cluster id>/client/append+read/ingest
 #pragma once
 

@@ -1,5 +1,5 @@
-// Topic IDs and names. A topic is a name for a subset of the log's batches (docs/topics.md). Log entries contain only
-// the ID. All functions are pure.
+// Topic IDs and names. A topic is a name for a subset of the log's batches (docs/guides/topics.md). Log entries contain
+// only the ID. All functions are pure.
 #pragma once
 
 #include <string_view>
@@ -16,7 +16,7 @@ inline constexpr uint32_t kTopicsFeatureLevel = 2;
 inline constexpr size_t kTopicNameBytesMax = 255;
 inline constexpr uint64_t kTopicsPerCommandMax = 1024;
 
-/// Returns the name of the topic that stores `partition` of the Kafka topic `name` (docs/kafka.md).
+/// Returns the name of the topic that stores `partition` of the Kafka topic `name` (docs/guides/kafka.md).
 inline std::string partition_name(std::string_view name, uint64_t partition) {
     return partition == 0 ? std::string(name) : std::string(name) + ":" + std::to_string(partition);
 }

@@ -1,5 +1,5 @@
 // The fixed parts of the append and tail messages between a client and a member. The layout rules of
-// lib/proto/peer.h apply. Control messages use protobuf (control.proto). docs/protocol.md describes the
+// lib/proto/peer.h apply. Control messages use protobuf (control.proto). docs/reference/protocol.md describes the
 // message flow.
 #pragma once
 
@@ -103,7 +103,7 @@ struct TailOpen {
     uint32_t size;
     uint32_t flags;
     TailFrom from;
-    uint32_t max_lag_ms;  // staleness limit (docs/protocol.md); not for linearizable tails
+    uint32_t max_lag_ms;  // staleness limit (docs/reference/protocol.md); not for linearizable tails
     uint64_t value;
     uint64_t to_lsn;  // the last LSN to send, or 0 for no limit
     uint64_t credit;  // initial credit in bytes of entries; the last frame may overdraw it

@@ -1,4 +1,4 @@
-// Framing for the wire protocol (docs/protocol.md). A frame is a 16-byte header followed by a payload. The
+// Framing for the wire protocol (docs/reference/protocol.md). A frame is a 16-byte header followed by a payload. The
 // payload starts with a fixed part, whose first field is its own size as a u32. The frame checksum covers the
 // header and the fixed part; entry bodies have their own checksums.
 #pragma once

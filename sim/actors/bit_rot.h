@@ -1,6 +1,6 @@
 // Corruption of a member's files at rest: flipped bits, overwritten sectors and ranges of blocks, and sectors
 // that cannot be read. Corruption that is confined to groups after the recorded durable end looks like a torn
-// write, so it is not injected (docs/guarantees.md, P5).
+// write, so it is not injected (docs/reference/guarantees.md, P5).
 #pragma once
 
 #include <optional>

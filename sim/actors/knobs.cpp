@@ -181,7 +181,7 @@ void randomize_topics(Knobs& knobs, Profile profile, uint64_t seed) {
     knobs.cluster.rebuild_topic_rows = random.chance(0.6);
 }
 
-/// In the profile `bounded`, the disks have the size that docs/reference.md requires for the retention
+/// In the profile `bounded`, the disks have the size that docs/reference/operations.md requires for the retention
 /// policy, with one archive in place of 64 MiB. The records are either so small that padding dominates, or so
 /// large that a member that was down has to fetch all archives again.
 void randomize_disks(Knobs& knobs, Profile profile, uint64_t seed) {

@@ -1,5 +1,5 @@
-// The simulated HTTP clients, which follow docs/http.md. Each has one request in flight, and moves to the next gateway
-// after an error.
+// The simulated HTTP clients, which follow docs/reference/http.md. Each has one request in flight, and moves to the
+// next gateway after an error.
 #include "sim/gateways/client.h"
 
 namespace raftd::sim {

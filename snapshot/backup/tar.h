@@ -3,7 +3,7 @@
 //
 // A tar file is untrusted input. The reader rejects features that backups do not use (links, devices,
 // directories, extended headers and prefixes) and checks sizes against the file before allocating memory. All
-// I/O blocks. Not thread-safe. See docs/formats.md for the byte layout.
+// I/O blocks. Not thread-safe. See docs/internals/formats.md for the byte layout.
 #pragma once
 
 #include <array>

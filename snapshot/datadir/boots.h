@@ -1,7 +1,7 @@
 // The file `boots` records this member's starts, the newest known start of each peer, and the durable end of
 // the log. No message may be sent before the file is synced, so it must be writable on a full disk: it is
 // preallocated and holds two copies, which are overwritten one after the other. Each copy has a version and a
-// checksum (docs/formats.md). All functions that take io::Files block.
+// checksum (docs/internals/formats.md). All functions that take io::Files block.
 #pragma once
 
 #include "snapshot/datadir/data_dir.h"

@@ -1,5 +1,5 @@
 // Encodes and decodes the body of a configuration entry, which holds the Raft membership and each member's
-// name, addresses and incarnation. Performs no I/O. See docs/formats.md for the byte layout.
+// name, addresses and incarnation. Performs no I/O. See docs/internals/formats.md for the byte layout.
 #pragma once
 
 #include <map>

@@ -1,7 +1,7 @@
 // Encodes the keys and values of the replicated state. This file validates only the form of individual
 // values; daemon/state/state.h defines their meaning. Numbers in keys are big-endian so that keys sort
 // numerically. Every decode_ and parse_ function returns std::nullopt for malformed input. See
-// docs/formats.md for the byte layouts.
+// docs/internals/formats.md for the byte layouts.
 //   f            feature level, limits and size of the open archive: StateHeader
 //   p/<id>       producer: ProducerRecord, followed by the producer's name
 //   g/<number>   named producer that was evicted: EvictedProducerRecord

@@ -261,5 +261,5 @@ def sections(found):
               "Failover (ms)"]
     image = "![Throughput, latency and failover time of raftd, etcd and NATS JetStream](docs/results/peers.svg)"
     return {("README.md", "peers"): [image],
-            ("docs/performance.md", "peers"): [*table(header, rows), "", *conditions(found)],
-            ("docs/performance.md", "targets"): list(appends.target_rows(found["single"], found["many"]))}
+            ("docs/reference/performance.md", "peers"): [*table(header, rows), "", *conditions(found)],
+            ("docs/reference/performance.md", "targets"): list(appends.target_rows(found["single"], found["many"]))}

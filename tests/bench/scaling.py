@@ -59,7 +59,7 @@ def sections(found):
              for role, read in found["reads"].items()]
     delays = [[" and ".join(map(str, each["round_trips_ms"])), number(each["single"]["p50_us"] / 1000),
                number(each["many"]["per_second"])] for each in found["delays"]]
-    return {("docs/scaling.md", name): lines for name, lines in {
+    return {("docs/guides/scaling.md", name): lines for name, lines in {
         "conditions": conditions(found),
         "members": table(["Voters", "Learners", "p50 (ms)", "Appends/s", "Total CPU (µs)", "Leader CPU (µs)"], members),
         "reads": table(["Member that serves the read", "MB/s", "Leader CPU per GB (ms)"], reads),

@@ -1,5 +1,5 @@
 // Tests the gateway against simulated members. Leaders die, connections break and the gateway restarts, while
-// the HTTP clients follow docs/http.md.
+// the HTTP clients follow docs/reference/http.md.
 #include <sstream>
 
 #include "sim/gateways/process.h"

@@ -1,5 +1,5 @@
 // Crash tests for the state store, which is LevelDB on the simulated disk. The store is a cache
-// (docs/durability.md). After a restart, the store must contain exactly a prefix of the batches that includes
+// (docs/internals/durability.md). After a restart, the store must contain exactly a prefix of the batches that includes
 // all flushed batches. Corruption may be reported only if there were writes after the last flush.
 #include <gtest/gtest.h>
 

@@ -42,7 +42,7 @@ struct Fault {
     std::string spec_at(uint64_t n) const { return kind + ":" + std::to_string(n) + ":" + effect + ":" + duration; }
 };
 
-/// Returns true if docs/durability.md allows `outcome` as a result of `fault`.
+/// Returns true if docs/internals/durability.md allows `outcome` as a result of `fault`.
 bool is_documented(const Fault& fault, const std::string& outcome) {
     if (outcome == "continues") return fault.effect != "KILL";
     if (outcome == "killed") return fault.effect == "KILL";

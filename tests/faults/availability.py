@@ -1,5 +1,6 @@
 """Checks availability (P8) during a chaos run: no producer may wait for more than five election timeouts while a
-healthy majority is connected. docs/testing.md defines these terms. No other test asserts a wall-clock time."""
+healthy majority is connected. docs/internals/testing.md defines these terms. No other test asserts a
+wall-clock time."""
 
 import collections
 import contextlib

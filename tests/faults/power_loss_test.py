@@ -3,7 +3,7 @@
 
 The image has only what the kernel has written to the device, so a copy of the image is the disk after a power loss.
 The preloaded shim (tests/disk_calls/shim.cpp) kills the member at a chosen call, and its trace shows what the member
-did. See docs/testing.md for what this test does not cover."""
+did. See docs/internals/testing.md for what this test does not cover."""
 
 import collections
 import concurrent.futures

@@ -36,7 +36,7 @@ def soak_chaos(options):
 
     Exits with code 1 if a guarantee was violated, if the cluster did not heal, or if a producer waited for more than
     five election timeouts while a healthy majority was connected. After a failure or a long silence, the members' logs
-    and a timeline of the faults are kept in the build directory. docs/testing.md explains the summary.
+    and a timeline of the faults are kept in the build directory. docs/internals/testing.md explains the summary.
     """
     import chaos
     import small_disk
@@ -137,7 +137,7 @@ def soak_cluster(options):
 
     bounded  Writes incompressible records to three members with default settings, and periodically kills a member.
              Exits with code 1 if disk usage, memory, file descriptors or restart time exceed the limits in
-             docs/reference.md. TMPDIR needs three times the disk space that one member may use.
+             docs/reference/operations.md. TMPDIR needs three times the disk space that one member may use.
     kv       Runs examples/kv on five members, kills leaders and servers, and checks that the history is linearizable.
     """
     {"bounded": soak_bounded, "kv": soak_kv}[options.workload](options)

@@ -154,7 +154,7 @@ def show_old_gateway_limits(url):
             except raftd.Refused as refusal:
                 print(f"current Python client, old gateway: {title} is refused: {refusal.code}: {refusal}")
             else:
-                raise AssertionError(f"{title} works through an old gateway; update docs/testing.md")
+                raise AssertionError(f"{title} works through an old gateway; update docs/internals/testing.md")
 
 
 def roll_back(cluster, load):

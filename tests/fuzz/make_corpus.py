@@ -12,7 +12,7 @@ CORPUS = pathlib.Path(__file__).resolve().parent / "corpus"
 
 
 def entry(kind, body, records, index):
-    """Returns a 96-byte entry header followed by the body (docs/formats.md)."""
+    """Returns a 96-byte entry header followed by the body (docs/internals/formats.md)."""
     head = struct.pack("<IBBHII", len(body), kind, 0, 0, records, 0)
     head += struct.pack("<QQQQQQQ", 1, index, index, 1700000000000, 0, 0, 0)
     return head + bytes(24) + body
@@ -164,7 +164,7 @@ def change(file, block, within, mode, value):
 
 
 def group(entries, count):
-    """Returns a group (docs/formats.md). The fuzz target fixes the header's magic, position and checksum."""
+    """Returns a group (docs/internals/formats.md). The fuzz target fixes the header's magic, position and checksum."""
     head = struct.pack("<QQQQQ", 0, 1, 2, 0, 1) + struct.pack("<QQQ", 5, 1, 1)
     head += struct.pack("<QQQQQ", 0, 0, 0, 1, 0) + struct.pack("<QIIQ", 0, count, 0, 0)
     return head + entries

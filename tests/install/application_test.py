@@ -1,7 +1,7 @@
 """Tests the installed C++ library from an application's point of view.
 
 Each header must be installed unchanged, compile alone without protobuf or Asio, and define no macros.
-The programs in docs/cpp.md must link with both pkg-config packages, and all version numbers must agree.
+The programs in docs/guides/cpp.md must link with both pkg-config packages, and all version numbers must agree.
 
 usage: application_test.py PREFIX COMPILER TREE
 """
@@ -61,7 +61,7 @@ def check_version():
     named = {
         "CHANGELOG.md": found(f"{TREE}/CHANGELOG.md", r"^## .*?(\d+\.\d+\.\d+)"),
         "pkg-config": output_of("pkg-config", "--modversion", "raftd").strip(),
-        "docs/cpp.md": found(f"{TREE}/docs/cpp.md", r"/libraftd(\d\S+)_"),
+        "docs/guides/cpp.md": found(f"{TREE}/docs/guides/cpp.md", r"/libraftd(\d\S+)_"),
         SHARED.name: SHARED.name.removeprefix("libraftd.so."),
         "CMake": found(next(pathlib.Path(PREFIX).rglob("raftdConfigVersion.cmake")), r'^set\(PACKAGE_VERSION "(.*)"\)'),
     }
@@ -98,7 +98,7 @@ def check_link(package, loads):
     """Builds and runs applications with `package`. `loads` lists the raftd shared libraries that they must need."""
     flags = output_of("pkg-config", "--cflags", "--libs", package).split()
     with tempfile.TemporaryDirectory() as into:
-        page = pathlib.Path(TREE, "docs/cpp.md").read_text(encoding="utf-8")
+        page = pathlib.Path(TREE, "docs/guides/cpp.md").read_text(encoding="utf-8")
         sources = [*re.findall(r"```cpp\n(.*?)```", page, re.S), OWN_ASIO]
         for number, text in enumerate(sources):
             pathlib.Path(into, f"{number}.cpp").write_text(text, encoding="utf-8")

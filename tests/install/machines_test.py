@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Runs each command block of docs/three-machines.md on its host, from empty hosts to a cluster of five members.
-The test also runs the blocks of docs/running.md that are marked `on=`, which use the same hosts.
+"""Runs each command block of docs/guides/three-machines.md on its host, from empty hosts to a cluster of five members.
+The test also runs the blocks of docs/guides/running.md that are marked `on=`, which use the same hosts.
 
 Each host has its own network namespace, file system and processes. stand_ins.py replaces the programs that the hosts
 cannot run. The test also checks that the firewall allows exactly the documented ports.
@@ -25,7 +25,8 @@ TREE = pathlib.Path(sys.argv[1]).resolve()
 sys.path.insert(0, str(TREE / "tests" / "e2e" / "lib"))
 import namespaces  # noqa: E402
 
-PAGES = "".join((TREE / "docs" / name).read_text(encoding="utf-8") for name in ("three-machines.md", "running.md"))
+PAGES = "".join((TREE / "docs/guides" / name).read_text(encoding="utf-8")
+                for name in ("three-machines.md", "running.md"))
 HOME = "/var/lib/raftd/demo"
 PORTS = 65536
 PROBE_BATCH = 512  # The number of ports that are probed concurrently.
@@ -280,7 +281,7 @@ def main():
     missing = [tool for tool in ("dh", "lowdown", "nft", "ip") if shutil.which(tool) is None]
     skip_reason = f"missing: {' '.join(missing)}" if missing else namespaces.skip_reason()
     if skip_reason:
-        print(f"NOT TESTED: docs/three-machines.md ({skip_reason})")
+        print(f"NOT TESTED: docs/guides/three-machines.md ({skip_reason})")
         return
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
         step("package")
@@ -290,7 +291,7 @@ def main():
             with namespaces.Hosts(names, "10.0.0") as hosts, Machines(hosts, packages) as machines:
                 follow_page(machines, hosts)
         except Unavailable as reason:
-            print(f"NOT TESTED: docs/three-machines.md ({reason})")
+            print(f"NOT TESTED: docs/guides/three-machines.md ({reason})")
 
 
 if __name__ == "__main__":

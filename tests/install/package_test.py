@@ -41,7 +41,8 @@ def check_units():
         exposure = subprocess.run(["systemd-analyze", "security", "--offline=yes", "--threshold=15", unit], text=True,
                                   stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
         assert exposure.returncode == 0, exposure.stdout
-    table = re.search(r"^\| `raftd` \|.*?\n\n", (TREE / "docs" / "reference.md").read_text(), re.M | re.S).group(0)
+    page = (TREE / "docs/reference/operations.md").read_text()
+    table = re.search(r"^\| `raftd` \|.*?\n\n", page, re.M | re.S).group(0)
     codes = set(re.findall(r"^\| (\d+) ", table, re.M)) - {"0", "134"}
     prevented = re.search(r"^RestartPreventExitStatus=(.*)$", UNIT.read_text(), re.M).group(1)
     assert set(prevented.split()) == codes, f"RestartPreventExitStatus is {prevented}, expected {codes}"
@@ -55,7 +56,7 @@ class Members:
         # Shorten the watchdog timeout for the test.
         self.write("/run/systemd/system/raftd@demo-n1.service.d/test.conf", "[Service]\nWatchdogSec=5\n")
         system.run("systemctl", "daemon-reload")
-        page = (TREE / "docs" / "running.md").read_text()
+        page = (TREE / "docs/guides/running.md").read_text()
         blocks = re.findall(r"^```sh\n(.*?)^```", page, re.M | re.S)
         system.run("sh", "-exc", next(block for block in blocks if HOME in block).replace("sudo ", ""))
 

@@ -1,4 +1,4 @@
-// The predefined bounds. docs/testing.md lists the measured sizes of their state spaces.
+// The predefined bounds. docs/internals/testing.md lists the measured sizes of their state spaces.
 #include <algorithm>
 #include <stdexcept>
 

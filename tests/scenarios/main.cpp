@@ -43,7 +43,7 @@ public:
 
     void on_comment(size_t line, const std::string& text) override {
         std::string words = text.substr(std::min(text.find_first_not_of(' '), text.size()));
-        // Strip the hazard mark (docs/hazards.md), which is not useful in a timeline.
+        // Strip the hazard mark (docs/internals/hazards.md), which is not useful in a timeline.
         if (const size_t mark = words.find(": "); words[0] == 'H' && mark < 4) words.erase(0, mark + 2);
         if (line == comment_line_ + 1 && !history.events.empty()) {
             history.events.back().text += " " + words;

@@ -7,7 +7,7 @@
         for record in log.tail():
             print(record.lsn, record.data)
 
-Log is the blocking client, and AsyncLog is its counterpart for asyncio. docs/python.md is the user guide.
+Log is the blocking client, and AsyncLog is its counterpart for asyncio. docs/guides/python.md is the user guide.
 """
 
 from ._async_log import AsyncLog

@@ -106,7 +106,7 @@ class Error(Exception):
     """Base class for the errors that this module reports.
 
     Attributes:
-        code: A stable name for the error (docs/http.md).
+        code: A stable name for the error (docs/reference/http.md).
         details: The other fields of the error response, such as `next_lsn`.
     """
 

@@ -13,7 +13,7 @@ import unittest
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from cluster import ROOT, Cluster, main, until
 
-PAGE = ROOT / "docs" / "reference.md"
+PAGE = ROOT / "docs/reference/operations.md"
 SAMPLE = re.compile(r'(raftd_\w+)\{cluster="demo",member="(n\d)"(?:,(\w+)="([^"]*)")?\} (\d+(?:\.\d+)?)')
 
 
@@ -51,7 +51,8 @@ class Metrics(unittest.TestCase):
         families, _ = scrape(self.cluster)
         printed = [f"| `{name}` | {kind} | {text.removesuffix('.')} |" for name, (kind, text) in families.items()]
         documented = re.findall(r"^\| `raftd_\w+` \| (?:gauge|counter|histogram) \|.*\|$", PAGE.read_text(), re.M)
-        self.assertEqual(documented, printed, "the table of docs/reference.md should be:\n" + "\n".join(printed))
+        self.assertEqual(documented, printed,
+                         "the table of docs/reference/operations.md should be:\n" + "\n".join(printed))
 
     def test_values_match_cluster_state(self):
         def all_have_both():

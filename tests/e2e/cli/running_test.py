@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs each code block of docs/running.md that is marked `run=` on a fresh cluster. Every line must succeed."""
+"""Runs each code block of docs/guides/running.md that is marked `run=` on a fresh cluster. Every line must succeed."""
 
 import pathlib
 import re
@@ -10,7 +10,7 @@ import unittest
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl
 
-PAGE = ROOT / "docs" / "running.md"
+PAGE = ROOT / "docs/guides/running.md"
 BLOCKS = dict(re.findall(r"^```sh run=(\w+)\n(.*?)^```", PAGE.read_text(), re.M | re.S))
 
 

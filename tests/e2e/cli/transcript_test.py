@@ -132,14 +132,14 @@ class Examples(unittest.TestCase):
     def test_topics(self):
         self.variables["PATH"] = ENVIRONMENT["PATH"]
         self.assertEqual(self.shell("raftctl init demo && cd demo && raftctl start")[0], 0)
-        for command, quoted in read_transcript("docs/topics.md"):
+        for command, quoted in read_transcript("docs/guides/topics.md"):
             self.check_step(command, quoted)
 
     @long_tier
     @requires_kcat
     def test_kafka(self):
         self.variables["PATH"] = ENVIRONMENT["PATH"]
-        for command, quoted in read_transcript("docs/kafka.md", slice(3)):  # The last block shows a failure.
+        for command, quoted in read_transcript("docs/guides/kafka.md", slice(3)):  # The last block shows a failure.
             self.check_step(command, quoted)
 
     @long_tier
@@ -152,7 +152,7 @@ class Examples(unittest.TestCase):
 
     def test_concepts(self):
         self.variables["PATH"] = ENVIRONMENT["PATH"]
-        [script] = code_blocks("docs/concepts.md", "sh")
+        [script] = code_blocks("docs/guides/concepts.md", "sh")
         code, lines = self.shell("set -e\n" + script)
         self.assertEqual(code, 0)
         # Each LSN and each record appears once, although the script appends twice and reads twice. The last line is a

@@ -130,7 +130,7 @@ class Tables(LimitCase):
 
     def test_every_limit_is_documented_and_explained(self):
         reported = set(re.findall(r'^raft\w+_limit_max\{.*limit="(\w+)"', self.metrics(), re.M))
-        section = (ROOT / "docs/reference.md").read_text().split("## Limits\n")[1].split("\n## ")[0]
+        section = (ROOT / "docs/reference/operations.md").read_text().split("## Limits\n")[1].split("\n## ")[0]
         self.assertEqual(reported, set(re.findall(r"^\| `(\w+)`", section, re.M)))
         table = (ROOT / "view/limits.cpp").read_text()
         self.assertEqual(reported, set(re.findall(r'^    \{"(\w+)",', table, re.M)))

@@ -20,7 +20,7 @@ import urllib.request
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, running, until
 
-DOCS = ROOT / "docs"
+DOCS = ROOT / "docs/reference"
 RULES = (DOCS / "alerts.yml").read_text()
 NAMES = re.compile(r"\braft(?:d|gate)_[a-z0-9_]+")
 
@@ -142,7 +142,7 @@ class Rules(unittest.TestCase):
 
 
 class Exporter(http.server.BaseHTTPRequestHandler):
-    """Stands in for the node exporter and the cron job of docs/three-machines.md. The path names the machine."""
+    """Stands in for the node exporter and the cron job of docs/guides/three-machines.md. The path names the machine."""
 
     def do_GET(self):
         name = self.path[1:]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the Python and Node.js programs in examples/ and the programs in docs/python.md."""
+"""Runs the Python and Node.js programs in examples/ and the programs in docs/guides/python.md."""
 
 import concurrent.futures
 import json
@@ -78,7 +78,7 @@ class Examples(unittest.TestCase):
 
     @long_tier
     def test_documented_programs(self):
-        blocks = re.findall(r"^```python\n(import .*?)^```", (ROOT / "docs/python.md").read_text(), re.M | re.S)
+        blocks = re.findall(r"^```python\n(import .*?)^```", (ROOT / "docs/guides/python.md").read_text(), re.M | re.S)
         outputs = [self.python("-c", block.replace("http://127.0.0.1:7301", self.url)) for block in blocks]
         self.assertEqual(outputs, ["1\n1 hello\n", "processing 1 hello\n", "1 hello\n2 from asyncio\n",
                                    "1 placed\n2 paid\n3 shipped\n"])

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Tests the HTTP API without the client library: while the leader and the gateway are killed, with each invalid request
-that docs/http.md lists, and with raw sockets for requests that an HTTP library refuses to send."""
+that docs/reference/http.md lists, and with raw sockets for requests that an HTTP library refuses to send."""
 
 import contextlib
 import http.client

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Uses the gateway through nginx, HAProxy and Caddy with the configurations in docs/gateway.md, and from a real
+"""Uses the gateway through nginx, HAProxy and Caddy with the configurations in docs/guides/gateway.md, and from a real
 EventSource in Chromium."""
 
 import contextlib
@@ -19,7 +19,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
 from browser import PROGRAM, Browser
 from cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, main, running, until
 
-GUIDE = (ROOT / "docs/gateway.md").read_text()
+GUIDE = (ROOT / "docs/guides/gateway.md").read_text()
 GATEWAY_PORT, PROXY_PORT = BASE_PORT + 200, BASE_PORT + 250
 EXPORT = "/v1/records?from=first&format=lines"
 

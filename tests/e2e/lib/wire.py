@@ -1,4 +1,4 @@
-"""A minimal implementation of docs/protocol.md, for sending frames that raftctl never sends."""
+"""A minimal implementation of docs/reference/protocol.md, for sending frames that raftctl never sends."""
 
 import ctypes
 import socket

@@ -163,7 +163,7 @@ TEST(SettingsTable, WarnsAboutRiskySettings) {
 
 // The page is generated from the table. Run `UPDATE_DOCS=1 build-dev/test_conf` to regenerate it.
 TEST(SettingsTable, MatchesDocumentationPage) {
-    std::string file = std::string(RAFTD_SOURCE_DIR) + "/docs/settings.md";
+    std::string file = std::string(RAFTD_SOURCE_DIR) + "/docs/reference/settings.md";
     if (std::getenv("UPDATE_DOCS") != nullptr) std::ofstream(file) << render_settings_page();
     auto page = read_text_file(file);
     ASSERT_TRUE(page) << page.error().message;

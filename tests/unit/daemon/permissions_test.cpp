@@ -1,5 +1,5 @@
 // Tests authorization (P9). Sends every request in lib/proto/control.proto with each set of permissions and
-// compares the outcome with the table in docs/protocol.md. Fails if the table omits a request or if a member
+// compares the outcome with the table in docs/reference/protocol.md. Fails if the table omits a request or if a member
 // executes a request without the required permission.
 #include <gtest/gtest.h>
 
@@ -48,7 +48,7 @@ std::map<std::string, pb::Request> all_request_types() {
 std::multimap<std::string, std::string> documented_permissions() {
     const std::regex row("\\| (any|read|append|admin|gateway) \\| (.*) \\|"), word("`(\\w+)`");
     std::multimap<std::string, std::string> result;
-    for (const std::string& line : read_source_lines("docs/protocol.md")) {
+    for (const std::string& line : read_source_lines("docs/reference/protocol.md")) {
         std::smatch match;
         if (!std::regex_match(line, match, row)) continue;
         const std::string text = match[2];
@@ -112,7 +112,7 @@ TEST_F(PermissionsTest, EachRequestRequiresDocumentedPermission) {
     for (const Permissions& permissions : kPermissionSets) {
         harness.reconnect_client(make_principal(permissions));
         for (const auto& [name, request] : requests) {
-            ASSERT_EQ(documented.count(name), 1u) << name << " must appear exactly once in docs/protocol.md";
+            ASSERT_EQ(documented.count(name), 1u) << name << " must appear exactly once in docs/reference/protocol.md";
             const bool allowed = is_permitted(permissions, documented.find(name)->second);
             const Index end = harness.node().log_end().index;
             const pb::Error error = immediate_error(request);

@@ -1,4 +1,4 @@
-// Tests how a leader handles requests that open, close and query producers (docs/protocol.md, Producers).
+// Tests how a leader handles requests that open, close and query producers (docs/reference/protocol.md, Producers).
 #include <gtest/gtest.h>
 
 #include "proto/proxied_producer.h"

@@ -423,7 +423,7 @@ TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
 TEST(State, MemoryOfProxiedProducersStaysWithinItsBound) {
     const StateLimits limits{.proxied_max = 5000};
     const uint64_t bytes_max = State::memory_bytes_max(limits) - State::memory_bytes_max({.proxied_max = 0});
-    EXPECT_LE(bytes_max / limits.proxied_max * StateLimits().proxied_max, 96u << 20);  // docs/reference.md
+    EXPECT_LE(bytes_max / limits.proxied_max * StateLimits().proxied_max, 96u << 20);  // docs/reference/operations.md
     StateLog log;
     State state(limits, LogPoint{}, kProducerPropertiesFeatureLevel);
     [[maybe_unused]] const struct mallinfo2 before = mallinfo2();

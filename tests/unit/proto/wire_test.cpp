@@ -1,4 +1,4 @@
-// Tests the wire format against docs/protocol.md. Each hex dump in that document is rebuilt from the structs
+// Tests the wire format against docs/reference/protocol.md. Each hex dump in that document is rebuilt from the structs
 // and compared, and then tested with every truncation and every bit flip.
 #include <gtest/gtest.h>
 
@@ -31,7 +31,7 @@ std::string hex_of(ByteView bytes) {
 
 /// Returns the document's hex dumps by name, with whitespace removed.
 std::map<std::string, std::string> documented_frames() {
-    std::ifstream file(RAFTD_SOURCE_DIR "/docs/protocol.md");
+    std::ifstream file(RAFTD_SOURCE_DIR "/docs/reference/protocol.md");
     std::map<std::string, std::string> texts;
     std::string line, name;
     while (std::getline(file, line)) {

@@ -18,7 +18,7 @@ BootState boots_with_peers(uint64_t peers) {
     return boots;
 }
 
-// Field offsets in a copy that has no peers and no previous boots (docs/formats.md).
+// Field offsets in a copy that has no peers and no previous boots (docs/internals/formats.md).
 constexpr size_t kBootsFormatAt = 4, kBootsLengthAt = 8, kBootsPeersAt = 40, kBootsStartsAt = 48;
 
 /// Parses a file whose first copy has `value` at offset `at` and a matching checksum. The second copy is
