@@ -28,7 +28,7 @@ include(cmake/dependencies.cmake)
 include(cmake/targets.cmake)
 include(cmake/page.cmake)
 
-# Each directory depends only on directories above it. tests/lint/lint.py enforces the exact layering.
+# Each directory depends only on directories above it. tests/meta/lint/lint.py enforces the exact layering.
 add_subdirectory(lib/base)
 add_subdirectory(lib/proto)
 add_subdirectory(lib/io)

@@ -1,4 +1,4 @@
-// Minimizes a failing run, and reads and writes scenarios (the files in tests/scenarios/sim).
+// Minimizes a failing run, and reads and writes scenarios (the files in tests/simulated/scenarios/sim).
 //
 // Removing an event shifts the timing of all later events, which can change the outcome of a race. A smaller
 // run is therefore tried with several timings before it counts as passing. The search is bounded by the

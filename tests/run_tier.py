@@ -19,7 +19,7 @@ from xml.etree import ElementTree
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 PR_SET_CHILD_SUBREAPER = 36
-# End-to-end tests spend most of their time waiting. Each needs one of the 74 port ranges of tests/e2e/lib/cluster.py.
+# End-to-end tests spend most of their time waiting. Each needs one of the 74 port ranges of tests/harness/cluster.py.
 JOBS = min(4 * len(os.sched_getaffinity(0)), 32)
 CPU_SECONDS_OF_BUILD = sum(os.times()[2:4])  # scripts/test replaces itself with this program after the build
 

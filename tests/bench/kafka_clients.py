@@ -203,7 +203,7 @@ def measure_idle(cluster, options):
 def import_test_module(cluster, name):
     """Imports a module of the end-to-end tests, which then starts its own clusters from the same programs."""
     os.environ["RAFTD_BUILD"] = str(cluster.programs)
-    sys.path[:0] = [str(ROOT / "tests/e2e" / directory) for directory in ("lib", "kafka")]
+    sys.path[:0] = [str(ROOT / "tests" / directory) for directory in ("harness", "e2e/kafka")]
     return importlib.import_module(name)
 
 

@@ -12,7 +12,7 @@ import sys
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "tests" / "e2e" / "lib"))
+sys.path.insert(0, str(ROOT / "tests" / "harness"))
 
 import bounded
 import cluster as clusters

@@ -111,7 +111,7 @@ def append(bench, cluster, count, *flags, record_bytes=SMALL):
 def ping(address, process, stopping):
     """Sends status requests until `stopping` is set. Returns the longest response time, and the most CPU time that the
     member's event loop thread used from one request to the next, both in milliseconds."""
-    sys.path.append(str(ROOT / "tests" / "e2e" / "lib"))
+    sys.path.append(str(ROOT / "tests" / "harness"))
     import wire
 
     def read_cpu_ms():

@@ -1,4 +1,4 @@
-# Registers each NAME_test.py in tests/e2e/ and tests/faults/ as the test e2e.NAME. These programs run clusters of real
+# Registers each NAME_test.py in tests/e2e/ as the test e2e.NAME. These programs run clusters of real
 # processes. If a program marks cases with @long_tier, those cases become the separate test e2e.NAME.long.
 
 # All cases of these programs belong to the long tier.
@@ -55,5 +55,5 @@ raftd_e2e_programs(e2e/kafka confluent_kafka kafka_clients kafka_limits kafka_li
 raftd_e2e_programs(e2e/security malformed_input names ownership tls tls_files)
 raftd_e2e_programs(e2e/gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api
     python_sharing python_topics examples openapi tokens)
-raftd_e2e_programs(faults chaos disk_fault failover fault_command full_disk hung_disk kafka kafka_net kill net pause
+raftd_e2e_programs(e2e/faults chaos disk_fault failover fault_command full_disk hung_disk kafka kafka_net kill net pause
     power_loss topic_counters)

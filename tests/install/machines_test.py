@@ -22,7 +22,7 @@ from own_system import NO_MANAGER, OwnSystem, Unavailable, until
 from package_test import package, step
 
 TREE = pathlib.Path(sys.argv[1]).resolve()
-sys.path.insert(0, str(TREE / "tests" / "e2e" / "lib"))
+sys.path.insert(0, str(TREE / "tests" / "harness"))
 import namespaces  # noqa: E402
 
 PAGES = "".join((TREE / "docs/guides" / name).read_text(encoding="utf-8")

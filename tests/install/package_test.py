@@ -158,10 +158,10 @@ def check_library(system):
 def check_sandbox(system):
     """Runs end-to-end tests with the sandbox settings of raftd@.service."""
     system.run("mkdir", "-p", "/srv/raftd/tests")
-    system.run("cp", "-r", TREE / "tests" / "e2e", TREE / "tests" / "faults", "/srv/raftd/tests/")
+    system.run("cp", "-r", TREE / "tests" / "e2e", TREE / "tests" / "harness", "/srv/raftd/tests/")
     section = re.sub(r"^(Exec\w+|Type|Restart\w*|WatchdogSec)=.*\n", "", UNIT.read_text(), flags=re.M)
     for test in SANDBOXED_TESTS:
-        [script] = [*TREE.glob(f"tests/e2e/*/{test}_test.py"), *TREE.glob(f"tests/faults/{test}_test.py")]
+        [script] = [*TREE.glob(f"tests/e2e/*/{test}_test.py"), *TREE.glob(f"tests/e2e/faults/{test}_test.py")]
         step(f"e2e.{test} under the unit's filter")
         text = section.replace("[Service]\n", "[Service]\nType=oneshot\nEnvironment=RAFTD_BUILD=/usr/bin\n"
                                f"ExecStart=/usr/bin/python3 -B /srv/raftd/{script.relative_to(TREE)}\n"

@@ -1,7 +1,7 @@
 // Runs golden scripts on a cluster of Raft cores. A script consists of comments, blank lines and blocks. A
 // block has commands, a `----` line and the expected output. The output of a command in parentheses is
 // ignored. The invariants are checked after each command. After the last block, all faults are healed and the
-// members must converge. tests/scenarios/raft/README.md lists the commands.
+// members must converge. tests/simulated/scenarios/raft/README.md lists the commands.
 #pragma once
 
 #include <string>

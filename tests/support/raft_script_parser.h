@@ -1,4 +1,4 @@
-// Parses the lines of a scenario script (tests/scenarios/raft/README.md).
+// Parses the lines of a scenario script (tests/simulated/scenarios/raft/README.md).
 #pragma once
 
 #include <algorithm>

@@ -44,7 +44,7 @@ struct Timeline {
         std::string text;             // human-readable description
         std::string cause{};          // empty if unknown
         std::string raw{};            // the trace line (raft/text.h) or log line
-        std::string scenario_line{};  // the equivalent scenario command (tests/scenarios/raft/README.md)
+        std::string scenario_line{};  // the equivalent scenario command (tests/simulated/scenarios/raft/README.md)
     };
     /// A member's Raft role, extended with states that Raft does not model, such as `down` and `paused`.
     enum class Role : uint8_t { down, paused, non_member, learner, follower, pre_candidate, candidate, leader };

@@ -11,7 +11,7 @@ import sys
 import tarfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
 from terminal import run_on_tty
 

@@ -10,7 +10,7 @@ import sys
 import tarfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import ROOT, Cluster, main, until
 
 PAGE = ROOT / "docs/reference/operations.md"

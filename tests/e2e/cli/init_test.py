@@ -12,7 +12,7 @@ import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 import small_disk
 from bounded import disk_usage
 from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until

@@ -7,7 +7,7 @@ import subprocess
 import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
 
 LONG = "600s"  # longer than TIMEOUT, so a command that waits in vain fails the test

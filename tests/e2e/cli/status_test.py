@@ -18,7 +18,7 @@ import sys
 import termios
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
 
 TERMINAL = dict(ENVIRONMENT, TERM="xterm")

@@ -16,7 +16,7 @@ import tempfile
 import time
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import BUILD, ENVIRONMENT, ROOT, TIMEOUT, long_tier, main, raftctl, stop_processes_in, until
 from kafka import requires_kcat
 

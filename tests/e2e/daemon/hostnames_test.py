@@ -13,7 +13,7 @@ import unittest
 import unittest.mock
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
 
 # Runs a command with a private /etc/hosts, leaving the machine's file unchanged.

@@ -11,7 +11,7 @@ import sys
 import unittest
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 import wire
 from cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, until
 from kafka import KafkaCluster

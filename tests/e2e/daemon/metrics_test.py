@@ -17,7 +17,7 @@ import unittest
 import urllib.parse
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, running, until
 
 DOCS = ROOT / "docs/reference"

@@ -12,7 +12,7 @@ import sys
 import tarfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, SteadyWriter, long_tier, main, until, verify
 from service_manager import ServiceManager
 

@@ -11,7 +11,7 @@ import time
 import unittest
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from browser import PROGRAM, Browser
 from cluster import Cluster, main, until
 from lossy_proxy import LossyProxy

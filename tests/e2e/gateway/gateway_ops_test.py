@@ -18,7 +18,7 @@ import unittest
 import urllib.error
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import BASE_PORT, BUILD, ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, raftctl, running, until
 
 sys.path.insert(0, str(ROOT / "client/python"))

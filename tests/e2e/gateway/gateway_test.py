@@ -15,7 +15,7 @@ import sys
 import threading
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, running, until
 
 BATCHES = 150

@@ -14,7 +14,7 @@ import urllib.parse
 
 import jsonschema
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import TIMEOUT, Cluster, main, until
 
 EVENT_STREAM = {"Accept": "text/event-stream"}

@@ -9,7 +9,7 @@ import sys
 import threading
 import unittest.mock
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import TIMEOUT, long_tier, main, until
 from lossy_proxy import LossyProxy
 from python_test import OneMember, raftd

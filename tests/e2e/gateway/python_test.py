@@ -18,7 +18,7 @@ import unittest.mock
 import urllib.error
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, until
 from lossy_proxy import LossyProxy
 

@@ -15,7 +15,7 @@ import unittest.mock
 import urllib.request
 import warnings
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import main, until
 from lossy_proxy import LossyProxy
 from python_test import OneMember, raftd

@@ -12,7 +12,7 @@ import sys
 import unittest
 
 HERE = pathlib.Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parent / "lib"))
+sys.path.insert(0, str(HERE.parents[1] / "harness"))
 from cluster import TIMEOUT, main, until
 from kafka import DEBIAN_PYTHON, KafkaCluster, has_debian_module, install_kafkajs
 

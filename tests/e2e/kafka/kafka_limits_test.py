@@ -16,7 +16,7 @@ import unittest
 import urllib.request
 import zlib
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import TIMEOUT, main, until
 from kafka import KafkaCluster
 

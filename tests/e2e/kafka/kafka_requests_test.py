@@ -7,7 +7,7 @@ import pathlib
 import struct
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import main, until
 from kafka import KafkaCluster
 from kafka_limits_test import PRODUCE, GatewayCase, crc32c, request, with_length

@@ -11,7 +11,7 @@ import tempfile
 import unittest
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from browser import PROGRAM, Browser
 from cluster import TIMEOUT, long_tier, main, until
 from kafka import KafkaCluster, requires_kcat

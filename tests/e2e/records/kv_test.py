@@ -15,7 +15,7 @@ import tempfile
 import time
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, stop_processes_in, until
 from kv_cluster import EXAMPLES, Client, Kvd, Link, kv, merged
 from linearizable import NEVER, Op, first_contradiction, linearizable

@@ -9,7 +9,7 @@ import sys
 import termios
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
 
 

@@ -10,7 +10,7 @@ import unittest
 import urllib.error
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import TIMEOUT, Cluster, main, until
 
 LATIN_1 = os.fsdecode(b"caf\xe9")

@@ -17,7 +17,7 @@ import tempfile
 import unittest
 import unittest.mock
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 
 SHIM = BUILD / "libraftd_disk_shim.so"

@@ -17,7 +17,7 @@ import tarfile
 import unittest
 import unittest.mock
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, long_tier, main, raftctl, run_foreground, until
 
 PORTS = BASE_PORT + 40  # base port of restored clusters

@@ -11,7 +11,7 @@ import sys
 import unittest
 import unittest.mock
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import (BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl, run_foreground, until,
                      verify)
 

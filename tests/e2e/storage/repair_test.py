@@ -8,7 +8,7 @@ import subprocess
 import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
 from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, until
 from corruption import archives, data_files, fill, flip, flip_in_record, small_log
 

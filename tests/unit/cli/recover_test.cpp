@@ -1,5 +1,5 @@
 // Tests the creation of a new cluster from a stopped member's data directory.
-// tests/crash/directories_test.cpp covers power loss during the operation.
+// tests/simulated/crash_points/directories_test.cpp covers power loss during the operation.
 #include <gtest/gtest.h>
 
 #include "tests/support/stopped_member.h"

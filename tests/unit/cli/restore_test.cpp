@@ -1,5 +1,5 @@
-// Tests the creation of a new cluster from a backup. tests/crash/directories_test.cpp covers power loss
-// during a restore.
+// Tests the creation of a new cluster from a backup. tests/simulated/crash_points/directories_test.cpp covers power
+// loss during a restore.
 #include <gtest/gtest.h>
 
 #include "base/checksum.h"

@@ -1,4 +1,5 @@
-// Tests the public API against an in-memory cluster. tests/cluster/consumer_test.cpp covers cursors and retention.
+// Tests the public API against an in-memory cluster. tests/simulated/cluster/consumer_test.cpp covers cursors and
+// retention.
 #include "client/public_client.h"
 
 #include <gtest/gtest.h>

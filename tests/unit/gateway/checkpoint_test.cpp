@@ -1,5 +1,5 @@
-// Tests the checkpoint requests that the gateway rejects without the leader's help. tests/cluster/gateway_test.cpp
-// covers the transfers.
+// Tests the checkpoint requests that the gateway rejects without the leader's help.
+// tests/simulated/cluster/gateway_test.cpp covers the transfers.
 #include "tests/unit/gateway/gateway_fixture.h"
 
 namespace raftd::gateway {

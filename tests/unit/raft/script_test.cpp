@@ -1,4 +1,4 @@
-// Runs each golden script in tests/scenarios/raft as a separate test. RAFTD_REWRITE=1 replaces the expected
+// Runs each golden script in tests/simulated/scenarios/raft as a separate test. RAFTD_REWRITE=1 replaces the expected
 // output in each script with the actual output; review the differences afterward. To run a single script:
 //   test_raft --gtest_filter='*append_conflict_replaces_tail*'
 #include "tests/support/raft_script.h"
@@ -16,7 +16,7 @@ namespace {
 
 std::vector<std::filesystem::path> list_scripts() {
     std::vector<std::filesystem::path> paths;
-    for (const auto& entry : std::filesystem::directory_iterator(RAFTD_SOURCE_DIR "/tests/scenarios/raft"))
+    for (const auto& entry : std::filesystem::directory_iterator(RAFTD_SOURCE_DIR "/tests/simulated/scenarios/raft"))
         if (entry.path().extension() == ".txt") paths.push_back(entry.path());
     std::sort(paths.begin(), paths.end());
     return paths;

@@ -84,7 +84,7 @@ TEST(SimScenario, ReportsInvalidLine) {
 // Any code change shifts the timing that exposed the bug, so each file runs with several timings.
 TEST(SimScenario, EachFilePasses) {
     size_t files = 0;
-    for (const auto& file : std::filesystem::directory_iterator(RAFTD_SOURCE_DIR "/tests/scenarios/sim")) {
+    for (const auto& file : std::filesystem::directory_iterator(RAFTD_SOURCE_DIR "/tests/simulated/scenarios/sim")) {
         SCOPED_TRACE("raftsim --scenario " + file.path().string() + " --seeds 10");
         std::string text;
         std::getline(std::ifstream(file.path()), text, '\0');

@@ -1,5 +1,5 @@
 // Runs random writes, truncations, kills and power losses, including power losses during recovery.
-// tests/crash/log_test.cpp enumerates the crash points of scripted workloads.
+// tests/simulated/crash_points/log_test.cpp enumerates the crash points of scripted workloads.
 #include <functional>
 
 #include "tests/support/wal_rig.h"

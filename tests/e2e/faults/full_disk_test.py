@@ -1,0 +1,205 @@
+#!/usr/bin/env python3
+"""Tests full disks (H19): which requests are refused, leadership transfer, automatic recovery, kill -9 at any stage,
+and startup with no free space."""
+
+import base64
+import json
+import pathlib
+import random
+import subprocess
+import sys
+import time
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
+from cluster import ENVIRONMENT, TIMEOUT, Load, Writer, main, until, verify
+from small_disk import MIB, SmallDisks, enter_own_mounts, mount_skip_reason
+
+
+class SlowWriter(Writer):
+    """Writes slowly, because each group takes at least 4 KiB of a small disk."""
+
+    def _acknowledge(self, record, lsn):
+        super()._acknowledge(record, lsn)
+        time.sleep(0.01)
+
+
+class FullDisk(unittest.TestCase):
+    def cluster(self, nodes=3, **options):
+        if mount_skip_reason():
+            self.skipTest(f"NOT TESTED: full disks ({mount_skip_reason()})")
+        cluster = SmallDisks(nodes, **options).__enter__()
+        self.addCleanup(lambda: cluster.__exit__(None, None, None))
+        if not cluster.possible:
+            self.skipTest(f"NOT TESTED: full disks on {cluster.kind} (cannot mount this file system)")
+        return cluster
+
+    def wait_recovered(self, cluster):
+        for name in cluster.names:
+            cluster.free_space(name)
+        output = {}
+
+        def quiet():
+            output.update({name: (cluster.alarms(name), cluster.free(name)) for name in cluster.names})
+            return not any(alarms for alarms, _ in output.values())
+
+        try:
+            until(quiet, "all alarms are cleared")
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {output}") from None
+        cluster.run("wait", "healthy", "--timeout", "60s")
+
+    def test_leader_with_a_full_disk_steps_down_and_appends_continue(self):
+        cluster = self.cluster()
+        full = cluster.wait_leader()
+        with Load(cluster, writer_type=SlowWriter) as load:
+            load.progress()
+            cluster.fill(full)
+            until(lambda: "disk_full" in cluster.alarms(full), "the alarm")
+            leader = cluster.wait_leader(other_than=full)
+            load.progress(100)
+            reason = json.loads(cluster.run("why", "-o", "json", check=False).stdout)["findings"]
+            own = [finding for finding in reason if finding["cause"] == "disk_full"]
+            self.assertEqual([finding["member"] for finding in own], [full])
+            self.assertFalse(own[0]["blocks"])
+            self.assertNotEqual(cluster.run("transfer-leader", full, "--timeout", "2s", check=False).returncode, 0)
+            self.assertEqual(cluster.leader(), leader)
+            for _ in range(6):  # must work whichever member is contacted first
+                cluster.run("tail", "-n", 1)
+            self.wait_recovered(cluster)
+            load.progress(100)
+            load.finish()
+        cluster.run("wait", "caught-up", full)
+        verify(cluster, load.writers)
+        events = cluster.run("events", full, "-n", 200).stdout
+        for word in ("alarm_raised alarm=disk_full", "alarm_cleared alarm=disk_full"):
+            self.assertIn(word, events)
+
+    def test_single_small_appends_do_not_fill_the_disk(self):
+        """Each append takes a 4 KiB block, so these 3 MB of records pass through 117 MiB of log files."""
+        cluster = self.cluster(nodes=1)
+        cluster.run("append", "--batch", 1, "--in-flight", 1, "-q", stdin=("x" * 100 + "\n") * 30_000)
+        self.assertEqual(cluster.alarms("n1"), [])
+
+    def test_doctor_reports_tmpfs_and_low_disk_space(self):
+        cluster = self.cluster()
+        done = cluster.run("doctor", check=False)
+        self.assertIn("is on tmpfs, which is in memory", done.stdout)
+        cluster.fill("n1", leave=1 << 20)
+        done = cluster.run("doctor", check=1)
+        self.assertRegex(done.stdout,
+                         r"bad +n1: [\d.]+ \w+ of disk space free, less than log.disk_free_min \(12 MiB\)")
+        cluster.fill("n1")
+        done = cluster.run("doctor", check=1)
+        self.assertRegex(done.stdout, r"bad +n1: cannot write and sync a file in \S+: No space left on device")
+
+    def test_backup_uses_a_member_with_free_space(self):
+        cluster = self.cluster()
+        cluster.run("append", "one")
+        cluster.fill("n1")
+        until(lambda: "disk_full" in cluster.alarms("n1"), "the alarm")
+        cluster.run("append", "two")
+        saved = json.loads(cluster.run("snapshot", "save", cluster.work / "backup.tar", "-o", "json").stdout)
+        self.assertNotEqual(saved["member"], "n1")
+
+    def test_only_appends_are_refused_if_all_disks_are_full(self):
+        cluster = self.cluster()
+        lines = "".join(f"record {i}\n" for i in range(1, 201))
+        cluster.run("append", "-q", stdin=lines)
+        for name in cluster.names:
+            cluster.fill(name)
+        until(lambda: all("disk_full" in cluster.alarms(name) for name in cluster.names), "the alarms")
+        done = cluster.run("append", "refused", "--timeout", "1s", check=4)
+        self.assertIn("disk space", done.stderr)
+        # Reads, elections and restarts after kill -9 all work with no free space.
+        for name in cluster.names:
+            self.assertEqual(cluster.run("get", 200, "--timeout", "30s").stdout, "record 200")
+            cluster.kill(name)
+            cluster.wait_leader(other_than=name)
+            self.assertEqual(cluster.free(name), 0)
+            cluster.run("start", name)
+            cluster.run("wait", "caught-up", name, "--timeout", "60s")
+            cluster.run("status", check=10)
+        self.assertEqual(len(cluster.records(cluster.names[0])), 200)
+        cluster.run("append", "still refused", "--timeout", "1s", check=4)
+        # So do membership changes and trimming, which frees space.
+        cluster.run("trim", "--yes", "--before", 101)
+        first = cluster.run("tail", "--from", "first", "--count", 1, "-o", "jsonl").stdout
+        self.assertEqual(json.loads(first)["lsn"], 101)
+        follower = next(name for name in cluster.names if name != cluster.wait_leader())
+        cluster.run("member", "demote", follower, "--timeout", "30s")
+        cluster.run("member", "promote", follower, "--timeout", "30s")
+        # A waiting append succeeds automatically once there is free space.
+        waits = subprocess.Popen(["raftctl", "append", "waited", "--timeout", "60s"], cwd=cluster.dir,
+                                 env=ENVIRONMENT, stdout=subprocess.PIPE, text=True)
+        self.addCleanup(waits.communicate)
+        self.wait_recovered(cluster)
+        self.assertEqual(waits.wait(TIMEOUT), 0)
+        self.assertEqual(waits.stdout.read(), "201\n")
+
+    def test_recovers_after_appends_fill_the_disks(self):
+        """More than a segment of data is in flight when the disks fill up, and every admitted append must fit."""
+        for reserve in ("6MiB", "1MiB"):
+            with self.subTest(reserve=reserve):
+                cluster = self.cluster(size_mib=100, reserve=reserve)
+                for number, name in enumerate(cluster.names):
+                    cluster.fill(name, leave=(30 + 4 * number) * MIB)
+                # Archiving would free the space of records that compress well.
+                records = "".join(base64.b64encode(random.randbytes(375_000)).decode() + "\n" for _ in range(32))
+                fill = ("append", "-q", "--timeout", "2s")
+                until(lambda fill=fill, cluster=cluster, records=records:
+                      cluster.run(*fill, stdin=records, check=False).returncode == 4, "the disks are full")
+                for name in cluster.names:
+                    cluster.run("get", 10, "--timeout", "10s")
+                    if name == cluster.names[1]:
+                        cluster.run("trim", "--before", 9, "--yes")
+                        cluster.run("member", "demote", name, "--timeout", "30s")
+                        cluster.run("member", "promote", name, "--timeout", "30s")
+                    cluster.kill(name)
+                    cluster.wait_leader(other_than=name)
+                    cluster.run("start", name)
+                self.wait_recovered(cluster)
+                cluster.run("append", "-q", "--timeout", "30s", stdin=records)
+
+    def test_kills_with_full_disks_lose_no_records(self):
+        cluster = self.cluster()
+        rng = random.Random(5)
+        with Load(cluster, writer_type=SlowWriter) as load:
+            for _ in range(3):
+                load.progress(10)
+                hit = rng.sample(cluster.names, rng.choice((1, 1, 2, 3)))
+                for name in hit:
+                    cluster.fill(name, leave=rng.choice((0, 0, 1 << 16, 5 << 20)))
+                dead = rng.sample(cluster.names, rng.choice((1, 2)))
+                cluster.kill(*dead)
+                cluster.run("start", *dead, "--wait", "none")
+                until(lambda dead=dead: all(cluster.alive(name) for name in dead), "the restarted members run")
+                cluster.wait_leader()
+                for name in hit:
+                    cluster.free_space(name)
+            self.wait_recovered(cluster)
+            load.progress(50)
+            load.finish()
+        for name in cluster.names:
+            cluster.run("wait", "caught-up", name)
+        verify(cluster, load.writers)
+
+    def test_members_start_on_a_full_ext4(self):
+        cluster = self.cluster(kind="ext4", size_mib=64)
+        cluster.run("append", "-q", stdin="before\n" * 100)
+        for name in cluster.names:
+            cluster.fill(name)
+        until(lambda: all("disk_full" in cluster.alarms(name) for name in cluster.names), "the alarms")
+        cluster.kill(*cluster.names)
+        cluster.run("start", "--timeout", "60s")
+        for name in cluster.names:
+            cluster.run("wait", "caught-up", name, "--timeout", "60s")
+        self.assertEqual(len(cluster.records(cluster.names[0])), 100)
+        cluster.run("append", "refused", "--timeout", "1s", check=4)
+        self.wait_recovered(cluster)
+        self.assertEqual(cluster.run("append", "again", "--timeout", "60s").stdout, "101\n")
+
+
+if __name__ == "__main__":
+    enter_own_mounts()
+    main()

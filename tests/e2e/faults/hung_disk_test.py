@@ -1,0 +1,135 @@
+#!/usr/bin/env python3
+"""Tests hung disks (H20) on the leader, a follower and a majority, by stopping the disk thread of real members.
+Leadership moves, appends continue while a majority can write, and memory use stays bounded. The log, `events`, `status`
+and `why` report the stall and its duration."""
+
+import contextlib
+import json
+import pathlib
+import re
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
+import stopped_thread
+from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, until, verify
+
+MIB = 1 << 20
+DISK = "raftd-disk"
+
+
+class HungDisk(unittest.TestCase):
+    def setUp(self):
+        if reason := stopped_thread.skip_reason():
+            self.skipTest(f"NOT TESTED: hung disks (cannot stop a thread: {reason})")
+        self.cluster = Cluster(3, start=False).__enter__()
+        self.addCleanup(lambda: self.cluster.__exit__(None, None, None))
+        for name in self.cluster.names:
+            self.cluster.configure(name, "log", buffer_bytes="4MiB")
+        self.cluster.run("start")
+        self.leader = self.cluster.wait_leader()
+        self.others = [name for name in self.cluster.names if name != self.leader]
+
+    def hang(self, name):
+        return stopped_thread.held(self.cluster.pid(name), DISK)
+
+    def member(self, name):
+        return next((item for item in self.cluster.status().get("members", []) if item["name"] == name), {})
+
+    def stalled(self, name):
+        return "disk_stalled" in self.member(name).get("alarms", [])
+
+    def memory(self, name):
+        """Returns the member's peak resident memory in MiB."""
+        status = pathlib.Path(f"/proc/{self.cluster.pid(name)}/status").read_text()
+        return int(re.search(r"VmHWM:\s+(\d+)", status)[1]) // 1024
+
+    def events_of(self, name, kind):
+        lines = self.cluster.run("events", name, "-n", 200, "-o", "jsonl").stdout.splitlines()
+        return [event for event in map(json.loads, lines) if event["event"] == kind]
+
+    def test_a_membership_change_finds_a_hung_disk_in_an_idle_cluster(self):
+        """No alarm is raised before the first write, so only the leader's write check can find the problem."""
+        cluster, (hung, healthy) = self.cluster, self.others
+        cluster.run("wait", "caught-up", hung)
+        before = (cluster.dir / "cluster.toml").read_text()
+        with self.hang(hung):
+            self.assertIn(f"repair {hung}", cluster.run("member", "remove", healthy, "--yes", check=7).stderr)
+            self.assertEqual((cluster.dir / "cluster.toml").read_text(), before)
+            cluster.run("append", "still works")
+
+    def test_leader_with_a_hung_disk_steps_down(self):
+        cluster, old = self.cluster, self.leader
+        with Load(cluster) as load:
+            load.progress()
+            with self.hang(old):
+                cluster.wait_leader(other_than=old)
+                load.progress(50)
+                until(lambda: self.stalled(old), "the alarm")
+                self.assertGreaterEqual(self.member(old)["unsynced_ms"], 1000)
+                reason = json.loads(cluster.run("why", "-o", "json", check=False).stdout)["findings"]
+                own = next(finding for finding in reason if finding["cause"] == "disk_stalled")
+                self.assertEqual((own["member"], own["blocks"]), (old, False))
+                self.assertRegex(own["what"], r"a write has been waiting [\d.]+ s for fsync")
+            until(lambda: not self.stalled(old), "the alarm is cleared")
+            load.progress(50)
+            load.finish()
+        cluster.run("wait", "healthy")
+        cluster.run("wait", "caught-up", old)
+        verify(cluster, load.writers)
+        self.assertGreaterEqual(self.member(old)["sync_max_ms"], 1000)
+        log = (cluster.dir / old / "raftd.log").read_text()
+        self.assertGreaterEqual(int(re.search(r" disk_moves_again ms=(\d+)", log)[1]), 1000)
+        self.assertEqual(len(self.events_of(old, "disk_stalled")), 1)
+        self.assertEqual(len(self.events_of(old, "disk_moves_again")), 1)
+
+    @long_tier
+    def test_hung_follower_under_heavy_load_keeps_memory_bounded(self):
+        cluster, hung = self.cluster, self.others[0]
+        term = cluster.status()["term"]
+        with self.hang(hung):
+            cluster.run("bench", "append", "--size", 65536, "--in-flight", 256, "--duration", "4s", "-q")
+            self.assertTrue(self.stalled(hung))
+            self.assertEqual((cluster.leader(), cluster.status()["term"]), (self.leader, term))
+            for name in cluster.names:
+                self.assertLess(self.memory(name), 256, name)
+        cluster.run("wait", "caught-up", hung, "--timeout", "60s")
+        cluster.run("verify")
+
+    def test_hung_majority_blocks_appends_and_keeps_memory_bounded(self):
+        cluster = self.cluster
+        with contextlib.ExitStack() as stack:
+            for name in self.others:
+                stack.enter_context(self.hang(name))
+            flood = subprocess.Popen(["raftctl", "bench", "append", "--size", "65536", "--in-flight", "256",
+                                      "--duration", "3s", "-q"], cwd=cluster.dir, env=ENVIRONMENT,
+                                     stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            self.addCleanup(flood.communicate)
+            until(lambda: all(self.stalled(name) or not self.member(name) for name in self.others), "the alarms")
+            self.assertIn(cluster.run("append", "now", "--timeout", "2s", check=False).returncode, (4, 5))
+            flood.wait(TIMEOUT)
+            for name in cluster.names:
+                self.assertLess(self.memory(name), 256, name)
+        cluster.run("wait", "healthy", "--timeout", "60s")
+        cluster.run("append", "again", "--timeout", "30s")
+        cluster.run("verify")
+
+    def test_member_with_a_hung_disk_can_be_killed(self):
+        cluster = self.cluster
+        with Load(cluster) as load:
+            load.progress()
+            with self.hang(self.leader):
+                until(lambda: self.member(self.leader).get("unsynced_ms", 0) > 100, "a stalled write")
+                cluster.kill(self.leader)
+            cluster.run("start", self.leader)
+            load.progress(50)
+            load.finish()
+        cluster.run("wait", "healthy")
+        for name in cluster.names:
+            cluster.run("wait", "caught-up", name)
+        verify(cluster, load.writers)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,75 @@
+#!/usr/bin/env python3
+"""Pauses members with SIGSTOP. The others must continue, and a resumed member must catch up without causing harm."""
+
+import pathlib
+import signal
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
+from cluster import ENVIRONMENT, Cluster, Load, long_tier, main, until, verify
+
+
+class Pause(unittest.TestCase):
+    def paused(self, cluster, load, name):
+        cluster.signal(name, signal.SIGSTOP)
+        try:
+            load.progress(50)
+        finally:
+            cluster.signal(name, signal.SIGCONT)
+
+    def test_appends_continue_while_one_of_three_is_paused(self):
+        with Cluster(3) as cluster, Load(cluster) as load:
+            for _ in range(3):
+                load.progress()
+                self.paused(cluster, load, cluster.wait_leader())
+                leader = cluster.wait_leader()
+                self.paused(cluster, load, next(name for name in cluster.names if name != leader))
+            cluster.run("wait", "healthy")
+            load.finish()
+            verify(cluster, load.writers)
+
+    @long_tier
+    def test_following_readers_spread_and_leave_a_paused_member(self):
+        """With the long timeout, a reader that waited for it would fail the test."""
+        with Cluster(3) as cluster:
+            cluster.run("append", "start")
+            outputs = [cluster.work / f"reader{i}" for i in range(20)]
+            readers = []
+            for output in outputs:
+                with output.open("w") as file:
+                    readers.append(subprocess.Popen(["raftctl", "tail", "-f", "--timeout", "10m"], cwd=cluster.dir,
+                                                    env=ENVIRONMENT, stdout=file))
+                self.addCleanup(readers[-1].wait)
+                self.addCleanup(readers[-1].kill)
+            until(lambda: all(output.read_text() == "start\n" for output in outputs), "all readers have started")
+            serving = [name for name in cluster.names
+                       if "tail_frames=0" not in cluster.run("debug", "dump", name).stdout.split()]
+            self.assertGreater(len(serving), 1)
+            expected = "start\n"
+            for name in cluster.names:
+                cluster.signal(name, signal.SIGSTOP)
+                cluster.run("append", name)
+                expected += name + "\n"
+                until(lambda: all(output.read_text() == expected for output in outputs), f"the readers leave {name}")
+                cluster.signal(name, signal.SIGCONT)
+                cluster.run("wait", "healthy")
+
+    def test_appends_continue_while_two_of_five_are_paused(self):
+        with Cluster(5) as cluster, Load(cluster) as load:
+            load.progress()
+            leader = cluster.wait_leader()
+            two = [name for name in cluster.names if name != leader][:2]
+            for name in two:
+                cluster.signal(name, signal.SIGSTOP)
+            load.progress(50)
+            for name in two:
+                cluster.signal(name, signal.SIGCONT)
+            cluster.run("wait", "healthy")
+            load.finish()
+            verify(cluster, load.writers)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,421 @@
+#!/usr/bin/env python3
+"""Checks the rules that a compiler cannot check, such as layering, the use of threads and clocks, and length limits.
+documents.py contains the rules for documentation and comments.
+
+usage: lint.py [--root DIR]         check the tree, print each finding, and exit with 1 if there are any
+       lint.py --self-test          verify that each rule detects an example violation
+       lint.py --purity LIBRARY     check that libraft.a uses no clocks, threads, files or sockets
+       lint.py --list               print the rules and their reasons
+"""
+
+import argparse
+import fnmatch
+import os
+import pathlib
+import re
+import subprocess
+import sys
+import tempfile
+
+import documents  # noqa: F401 (registers its rules)
+from tree import RULES, Tree, rule, word_rule
+
+# The layers that each layer may include, named as in #include lines. Tests may include everything.
+LAYERS = {
+    "base": [],
+    "raft": ["base"],
+    "io": ["base"],
+    "wal": ["io", "base"],
+    "snapshot": ["io", "proto", "base"],
+    "proto": ["base"], "conf": ["base"],
+    "daemon": ["raft", "wal", "snapshot", "proto", "conf", "io", "base"],
+    "client": ["proto", "io", "base"],
+    "io/asio": ["io", "proto", "base"],
+    "sim": ["daemon", "gateway", "client", "view", "io", "raft", "wal", "snapshot", "proto", "conf", "base"],
+    "view": ["conf", "proto", "base"],
+    "gateway": ["view", "client", "conf", "proto", "io", "base"],
+    "cli": ["view", "client", "proto", "io", "io/asio", "conf", "snapshot", "wal", "raft", "base"],
+}
+# For each large layer: its subdirectories from lowest to highest, and the top-level headers that they may include.
+SUBDIRECTORIES = {
+    "cli": ("framework files tls backup fsck local cluster records membership commands", ""),
+    "daemon": ("state peers log storage clients", "component context event_log log_clock"),
+    "gateway": ("api backend http kafka", ""),
+    "sim": ("history world checks actors gateways", ""),
+    "snapshot": ("state datadir backup", "*"),
+}
+# These files choose the real implementation of the I/O interfaces.
+ASIO_USERS = ["daemon/main.cpp", "gateway/main.cpp", "gateway/credential_reloader.h", "client/asio_runner*"]
+# The directories that make up the installed libraries.
+INSTALLED = ["include/*", "lib/base/*", "lib/io/*", "lib/proto/*", "client/*", "raft/*"]
+PUBLIC_HEADERS_MAX = 12  # client.h, raft.h and ten supporting headers
+
+# Headers that take seconds to compile, and the files that may include them.
+HEAVY = {
+    "boost/beast": ["lib/io/asio/http_parser.cpp"],
+    "boost/asio": ["lib/io/asio/*", "client/asio_runner*"],
+    "CLI/": ["cli/framework/flags.cpp", "conf/argument_parser.cpp", "examples/kv/*main.cpp"],
+    "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
+    "nlohmann/": ["snapshot/*", "daemon/*", "cli/*", "examples/kv/*"],
+    "openssl/": ["snapshot/*", "lib/base/*", "lib/io/asio/tls*", "cli/tls/authority.cpp", "conf/tokens.cpp",
+                 "lib/io/asio/health_probe.cpp", "gateway/http/checkpoint_handler.cpp", "examples/kv/checkpoint.cpp"],
+    "leveldb/": ["snapshot/state/leveldb_store.cpp", "tests/*"],
+    "gtest/": ["tests/*"],
+}
+
+FILE_LINES_MAX = 800
+FUNCTION_LINES_MAX = 60
+COLUMNS_MAX = 120
+
+# Symbols that libraft.a must not reference.
+IMPURE = (r"^(clock_gettime|gettimeofday|time|nanosleep|usleep|sleep|pthread_\w+|open|open64|openat|read|write"
+          r"|pread\w*|pwrite\w*|close|fsync|fdatasync|socket|connect|send|recv\w*|poll|epoll_\w+|getenv|rand"
+          r"|random|srand|getpid|syscall|printf|puts|fopen|fwrite|fprintf|_ZNSt6chrono.*|_ZNSt13random_device.*"
+          r"|_ZNSt6thread.*|_ZNSt18condition_variable.*|_ZSt4cout|_ZSt4cerr)$")
+
+
+def matches(path, patterns):
+    return any(fnmatch.fnmatch(path, pattern) for pattern in patterns)
+
+
+def layer_of(path):
+    """Returns the layer of a source file or of the path in an #include line."""
+    if public := re.match(r"(?:include/)?raftd/(raft|client|)", path):
+        return public[1] or "base"  # a public header belongs to the layer that implements it
+    path = path.removeprefix("lib/")
+    return "io/asio" if path.startswith("io/asio/") else path.split("/")[0]
+
+
+def includes_upward(path, included):
+    """Returns True if a file in a subdirectory includes a header that is higher in the same layer."""
+    (layer, *source), (_, *target) = path.split("/"), included.removesuffix(".h").split("/")
+    order, shared = (names.split() for names in SUBDIRECTORIES.get(layer, ("", "")))
+    if len(source) < 2 or not order:
+        return False
+    if len(target) < 2:
+        return not matches(target[0], shared)
+    return not {source[0], target[0]} <= set(order) or order.index(target[0]) > order.index(source[0])
+
+
+@rule("layers", "dependencies point in one direction, so that each layer can be read and tested alone",
+      {"lib/base/a.cpp": '// A.\n#include "io/disk.h"\n'})
+def layers(tree):
+    for path, lines in tree.code(outside=["tests/*", "examples/*"]):
+        layer = layer_of(path)
+        if layer not in LAYERS:
+            yield path, 1, f"{layer} is not listed in LAYERS"
+            continue
+        allowed = [layer, *LAYERS[layer], *(["io/asio"] if matches(path, ASIO_USERS) else [])]
+        for number, line in enumerate(lines, 1):
+            if not (included := re.match(r'#include "([^"]+)"', line)):
+                continue
+            target = layer_of(included[1])
+            if "/" not in included[1] or included[1].startswith(("lib/", "include/")):
+                yield path, number, f'include "{included[1]}" by a path that starts with its layer'
+            elif target not in allowed:
+                yield path, number, f"{layer} may not include {target}"
+            elif target == layer and includes_upward(path, included[1]):
+                yield path, number, f"including {included[1]} violates the order in SUBDIRECTORIES"
+
+
+@rule("public", "include/ is installed unchanged and must stay small and self-contained (docs/decisions/0019)",
+      {"include/raftd/a.h": '// A.\n#pragma once\n#include "base/check.h"\n'})
+def public_headers(tree):
+    headers = [(path, lines) for path, lines in tree.code() if path.startswith("include/")]
+    if len(headers) > PUBLIC_HEADERS_MAX:
+        yield headers[-1][0], 1, f"{len(headers)} public headers, at most {PUBLIC_HEADERS_MAX}"
+    allowed = re.compile(r'#pragma once|#include (<\w+>|<boost/system/result\.hpp>|"raftd/\w+\.h")')
+    for path, lines in headers:
+        for number, line in enumerate(lines, 1):
+            if line.startswith("#") and not allowed.match(line):
+                yield path, number, f"a public header may not contain {line}"
+            if re.match(r" *(static |inline )*Result<.*> \w+\(", line):
+                yield path, number, "a function that returns a Result must be [[nodiscard]]"
+
+
+word_rule("fmt", "the installed libraries do not depend on fmt",
+          {"client/a.cpp": '// A.\n#include "base/format.h"\n'},
+          r'#include [<"](fmt/|base/format\.h)|\bfmt::', outside=["lib/base/format.h"], inside=INSTALLED)
+
+
+@rule("sources", "a source file that no CMakeLists.txt lists is silently not compiled",
+      {"wal/a.cpp": "// A.\n", "wal/CMakeLists.txt": "raftd_add_library(raftd_wal SOURCES b.cpp)\n"})
+def sources(tree):
+    listed = {os.path.normpath(os.path.join(os.path.dirname(path), name))
+              for path, text in tree.matching("*CMakeLists.txt") for name in re.findall(r"[\w./]+\.cpp", text)}
+    for path, _ in tree.matching("*.cpp"):
+        # raftd_add_program() and raftd_add_fuzz_test() derive the names of their source files.
+        if path not in listed and not matches(path, ["*/main.cpp", "tests/fuzz/*_fuzz.cpp"]):
+            yield path, 1, "not listed in a CMakeLists.txt"
+
+
+@rule("heavy", "these headers are slow to compile, so only a few files may include them, one per file",
+      {"daemon/a.cpp": "// A.\n#include <boost/asio/io_context.hpp>\n"})
+def heavy(tree):
+    for path, lines in tree.code(outside=["tests/*"]):
+        seen = set()
+        for number, line in enumerate(lines, 1):
+            included = re.match(r"#include [<\"]([^>\"]+)", line)
+            for prefix, where in HEAVY.items():
+                if included and included.group(1).startswith(prefix):
+                    seen.add(prefix)
+                    seen.discard("openssl/")  # OpenSSL is cheap enough to combine with another.
+                    if not any(fnmatch.fnmatch(path, pattern) for pattern in where):
+                        yield path, number, f"{included.group(1)} belongs in {' '.join(where)}"
+                    if len(seen) > 1:
+                        yield path, number, f"a second heavy header: {' and '.join(sorted(seen))}"
+
+
+word_rule("threads", "one loop thread runs all logic; threads and locks live in lib/io/asio/ only",
+          {"daemon/a.cpp": "// A.\n#include <mutex>\nstd::mutex m;\n"},
+          r"#include <(mutex|atomic|thread|shared_mutex|condition_variable|future|semaphore|latch)>"
+          r"|\bstd::(mutex|recursive_mutex|shared_mutex|atomic\w*|jthread|thread\b|condition_variable"
+          r"|async\b|future)|\bpthread_\w+|\bthread_local\b",
+          # lib/base/bytes.cpp keeps per-thread statistics, and client/use_check detects the application's threads.
+          outside=["lib/io/asio/*", "tests/*", "lib/base/bytes.cpp", "client/use_check.*"])
+
+word_rule("foreign", "raftctl may run as root among another user's symbolic links, so use cli/files/files.h",
+          {"cli/a.cpp": "// A.\nvoid f(const char* p) { ::chmod(p, 0600); }\n"},
+          r"\bofstream\b|(?<!DirectoryBuilder)::"
+          r"(l?chown|chmod|unlink|rename|mkdir|link|symlink|remove_all|create_dir\w*|permissions)\("
+          r"|\bfs::remove\(|\b(O_CREAT|PosixFiles|DirectoryLock::(take|acquire))\b",
+          inside=["cli/*"], outside=["cli/files/files.*", "cli/files/directories.*"])
+
+word_rule("clock", "time and randomness are inputs, so that a seed reproduces a simulation",
+          {"wal/a.cpp": "// A.\nauto t = std::chrono::steady_clock::now();\n"},
+          r"\b(steady_clock|system_clock|high_resolution_clock)::now|\bclock_gettime\s*\("
+          r"|\bgettimeofday\s*\(|\bstd::time\s*\(|\brandom_device\b|\bstd::rand\b|\bgetrandom\s*\("
+          r"|\bgetentropy\s*\(",
+          outside=["lib/io/asio/*", "tests/*", "client/asio_runner*", "sim/*main.cpp", "examples/*"])
+
+
+@rule("order", "iterating over an unordered container makes simulations nondeterministic",
+      {"raft/a.cpp": "// A.\nstd::unordered_map<int, int> peers_;\nvoid f() {\n    for (auto& p : peers_) g(p);\n}\n"})
+def order(tree):
+    declared = re.compile(r"\bunordered_(?:multi)?(?:map|set)<[^;{}]*>\s+(\w+)\s*[;{=]")
+    names = {}
+    for path, lines in tree.code():
+        if layer_of(path) in ("raft", "daemon", "sim"):
+            names.setdefault(layer_of(path), set()).update(declared.findall("\n".join(lines)))
+    for path, lines in tree.code():
+        for name in names.get(layer_of(path), ()):
+            use = re.compile(rf"\bfor\s*\([^;]*:\s*[\w.>-]*\b{name}\)|\b{name}\.(begin|cbegin)\(")
+            yield from ((path, n, f"iterates {name}") for n, line in enumerate(lines, 1) if use.search(line))
+
+
+word_rule("coroutines", "GCC 12 destroys temporaries of co_await expressions twice (docs/decisions/0003)",
+          {"cli/a.cpp": "// A.\nauto f() { co_await g([v] { h(v); }); }\n"},
+          r"\bco_(await|return|yield)\b")
+
+
+@rule("message-text", "messages may be reworded, so compare Error::reason or another field (docs/decisions/0027)",
+      {"gateway/a.cpp": '// A.\nbool f(const Error& e) { return e.message.ends_with("limit"); }\n'})
+def message_text(tree):
+    """Finds searches in messages. The comment `lint: allow message-text` exempts the rest of its paragraph."""
+    message = r"\b(?:what|hint|why|failure|summary|message|sentence|refusal)(?:\(\))?"
+    search = r"(?:r?find|starts_?[wW]ith|ends_?[wW]ith|contains|compare|includes|indexOf)"
+    phrase = r'"(?!model name")[^"\n]*[a-z] [a-z][^"\n]*"'  # "model name" is a key in /proc/cpuinfo
+    pattern = re.compile(rf"{message}(?:\.|->)(?:{search}|substr|replace|slice|match)\("
+                         rf'|(?:\.|->){search}\({phrase}|[!=]= {phrase}|" in str\(')
+    for path, text in tree.matching("*.h", "*.cpp", "*.py", "*.html", "scripts/*"):
+        is_allowed = False
+        for number, line in enumerate([] if path.startswith("tests/") else text.splitlines(), 1):
+            is_allowed = "lint: allow message-text" in line or (is_allowed and line.strip() != "")
+            if not is_allowed and (found := pattern.search(line)):
+                yield path, number, found.group(0)
+
+
+@rule("file-length", f"a file of more than {FILE_LINES_MAX} lines should be split by topic",
+      {"conf/a.cpp": "// A.\n" * (FILE_LINES_MAX + 1)})
+def file_length(tree):
+    for path, text in tree.matching("*.h", "*.cpp", "*.py"):
+        length = text.count("\n")
+        if length > FILE_LINES_MAX:
+            yield path, length, f"{length} lines, at most {FILE_LINES_MAX}"
+
+
+@rule("function-length", f"a function should fit on a screen of {FUNCTION_LINES_MAX} lines",
+      {"conf/a.cpp": "// A.\nvoid f() {\n" + "    g();\n" * FUNCTION_LINES_MAX + "}\n"})
+def function_length(tree):
+    # In formatted code, a body ends at the first "}" that has the indentation of the signature.
+    head = re.compile(r"^( {0,8})(?!if|for|while|switch|else|do\b|catch|\}|namespace)\S.*\)"
+                      r"(?: const)?(?: noexcept)?(?: override)?(?: -> [\w:<>*& ]+)? \{$|^()    .*\) *: .*\{$")
+    for path, lines in tree.code(outside=["tests/*"]):
+        for number, line in enumerate(lines, 1):
+            begins = head.match(line)
+            if not begins or "](" in line:
+                continue
+            end = (begins.group(1) or "") + "}"
+            for length, later in enumerate(lines[number:], 1):
+                if later.startswith(end):
+                    if length - 1 > FUNCTION_LINES_MAX - 1:
+                        yield path, number, f"{length - 1} lines in {line.strip()[:60]}"
+                    break
+
+
+@rule("columns", "two files should fit side by side",
+      {"scripts/a": "#!/usr/bin/env bash\n# A. --help\nset -euo pipefail\n# " + "x" * COLUMNS_MAX + "\n"})
+def columns(tree):
+    for path, text in tree.matching("*.h", "*.cpp", "*.py", "*.cmake", "*CMakeLists.txt", "scripts/*", "*.proto",
+                                    "*.md"):
+        for number, line in enumerate(text.splitlines(), 1):
+            if len(line) > COLUMNS_MAX:
+                yield path, number, f"{len(line)} columns, at most {COLUMNS_MAX}"
+
+
+@rule("opening", "a file or its header starts with a comment that states its purpose",
+      {"wal/a.h": "#pragma once\n"})
+def opening(tree):
+    for path, text in tree.matching("*.h", "*.cpp"):
+        header = path[:-len(".cpp")] + ".h"
+        is_exempt = path.endswith(".cpp") and (header in tree.text or path.startswith("tests/"))
+        if not text.startswith("//") and not is_exempt:
+            yield path, 1, "no opening comment"
+        if path.endswith(".h") and "#pragma once" not in text:
+            yield path, 1, "no #pragma once"
+
+
+@rule("leftovers", "unfinished work belongs in the documentation or the issue tracker",
+      {"wal/a.cpp": "// A.\n// TO" + "DO: sync\n"})
+def leftovers(tree):
+    word = re.compile(r"\b(TO" r"DO|FIX" r"ME|XX" r"X)\b")
+    for path, text in tree.matching("*.h", "*.cpp", "*.py", "*.md", "*.cmake", "scripts/*", "*.proto", "*.txt"):
+        yield from ((path, n, m.group(0)) for n, line in enumerate(text.splitlines(), 1) if (m := word.search(line)))
+
+
+word_rule("sleeps", "a test waits for a condition, never for a time",
+          {"tests/unit/a_test.cpp": "// A.\nvoid f() { std::this_thread::sleep_for(1s); }\n"},
+          r"\bsleep_(for|until)\b|\b(u|nano)?sleep\s*\(",
+          outside=["tests/bench/*"])
+
+
+@rule("skips", "a skipped test prints `NOT TESTED: subject (reason)` for the summary of scripts/test",
+      {"tests/unit/a_test.cpp": "// A.\nvoid f() { GTEST_SKIP() << \"not here\"; }\n"})
+def skips(tree):
+    word = re.compile(r"\bGTEST_SKIP\b|\bskipTest\(|\bunittest\.skip|\bSkipTest\b|SKIP_RETURN_CODE|\bDISABLED\b")
+    for path, text in tree.matching("tests/*", "cmake/*"):
+        if path.startswith("tests/meta/lint/"):
+            continue
+        for number, line in enumerate(text.splitlines(), 1):
+            if word.search(line) and "NOT TESTED: " not in line:
+                yield path, number, "skipped without NOT TESTED"
+
+
+@rule("scripts", "each script stops at the first error and supports --help",
+      {"scripts/a": "#!/usr/bin/env bash\necho hello\n"})
+def scripts(tree):
+    for path, text in tree.matching("scripts/*"):
+        if path.endswith(".sh") or "/" in path[len("scripts/"):] or not text.startswith("#!/usr/bin/env bash"):
+            continue
+        if not re.search(r"^set -euo pipefail$", text, re.M):
+            yield path, 1, "no set -euo pipefail"
+        if "--help" not in text:
+            yield path, 1, "no --help"
+
+
+def target_of(path):
+    """Returns the directory whose CMakeLists.txt compiles `path`."""
+    return "/".join(path.split("/")[:3 if path.startswith(("tests/unit/", "tests/simulated/")) else 2]) \
+        if path.startswith("tests/") else layer_of(path)
+
+
+@rule("names", "a unity build compiles a target's files together, so file-scope names must differ",
+      {"wal/a.cpp": "// A.\nnamespace {\nconstexpr int kBytes = 1;\n}  // namespace\n",
+       "wal/sub/b.cpp": "// B.\nnamespace {\nconstexpr int kBytes = 2;\n}  // namespace\n"})
+def names(tree):
+    declared = re.compile(r"(?:struct|class|enum class|enum|union) (\w+)\b(?! *;|::)|using (\w+) =|"
+                          r"(?:static )?constexpr [^=({]*?(\w+)(?: = |\{|\[)")
+    known = {}
+    headers_first = sorted(tree.code(outside=["tests/support/*", "tests/fuzz/*", "tests/bench/*",
+                                              "tests/simulated/model/*", "examples/*", "*main.cpp"]),
+                           key=lambda file: not file[0].endswith(".h"))
+    for path, lines in headers_first:
+        target = target_of(path)
+        inside = False
+        for number, line in enumerate(lines, 1):
+            if line.startswith("namespace {"):
+                inside = True
+            elif line.startswith("}") and "namespace" in tree.text[path].splitlines()[number - 1]:
+                inside = False
+            found = declared.match(line) if inside or path.endswith(".h") else None
+            name = found and next(group for group in found.groups() if group)
+            # An identical alias may be repeated.
+            first, same = known.setdefault((target, name), (path, line)) if name else (path, line)
+            if inside and first != path and not (line.startswith("using") and same == line):
+                yield path, number, f"{name} is also a name in {first}"
+
+
+def purity(library):
+    """Returns the undefined symbols of the archive that match IMPURE."""
+    listed = subprocess.run(["nm", "--undefined-only", "--format=just-symbols", library],
+                            check=True, capture_output=True, text=True).stdout
+    names = {line.split("@")[0] for line in listed.splitlines() if line and not line.endswith(":")}
+    return sorted(name for name in names if re.match(IMPURE, name))
+
+
+def check(root):
+    tree = Tree(root)
+    count = 0
+    for name, reason, _, function in RULES:
+        for path, number, description in function(tree):
+            print(f"{path}:{number}: {name}: {description} ({reason})")
+            count += 1
+    print(f"lint: {len(tree.text)} files, {len(RULES)} rules, {count} findings")
+    return 1 if count else 0
+
+
+def self_test():
+    """Checks that each rule reports its example violation and accepts a clean tree."""
+    bad = []
+    for name, _, example, function in RULES:
+        with tempfile.TemporaryDirectory() as root:
+            for path, text in example.items():
+                file = pathlib.Path(root) / path
+                file.parent.mkdir(parents=True, exist_ok=True)
+                file.write_text(text, encoding="utf-8")
+            if not list(function(Tree(root))):
+                bad.append(f"{name}: missed its example violation")
+        with tempfile.TemporaryDirectory() as root:
+            clean = pathlib.Path(root) / "wal" / "a.h"
+            clean.parent.mkdir()
+            clean.write_text('// A.\n#pragma once\n#include "io/disk.h"\n// std::mutex appears only in a comment\n')
+            found = [description for _, _, description in function(Tree(root))]
+            if found:
+                bad.append(f"{name}: false positive: {found}")
+    with tempfile.TemporaryDirectory() as root:
+        source = pathlib.Path(root) / "a.cpp"
+        source.write_text("#include <ctime>\nlong f() { return std::time(nullptr); }\n")
+        subprocess.run(["g++", "-c", source, "-o", f"{root}/a.o"], check=True)
+        subprocess.run(["ar", "rc", f"{root}/a.a", f"{root}/a.o"], check=True)
+        if purity(f"{root}/a.a") != ["time"]:
+            bad.append("purity: missed a call to time()")
+    for line in bad:
+        print(line)
+    print(f"lint: {len(RULES) + 1} rules tested on example violations, {len(bad)} failed")
+    return 1 if bad else 0
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--root", default=pathlib.Path(__file__).resolve().parents[3])
+    parser.add_argument("--self-test", action="store_true")
+    parser.add_argument("--purity", metavar="LIBRARY")
+    parser.add_argument("--list", action="store_true")
+    options = parser.parse_args()
+    if options.self_test:
+        return self_test()
+    if options.purity:
+        impure = purity(options.purity)
+        for name in impure:
+            print(f"{options.purity}: {name} (the Raft core must not use clocks, threads, files or sockets)")
+        print(f"purity: {len(impure)} findings")
+        return 1 if impure else 0
+    if options.list:
+        for name, reason, _, _ in RULES:
+            print(f"{name}: {reason}")
+        return 0
+    return check(options.root)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,6 +1,0 @@
-# Runs the scripts in raft/ and compares their output with the expected output (tests/scenarios/raft/README.md).
-raftd_add_test(scenario.raft LABELS scenario COMMAND test_raft --gtest_brief=1 --gtest_filter=*RaftScript*)
-
-# Runs and displays a single script (docs/internals/raft-by-example.md).
-add_executable(raft_scenario main.cpp shrink.cpp ../support/raft_script.cpp)
-target_link_libraries(raft_scenario PRIVATE raftd_raft_cluster raftd_sim)
