@@ -542,7 +542,9 @@ void FaultInjector::fail_file_writes(uint32_t member) {
                              uint64_t, const DiskCall& call) mutable {
         const bool writes =
             call.creates || call.op == DiskOp::write || call.op == DiskOp::fill || call.op == DiskOp::rename;
-        if (done || !writes || !storage.has_capacity_limit() || cluster_.start_count(member) != life ||
+        // A member that cannot write during its startup exits, which is correct.
+        const bool is_running = cluster_.start_count(member) == life && cluster_.is_serving(member);
+        if (done || !writes || !storage.has_capacity_limit() || !is_running ||
             call.path.find(pattern) == std::string_view::npos)
             return DiskFault{};
         done = once;

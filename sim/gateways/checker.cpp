@@ -241,8 +241,9 @@ void GatewayChecker::check_applied_commit(const std::string& cursor, uint64_t se
     if (commit.epoch < epoch_)
         fail(GatewayCheck::commit_epoch, "{} was applied although its epoch {} had ended", subject, commit.epoch);
     const auto started = epoch_starts_.find(commit.epoch);
-    if (started != epoch_starts_.end() &&
-        started->second > commit.connection->read_at.lower_bound(commit.end_offset)->second)
+    const auto read = commit.connection->read_at.lower_bound(commit.end_offset);
+    CHECK(read != commit.connection->read_at.end());
+    if (started != epoch_starts_.end() && started->second > read->second)
         fail(GatewayCheck::commit_epoch, "{} was applied under epoch {}, which began after the gateway had read it",
              subject, commit.epoch);
     if (commit.forward_order < commits_.at(previous).forward_order)

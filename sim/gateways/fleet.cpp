@@ -177,15 +177,16 @@ void GatewayFleet::close(GatewayConnection& connection) {
 void GatewayFleet::reset(GatewayConnection& connection) {
     connection.to_gateway.clear();
     connection.to_client.clear();
-    connection.has_gateway_closed = false;
+    connection.has_client_closed = connection.has_gateway_closed = false;
     connection.response.ended = false;
     transmit(connection, true, {}, true);
     transmit(connection, false, {}, true);
 }
 
 void GatewayFleet::transmit(GatewayConnection& connection, bool is_from_client, std::string bytes, bool is_last) {
-    if (!is_from_client && (connection.has_gateway_closed || !connection.on_event)) return;
-    connection.has_gateway_closed |= is_last && !is_from_client;
+    bool& has_closed = is_from_client ? connection.has_client_closed : connection.has_gateway_closed;
+    if (has_closed || (!is_from_client && !connection.on_event)) return;
+    has_closed = is_last;
     auto& queue = is_from_client ? connection.to_gateway : connection.to_client;
     Instant at = kernel_.now() + network_.random_delay(connection.client_host, host_of(connection.gateway));
     if (!queue.empty()) at = std::max(at, queue.back().at);
@@ -229,8 +230,10 @@ void GatewayFleet::deliver_to_gateway(GatewayConnection& connection, const Gatew
     const bool is_listening =
         running != nullptr && !running->process->is_stopping() && (connection.request || running->streams.is_accepting);
     if (running == nullptr || slots_.at(connection.gateway).start != connection.process ||
-        (!is_accepted && (segment.is_last || !is_listening)))
+        (!is_accepted && (segment.is_last || !is_listening))) {
+        connection.process = 0;  // the later segments of a refused connection must not open it
         return transmit(connection, false, {}, true);
+    }
     coverage_.hit(CoveragePoint::request_after_close, !segment.is_last && !connection.on_event);
     const std::string peer = fmt::format("10.0.0.{}", connection.client_host % 100);
     if (connection.request && is_accepted) {

@@ -22,7 +22,7 @@ struct GatewayConnection {
     };
 
     uint32_t client_host = 0, gateway = 0;
-    uint64_t process = 0;                    // identifies the start of the gateway; 0 if the gateway was down
+    uint64_t process = 0;                    // identifies the start of the gateway; 0 if the connection is refused
     std::optional<io::HttpRequest> request;  // set for HTTP, where the client's only data is the body
     std::deque<Segment> to_gateway, to_client;
 
@@ -30,6 +30,7 @@ struct GatewayConnection {
     std::function<void()> on_event;  // is called after a delivery; empty once the client has closed the connection
     std::string received;
     uint64_t sent_bytes = 0;
+    bool has_client_closed = false;  // or the connection was reset; later data is not transmitted
     bool is_closed_by_gateway = false;
     fakes::FakeResponse response;  // without the body; valid once there is data or the connection is closed
 
