@@ -203,6 +203,7 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
     genesis_ = accept.genesis();
     if (link.state != State::ready) {
         link.pong = {};
+        link.pinged_at = now;  // the handshake counts as a ping
         link.due_lsn = commit_lsn_;
     }
     link.state = State::ready;

@@ -515,7 +515,11 @@ void TailStream::run(Instant now) {
     if (now >= retry_at_) retry_at_ = kDistantPast;
     if (now >= avoid_until_) avoid_until_ = kDistantPast;
     if (!is_open_ && retry_at_ <= now && resolve_topic(now)) {
-        if (ConnectionPool::Link* link = select_link()) open(*link);
+        if (ConnectionPool::Link* link = select_link()) {
+            open(*link);
+            // Short tails never last until monitor() sends a ping, so they would keep selecting a stale member.
+            if (tail_options_.follow) pool_.ping_if_due(*link, kDistantPast, now);
+        }
         heard_at_ = now;
     }
     if (!is_open_) return;

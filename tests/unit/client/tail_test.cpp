@@ -507,6 +507,28 @@ TEST_F(ClientTail, AllTailsOfABusyConnectionLeaveMemberWithoutLeader) {
     EXPECT_EQ(cluster.member(2).streams.size() + cluster.member(3).streams.size(), 10u);
 }
 
+// A gateway's reader follows the log for only a moment before it joins the shared tail.
+TEST_F(ClientTail, ShortTailsLearnToAvoidMemberWithoutLeader) {
+    cluster.election_timeout_ms = 1000;
+    cluster.set_leader(2);
+    fill(3);
+    start({.follow = true});
+    session->require_connection(true, true);
+    cluster.run_for(milliseconds(250));
+    cluster.member(1).leader = 0;
+    const auto run_short_tails = [&] {
+        for (int i = 0; i < 10; ++i) {
+            session->close_tail(id);
+            id = session->open_tail({.follow = true});
+            cluster.run_for(milliseconds(250));
+        }
+    };
+    run_short_tails();
+    const uint32_t stale_opens = cluster.member(1).tails;
+    run_short_tails();
+    EXPECT_EQ(cluster.member(1).tails, stale_opens);
+}
+
 // Such a follower knows the leader, but accepts no entries.
 TEST_F(ClientTail, FollowLeavesFollowerWhoseDiskIsFullOrStalled) {
     cluster.set_leader(2);
