@@ -59,6 +59,43 @@ const char* find_problem(const Batch& batch) {
 
 }  // namespace
 
+void Appender::check_invariants() const {
+    CHECK_LE(window_.size(), options_.window_batches);
+    CHECK_LE(std::max(reportable_, next_unsent_), window_.size());
+    CHECK_IMPLIES(reportable_ < window_.size(), window_[reportable_].state != State::done);
+    uint64_t bytes = 0, in_flight = 0, absorbed = 0, last_sequence = 0;
+    for (size_t i = 0; const Pending& pending : window_) {
+        CHECK_EQ(pending.result.ticket, first_ticket_ + i);
+        CHECK_IMPLIES(i < reportable_, pending.state == State::done);
+        CHECK_IMPLIES(pending.state != State::done, (pending.state == State::queued) == (i >= next_unsent_));
+        ++i;
+        bytes += pending.batch.frame.size();
+        if (absorbed > 0) {
+            --absorbed;
+            CHECK(pending.state == State::done && !pending.was_sent);
+            continue;
+        }
+        absorbed = pending.absorbed;
+        if (pending.state == State::done) {
+            CHECK_EQ(pending.result.outcome == Outcome::committed, pending.result.error == nullptr);
+            CHECK_EQ(pending.batch.frame.size(), 0u);
+            continue;
+        }
+        in_flight += pending.state == State::sent;
+        CHECK_IMPLIES(pending.state != State::queued, pending.was_sent && !pending.lookup);
+        CHECK_IMPLIES(pending.state == State::deferred, run_.drain);
+        CHECK_IMPLIES(pending.is_in_doubt || pending.sequence() != 0, pending.was_sent && options_.exactly_once);
+        CHECK_IMPLIES(pending.sequence() != 0, pending.sequence() > last_sequence);
+        last_sequence = pending.sequence() != 0 ? pending.sequence() : UINT64_MAX;
+    }
+    CHECK_EQ(absorbed, 0u);
+    CHECK_EQ(bytes, bytes_);
+    CHECK_EQ(in_flight, run_.in_flight);
+    CHECK_IMPLIES(in_flight > 0, run_.has_begun && connection_.id != io::kNoConn);
+    CHECK_IMPLIES(options_.exactly_once, in_flight <= proto::kProducerInFlightMax);
+    CHECK_IMPLIES(halt_error_, options_.stop_on_failure);
+}
+
 uint64_t Appender::submit(Batch&& batch, Instant now) {
     if (window_.size() >= options_.window_batches) return 0;
     if (bytes_ > 0 && bytes_ + batch.frame.size() > options_.window_bytes) return 0;
@@ -75,7 +112,7 @@ uint64_t Appender::submit(Batch&& batch, Instant now) {
     } else if (!pending.batch.topic.empty() && pending.batch.topic_id == 0) {
         look_up_topic(pending);
     }
-    if (halted_) refuse_unsent(halt_error_, now);
+    if (halt_error_) refuse_unsent(halt_error_, now);
     return first_ticket_ + window_.size() - 1;
 }
 
@@ -137,7 +174,9 @@ Appender::Pending* Appender::find_pending(uint32_t stream) {
 }
 
 void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
-    if (pending.state == State::sent) --in_flight_;
+    CHECK(pending.state != State::done);
+    CHECK_IMPLIES(outcome != Outcome::refused, pending.was_sent);
+    if (pending.state == State::sent) --run_.in_flight;
     pending.state = State::done;
     pending.result.outcome = outcome;
     pending.result.topic = pending.batch.topic_id;
@@ -151,17 +190,18 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     // Outcomes are reported in order, so only that of the oldest unfinished batch restarts the timeout.
     for (; reportable_ < window_.size() && window_[reportable_].state == State::done; ++reportable_) progress_at_ = now;
     if (outcome != Outcome::committed && pending.batch.series) pending.batch.series->has_failed = true;
-    had_unknown_ |= outcome == Outcome::unknown;
-    if (outcome == Outcome::unknown) producer_.mark_reported_unknown(pending.sequence());
-    if (outcome != Outcome::committed && options_.stop_on_failure && !halted_) {
-        halted_ = true;
+    if (outcome == Outcome::unknown) {
+        had_unknown_ = true;
+        producer_.mark_reported_unknown(pending.sequence());
+    }
+    if (outcome != Outcome::committed && options_.stop_on_failure && !halt_error_) {
         halt_error_ = make_shared_error(pending.result.error->code,
                                         "the batch was not sent because an earlier append was not committed");
     }
 }
 
 void Appender::refuse(Pending& pending, std::shared_ptr<const Error> cause, Instant now) {
-    if (cause == defer_error_) pending.result.refusal = defer_refusal_;
+    if (cause == deferral_.error) pending.result.refusal = deferral_.refusal;
     // An anonymous producer is replaced automatically, so its state is of no interest to the application.
     if (cause == producer_.terminal_error() && producer_.is_named()) {
         if (producer_.state() == Producer::State::fenced) pending.result.refusal = Refusal::fenced;
@@ -185,10 +225,10 @@ void Appender::refuse_unsent(const std::shared_ptr<const Error>& cause, Instant 
 /// Handles the in-flight batches of a lost connection. They may have reached the log, unless they were sent
 /// after a rejection that ended the run.
 void Appender::on_connection_lost(std::shared_ptr<const Error> cause, Instant now) {
-    for (size_t i = 0; i < next_unsent_ && in_flight_ > 0; ++i) {
+    for (size_t i = 0; i < next_unsent_ && run_.in_flight > 0; ++i) {
         Pending& pending = window_[i];
         if (pending.state != State::sent) continue;
-        const bool run_ended = pending.result.ticket > first_refused_ticket_;
+        const bool run_ended = pending.result.ticket > run_.first_refused_ticket;
         if (!run_ended && pending.sequence() == 0) {
             pending.result.error = cause;
             finish(pending, Outcome::unknown, now);
@@ -199,10 +239,10 @@ void Appender::on_connection_lost(std::shared_ptr<const Error> cause, Instant no
             producer_.mark_in_doubt(pending.sequence());
         }
         pending.state = State::deferred;
-        --in_flight_;
+        --run_.in_flight;
     }
-    CHECK_EQ(in_flight_, 0u);
-    conn_ = io::kNoConn;
+    CHECK_EQ(run_.in_flight, 0u);
+    connection_.id = io::kNoConn;
 }
 
 void Appender::on_append_done(io::ConnId conn, ByteView payload, Instant now) {
@@ -212,7 +252,7 @@ void Appender::on_append_done(io::ConnId conn, ByteView payload, Instant now) {
             pool_.fail(*link, now, Errc::failed, "sent a malformed response");
         return;
     }
-    if (conn != conn_) return;  // the connection was already abandoned
+    if (conn != connection_.id) return;  // the connection was already abandoned
     for (uint32_t i = 0; i < response.header.count; ++i) {
         const proto::AppendResponseItem item = response.item(i);
         Pending* pending = find_pending(item.stream);
@@ -229,7 +269,7 @@ void Appender::on_result(Pending& pending, const proto::AppendResponseItem& item
     const AppendCodeInfo info = classify_append_code(item.code);
     const bool is_sequenced = pending.sequence() != 0;
     if (info.ends_run == EndsRun::always || (info.ends_run == EndsRun::if_sequenced && is_sequenced))
-        first_refused_ticket_ = std::min(first_refused_ticket_, pending.result.ticket);
+        run_.first_refused_ticket = std::min(run_.first_refused_ticket, pending.result.ticket);
     switch (info.is_sequenced_only && !is_sequenced ? AttemptOutcome::unknown : info.outcome) {
         case AttemptOutcome::committed:
             if (item.code == AppendCode::committed || pending.is_in_doubt) return on_committed(pending, item, now);
@@ -258,7 +298,7 @@ void Appender::on_refusal(Pending& pending, const proto::AppendResponseItem& ite
             producer_.on_fenced(item.lsn_first, now);
             stall(pending);
             return back_off(now, {});
-        case AppendCode::expired: producer_expired_ = true; return stall(pending);
+        case AppendCode::expired: drain().has_producer_expired = true; return stall(pending);
         case AppendCode::out_of_order:
             producer_.require_reopen();
             stall(pending);
@@ -266,8 +306,7 @@ void Appender::on_refusal(Pending& pending, const proto::AppendResponseItem& ite
         case AppendCode::no_topic:
         case AppendCode::condition_failed:
             // The later batches of the run were rejected only because of this batch, so they need not wait.
-            retry_at_ = kDistantPast;
-            backoff_ = {};
+            backoff_ = {.redirects = backoff_.redirects};
             return item.code == AppendCode::no_topic ? on_no_topic(pending, item, now)
                                                      : refuse_permanently(pending, item, now);
         default: return refuse_permanently(pending, item, now);
@@ -298,9 +337,8 @@ void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& i
     pending.result.is_duplicate = item.code != AppendCode::committed;
     pool_.record_commit(raw(pending.result.first_lsn));
     finish(pending, Outcome::committed, now);
-    leader_confirmed_ = true;
-    backoff_ = {};
-    redirects_ = 0;
+    connection_.is_confirmed = true;
+    backoff_ = {.until = backoff_.until};
 }
 
 /// Handles a rejection that retrying cannot fix. The next batch reuses the sequence number. If an earlier
@@ -320,43 +358,50 @@ void Appender::refuse_permanently(Pending& pending, const proto::AppendResponseI
     }
     refuse(pending, std::move(cause), now);
     if (is_reused) producer_.require_reopen();
-    renumber_from_ = renumber_from_ == 0 ? sequence : std::min(renumber_from_, sequence);
-    stalled_ = true;
+    uint64_t& renumber_from = drain().renumber_from;
+    if (renumber_from == 0 || sequence < renumber_from) renumber_from = sequence;
 }
 
-/// Defers `pending` and pauses sending until all in-flight batches have a response.
+/// Makes the run drain, if it does not already.
+Appender::Drain& Appender::drain() {
+    if (!run_.drain) run_.drain = Drain{};
+    return *run_.drain;
+}
+
+/// Defers `pending` and makes the run drain.
 void Appender::stall(Pending& pending) {
-    --in_flight_;
+    CHECK(pending.state == State::sent);
+    --run_.in_flight;
     pending.state = State::deferred;
-    stalled_ = true;
-    leader_confirmed_ = false;  // one batch at a time until one is committed
+    drain();
+    connection_.is_confirmed = false;  // one batch at a time until one is committed
 }
 
 /// Handles a temporary rejection. The batch and its successors are resent once no batch is in flight.
 void Appender::defer(Pending& pending, AppendCode code, NodeId leader, Instant now) {
-    bool is_first = !stalled_;  // the rest of the run is rejected only because of the first batch
+    bool is_first = !run_.drain;  // the rest of the run is rejected only because of the first batch
     stall(pending);
     if (!is_first) return;
-    ConnectionPool::Link* link = pool_.find_ready(conn_);
-    std::string name = link == nullptr ? "the member" : link->name.empty() ? link->address : link->name;
-    defer_error_ = make_shared_error(Errc::unavailable, name + " " + describe_deferral(code, leader));
-    defer_refusal_ = classify_append_code(code).refusal;
-    bool lost_leadership = code == AppendCode::unknown || code == AppendCode::refused;
-    must_switch_conn_ = code == AppendCode::not_leader || lost_leadership;
-    if (!must_switch_conn_) return back_off(now, code == AppendCode::disk_full ? milliseconds(100) : Duration{});
+    ConnectionPool::Link* link = pool_.find_ready(connection_.id);
+    deferral_ = {make_shared_error(Errc::unavailable, display_name(link) + " " + describe_deferral(code, leader)),
+                 classify_append_code(code).refusal};
+    if (code != AppendCode::not_leader && code != AppendCode::unknown && code != AppendCode::refused)
+        return back_off(now, code == AppendCode::disk_full ? milliseconds(100) : Duration{});
+    drain().must_switch_connection = true;  // the member is not the leader, or has lost the leadership
     bool is_redirect = leader != NodeId{} && (link == nullptr || leader != link->id);
     pool_.suggest_leader(is_redirect ? leader : NodeId{});
     // Follow the first redirect immediately, but back off on later ones in case they form a loop.
-    if (!is_redirect || redirects_++ > 0) back_off(now, {});
+    if (!is_redirect || backoff_.redirects++ > 0) back_off(now, {});
 }
 
 void Appender::back_off(Instant now, Duration min_delay) {
-    backoff_ = std::clamp(backoff_ * 2, std::max(min_delay, options_.backoff_min), options_.backoff_max);
-    retry_at_ = now + backoff_;
+    backoff_.delay = std::clamp(backoff_.delay * 2, std::max(min_delay, options_.backoff_min), options_.backoff_max);
+    backoff_.until = now + backoff_.delay;
 }
 
 /// Requeues the deferred batches and starts a new run. Finished batches keep their outcome.
 void Appender::rewind(Instant now) {
+    CHECK_EQ(run_.in_flight, 0u);
     size_t rewind_limit = 0;  // just past the last unsequenced batch that may be in the log
     for (size_t i = 0; i < next_unsent_; ++i)
         if (window_[i].state == State::done && window_[i].sequence() == 0 &&
@@ -376,19 +421,16 @@ void Appender::rewind(Instant now) {
     }
     next_unsent_ = rewind_limit;
     skip_done();
-    stalled_ = false;
-    new_run_ = true;
-    stream_offset_ += window_.size();
-    first_refused_ticket_ = UINT64_MAX;
-    if (std::exchange(must_switch_conn_, false)) conn_ = io::kNoConn;
-    if (renumber_from_ != 0) renumber();
-    if (std::exchange(producer_expired_, false)) on_producer_expired(now);
+    const Drain ended = drain();
+    run_ = {.stream_offset = run_.stream_offset + window_.size()};
+    if (ended.must_switch_connection) connection_.id = io::kNoConn;
+    if (ended.renumber_from != 0) renumber(ended.renumber_from);
+    if (ended.has_producer_expired) on_producer_expired(now);
 }
 
 /// Reassigns the sequence numbers from that of a refused batch on. No log contains a later number, because
 /// the leader accepts only consecutive numbers.
-void Appender::renumber() {
-    uint64_t from = std::exchange(renumber_from_, 0);
+void Appender::renumber(uint64_t from) {
     if (producer_.is_in_doubt(from)) return producer_.require_reopen();  // a delayed frame may still arrive
     for (Pending& pending : window_)
         if (pending.state != State::done && pending.sequence() >= from) pending.result.sequence = 0;
@@ -509,11 +551,11 @@ void Appender::on_timeout(Instant now) {
         cause = producer_.last_error();
     else if (topics_.last_error())
         cause = topics_.last_error();
-    else if (defer_error_)
-        cause = defer_error_;
+    else if (deferral_.error)
+        cause = deferral_.error;
     else
         cause = make_shared_error(Errc::unavailable, "no leader responded");
-    if (ConnectionPool::Link* link = pool_.find_ready(conn_); link != nullptr && in_flight_ > 0)
+    if (ConnectionPool::Link* link = pool_.find_ready(connection_.id); link != nullptr && run_.in_flight > 0)
         pool_.fail(*link, now, Errc::unavailable, "did not respond to appends in time");
     auto unknown_error = make_shared_error(Errc::unknown, "timed out waiting for a response");
     on_connection_lost(unknown_error, now);
@@ -530,17 +572,18 @@ void Appender::on_timeout(Instant now) {
 
 /// Selects the connection to send on. Returns false if none is usable yet.
 bool Appender::select_connection() {
-    if (pool_.find_ready(conn_) != nullptr) return true;
+    if (pool_.find_ready(connection_.id) != nullptr) return true;
     ConnectionPool::Link* link = pool_.ready_leader();
-    leader_confirmed_ = link != nullptr;
+    connection_.is_confirmed = link != nullptr;
     if (link == nullptr) {
         if (pool_.is_leader_pending()) return false;
         link = pool_.next_ready();
     }
     if (link == nullptr) return false;
-    if (link->conn != conn_) new_run_ = true;
-    conn_ = link->conn;
-    conn_term_ = pool_.leader_term();
+    CHECK_EQ(run_.in_flight, 0u);
+    run_.has_begun = false;
+    connection_.id = link->conn;
+    connection_.term = pool_.leader_term();
     return true;
 }
 
@@ -622,7 +665,7 @@ void Appender::combine_waiting() {
 }
 
 void Appender::add_frame(Pending& pending) {
-    SendParams params{stream_of(pending.result.ticket), std::exchange(new_run_, false) ? proto::kAppendResume : 0};
+    SendParams params{stream_of(pending.result.ticket), std::exchange(run_.has_begun, true) ? 0 : proto::kAppendResume};
     if (pending.sequence() != 0) {
         params.producer = producer_.id();
         params.epoch = producer_.epoch();
@@ -632,14 +675,16 @@ void Appender::add_frame(Pending& pending) {
 }
 
 void Appender::send(ConnectionPool::Link& link, Instant now) {
-    send_buffers_.clear();
+    CHECK(!run_.drain && link.conn == connection_.id);
+    CHECK_IMPLIES(options_.exactly_once, producer_.is_open());
     uint64_t capacity = network_.queued_bytes(link.conn);
     capacity = capacity >= io::Network::kHighWaterBytes ? 0 : io::Network::kHighWaterBytes - capacity;
     const bool is_sequenced = options_.exactly_once;
     uint32_t in_flight_max = is_sequenced ? proto::kProducerInFlightMax : UINT32_MAX;
-    while (has_unsent() && capacity > 0 && (leader_confirmed_ || in_flight_ == 0) && in_flight_ < in_flight_max) {
+    while (has_unsent() && capacity > 0 && (connection_.is_confirmed || run_.in_flight == 0) &&
+           run_.in_flight < in_flight_max) {
         Pending& pending = window_[next_unsent_];
-        if (halted_ && !pending.is_in_doubt) break;
+        if (halt_error_ && !pending.is_in_doubt) break;
         if (pending.state != State::done && pending.sequence() == 0 && pending.batch.series &&
             pending.batch.series->has_failed)
             refuse(pending,
@@ -652,7 +697,7 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
         }
         if (is_sequenced && pending.sequence() == 0) {
             if (producer_.would_reuse_sequence()) {
-                if (in_flight_ == 0) {
+                if (run_.in_flight == 0) {
                     producer_.expire();
                     ensure_producer(now);
                 }
@@ -666,7 +711,7 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
         add_frame(pending);
         pending.state = State::sent;
         pending.was_sent = true;
-        ++in_flight_;
+        ++run_.in_flight;
         next_unsent_ += 1 + pending.absorbed;
     }
     if (!send_buffers_.empty()) network_.send(link.conn, send_buffers_);
@@ -677,67 +722,65 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
 void Appender::follow_leader(Instant now) {
     if (pool_.leader_term() > seen_term_) {
         seen_term_ = pool_.leader_term();
-        retry_at_ = kDistantPast;
         backoff_ = {};
-        redirects_ = 0;
     }
-    ConnectionPool::Link* link = pool_.find_ready(conn_);
-    if (link == nullptr || pool_.leader_term() <= conn_term_) return;
+    ConnectionPool::Link* link = pool_.find_ready(connection_.id);
+    if (link == nullptr || pool_.leader_term() <= connection_.term) return;
     if (link->id == pool_.leader())
-        conn_term_ = pool_.leader_term();
+        connection_.term = pool_.leader_term();
     else if (is_leader_suspect(*link))
         pool_.fail(*link, now, Errc::unavailable, "stopped responding, and another leader was elected");
 }
 
 void Appender::run(Instant now) {
     follow_leader(now);
-    if (conn_ != io::kNoConn && pool_.find_ready(conn_) == nullptr) {
+    if (connection_.id != io::kNoConn && pool_.find_ready(connection_.id) == nullptr) {
         on_connection_lost(make_shared_error(Errc::unknown, "the connection closed before the response arrived"), now);
-        leader_confirmed_ = false;
-        stalled_ = true;
-        must_switch_conn_ = true;
+        connection_.is_confirmed = false;
+        drain();
     }
-    if (stalled_ && in_flight_ == 0) rewind(now);
+    if (run_.drain && run_.in_flight == 0) rewind(now);
     producer_.run(now);
     query_.run(now);
-    bool registering = producer_required_ && (producer_.state() == Producer::State::unopened ||
-                                              producer_.state() == Producer::State::opening);
-    if (!has_unsent() && in_flight_ == 0 && !registering) {
+    bool registering = is_producer_required_ && (producer_.state() == Producer::State::unopened ||
+                                                 producer_.state() == Producer::State::opening);
+    if (!has_unsent() && run_.in_flight == 0 && !registering) {
         progress_at_ = now;
         return;
     }
-    if (auto cause = pool_.fatal_error(); cause && in_flight_ == 0)
+    if (auto cause = pool_.fatal_error(); cause && run_.in_flight == 0)
         refuse_unsent(std::make_shared<const Error>(*cause), now);
-    if ((has_unsent() || in_flight_ > 0) && now >= progress_at_ + options_.timeout) return on_timeout(now);
-    if (halted_) refuse_unsent(halt_error_, now);
-    if (now >= retry_at_) retry_at_ = kDistantPast;
+    if ((has_unsent() || run_.in_flight > 0) && now >= progress_at_ + options_.timeout) return on_timeout(now);
+    if (halt_error_) refuse_unsent(halt_error_, now);
+    if (now >= backoff_.until) backoff_.until = kDistantPast;
     bool has_work = has_unsent() || registering;
-    if (has_work && !stalled_ && retry_at_ <= now && select_connection() && ensure_producer(now) && has_unsent())
-        send(*pool_.find_ready(conn_), now);
+    if (has_work && !run_.drain && backoff_.until <= now && select_connection() && ensure_producer(now) && has_unsent())
+        send(*pool_.find_ready(connection_.id), now);
     // Idempotent batches are safe to resend, so a silent member can be abandoned before the full timeout.
-    if (in_flight_ > 0)
-        pool_.watch(*pool_.find_ready(conn_),
+    if (run_.in_flight > 0)
+        pool_.watch(*pool_.find_ready(connection_.id),
                     options_.exactly_once ? pool_.silence_timeout() : ConnectionPool::kNoTimeout);
 }
 
 void Appender::add_demand(ConnectionDemand& demand) const {
     // A silent leader may have been replaced. Connect to another member to find out.
-    if (const ConnectionPool::Link* link = pool_.find_ready(conn_); link != nullptr && is_leader_suspect(*link)) {
+    if (const ConnectionPool::Link* link = pool_.find_ready(connection_.id);
+        link != nullptr && is_leader_suspect(*link)) {
         demand.any = true;
-        if (demand.exclude == io::kNoConn) demand.exclude = conn_;
+        if (demand.exclude == io::kNoConn) demand.exclude = connection_.id;
     }
-    demand.leader |= has_unsent() || in_flight_ > 0 || (producer_required_ && !producer_.is_open());
+    demand.leader |= has_unsent() || run_.in_flight > 0 || (is_producer_required_ && !producer_.is_open());
     producer_.add_demand(demand);
     query_.add_demand(demand);
 }
 
 Instant Appender::deadline() const {
     Instant call_deadline = std::min(producer_.deadline(), query_.deadline());
-    if (!has_unsent() && in_flight_ == 0) return call_deadline;
+    if (!has_unsent() && run_.in_flight == 0) return call_deadline;
     Instant earliest = std::min(progress_at_ + options_.timeout, call_deadline);
     if (has_unsent()) earliest = std::min(earliest, producer_.next_open_at());
-    bool is_backing_off = has_unsent() && !stalled_ && retry_at_ != kDistantPast;
-    return is_backing_off ? std::min(earliest, retry_at_) : earliest;
+    bool is_backing_off = has_unsent() && !run_.drain && backoff_.until != kDistantPast;
+    return is_backing_off ? std::min(earliest, backoff_.until) : earliest;
 }
 
 }  // namespace raftd::client

@@ -11,9 +11,6 @@
 // Automatic batching (docs/decisions/0029-automatic-batching.md): just before a batch is first sent, it absorbs
 // the batches that wait after it. The absorbed batches keep their slots in the window, and receive their share of
 // the result when the caller collects it.
-//
-// A run is a series of appends on one connection. Once the member rejects one of them, it rejects the rest of
-// the run as well; see kAppendResume in lib/proto/client.h.
 #pragma once
 
 #include <deque>
@@ -27,6 +24,30 @@
 namespace raftd::client {
 
 /// Pipelines batches to the leader and reports their outcomes in order. Single-threaded and sans-I/O.
+///
+/// The window holds the batches whose outcome the caller has not collected, in the order of their tickets. Each batch
+/// is in one of four states:
+///
+///     queued --> sent --> deferred --> queued ...        any state --> done
+///
+/// - `queued`: The batch waits for its first attempt or for another one.
+/// - `sent`: An attempt is in flight in the current run.
+/// - `deferred`: The attempt was rejected or its response was lost. The batch waits for the next run.
+/// - `done`: The batch has its outcome, or another batch has absorbed it. This state is final.
+///
+/// A run is a series of attempts on one connection. Once the member rejects one of them, it rejects the rest of the run
+/// as well (proto::kAppendResume). A run is either sending or draining. It starts to drain at the first attempt that
+/// must be repeated, and then sends nothing. When nothing is in flight anymore, rewind() queues the deferred batches
+/// again and starts the next run.
+///
+/// Invariants, which check_invariants() asserts:
+/// - The batches before `reportable_` are done, and the one at `reportable_` is not.
+/// - No batch before `next_unsent_` is queued, and every later batch is queued or done. Attempts are therefore sent in
+///   the order of the tickets.
+/// - Batches are deferred only while the run drains, and in flight only while there is a connection.
+/// - Of the unfinished batches, those with a sequence number come first, and their numbers increase.
+/// - An unfinished batch is in doubt only if it was sent under a producer, which makes another attempt safe.
+/// - A batch with an outcome has an error if and only if it is not committed, and no longer counts in bytes().
 class Appender {
 public:
     Appender(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const ClientOptions& options,
@@ -46,7 +67,7 @@ public:
     /// Refuses, with `cause`, all queued batches that cannot be in a leader's log.
     void cancel_unsent(const Error& cause);
     /// Makes the appender open its producer even if there is no batch to send.
-    void require_producer() { producer_required_ = true; }
+    void require_producer() { is_producer_required_ = true; }
     const Producer& producer() const { return producer_; }
     /// Returns the request frame that closes the producer. Returns an empty slice unless the producer is open
     /// and anonymous and has no pending or unknown batches.
@@ -62,6 +83,8 @@ public:
     void add_demand(ConnectionDemand& demand) const;
     /// Returns the time at which run() must be called even if no event arrives.
     Instant deadline() const;
+    /// Asserts the invariants in the class comment. Takes time proportional to the size of the window.
+    void check_invariants() const;
 
     bool empty() const { return window_.empty(); }
     size_t size() const { return window_.size(); }
@@ -81,7 +104,7 @@ public:
         auto it = in_doubt_.upper_bound(ticket);
         return it != in_doubt_.begin() && (--it)->second.last_ticket >= ticket ? &it->second : nullptr;
     }
-    uint32_t in_flight() const { return in_flight_; }
+    uint32_t in_flight() const { return run_.in_flight; }
     /// Returns how many times a batch was requeued to be sent again.
     uint64_t resent_count() const { return resent_count_; }
 
@@ -99,9 +122,44 @@ private:
         AppendResult result;
         uint64_t sequence() const { return result.sequence; }
     };
+    /// The connection that the batches are sent on.
+    struct Connection {
+        io::ConnId id = io::kNoConn;
+        uint64_t term = 0;  // the latest known term when the connection was selected
+        /// If true, the member is believed to accept appends, so batches are pipelined. Otherwise only one is in
+        /// flight.
+        bool is_confirmed = false;
+    };
+    /// What rewind() has to do besides queuing the deferred batches.
+    struct Drain {
+        bool must_switch_connection = false;
+        bool has_producer_expired = false;
+        uint64_t renumber_from = 0;  // the first sequence number to reuse; 0 if none
+    };
+    struct Run {
+        /// Is added to a ticket to form the stream ID. It grows with each run, because otherwise a late response to an
+        /// earlier attempt could refuse a batch that the current attempt commits (H10).
+        uint64_t stream_offset = 0;
+        bool has_begun = false;  // the first attempt, which carries kAppendResume, was sent
+        uint32_t in_flight = 0;  // the number of batches in the state `sent`
+        /// The first ticket whose rejection ended the run. The member has accepted no later batch.
+        uint64_t first_refused_ticket = UINT64_MAX;
+        std::optional<Drain> drain = {};  // set while the run drains
+    };
+    /// The delay before the next run. A commit or a new leader resets it.
+    struct Backoff {
+        Duration delay{};
+        Instant until = kDistantPast;
+        uint32_t redirects = 0;  // consecutive redirects
+    };
+    /// The latest temporary rejection, which is reported if the timeout expires.
+    struct Deferral {
+        std::shared_ptr<const Error> error;
+        Refusal refusal = Refusal::other;
+    };
 
     bool has_unsent() const { return next_unsent_ < window_.size(); }
-    uint32_t stream_of(uint64_t ticket) const { return (ticket + stream_offset_) & kAppendStreamMask; }
+    uint32_t stream_of(uint64_t ticket) const { return (ticket + run_.stream_offset) & kAppendStreamMask; }
     Pending* find_pending(uint32_t stream);
     void finish(Pending& pending, Outcome outcome, Instant now);
     void refuse(Pending& pending, std::shared_ptr<const Error> cause, Instant now);
@@ -117,9 +175,10 @@ private:
     void on_committed(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void refuse_permanently(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void defer(Pending& pending, proto::AppendCode code, NodeId leader, Instant now);
+    Drain& drain();
     void stall(Pending& pending);
     void rewind(Instant now);
-    void renumber();
+    void renumber(uint64_t from);
 
     // The producer
     bool ensure_producer(Instant now);
@@ -132,7 +191,7 @@ private:
     bool select_connection();
     void follow_leader(Instant now);
     bool is_leader_suspect(const ConnectionPool::Link& link) const {
-        return link.pinged && in_flight_ > 0 && options_.exactly_once;
+        return link.pinged && run_.in_flight > 0 && options_.exactly_once;
     }
     void send(ConnectionPool::Link& link, Instant now);
     bool has_deleted_topic(const Pending& pending) const;
@@ -151,38 +210,26 @@ private:
     const ClientOptions& options_;
     Producer producer_;
     LeaderCall query_;  // resolves the batches of a fenced producer, one at a time
-    bool producer_required_ = false;
-    bool had_unknown_ = false;
-    std::map<uint64_t, InDoubtBatch> in_doubt_;  // by first ticket
-    std::deque<Pending> window_;                 // window_[i] has ticket first_ticket_ + i
+    bool is_producer_required_ = false;
+
+    std::deque<Pending> window_;  // window_[i] has the ticket first_ticket_ + i
     uint64_t first_ticket_ = 1;
-    // Grows with each rewind, so that no two attempts share a stream ID. Otherwise a late response to an earlier
-    // attempt could refuse a batch that the current attempt commits (H10).
-    uint64_t stream_offset_ = 0;
-    size_t reportable_ = 0;   // number of batches at the front of the window that are done
-    size_t next_unsent_ = 0;  // earlier batches are sent, deferred or done; the rest are queued or done
+    size_t reportable_ = 0, next_unsent_ = 0;  // indexes in window_
     uint64_t bytes_ = 0;
-    uint32_t in_flight_ = 0;  // batches sent on conn_ that await a response
-    io::ConnId conn_ = io::kNoConn;
-    uint64_t conn_term_ = 0;         // latest known term when conn_ was selected
-    uint64_t seen_term_ = 0;         // latest term with a known leader
-    bool leader_confirmed_ = false;  // conn_ is believed to be the leader, so pipelining is allowed
-    bool new_run_ = true;            // the next append on conn_ carries kAppendResume
-    // The first ticket whose rejection ended the run. The member accepted no later batch.
-    uint64_t first_refused_ticket_ = UINT64_MAX;
-    bool stalled_ = false;  // sending is paused until all in-flight batches have a response
-    bool must_switch_conn_ = false;
-    bool producer_expired_ = false;  // handled by rewind() once no batch is in flight
-    bool halted_ = false;            // stop_on_failure was triggered
-    uint64_t renumber_from_ = 0;     // first sequence number to reuse; 0 if none
-    TopicId deleted_topic_ = 0;      // from the latest `no_topic` response
-    Instant progress_at_{};          // start of the current timeout period
-    Instant retry_at_ = kDistantPast;
-    Duration backoff_{};
-    uint32_t redirects_ = 0;  // consecutive redirects
+    Instant progress_at_{};  // the start of the current timeout period
+
+    Connection connection_;
+    Run run_;
+    Backoff backoff_;
+    Deferral deferral_;
+    uint64_t seen_term_ = 0;     // the latest term with a known leader
+    TopicId deleted_topic_ = 0;  // from the latest `no_topic` response
+
+    std::shared_ptr<const Error> halt_error_;    // set once ClientOptions::stop_on_failure refuses all new batches
+    bool had_unknown_ = false;                   // the caller may still resolve a batch, so the producer stays open
+    std::map<uint64_t, InDoubtBatch> in_doubt_;  // by first ticket
     uint64_t resent_count_ = 0;
-    std::shared_ptr<const Error> defer_error_, halt_error_;
-    Refusal defer_refusal_ = Refusal::other;
+
     std::vector<Slice> send_buffers_;
     std::vector<Batch> parts_;  // scratch space of combine_waiting()
 };

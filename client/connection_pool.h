@@ -209,4 +209,10 @@ private:
     Instant deadline_ = kNever;
 };
 
+/// Returns the name or else the address of the link's member, for messages. `link` may be null.
+inline std::string display_name(const ConnectionPool::Link* link) {
+    if (link == nullptr) return "a member";
+    return link->name.empty() ? link->address : link->name;
+}
+
 }  // namespace raftd::client

@@ -58,6 +58,10 @@ void Session::end_turn(Instant now) {
     for (const auto& [id, tail] : tails_) earliest = std::min(earliest, tail->deadline());
     for (MemberCall& call : member_calls_) earliest = std::min(earliest, call.run(now));
     if (earliest != kNever) clock_.wake_at(earliest);
+#ifdef RAFTD_DCHECK
+    appender_.check_invariants();
+    for (const auto& [id, tail] : tails_) tail->check_invariants();
+#endif
 }
 
 void Session::close_producer() {

@@ -1,6 +1,7 @@
 #include "client/tail_stream.h"
 
 #include <algorithm>
+#include <tuple>
 
 #include "base/check.h"
 #include "base/codec.h"
@@ -29,11 +30,6 @@ proto::TailFrom encode_start(StartPosition from) {
     UNREACHABLE();
 }
 
-std::string display_name(const ConnectionPool::Link* link) {
-    if (link == nullptr) return "a member";
-    return link->name.empty() ? link->address : link->name;
-}
-
 template <class Fixed>
 void send_fixed_frame(io::Network& network, io::ConnId conn, proto::FrameType type, uint32_t stream, Fixed fixed) {
     fixed.size = sizeof fixed;
@@ -50,20 +46,48 @@ TailStream::TailStream(io::Network& network, ConnectionPool& pool, TopicResolver
       topics_(topics),
       options_(options),
       tail_options_(std::move(tail)),
-      topic_id_(tail_options_.topic_id),
-      is_topic_confirmed_(topic_id_ != 0),
-      last_stream_(last_stream) {
-    if (topic_id_ == 0 && tail_options_.has_topic()) topic_id_ = topics_.find_cached(tail_options_.topic);
+      last_stream_(last_stream),
+      topic_{.id = tail_options_.topic_id, .is_confirmed = tail_options_.topic_id != 0} {
+    if (topic_.id == 0 && tail_options_.has_topic()) {
+        topic_.id = topics_.find_cached(tail_options_.topic);
+        if (topic_.id == 0) state_ = State::resolving;
+    }
     if (tail_options_.from == StartPosition::lsn) next_lsn_ = Lsn{std::max<uint64_t>(tail_options_.value, 1)};
 }
 
+void TailStream::check_invariants() const {
+    CHECK_IMPLIES(failure_, is_finished());
+    CHECK_IMPLIES(topic_.lookup, state_ == State::resolving);
+    CHECK_IMPLIES(!is_finished(), (state_ == State::resolving) == (tail_options_.has_topic() && topic_.id == 0));
+    CHECK_IMPLIES(topic_.id != 0, tail_options_.has_topic());
+    CHECK_IMPLIES(topic_.is_confirmed, topic_.id != 0);
+
+    const bool has_received = received_.log_point || received_.topic_position != 0;
+    CHECK_IMPLIES(received_.log_point, !tail_options_.has_topic());
+    CHECK_IMPLIES(received_.topic_position != 0, topic_.is_confirmed);
+    CHECK_IMPLIES(received_.skips_trimmed_entries, received_.log_point);
+    CHECK_IMPLIES(!buffer_.frames.empty(), has_received);
+
+    if (is_streaming()) {
+        CHECK(stream_.conn != io::kNoConn && stream_.id != 0);
+        CHECK(failover_.avoid_conn == io::kNoConn && !failover_.awaits_pong);
+        CHECK(progress_.has_reached_member);
+    }
+    CHECK_IMPLIES(!is_finished(), progress_.invalid_frames < kInvalidFramesMax);
+
+    uint64_t bytes = 0;
+    for (const QueuedFrame& frame : buffer_.frames) bytes += frame.bytes;
+    CHECK_EQ(bytes, buffer_.bytes);
+    CHECK_IMPLIES(entry_, !buffer_.frames.empty() && entry_->offset <= entry_->header.record_count);
+}
+
 void TailStream::add_demand(ConnectionDemand& demand) const {
-    if (finished_ || is_open_) return;
+    if (is_finished() || is_streaming()) return;
     demand.any = true;
-    demand.exclude = avoid_conn_;
-    demand.leader |= needs_leader_;
-    demand.all |= backoff_ > options_.backoff_min;  // after two failures, connect to all members
-    demand.all |= awaits_pong_;
+    demand.exclude = failover_.avoid_conn;
+    demand.leader |= failover_.needs_leader;
+    demand.all |= failover_.backoff > options_.backoff_min;  // after two failures, connect to all members
+    demand.all |= failover_.awaits_pong;
     if (!tail_options_.member.empty()) demand.member = tail_options_.member;
 }
 
@@ -71,16 +95,18 @@ void TailStream::add_demand(ConnectionDemand& demand) const {
 /// a ping, because its member may be paused.
 ConnectionPool::Link* TailStream::select_any_link() {
     using Link = ConnectionPool::Link;
-    const auto is_other = [this](const Link& link) { return !link.pinged && link.conn != avoid_conn_; };
+    const auto is_other = [this](const Link& link) { return !link.pinged && link.conn != failover_.avoid_conn; };
     const auto is_current = [&](const Link& link) {
         return is_other(link) && link.stale_pongs < kStalePongsMax && !link.pong.is_behind && !link.pong.is_applying;
     };
-    if (Link* leader = pool_.ready_leader(); needs_leader_ && leader != nullptr && is_current(*leader)) return leader;
+    if (Link* leader = pool_.ready_leader(); failover_.needs_leader && leader != nullptr && is_current(*leader))
+        return leader;
     if (Link* link = pool_.next_ready(is_current)) return link;
     if (Link* link = pool_.next_ready(is_other)) return link;
-    if (Link* link = pool_.find_ready(avoid_conn_); link != nullptr && !link->pinged && avoid_until_ == kDistantPast)
+    if (Link* link = pool_.find_ready(failover_.avoid_conn);
+        link != nullptr && !link->pinged && failover_.avoid_until == kDistantPast)
         return link;
-    awaits_pong_ = pool_.watch_pinged() && was_open_;
+    failover_.awaits_pong = pool_.watch_pinged() && progress_.has_reached_member;
     return nullptr;
 }
 
@@ -93,70 +119,74 @@ ConnectionPool::Link* TailStream::select_link() {
     return nullptr;
 }
 
-void TailStream::open(ConnectionPool::Link& link) {
+/// Returns the start of the next stream.
+std::pair<proto::TailFrom, uint64_t> TailStream::next_start() const {
+    if (received_.topic_position != 0) return {proto::TailFrom::lsn, received_.topic_position};
+    if (received_.skips_trimmed_entries) return {proto::TailFrom::lsn, raw(received_.log_point->lsn_next)};
+    if (received_.log_point) return {proto::TailFrom::index, raw(received_.log_point->index) + 1};
+    if (tail_options_.from == StartPosition::lsn) return {proto::TailFrom::lsn, raw(next_lsn_)};
+    return {encode_start(tail_options_.from), tail_options_.value};
+}
+
+void TailStream::open(ConnectionPool::Link& link, Instant now) {
+    CHECK(state_ == State::connecting);
+    state_ = State::streaming;
     last_stream_ = (last_stream_ + 1) | 0x80000000u;
-    stream_ = last_stream_;
-    conn_ = link.conn;
-    is_open_ = was_open_ = true;
-    caught_up_ = false;
-    has_entries_ = awaits_pong_ = false;
-    stale_pongs_at_open_ = link.stale_pongs;
-    avoid_conn_ = io::kNoConn;
-    consumed_bytes_ = 0;
+    stream_ = {.conn = link.conn, .id = last_stream_, .heard_at = now, .stale_pongs_at_open = link.stale_pongs};
+    progress_.has_reached_member = true;
+    failover_.awaits_pong = false;
+    failover_.avoid_conn = io::kNoConn;
     proto::TailOpen params{};
-    params.flags = tail_options_.follow         ? proto::kTailFollow
-                   : tail_options_.linearizable ? proto::kTailLinearizable
-                                                : 0;
-    if (topic_id_ != 0) params.flags |= proto::kTailTopic;
-    const Lsn resume_at = topic_id_ != 0 ? Lsn{topic_position_} : resume_lsn_;
-    params.from = resume_at != Lsn{} ? proto::TailFrom::lsn
-                  : position_        ? proto::TailFrom::index
-                                     : encode_start(tail_options_.from);
-    params.value = resume_at != Lsn{}                         ? raw(resume_at)
-                   : position_                                ? raw(position_->index) + 1
-                   : tail_options_.from == StartPosition::lsn ? raw(next_lsn_)
-                                                              : tail_options_.value;
+    if (tail_options_.follow)
+        params.flags = proto::kTailFollow;
+    else if (tail_options_.linearizable)
+        params.flags = proto::kTailLinearizable;
+    if (topic_.id != 0) params.flags |= proto::kTailTopic;
+    std::tie(params.from, params.value) = next_start();
     params.to_lsn = tail_options_.to ? raw(*tail_options_.to) : 0;
     params.max_lag_ms = tail_options_.follow || !tail_options_.linearizable ? tail_options_.max_lag_ms : 0;
-    params.credit = tail_options_.window_bytes - std::min(queued_bytes_, tail_options_.window_bytes);
+    params.credit = tail_options_.window_bytes - std::min(buffer_.bytes, tail_options_.window_bytes);
     if (is_finding_first()) {
         params.from = proto::TailFrom::first;
         params.value = params.to_lsn = 0;
         params.credit = 1;  // allows one batch
     }
-    params.size = topic_id_ != 0 ? sizeof(proto::TopicTailOpen) : sizeof(proto::TailOpenWithOptions);
+    params.size = topic_.id != 0 ? sizeof(proto::TopicTailOpen) : sizeof(proto::TailOpenWithOptions);
     const uint64_t extras = proto::kTailCanWait | (tail_options_.with_topic_names ? proto::kTailTopicNames : 0);
-    const proto::TopicTailOpen request{{params, extras}, topic_id_};
+    const proto::TopicTailOpen request{{params, extras}, topic_.id};
     Slice frame =
-        proto::make_frame(proto::FrameType::tail_open, stream_, proto::fixed_bytes(request).first(params.size));
-    network_.send(conn_, {&frame, 1});
+        proto::make_frame(proto::FrameType::tail_open, stream_.id, proto::fixed_bytes(request).first(params.size));
+    network_.send(stream_.conn, {&frame, 1});
+    // Short tails never last until monitor() sends a ping, so they would keep selecting a stale member.
+    if (tail_options_.follow) pool_.ping_if_due(link, kDistantPast, now);
 }
 
 void TailStream::close() {
-    if (is_open_ && pool_.find_ready(conn_) != nullptr)
-        send_fixed_frame(network_, conn_, proto::FrameType::tail_close, stream_, proto::TailClose{});
-    is_open_ = false;
-    conn_ = io::kNoConn;
+    if (!is_streaming()) return;
+    state_ = State::connecting;
+    if (pool_.find_ready(stream_.conn) != nullptr)
+        send_fixed_frame(network_, stream_.conn, proto::FrameType::tail_close, stream_.id, proto::TailClose{});
 }
 
 void TailStream::finish(std::optional<Error> failure) {
     close();
-    finished_ = true;
-    lookup_.reset();
+    state_ = State::finished;
+    topic_.lookup.reset();
     failure_ = std::move(failure);
 }
 
 /// Handles a report that the requested position was trimmed. This is an error only if requested records are
 /// missing or, for a tail by index or with deletions, any entries.
 void TailStream::on_trimmed(Lsn first, Instant now) {
-    if (topic_id_ != 0 || (tail_options_.with_deletions && position_)) return fail_trimmed(first);
+    if (topic_.id != 0 || (tail_options_.with_deletions && received_.log_point)) return fail_trimmed(first);
     const bool by_index = tail_options_.from == StartPosition::command_index;
-    if (!by_index && position_ && first <= position_->lsn_next && resume_lsn_ == Lsn{}) {
-        resume_lsn_ = position_->lsn_next;
+    const bool has_all_records = received_.log_point && first <= received_.log_point->lsn_next;
+    if (!by_index && has_all_records && !received_.skips_trimmed_entries) {
+        received_.skips_trimmed_entries = true;
         return;
     }
     // The first record was trimmed while the member was locating it.
-    if (!by_index && !position_ && tail_options_.from != StartPosition::lsn)
+    if (!by_index && !received_.log_point && tail_options_.from != StartPosition::lsn)
         return retry(now, Errc::unavailable, "records were trimmed while the start position was being located");
     fail_trimmed(first);
 }
@@ -170,38 +200,44 @@ void TailStream::fail_trimmed(Lsn first) {
 
 /// Reopens the tail after a backoff, preferably on another member.
 void TailStream::retry(Instant now, Errc code, std::string message) {
-    avoid_conn_ = conn_;
+    failover_.avoid_conn = stream_.conn;
     close();
     pool_.ping_idle(now);
-    last_error_ = error(code, std::move(message));
-    backoff_ = std::clamp(backoff_ * 2, options_.backoff_min, options_.backoff_max);
-    retry_at_ = now + backoff_;
-    avoid_until_ = retry_at_ + options_.dial_stagger * 4;
+    progress_.last_error = error(code, std::move(message));
+    failover_.backoff = std::clamp(failover_.backoff * 2, options_.backoff_min, options_.backoff_max);
+    failover_.retry_at = now + failover_.backoff;
+    failover_.avoid_until = failover_.retry_at + options_.dial_stagger * 4;
 }
 
 void TailStream::on_invalid_data(const char* violation, Instant now) {
-    std::string message = display_name(pool_.find_ready(conn_)) + " sent invalid entries: " + violation;
-    if (++invalid_frames_ >= kInvalidFramesMax) return finish(error(Errc::damaged, message));
+    std::string message = display_name(pool_.find_ready(stream_.conn)) + " sent invalid entries: " + violation;
+    if (++progress_.invalid_frames >= kInvalidFramesMax) return finish(error(Errc::damaged, message));
     retry(now, Errc::damaged, message);
 }
 
 void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
-    if (conn != conn_ || finished_) return;
-    if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::tail_data)
-        topic_id_ != 0 ? on_topic_data(std::move(frame.bytes), now) : on_data(std::move(frame.bytes), now);
-    else
+    CHECK(owns_stream(frame.stream));
+    if (conn != stream_.conn) return;
+    if (static_cast<proto::FrameType>(frame.type) != proto::FrameType::tail_data)
         on_end(frame.bytes.view(), now);
-    if (caught_up_ || (has_entries_ && now < heard_at_ + pool_.silence_timeout())) is_link_slow_ = false;
-    heard_at_ = now;
+    else if (topic_.id != 0)
+        on_topic_data(std::move(frame.bytes), now);
+    else
+        on_data(std::move(frame.bytes), now);
+    if (stream_.is_caught_up || (stream_.has_entries && now < stream_.heard_at + pool_.silence_timeout()))
+        failover_.is_link_slow = false;
+    stream_.heard_at = now;
 }
 
 const char* TailStream::check_position(const proto::TailData& data) {
-    if (resume_lsn_ != Lsn{})
-        return data.prev_lsn_next > raw(resume_lsn_) ? "the entries start after the requested LSN" : nullptr;
-    if (position_) {
-        if (data.prev_index != raw(position_->index) || data.prev_lsn_next != raw(position_->lsn_next))
+    if (received_.skips_trimmed_entries)
+        return data.prev_lsn_next > raw(received_.log_point->lsn_next) ? "the entries start after the requested LSN"
+                                                                       : nullptr;
+    if (received_.log_point) {
+        if (data.prev_index != raw(received_.log_point->index) ||
+            data.prev_lsn_next != raw(received_.log_point->lsn_next))
             return "the entries are not contiguous with the previous ones";
-        if (data.prev_term != raw(position_->term) || data.prev_chain != position_->chain)
+        if (data.prev_term != raw(received_.log_point->term) || data.prev_chain != received_.log_point->chain)
             return "the entries belong to a different log history";
         return nullptr;
     }
@@ -212,7 +248,7 @@ const char* TailStream::check_position(const proto::TailData& data) {
 
 const char* TailStream::check_entries(ByteView entries) {
     EntryCursor cursor(entries);
-    LogPoint point = *position_;
+    LogPoint point = *received_.log_point;
     while (const EntryHeader* header = cursor.next()) {
         EntryError violation = check_header_format(*header);
         if (violation == EntryError::none) violation = check_continuity(point, *header);
@@ -221,7 +257,7 @@ const char* TailStream::check_entries(ByteView entries) {
         point = point_after(*header);
     }
     if (cursor.remaining() != 0) return text_of(EntryError::truncated);
-    position_ = point;
+    received_.log_point = point;
     return nullptr;
 }
 
@@ -246,7 +282,7 @@ void TailStream::resolve_start(const proto::TailData& data) {
 
 /// Returns true while the tail reads the topic's first available position, which it does before it seeks a time.
 bool TailStream::is_finding_first() const {
-    return tail_options_.with_trim_check && topic_id_ != 0 && tail_options_.from == StartPosition::time_ms &&
+    return tail_options_.with_trim_check && topic_.id != 0 && tail_options_.from == StartPosition::time_ms &&
            first_lsn_ == Lsn{};
 }
 
@@ -264,8 +300,8 @@ void TailStream::on_data(Slice payload, Instant now) {
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
     if ((data.flags & proto::kTailWaiting) != 0) {
         commit_lsn_ = data.commit_lsn;
-        caught_up_ = true;
-        corrupt_since_ = kDistantPast;
+        stream_.is_caught_up = true;
+        progress_.corrupt_since = kDistantPast;
         return;
     }
     if (const char* violation = check_position(data)) return on_invalid_data(violation, now);
@@ -278,28 +314,29 @@ void TailStream::on_data(Slice payload, Instant now) {
         if (!names.ok() || !check_topic_name(frame.topic_names.back().second))
             return on_invalid_data("malformed frame", now);
     }
-    const std::optional<LogPoint> previous = position_;
-    const bool first = !position_;
-    if (first || resume_lsn_ != Lsn{})
-        position_ = LogPoint{Index{data.prev_index}, Term{data.prev_term}, data.prev_chain, Lsn{data.prev_lsn_next}, 0};
+    const std::optional<LogPoint> previous = received_.log_point;
+    const bool first = !received_.log_point;
+    if (first || received_.skips_trimmed_entries)
+        received_.log_point =
+            LogPoint{Index{data.prev_index}, Term{data.prev_term}, data.prev_chain, Lsn{data.prev_lsn_next}, 0};
     if (first) {
         resolve_start(data);
         check_start(std::max({next_lsn_, first_lsn_, Lsn{data.prev_lsn_next}}), data.commit_lsn);
         if (tail_options_.from == StartPosition::lsn && first_lsn_ > next_lsn_) return fail_trimmed(first_lsn_);
     }
     if (const char* violation = check_entries(entries)) {
-        position_ = previous;
+        received_.log_point = previous;
         return on_invalid_data(violation, now);
     }
-    resume_lsn_ = {};
+    received_.skips_trimmed_entries = false;
     pool_.record_commit(data.commit_lsn);
     enqueue(std::move(frame), data.commit_lsn, data.flags, now);
 }
 
-/// Checks that `entries` continue the topic at `data.position`, and advances topic_position_ past them. Returns a
+/// Checks that `entries` continue the topic at `data.position`, and records them as received. Returns a
 /// description of the violation, or nullptr.
 const char* TailStream::check_topic_entries(const proto::TopicData& data, ByteView chains, ByteView entries) {
-    const uint64_t expected = topic_position_ != 0 ? topic_position_ : raw(next_lsn_);
+    const uint64_t expected = received_.topic_position != 0 ? received_.topic_position : raw(next_lsn_);
     const bool may_lack_start = entries.empty() && tail_options_.from == StartPosition::time_ms;
     if (expected != 0 ? data.position != expected : data.position == 0 && !may_lack_start)
         return "the entries do not start at the requested position";
@@ -313,12 +350,12 @@ const char* TailStream::check_topic_entries(const proto::TopicData& data, ByteVi
         if (violation == EntryError::none) violation = check_body(*header, cursor.body());
         if (violation != EntryError::none) return text_of(violation);
         const uint64_t skipped_max = position == data.position ? header->record_count - 1 : 0;
-        if (header->topic != topic_id_ || position - header->position > skipped_max)
+        if (header->topic != topic_.id || position - header->position > skipped_max)
             return "the entries are not contiguous with the previous ones";
         position = header->position + header->record_count;
     }
     if (cursor.remaining() != 0 || !previous_chains.is_at_end()) return text_of(EntryError::truncated);
-    topic_position_ = position;
+    received_.topic_position = position;
     return nullptr;
 }
 
@@ -328,7 +365,7 @@ void TailStream::on_topic_data(Slice payload, Instant now) {
     if (is_finding_first()) {
         if (data.position == 0) return on_invalid_data("the first position is 0", now);
         first_lsn_ = Lsn{data.position};
-        is_topic_confirmed_ = true;
+        topic_.is_confirmed = true;
         check_start(Lsn{data.last_position + 1}, data.last_position);  // in case all records were trimmed
         return close();
     }
@@ -339,45 +376,43 @@ void TailStream::on_topic_data(Slice payload, Instant now) {
         next_lsn_ = Lsn{data.position};
         check_start(next_lsn_, data.last_position);
     }
-    is_topic_confirmed_ = true;
-    caught_up_lsn_ = Lsn{data.last_lsn};
+    topic_.is_confirmed = true;
+    topic_.caught_up_lsn = Lsn{data.last_lsn};
     pool_.record_commit(data.last_lsn);
     enqueue({std::move(payload), entries, entries.size()}, data.last_position, data.flags, now);
 }
 
 void TailStream::enqueue(QueuedFrame frame, uint64_t commit_lsn, uint32_t flags, Instant now) {
-    corrupt_since_ = kDistantPast;
+    progress_.corrupt_since = kDistantPast;
     commit_lsn_ = commit_lsn;
-    caught_up_ = (flags & proto::kTailCaughtUp) != 0;
+    stream_.is_caught_up = (flags & proto::kTailCaughtUp) != 0;
     if (frame.entries.empty()) return;
-    has_entries_ = true;
-    invalid_frames_ = 0;
-    backoff_ = {};
-    needs_leader_ = false;
-    progress_at_ = now;  // only entries count as progress, so repeated refusals time out
-    queued_bytes_ += frame.bytes;
-    queue_.push_back(std::move(frame));
+    stream_.has_entries = true;
+    progress_.invalid_frames = 0;
+    failover_.backoff = {};
+    failover_.needs_leader = false;
+    progress_.at = now;  // only entries count as progress, so repeated refusals time out
+    buffer_.bytes += frame.bytes;
+    buffer_.frames.push_back(std::move(frame));
 }
 
-/// Returns true if the tail has the ID of its topic or needs none. Otherwise starts a lookup or ends the tail.
-bool TailStream::resolve_topic(Instant now) {
-    if (topic_id_ != 0 || !tail_options_.has_topic()) return true;
+/// Starts a lookup of the topic or handles its result, which may end the tail.
+void TailStream::resolve_topic(Instant now) {
+    CHECK(state_ == State::resolving);
     const bool can_wait = tail_options_.follow && tail_options_.wait_for_topic;
-    if (can_wait && pool_.has_ready()) was_open_ = true;
-    if (!lookup_) lookup_ = topics_.look_up(tail_options_.topic, false);
-    if (const std::shared_ptr<const Error> cause = lookup_->error) {
-        can_wait && cause->reason == Reason::no_topic ? await_topic(now) : finish(*cause);
-        return false;
-    }
-    topic_id_ = lookup_->id;
-    is_topic_confirmed_ = topic_id_ != 0;
-    return is_topic_confirmed_;
+    if (can_wait && pool_.has_ready()) progress_.has_reached_member = true;
+    if (!topic_.lookup) topic_.lookup = topics_.look_up(tail_options_.topic, false);
+    if (const std::shared_ptr<const Error> cause = topic_.lookup->error)
+        return can_wait && cause->reason == Reason::no_topic ? await_topic(now) : finish(*cause);
+    if (topic_.lookup->id == 0) return;
+    topic_ = {.id = topic_.lookup->id, .is_confirmed = true};
+    state_ = State::connecting;
 }
 
 /// Schedules another lookup of the missing topic. All of its records will be newer than this tail.
 void TailStream::await_topic(Instant now) {
-    lookup_.reset();
-    retry_at_ = now + kMissingTopicPollInterval;
+    topic_.lookup.reset();
+    failover_.retry_at = now + kMissingTopicPollInterval;
     if (tail_options_.from != StartPosition::end && tail_options_.from != StartPosition::last_n) return;
     tail_options_.from = StartPosition::lsn;
     next_lsn_ = Lsn{1};
@@ -385,18 +420,29 @@ void TailStream::await_topic(Instant now) {
 
 /// Ends the tail, unless the ID came from the cache and the name may belong to a newer topic.
 void TailStream::on_no_topic() {
-    topics_.forget(tail_options_.topic, topic_id_);
-    if (is_topic_confirmed_) return finish(deleted_topic_error(tail_options_.topic));
-    topic_id_ = 0;
-    was_open_ = false;
+    topics_.forget(tail_options_.topic, topic_.id);
+    if (topic_.is_confirmed) return finish(deleted_topic_error(tail_options_.topic));
+    topic_ = {};
+    progress_.has_reached_member = false;
+    state_ = State::resolving;
+}
+
+/// Handles a report that the stream's start is after `last`, the last LSN or position.
+void TailStream::on_beyond_end(uint64_t last) {
+    nearest_lsn_ = Lsn{last};
+    topic_.is_confirmed = topic_.id != 0;
+    if (received_.log_point || received_.topic_position != 0) return finish({});  // resumed after the last record
+    const std::string subject = topic_.id != 0 ? "topic" : "log";
+    if (last == 0) return finish(error(Errc::not_found, "the " + subject + " has no records yet"));
+    finish(error(Errc::not_found, std::string("the requested ") + unit() + " is beyond the end of the " + subject +
+                                      "; the last " + unit() + " is " + std::to_string(last)));
 }
 
 void TailStream::on_end(ByteView payload, Instant now) {
     proto::TailEnd tail_end;
     if (!proto::read_fixed(payload, tail_end)) return on_invalid_data("malformed frame", now);
-    std::string name = display_name(pool_.find_ready(conn_));
-    std::string lsn = std::to_string(tail_end.lsn);
-    is_open_ = false;
+    std::string name = display_name(pool_.find_ready(stream_.conn));
+    state_ = State::connecting;  // the member has closed the stream
     switch (tail_end.code) {
         case TailCode::end:
             // If no entries were sent, this is the only report of the commit position.
@@ -405,28 +451,16 @@ void TailStream::on_end(ByteView payload, Instant now) {
                 return retry(now, Errc::unavailable, name + " ended the tail");
             return finish({});
         case TailCode::trimmed: return on_trimmed(Lsn{tail_end.lsn}, now);
-        case TailCode::beyond_end:
-            nearest_lsn_ = Lsn{tail_end.lsn};
-            is_topic_confirmed_ = true;
-            if (position_ || topic_position_ != 0) return finish({});  // resumed after the last record
-            if (topic_id_ != 0)
-                return finish(
-                    error(Errc::not_found,
-                          tail_end.lsn == 0
-                              ? "the topic has no records yet"
-                              : "the requested position is beyond the end of the topic; the last position is " + lsn));
-            if (tail_end.lsn == 0) return finish(error(Errc::not_found, "the log has no records yet"));
-            return finish(
-                error(Errc::not_found, "the requested LSN is beyond the end of the log; the last LSN is " + lsn));
+        case TailCode::beyond_end: return on_beyond_end(tail_end.lsn);
         case TailCode::no_topic:
-            if (topic_id_ == 0) break;
+            if (topic_.id == 0) break;
             return on_no_topic();
         case TailCode::unavailable:
-            needs_leader_ = true;
+            failover_.needs_leader = true;
             return retry(now, Errc::unavailable, name + ": no leader confirmed the read");
         case TailCode::lagging:
             if (tail_options_.follow || tail_options_.max_lag_ms == 0) {
-                needs_leader_ = true;  // the leader has all committed entries
+                failover_.needs_leader = true;  // the leader has all committed entries
                 return retry(now, Errc::unavailable,
                              name + " has been lagging for a long time: it may be low on disk space");
             }
@@ -440,44 +474,46 @@ void TailStream::on_end(ByteView payload, Instant now) {
                                 "use a certificate with the read permission"));
         case TailCode::damaged:
             // The member repairs its log from the others. Meanwhile, another member may have the entries.
-            if (corrupt_since_ == kDistantPast) corrupt_since_ = now;
+            if (progress_.corrupt_since == kDistantPast) progress_.corrupt_since = now;
             return retry(now, Errc::damaged, name + " found corruption in its log at that position");
     }
     on_invalid_data("the tail stream ended with an unknown status code", now);
 }
 
 void TailStream::grant_credit(ConnectionPool::Link& link) {
-    if (consumed_bytes_ < tail_options_.window_bytes / 4) return;
+    if (stream_.consumed_bytes < tail_options_.window_bytes / 4) return;
     proto::TailCredit credit{};
-    credit.bytes = std::exchange(consumed_bytes_, 0);
-    send_fixed_frame(network_, link.conn, proto::FrameType::tail_credit, stream_, credit);
+    credit.bytes = std::exchange(stream_.consumed_bytes, 0);
+    send_fixed_frame(network_, link.conn, proto::FrameType::tail_credit, stream_.id, credit);
 }
 
 /// Returns when the tail times out. Following waits indefinitely, unless every member reports corruption.
 Instant TailStream::timeout_at() const {
-    if (corrupt_since_ != kDistantPast) return corrupt_since_ + options_.timeout;
-    return tail_options_.follow && was_open_ ? kNever : progress_at_ + options_.timeout;
+    if (progress_.corrupt_since != kDistantPast) return progress_.corrupt_since + options_.timeout;
+    return tail_options_.follow && progress_.has_reached_member ? kNever : progress_.at + options_.timeout;
 }
 
 /// Ends the tail if it has timed out or if retrying cannot help.
 bool TailStream::check_timeout(Instant now) {
-    if (auto cause = pool_.fatal_error(); cause && !is_open_) {
+    if (auto cause = pool_.fatal_error(); cause && !is_streaming()) {
         finish(*cause);
         return true;
     }
     if (now < timeout_at()) return false;
     if (!pool_.has_ready())
         finish(pool_.make_connect_error(Errc::unreachable));
-    else if (lookup_ && topic_id_ == 0 && topics_.last_error())
+    else if (topic_.lookup && topics_.last_error())
         finish(*topics_.last_error());
     else
-        finish(last_error_ ? *last_error_ : error(Errc::unavailable, "timed out waiting for a response"));
+        finish(progress_.last_error ? *progress_.last_error
+                                    : error(Errc::unavailable, "timed out waiting for a response"));
     return true;
 }
 
 void TailStream::on_link_lost(Instant now) {
     // A slow disk or a buffering proxy can delay a frame for so long that the short timeout would never let it arrive.
-    is_link_slow_ |= !has_entries_ && !caught_up_ && now >= heard_at_ + pool_.silence_timeout();
+    failover_.is_link_slow |=
+        !stream_.has_entries && !stream_.is_caught_up && now >= stream_.heard_at + pool_.silence_timeout();
     close();
     pool_.ping_idle(now);
 }
@@ -485,54 +521,53 @@ void TailStream::on_link_lost(Instant now) {
 /// Returns true if the tail has been idle on a follower that has nothing to send because it is behind. A start in the
 /// future looks the same, so such a tail ends up on the leader.
 bool TailStream::is_held_back(const ConnectionPool::Pong& pong) const {
-    if (!pong.is_follower || !queue_.empty() || pong.at < heard_at_ + pool_.silence_timeout() / 4) return false;
-    if (position_ && pong.commit_index < raw(position_->index)) return true;
+    if (!pong.is_follower || !buffer_.frames.empty() || pong.at < stream_.heard_at + pool_.silence_timeout() / 4)
+        return false;
+    if (received_.log_point && pong.commit_index < raw(received_.log_point->index)) return true;
     // Positions and topic names come from the applied state.
-    if (pong.is_applying && (topic_id_ != 0 || tail_options_.with_topic_names)) return true;
-    const uint64_t last = topic_id_ != 0 ? commit_lsn_ : pong.commit_lsn;
-    return caught_up_ && (pong.is_behind || last + 1 < raw(next_lsn_));
+    if (pong.is_applying && (topic_.id != 0 || tail_options_.with_topic_names)) return true;
+    const uint64_t last = topic_.id != 0 ? commit_lsn_ : pong.commit_lsn;
+    return stream_.is_caught_up && (pong.is_behind || last + 1 < raw(next_lsn_));
 }
 
 /// Leaves a member that is silent, is behind or would never send new records, unless the caller has named the member.
 void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
     const bool can_move = tail_options_.member.empty();
-    pool_.watch(link, can_move && !is_link_slow_ ? pool_.silence_timeout() : ConnectionPool::kNoTimeout);
+    pool_.watch(link, can_move && !failover_.is_link_slow ? pool_.silence_timeout() : ConnectionPool::kNoTimeout);
     if (!can_move || !tail_options_.follow) return;
-    pool_.ping_if_due(link, heard_at_, now);  // other traffic on the connection says nothing about the member's log
-    stale_pongs_at_open_ = std::min(stale_pongs_at_open_, link.stale_pongs);
-    const bool is_stale = link.stale_pongs >= std::max(kStalePongsMax, stale_pongs_at_open_ + 1);
+    // Other traffic on the connection says nothing about the member's log.
+    pool_.ping_if_due(link, stream_.heard_at, now);
+    stream_.stale_pongs_at_open = std::min(stream_.stale_pongs_at_open, link.stale_pongs);
+    const bool is_stale = link.stale_pongs >= std::max(kStalePongsMax, stream_.stale_pongs_at_open + 1);
     if (!is_stale && !is_held_back(link.pong)) return;
-    needs_leader_ = true;
+    failover_.needs_leader = true;
     retry(now, Errc::unavailable,
           display_name(&link) + (is_stale ? " is not receiving entries from the leader" : " is behind the leader"));
 }
 
 void TailStream::run(Instant now) {
-    if (finished_) return;
-    if (progress_at_ == kDistantPast || !queue_.empty() || std::exchange(has_delivered_, false)) progress_at_ = now;
-    if (is_open_ && pool_.find_ready(conn_) == nullptr) on_link_lost(now);
+    if (is_finished()) return;
+    if (progress_.at == kDistantPast || !buffer_.frames.empty() || std::exchange(progress_.has_delivered, false))
+        progress_.at = now;
+    if (is_streaming() && pool_.find_ready(stream_.conn) == nullptr) on_link_lost(now);
     if (check_timeout(now)) return;
-    if (now >= retry_at_) retry_at_ = kDistantPast;
-    if (now >= avoid_until_) avoid_until_ = kDistantPast;
-    if (!is_open_ && retry_at_ <= now && resolve_topic(now)) {
-        if (ConnectionPool::Link* link = select_link()) {
-            open(*link);
-            // Short tails never last until monitor() sends a ping, so they would keep selecting a stale member.
-            if (tail_options_.follow) pool_.ping_if_due(*link, kDistantPast, now);
-        }
-        heard_at_ = now;
+    if (now >= failover_.retry_at) failover_.retry_at = kDistantPast;
+    if (now >= failover_.avoid_until) failover_.avoid_until = kDistantPast;
+    if (state_ == State::resolving && failover_.retry_at <= now) resolve_topic(now);
+    if (state_ == State::connecting && failover_.retry_at <= now) {
+        if (ConnectionPool::Link* link = select_link()) open(*link, now);
     }
-    if (!is_open_) return;
-    ConnectionPool::Link& link = *pool_.find_ready(conn_);
+    if (!is_streaming()) return;
+    ConnectionPool::Link& link = *pool_.find_ready(stream_.conn);
     grant_credit(link);
     monitor(link, now);
 }
 
 Instant TailStream::deadline() const {
-    if (finished_) return kNever;
+    if (is_finished()) return kNever;
     Instant earliest = timeout_at();
-    if (is_open_) return earliest;
-    for (Instant timer : {retry_at_, avoid_until_})
+    if (is_streaming()) return earliest;
+    for (Instant timer : {failover_.retry_at, failover_.avoid_until})
         if (timer != kDistantPast) earliest = std::min(earliest, timer);
     return earliest;
 }
@@ -551,20 +586,16 @@ void TailStream::collect_deletions(ByteView command) {
 }
 
 void TailStream::start_entry(const EntryHeader& header, ByteView body, const QueuedFrame& frame) {
-    header_ = header;
-    body_ = body;
-    reader_.emplace(header, body);
-    metadata_reader_ = MetadataReader::open(header, body);
-    record_offset_ = 0;
     const auto name = std::ranges::lower_bound(frame.topic_names, std::pair(header.topic, std::string_view()));
     const bool has_name = name != frame.topic_names.end() && name->first == header.topic;
-    topic_name_ = has_name ? name->second : std::string_view(tail_options_.topic);
+    entry_.emplace(Entry{header, body, RecordReader(header, body), MetadataReader::open(header, body),
+                         has_name ? name->second : std::string_view(tail_options_.topic)});
 }
 
 /// Advances to the next entry with a requested record. Returns false if none has arrived.
 bool TailStream::next_entry() {
-    while (!queue_.empty()) {
-        QueuedFrame& queued = queue_.front();
+    while (!buffer_.frames.empty()) {
+        QueuedFrame& queued = buffer_.frames.front();
         EntryCursor cursor(queued.entries);
         while (const EntryHeader* header = cursor.next()) {
             if (tail_options_.with_deletions && header->kind == EntryKind::command) collect_deletions(cursor.body());
@@ -573,54 +604,55 @@ bool TailStream::next_entry() {
             queued.entries = queued.entries.subspan(cursor.offset());
             return true;
         }
-        pinned_frames_.push_back(std::move(queued.frame));
-        queued_bytes_ -= queued.bytes;
-        consumed_bytes_ += queued.bytes;
-        queue_.pop_front();
+        buffer_.pinned.push_back(std::move(queued.frame));
+        buffer_.bytes -= queued.bytes;
+        stream_.consumed_bytes += queued.bytes;
+        buffer_.frames.pop_front();
     }
     return false;
 }
 
 size_t TailStream::next(std::span<Record> out) {
-    pinned_frames_.clear();
+    buffer_.pinned.clear();
     size_t count = 0;
     while (count < out.size()) {
-        if (!reader_ && !next_entry()) break;
+        if (!entry_ && !next_entry()) break;
+        const EntryHeader& header = entry_->header;
         if (tail_options_.from == StartPosition::command_index) {
-            reader_.reset();
-            out[count++] = {Lsn{}, body_, Term{header_.term}, header_.timestamp_ms};
+            out[count++] = {Lsn{}, entry_->body, Term{header.term}, header.timestamp_ms};
+            entry_.reset();
             continue;
         }
-        std::optional<ByteView> record = reader_->next();
+        std::optional<ByteView> record = entry_->records.next();
         if (!record) {
-            reader_.reset();
+            entry_.reset();
             continue;
         }
-        const ByteView metadata = metadata_reader_ ? *metadata_reader_->next() : ByteView();
-        const uint32_t offset = record_offset_++;
-        const Lsn lsn = first_number(header_) + offset;
+        const ByteView metadata = entry_->metadata ? *entry_->metadata->next() : ByteView();
+        const uint32_t offset = entry_->offset++;
+        const Lsn lsn = first_number(header) + offset;
         if (lsn < next_lsn_ || lsn < first_lsn_) continue;
         if (tail_options_.to && lsn > *tail_options_.to) {
             finish({});
-            for (QueuedFrame& queued : queue_)
-                pinned_frames_.push_back(std::move(queued.frame));  // `out` refers to this frame
-            queue_.clear();
-            queued_bytes_ = 0;
-            reader_.reset();
+            for (QueuedFrame& queued : buffer_.frames)
+                buffer_.pinned.push_back(std::move(queued.frame));  // `out` refers to this frame
+            buffer_.frames.clear();
+            buffer_.bytes = 0;
+            entry_.reset();
             break;
         }
         next_lsn_ = lsn + 1;
-        out[count++] = {Lsn{header_.lsn_first + offset},
+        out[count++] = {Lsn{header.lsn_first + offset},
                         *record,
-                        Term{header_.term},
-                        header_.timestamp_ms,
-                        header_.topic,
-                        header_.topic != 0 ? header_.position + offset : 0,
-                        topic_name_,
+                        Term{header.term},
+                        header.timestamp_ms,
+                        header.topic,
+                        header.topic != 0 ? header.position + offset : 0,
+                        entry_->topic_name,
                         metadata,
-                        metadata_reader_ ? metadata_reader_->base_time_ms() : 0};
+                        entry_->metadata ? entry_->metadata->base_time_ms() : 0};
     }
-    if (count > 0) has_delivered_ = true;
+    if (count > 0) progress_.has_delivered = true;
     return count;
 }
 

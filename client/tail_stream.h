@@ -22,6 +22,29 @@
 namespace raftd::client {
 
 /// The state of one tail. Single-threaded and sans-I/O.
+///
+/// A tail requests its entries in one or more streams, one at a time, each on one connection. It is in one of four
+/// states:
+///
+///     resolving --> connecting <--> streaming        any state --> finished
+///
+/// - `resolving`: The tail has the name of its topic, but not the ID. Other tails start in the next state.
+/// - `connecting`: No stream is open. The tail waits for its backoff to end and for a suitable member.
+/// - `streaming`: A member has the request and sends entries as long as the stream has credit. If the stream fails,
+///   the tail returns to `connecting`, and the next stream continues after the last received entry. If a cached topic
+///   ID turns out to be stale, the tail returns to `resolving`.
+/// - `finished`: No more entries will arrive. This state is final.
+///
+/// next() works in every state, and returns the records that were received earlier.
+///
+/// Invariants, which check_invariants() asserts:
+/// - Only a finished tail has a failure, and only a resolving tail has a lookup.
+/// - A tail that connects or streams has a topic ID if and only if it reads a topic. Nothing is received before that ID
+///   is confirmed.
+/// - The buffer contains only verified entries, and `received_` is the point after the last of them. A tail of a topic
+///   records that point as a position, and a tail of the log as a LogPoint.
+/// - A streaming tail has a connection, and no longer avoids or waits for one.
+/// - The entry that next() is decoding is in the first frame of the buffer.
 class TailStream {
 public:
     /// Creates a tail that starts in the next turn. `last_stream` is the session's counter for stream IDs.
@@ -32,7 +55,7 @@ public:
     /// of the records is valid until the next call.
     size_t next(std::span<Record> out);
     /// Returns true if no more records will arrive and all received records were consumed.
-    bool has_ended() const { return finished_ && queue_.empty(); }
+    bool has_ended() const { return is_finished() && buffer_.frames.empty(); }
     /// Returns the error that ended the tail early, if any: not_found (trimmed, beyond the end or
     /// Reason::no_topic), unreachable, unavailable, damaged, bad_input, or an error of TopicResolver::look_up().
     const std::optional<Error>& failure() const { return failure_; }
@@ -45,26 +68,32 @@ public:
     /// may have included them. Otherwise returns 0. The result is final once the tail has returned a record or ended.
     Lsn trimmed_before() const { return trimmed_before_; }
     /// Returns true if all received records were consumed and the member last reported no newer ones.
-    bool is_caught_up() const { return (is_open_ || finished_) && caught_up_ && queue_.empty(); }
+    bool is_caught_up() const {
+        return (is_streaming() || is_finished()) && stream_.is_caught_up && buffer_.frames.empty();
+    }
     /// Returns the ID of the tail's topic. Is 0 without a topic, and until a member has confirmed the ID.
-    TopicId topic_id() const { return is_topic_confirmed_ ? topic_id_ : 0; }
+    TopicId topic_id() const { return topic_.is_confirmed ? topic_.id : 0; }
     /// For a tail of one topic that is caught up, returns an LSN up to which the topic has no further record.
-    Lsn caught_up_lsn() const { return caught_up_lsn_; }
+    Lsn caught_up_lsn() const { return topic_.caught_up_lsn; }
     /// Returns and clears the IDs of the topics whose deletion next() has passed. Requires
     /// TailOptions::with_deletions. The deletions may follow records that the latest call to next() returned.
     std::vector<TopicId> take_deleted_topics() { return std::exchange(deleted_topics_, {}); }
 
-    bool owns_stream(uint32_t stream) const { return stream == stream_ && is_open_; }
+    bool owns_stream(uint32_t stream) const { return is_streaming() && stream == stream_.id; }
     void on_frame(io::ConnId conn, io::Frame& frame, Instant now);
     /// Handles timeouts, opens or reopens the stream and grants flow control credit. Call once per turn.
     void run(Instant now);
-    /// Tells the member to stop sending.
+    /// Closes the open stream, if any, and tells its member to stop sending.
     void close();
-    uint64_t queued_bytes() const { return queued_bytes_; }
+    uint64_t queued_bytes() const { return buffer_.bytes; }
     void add_demand(ConnectionDemand& demand) const;
     Instant deadline() const;
+    /// Asserts the invariants in the class comment. Takes time proportional to the number of buffered frames.
+    void check_invariants() const;
 
 private:
+    enum class State : uint8_t { resolving, connecting, streaming, finished };
+
     struct QueuedFrame {
         Slice frame;       // keeps `entries` alive
         ByteView entries;  // not yet decoded
@@ -72,17 +101,79 @@ private:
         std::vector<std::pair<TopicId, std::string_view>> topic_names = {};  // in order of ID
     };
 
-    void open(ConnectionPool::Link& link);
+    /// The topic that the tail reads. Is empty for a tail of the entire log.
+    struct Topic {
+        TopicId id = 0;
+        bool is_confirmed = false;  // `id` cannot be a stale entry of the resolver's cache
+        std::shared_ptr<const TopicLookup> lookup = {};
+        Lsn caught_up_lsn{};
+    };
+    /// The open stream while streaming, and otherwise the latest one.
+    struct Stream {
+        io::ConnId conn = io::kNoConn;
+        uint32_t id = 0;
+        Instant heard_at{};  // when the stream was opened or last received a frame
+        uint32_t stale_pongs_at_open = 0;
+        bool has_entries = false;
+        bool is_caught_up = false;    // the member had no newer entries when it sent the last frame
+        uint64_t consumed_bytes = 0;  // consumed but not yet returned as credit
+    };
+    /// Decides when and where the next stream is opened.
+    struct Failover {
+        Duration backoff{};
+        Instant retry_at = kDistantPast;
+        io::ConnId avoid_conn = io::kNoConn;  // the connection that failed last
+        Instant avoid_until = kDistantPast;   // after this, `avoid_conn` is used if there is no alternative
+        bool needs_leader = false;            // a follower may be partitioned, so use the leader
+        bool awaits_pong = false;             // the connected members have yet to respond to a ping
+        bool is_link_slow = false;            // a frame may take longer than ConnectionPool::silence_timeout()
+    };
+    /// Decides when the tail gives up.
+    struct Progress {
+        Instant at = kDistantPast;             // the start of the current timeout period
+        bool has_delivered = false;            // next() returned records since the last turn
+        bool has_reached_member = false;       // a stream was opened, or a lookup that may wait was sent
+        uint32_t invalid_frames = 0;           // since the last valid entries
+        Instant corrupt_since = kDistantPast;  // every member tried since then has reported corruption
+        std::optional<Error> last_error;       // why the latest stream failed
+    };
+    /// The point after the last received entry, at which the next stream continues.
+    struct Received {
+        std::optional<LogPoint> log_point;   // for a tail of the log; empty before the first frame
+        bool skips_trimmed_entries = false;  // continue by LSN, because the next entry was trimmed but no record was
+        uint64_t topic_position = 0;         // for a tail of a topic; 0 until the start is known
+    };
+    /// The frames that were received and verified, but not yet consumed.
+    struct Buffer {
+        std::deque<QueuedFrame> frames;
+        uint64_t bytes = 0;
+        std::vector<Slice> pinned;  // consumed frames that back the records that next() returned last
+    };
+    /// The entry that next() is decoding.
+    struct Entry {
+        EntryHeader header;
+        ByteView body;
+        RecordReader records;
+        std::optional<MetadataReader> metadata;
+        std::string_view topic_name;
+        uint32_t offset = 0;  // of the next record
+    };
+
+    bool is_streaming() const { return state_ == State::streaming; }
+    bool is_finished() const { return state_ == State::finished; }
+    std::pair<proto::TailFrom, uint64_t> next_start() const;
+    void open(ConnectionPool::Link& link, Instant now);
     void on_data(Slice payload, Instant now);
     void on_topic_data(Slice payload, Instant now);
     const char* check_topic_entries(const proto::TopicData& data, ByteView chains, ByteView entries);
     void enqueue(QueuedFrame frame, uint64_t commit_lsn, uint32_t flags, Instant now);
-    bool resolve_topic(Instant now);
+    void resolve_topic(Instant now);
     void await_topic(Instant now);
     bool is_finding_first() const;
     void check_start(Lsn start, uint64_t last);
     void on_no_topic();
     void on_end(ByteView payload, Instant now);
+    void on_beyond_end(uint64_t last);
     /// Checks that `data` continues at the expected position. Returns a description of the violation, or
     /// nullptr.
     const char* check_position(const proto::TailData& data);
@@ -98,9 +189,9 @@ private:
     void collect_deletions(ByteView command);
     /// Returns the LSN of the entry's first record, or its position in a tail of one topic.
     Lsn first_number(const EntryHeader& header) const {
-        return Lsn{topic_id_ != 0 ? header.position : header.lsn_first};
+        return Lsn{topic_.id != 0 ? header.position : header.lsn_first};
     }
-    const char* unit() const { return topic_id_ != 0 ? "position" : "LSN"; }
+    const char* unit() const { return topic_.id != 0 ? "position" : "LSN"; }
     bool is_requested(const EntryHeader& header) const;
     void grant_credit(ConnectionPool::Link& link);
     Instant timeout_at() const;
@@ -116,52 +207,24 @@ private:
     TopicResolver& topics_;
     const ClientOptions& options_;
     TailOptions tail_options_;
-    TopicId topic_id_;
-    std::shared_ptr<const TopicLookup> lookup_;
-    bool is_topic_confirmed_ = false;  // topic_id_ cannot be a stale entry of the resolver's cache
-    uint64_t topic_position_ = 0;      // after the last received record; 0 until the start is known
-    Lsn caught_up_lsn_{};
-    std::vector<TopicId> deleted_topics_;
-    io::ConnId conn_ = io::kNoConn;
-    io::ConnId avoid_conn_ = io::kNoConn;  // the connection that failed last
-    bool needs_leader_ = false;            // a follower may be partitioned, so use the leader
-    bool awaits_pong_ = false;             // after a failure, the connected members have yet to respond to a ping
-    bool has_entries_ = false;             // entries have arrived since the stream was opened
-    bool is_link_slow_ = false;            // a frame may take longer than ConnectionPool::silence_timeout()
-    uint32_t stale_pongs_at_open_ = 0;
-    Instant heard_at_{};  // when the stream was opened or last received a frame
     uint32_t& last_stream_;
-    uint32_t stream_ = 0;
-    bool is_open_ = false;        // the request was sent on conn_
-    bool was_open_ = false;       // at least once, or a member was reached for a lookup that may wait
-    bool has_delivered_ = false;  // next() returned records since the last turn
-    bool finished_ = false;
-    bool caught_up_ = false;
-    std::optional<LogPoint> position_;  // after the last received entry; empty before the first
-    Lsn resume_lsn_{};                  // if not 0, reopen at this LSN: the next entry was trimmed, but no record was
-    std::deque<QueuedFrame> queue_;
-    uint64_t queued_bytes_ = 0;
-    std::vector<Slice> pinned_frames_;  // back the records that next() returned last
-    uint64_t consumed_bytes_ = 0;       // consumed but not yet returned as credit
-    Lsn first_lsn_{};                   // first LSN of the log when the tail started; 0 if not reported
-    Lsn next_lsn_{};                    // earlier records are skipped; 0 if unknown
+
+    State state_ = State::connecting;
+    Topic topic_;
+    Stream stream_;
+    Failover failover_;
+    Progress progress_;
+    Received received_;
+    Buffer buffer_;
+    std::optional<Entry> entry_;
+
+    Lsn first_lsn_{};  // first LSN of the log when the tail started; 0 if not reported
+    Lsn next_lsn_{};   // earlier records are skipped; 0 if unknown
     uint64_t commit_lsn_ = 0;
     Lsn nearest_lsn_{};
     Lsn trimmed_before_{};
-    std::optional<Error> failure_, last_error_;
-    uint32_t invalid_frames_ = 0;
-    Instant progress_at_ = kDistantPast;
-    Instant retry_at_ = kDistantPast;
-    Instant avoid_until_ = kDistantPast;    // after this, avoid_conn_ is used if there is no alternative
-    Instant corrupt_since_ = kDistantPast;  // every member tried since then has reported corruption
-    Duration backoff_{};
-    // Iteration state for the entry that next() is decoding.
-    EntryHeader header_{};
-    ByteView body_;  // in the frame at the front of queue_
-    std::optional<RecordReader> reader_;
-    std::optional<MetadataReader> metadata_reader_;
-    std::string_view topic_name_;
-    uint32_t record_offset_ = 0;  // within the entry
+    std::vector<TopicId> deleted_topics_;
+    std::optional<Error> failure_;
 };
 
 }  // namespace raftd::client
