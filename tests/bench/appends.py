@@ -14,9 +14,9 @@ import time
 from functools import partial
 from pathlib import Path
 
-from common import ROOT, fail, run, run_json
-from disk import sync_us, wait_for_idle
-from publish import publish
+from tests.bench.common import ROOT, fail, run, run_json
+from tests.bench.disk import sync_us, wait_for_idle
+from tests.bench.publish import publish
 
 PROGRAMS = ["raftd", "raftctl", "bench_baseline", "bench_load", "bench_archive"]
 CLOSED = [(1, 1), (64, 4), (1000, 4), (64, 4, 0, 64 << 10)]  # requests in flight, connections, rate, record size
@@ -416,7 +416,7 @@ def report_appends(found):
 
 def measure_snapshots(options, programs, work):
     os.environ["RAFTD_BUILD"] = str(programs)
-    import snapshots
+    from tests.bench import snapshots
     facts = describe(options, programs, work)
     tempfile.tempdir = str(work)  # The test library creates its clusters there.
     rows = snapshots.measure(options, programs, work)
@@ -451,7 +451,7 @@ def measure(options, programs, work):
     check_previous(options.previous)
     if not is_publishable:
         return (measure_snapshots if options.what == "snapshots" else measure_appends)(options, programs, work)
-    suite = importlib.import_module(options.what)  # These modules import this one.
+    suite = importlib.import_module(f"tests.bench.{options.what}")  # These modules import this one.
     found = {"suite": options.what, **suite.measure(options, programs, work)}
     del found["facts"]["host"]
     if options.publish:
@@ -462,7 +462,7 @@ def measure(options, programs, work):
 def report(found):
     if "suite" not in found:
         return (report_snapshots if "rows" in found else report_appends)(found)
-    for (path, _), lines in importlib.import_module(found["suite"]).sections(found).items():
+    for (path, _), lines in importlib.import_module(f"tests.bench.{found['suite']}").sections(found).items():
         if path != "README.md":
             print(*lines, "", sep="\n")
     for missed in found["missed"]:

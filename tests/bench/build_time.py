@@ -7,7 +7,7 @@ the unit tests of its directory.
 import os
 import time
 
-from common import ROOT, run
+from tests.bench.common import ROOT, run
 
 PROGRAMS = []
 CHANGED_FILES = {"raft/core.cpp": "test_raft", "wal/wal.cpp": "test_wal", "daemon/pump.cpp": "test_daemon",

@@ -23,11 +23,11 @@ import urllib.request
 from functools import partial
 from pathlib import Path
 
-from appends import Cluster, describe
-from common import ROOT, fail, run, run_json
-from disk import wait_for_idle
-from readers import positive
-from topics import GIB, interleave, make_row, ratio_row, report  # scripts/bench calls report()
+from tests.bench.appends import Cluster, describe
+from tests.bench.common import ROOT, fail, run, run_json
+from tests.bench.disk import wait_for_idle
+from tests.bench.readers import positive
+from tests.bench.topics import GIB, interleave, make_row, ratio_row, report  # scripts/bench calls report()
 
 PROGRAMS = ["raftd", "raftctl", "raftgate"]
 NATIVE_BATCHES_IN_FLIGHT = 8
@@ -203,12 +203,11 @@ def measure_idle(cluster, options):
 def import_test_module(cluster, name):
     """Imports a module of the end-to-end tests, which then starts its own clusters from the same programs."""
     os.environ["RAFTD_BUILD"] = str(cluster.programs)
-    sys.path[:0] = [str(ROOT / "tests" / directory) for directory in ("harness", "e2e/kafka")]
     return importlib.import_module(name)
 
 
 def measure_attacks(cluster, _):
-    tests = import_test_module(cluster, "kafka_limits_test")
+    tests = import_test_module(cluster, "tests.e2e.kafka.kafka_limits_test")
     waits, peaks = [], []
 
     class Timed(tests.TwoCallers):
@@ -232,7 +231,7 @@ def measure_attacks(cluster, _):
 
 
 def measure_faults(cluster, _):
-    machines = import_test_module(cluster, "kafka_machines")
+    machines = import_test_module(cluster, "tests.harness.kafka_machines")
     if reason := machines.namespaces.skip_reason():
         fail(f"the part `faults` needs network namespaces: {reason}")
     with machines.KafkaMachines() as hosts, machines.KafkaLoad(hosts, "bench", request_timeout_ms=30_000,

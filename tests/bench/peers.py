@@ -16,10 +16,10 @@ from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 
-import appends
-from appends import MANY, SINGLE, SMALL, median
-from common import ROOT, fail, run, run_json
-from publish import chart, conditions, number, table
+from tests.bench import appends
+from tests.bench.appends import MANY, SINGLE, SMALL, median
+from tests.bench.common import ROOT, fail, run, run_json
+from tests.bench.publish import chart, conditions, number, table
 
 RELEASE = "trixie"  # Debian 13, whose NATS supports sync_interval. Its programs also run on Debian 12.
 NAMES = ["n1", "n2", "n3"]

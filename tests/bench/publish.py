@@ -4,7 +4,7 @@ import json
 import re
 from xml.sax.saxutils import escape
 
-from common import ROOT, fail
+from tests.bench.common import ROOT, fail
 
 
 def table(header, rows):

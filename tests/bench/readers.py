@@ -18,8 +18,8 @@ import socket
 import statistics
 import time
 
-from appends import Cluster, build_type
-from common import fail
+from tests.bench.appends import Cluster, build_type
+from tests.bench.common import fail
 
 PROGRAMS = ["raftd", "raftctl", "raftgate"]
 MARKER = b"!"  # occurs once in each record and nowhere else in a response, so readers need no parser

@@ -3,8 +3,8 @@
 import re
 import shutil
 
-from common import run
-from scale import Member
+from tests.bench.common import run
+from tests.bench.scale import Member
 
 PROGRAMS = ["raftd", "raftctl", "bench_long_log"]
 EVENTS = r".* (?:recovered|state_loaded|state_rebuilt|became_leader|state_current) .*"

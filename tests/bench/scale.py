@@ -14,7 +14,7 @@ import time
 from datetime import datetime
 from pathlib import Path
 
-from common import fail, run, run_json
+from tests.bench.common import fail, run, run_json
 
 ENTRY_BYTES = 100  # overhead of an entry: its header and the record's length
 PROGRAMS = ["raftd", "raftctl", "bench_long_log", "bench_reads", "bench_load"]

@@ -2,9 +2,9 @@
 
 from functools import partial
 
-import appends
-from appends import MANY, SINGLE, median
-from publish import conditions, number, table
+from tests.bench import appends
+from tests.bench.appends import MANY, SINGLE, median
+from tests.bench.publish import conditions, number, table
 
 SIZES = [(1, 0), (3, 0), (5, 0), (7, 0), (3, 2)]  # voters and learners
 ROUND_TRIPS_MS = [(0, 0), (2, 2), (2, 70), (70, 70)]  # from the leader to each of two followers

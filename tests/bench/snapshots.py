@@ -11,12 +11,8 @@ import subprocess
 import sys
 import time
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "tests" / "harness"))
-
-import bounded
-import cluster as clusters
-from disk import sequential_mb_per_s, wait_for_idle
+from tests.bench.disk import sequential_mb_per_s, wait_for_idle
+from tests.harness import bounded, cluster as clusters
 
 MIB = 1 << 20
 TICKS = os.sysconf("SC_CLK_TCK")

@@ -5,9 +5,9 @@ Prints a Markdown table of thread CPU times. Each result is the median of the ro
 
 import statistics
 
-from common import run_json
-from publish import table
-from readers import positive
+from tests.bench.common import run_json
+from tests.bench.publish import table
+from tests.bench.readers import positive
 
 PROGRAMS = ["bench_state"]
 

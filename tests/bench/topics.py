@@ -17,10 +17,10 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from appends import SMALL, Bench, Cluster, check_previous, describe
-from common import ROOT, fail, run_json
-from publish import table
-from readers import positive
+from tests.bench.appends import SMALL, Bench, Cluster, check_previous, describe
+from tests.bench.common import fail, run_json
+from tests.bench.publish import table
+from tests.bench.readers import positive
 
 PROGRAMS = ["raftd", "raftctl", "bench_load"]
 GIB = 1 << 30
@@ -111,8 +111,7 @@ def append(bench, cluster, count, *flags, record_bytes=SMALL):
 def ping(address, process, stopping):
     """Sends status requests until `stopping` is set. Returns the longest response time, and the most CPU time that the
     member's event loop thread used from one request to the next, both in milliseconds."""
-    sys.path.append(str(ROOT / "tests" / "harness"))
-    import wire
+    from tests.harness import wire
 
     def read_cpu_ms():
         return int(Path(f"/proc/{process}/task/{process}/schedstat").read_text().split()[0]) / 1e6

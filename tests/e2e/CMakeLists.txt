@@ -1,13 +1,14 @@
-# Registers each NAME_test.py in tests/e2e/ as the test e2e.NAME. These programs run clusters of real
-# processes. If a program marks cases with @long_tier, those cases become the separate test e2e.NAME.long.
+# Registers each NAME_test.py in tests/e2e/ as the test e2e.NAME. These programs run clusters of real processes.
+# If a program marks cases with @long_tier, those cases become the separate test e2e.NAME.long.
 
 # All cases of these programs belong to the long tier.
 set(long_programs bounded catch_up chaos churn confluent_kafka dashboard disk_fault full_disk kafka kafka_clients
     kafka_limits kafka_net kafka_requests kv net power_loss proxy python_topics running timeline tokens topic_counters)
 
-function(raftd_e2e_test name script labels)
-    raftd_add_test(e2e.${name} LABELS ${labels} COMMAND ${Python3_EXECUTABLE} -B ${script})
-    set_tests_properties(e2e.${name} PROPERTIES ENVIRONMENT "RAFTD_BUILD=${PROJECT_BINARY_DIR};${ARGN}")
+function(raftd_e2e_test name module labels)
+    raftd_add_test(e2e.${name} LABELS ${labels} COMMAND ${Python3_EXECUTABLE} -B -m ${module})
+    set_tests_properties(e2e.${name} PROPERTIES
+        ENVIRONMENT "PYTHONPATH=${PROJECT_SOURCE_DIR};RAFTD_BUILD=${PROJECT_BINARY_DIR};${ARGN}")
     # These programs take longest, so ctest starts them first.
     if(name MATCHES "^(append_tail|help|member|member_mistakes|net|start|status|why)$")
         set_tests_properties(e2e.${name} PROPERTIES COST 1000)
@@ -27,33 +28,34 @@ function(raftd_e2e_test name script labels)
     endif()
 endfunction()
 
-# Registers the named programs of `directory`, which is relative to tests/.
+# Registers the named programs of the subdirectory `directory`.
 function(raftd_e2e_programs directory)
     foreach(name ${ARGN})
-        set(script ${PROJECT_SOURCE_DIR}/tests/${directory}/${name}_test.py)
+        set(script ${CMAKE_CURRENT_SOURCE_DIR}/${directory}/${name}_test.py)
+        set(module tests.e2e.${directory}.${name}_test)
         set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${script})
         file(STRINGS ${script} long_cases REGEX "^ *@long_tier$")
         if(name IN_LIST long_programs)
-            raftd_e2e_test(${name} ${script} "e2e;long")
+            raftd_e2e_test(${name} ${module} "e2e;long")
         elseif(long_cases)
-            raftd_e2e_test(${name} ${script} e2e RAFTD_TIER=fast)
-            raftd_e2e_test(${name}.long ${script} "e2e;long" RAFTD_TIER=long)
+            raftd_e2e_test(${name} ${module} e2e RAFTD_TIER=fast)
+            raftd_e2e_test(${name}.long ${module} "e2e;long" RAFTD_TIER=long)
         else()
-            raftd_e2e_test(${name} ${script} e2e)
+            raftd_e2e_test(${name} ${module} e2e)
         endif()
     endforeach()
 endfunction()
 
-raftd_e2e_programs(e2e/cli append_tail completion config confirm debug follow help init output running start status
+raftd_e2e_programs(cli append_tail completion config confirm debug follow help init output running start status
     stop_restart timeline transcript why)
-raftd_e2e_programs(e2e/records checkpoint consumer data exactly_once kv lag retention tail time topics)
-raftd_e2e_programs(e2e/membership apply churn feature member member_change member_limits member_mistakes readdress
+raftd_e2e_programs(records checkpoint consumer data exactly_once kv lag retention tail time topics)
+raftd_e2e_programs(membership apply churn feature member member_change member_limits member_mistakes readdress
     recover)
-raftd_e2e_programs(e2e/storage backup catch_up directories disk_format fsck repair restore snapshot state verify)
-raftd_e2e_programs(e2e/daemon bounded graceful_stop hostnames limit_alarms limits metrics reload service)
-raftd_e2e_programs(e2e/kafka confluent_kafka kafka_clients kafka_limits kafka_listeners kafka_requests kcat)
-raftd_e2e_programs(e2e/security malformed_input names ownership tls tls_files)
-raftd_e2e_programs(e2e/gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api
+raftd_e2e_programs(storage backup catch_up directories disk_format fsck repair restore snapshot state verify)
+raftd_e2e_programs(daemon bounded graceful_stop hostnames limit_alarms limits metrics reload service)
+raftd_e2e_programs(kafka confluent_kafka kafka_clients kafka_limits kafka_listeners kafka_requests kcat)
+raftd_e2e_programs(security malformed_input names ownership tls tls_files)
+raftd_e2e_programs(gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api
     python_sharing python_topics examples openapi tokens)
-raftd_e2e_programs(e2e/faults chaos disk_fault failover fault_command full_disk hung_disk kafka kafka_net kill net pause
+raftd_e2e_programs(faults chaos disk_fault failover fault_command full_disk hung_disk kafka kafka_net kill net pause
     power_loss topic_counters)

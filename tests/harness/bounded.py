@@ -12,7 +12,7 @@ import subprocess
 import threading
 import time
 
-from cluster import ENVIRONMENT, TIMEOUT, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, until
 
 MIB = 1 << 20
 ARCHIVE_BYTES = 64 * MIB  # encoded size limit of an archive; ARCHIVE_ENTRIES also applies

@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 import time
 
-from cluster import TIMEOUT, until
+from tests.harness.cluster import TIMEOUT, until
 
 PROGRAM = next(filter(None, map(shutil.which, ("chromium-headless-shell", "chromium"))), None)
 

@@ -1,7 +1,6 @@
 """Runs clusters whose gateways accept Kafka clients, and runs kcat against them.
 
-This module has the same name as the package of python3-kafka, so programs that use that client must run in a separate
-process. Debian installs its Python clients only for DEBIAN_PYTHON."""
+Debian installs its Python clients only for DEBIAN_PYTHON."""
 
 import importlib.util
 import os
@@ -11,7 +10,7 @@ import subprocess
 import sys
 import unittest
 
-from cluster import TIMEOUT, Cluster
+from tests.harness.cluster import TIMEOUT, Cluster
 
 DEBIAN_PYTHON = "/usr/bin/python3"
 KAFKAJS = "kafkajs@2.2.4"
@@ -49,7 +48,7 @@ def import_confluent_kafka():
         importlib.import_module("confluent_kafka.admin")
         return importlib.import_module("confluent_kafka")
     if sys.executable != DEBIAN_PYTHON and has_debian_module("confluent_kafka"):
-        os.execv(DEBIAN_PYTHON, [DEBIAN_PYTHON, "-B", *sys.argv])
+        os.execv(DEBIAN_PYTHON, [DEBIAN_PYTHON, *sys.orig_argv[1:]])
     return None
 
 

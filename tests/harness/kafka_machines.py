@@ -11,9 +11,9 @@ import sys
 import threading
 import time
 
-import namespaces
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, raftctl, stop_processes_in, until
-from kafka import DEBIAN_PYTHON
+from tests.harness import namespaces
+from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, raftctl, stop_processes_in, until
+from tests.harness.kafka import DEBIAN_PYTHON
 
 PARTITIONS = 6
 CLIENT_PORT, HTTP_PORT, KAFKA_PORT = 7201, 7301, 7351
@@ -145,7 +145,7 @@ class KafkaLoad:
 
     `request_timeout_ms` and `session_timeout_ms` determine how soon the clients leave a silent gateway."""
 
-    LIBRDKAFKA = (DEBIAN_PYTHON, "-B", __file__)
+    LIBRDKAFKA = ("env", f"PYTHONPATH={ROOT}", DEBIAN_PYTHON, "-B", "-m", __spec__.name)
 
     def __init__(self, cluster, topic, command=LIBRDKAFKA, bootstrap=None, **timeouts):
         self.cluster, self.topic = cluster, topic

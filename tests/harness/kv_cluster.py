@@ -11,8 +11,8 @@ import subprocess
 import threading
 import time
 
-from cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, running, until
-from linearizable import NEVER, Op
+from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, running, until
+from tests.harness.linearizable import NEVER, Op
 
 EXAMPLES = pathlib.Path(os.environ.get("RAFTD_EXAMPLES", BUILD / "examples"))
 

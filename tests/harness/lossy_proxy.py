@@ -5,7 +5,7 @@ import http.client
 import http.server
 import threading
 
-from cluster import TIMEOUT
+from tests.harness.cluster import TIMEOUT
 
 
 class LossyProxy(http.server.ThreadingHTTPServer):

@@ -1,7 +1,6 @@
-#!/usr/bin/env python3
 """Takes the screenshots in README.md. Run it through `scripts/pictures --readme`.
 
-usage: screenshots.py DIRECTORY
+usage: python3 -m tests.harness.screenshots DIRECTORY
 """
 
 import json
@@ -13,8 +12,8 @@ import sys
 import tempfile
 import time
 
-from browser import PROGRAM, Browser
-from cluster import ENVIRONMENT, Cluster
+from tests.harness.browser import PROGRAM, Browser
+from tests.harness.cluster import ENVIRONMENT, Cluster
 
 CHART_SECONDS = 300  # The dashboard's charts cover five minutes if the gateway has been running for that long.
 BATCHES_PER_SECOND = 20

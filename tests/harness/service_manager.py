@@ -19,7 +19,7 @@ import threading
 import time
 import uuid
 
-from cluster import BUILD, ENVIRONMENT, ROOT, until
+from tests.harness.cluster import BUILD, ENVIRONMENT, ROOT, until
 
 DEBIAN = ROOT / "debian"
 TEMPLATES = {"raftd@": DEBIAN / "raftd@.service", "raftgate@": DEBIAN / "raftd@.raftgate.service"}

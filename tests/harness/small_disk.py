@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import sys
 
-from cluster import Cluster
+from tests.harness.cluster import Cluster
 
 MIB = 1 << 20
 MARK = "RAFTD_E2E_OWN_MOUNTS"
@@ -25,7 +25,7 @@ def enter_own_mounts():
         with contextlib.suppress(OSError):
             if subprocess.run(probe, capture_output=True, check=False).returncode == 0:
                 os.environ[MARK] = flags[0]
-                os.execvp("unshare", ["unshare", *flags, sys.executable, *sys.argv])
+                os.execvp("unshare", ["unshare", *flags, sys.executable, *sys.orig_argv[1:]])
     os.environ[MARK] = ""
 
 

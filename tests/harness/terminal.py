@@ -5,7 +5,7 @@ import os
 import pty
 import subprocess
 
-from cluster import ENVIRONMENT, TIMEOUT
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT
 
 
 def run_on_tty(directory, response, *arguments):

@@ -48,8 +48,8 @@ raftd_add_test(install.subproject LABELS install long
 string(REPLACE ${PROJECT_SOURCE_DIR}/build- "" preset ${PROJECT_BINARY_DIR})
 foreach(name package machines)
     raftd_add_test(install.${name} LABELS install long START_EARLY
-        COMMAND ${python} ${here}/${name}_test.py ${PROJECT_SOURCE_DIR} ${preset}
-        PROPERTIES RESOURCE_LOCK package_directory ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
+        COMMAND ${python} -m tests.install.${name}_test ${PROJECT_SOURCE_DIR} ${preset}
+        PROPERTIES RESOURCE_LOCK package_directory ENVIRONMENT PYTHONPATH=${PROJECT_SOURCE_DIR})
 endforeach()
 # The cluster in the container image uses the default ports.
 set_property(TEST install.package APPEND PROPERTY RESOURCE_LOCK default_ports)

@@ -1,11 +1,10 @@
-#!/usr/bin/env python3
 """Runs each command block of docs/guides/three-machines.md on its host, from empty hosts to a cluster of five members.
 The test also runs the blocks of docs/guides/running.md that are marked `on=`, which use the same hosts.
 
 Each host has its own network namespace, file system and processes. stand_ins.py replaces the programs that the hosts
 cannot run. The test also checks that the firewall allows exactly the documented ports.
 
-usage: machines_test.py TREE PRESET
+usage: python3 -m tests.install.machines_test TREE PRESET
 """
 
 import json
@@ -18,13 +17,11 @@ import socket
 import sys
 import tempfile
 
-from own_system import NO_MANAGER, OwnSystem, Unavailable, until
-from package_test import package, step
+from tests.harness import namespaces
+from tests.install.own_system import NO_MANAGER, OwnSystem, Unavailable, until
+from tests.install.package_test import package, step
 
 TREE = pathlib.Path(sys.argv[1]).resolve()
-sys.path.insert(0, str(TREE / "tests" / "harness"))
-import namespaces  # noqa: E402
-
 PAGES = "".join((TREE / "docs/guides" / name).read_text(encoding="utf-8")
                 for name in ("three-machines.md", "running.md"))
 HOME = "/var/lib/raftd/demo"

@@ -1,7 +1,7 @@
 """Tests the Debian packages: the build is reproducible, lintian accepts them, and members run under their systemd
 units in a separate system.
 
-usage: package_test.py TREE PRESET
+usage: python3 -m tests.install.package_test TREE PRESET
 """
 
 import os
@@ -14,7 +14,7 @@ import sys
 import tempfile
 import time
 
-from own_system import OwnSystem, Unavailable, until
+from tests.install.own_system import OwnSystem, Unavailable, until
 
 TREE, PRESET = pathlib.Path(sys.argv[1]).resolve(), sys.argv[2]
 UNIT, GATEWAY, BACKUP = (TREE / "debian" / f"raftd@.{name}service" for name in ("", "raftgate.", "raftd-backup."))
@@ -158,13 +158,14 @@ def check_library(system):
 def check_sandbox(system):
     """Runs end-to-end tests with the sandbox settings of raftd@.service."""
     system.run("mkdir", "-p", "/srv/raftd/tests")
-    system.run("cp", "-r", TREE / "tests" / "e2e", TREE / "tests" / "harness", "/srv/raftd/tests/")
+    system.run("cp", "-r", *(TREE / "tests" / name for name in ("__init__.py", "e2e", "harness")), "/srv/raftd/tests/")
     section = re.sub(r"^(Exec\w+|Type|Restart\w*|WatchdogSec)=.*\n", "", UNIT.read_text(), flags=re.M)
     for test in SANDBOXED_TESTS:
-        [script] = [*TREE.glob(f"tests/e2e/*/{test}_test.py"), *TREE.glob(f"tests/e2e/faults/{test}_test.py")]
+        [script] = TREE.glob(f"tests/e2e/*/{test}_test.py")
         step(f"e2e.{test} under the unit's filter")
         text = section.replace("[Service]\n", "[Service]\nType=oneshot\nEnvironment=RAFTD_BUILD=/usr/bin\n"
-                               f"ExecStart=/usr/bin/python3 -B /srv/raftd/{script.relative_to(TREE)}\n"
+                               "Environment=PYTHONPATH=/srv/raftd\n"
+                               f"ExecStart=/usr/bin/python3 -B -m tests.e2e.{script.parent.name}.{script.stem}\n"
                                f"StandardOutput=append:/run/{test}.log\nStandardError=append:/run/{test}.log\n")
         system.run("sh", "-c", 'printf %s "$1" >"$2"', "sh", text, f"/run/systemd/system/test-{test}.service")
         system.run("systemctl", "daemon-reload")

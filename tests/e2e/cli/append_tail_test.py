@@ -1,19 +1,15 @@
-#!/usr/bin/env python3
 """Tests the arguments, messages and errors of the commands that write and read records."""
 
 import json
 import os
-import pathlib
 import signal
 import socket
 import subprocess
-import sys
 import tarfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
-from terminal import run_on_tty
+from tests.harness.cluster import Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
+from tests.harness.terminal import run_on_tty
 
 SPECIAL_VALUES = ["[1,2]", "[INFO] port 80, ok [x]", "[]", "{}", "a,b", "a=b", "=", "x y", " ", "", "'", '"q"', "\\n",
                   "a\nb",

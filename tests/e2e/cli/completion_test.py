@@ -9,13 +9,11 @@ import re
 import select
 import shutil
 import subprocess
-import sys
 import tempfile
 import time
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, long_tier, main, raftctl
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, long_tier, main, raftctl
 
 CLUSTER = """format = 1
 [cluster]

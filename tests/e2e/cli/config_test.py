@@ -1,16 +1,12 @@
-#!/usr/bin/env python3
 """Tests how `raftctl config`, raftctl's flags and the daemon handle invalid settings."""
 
 import json
-import pathlib
 import resource
 import socket
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, ENVIRONMENT, TIMEOUT, main, until
+from tests.harness.cluster import Cluster, ENVIRONMENT, TIMEOUT, main, until
 
 
 def address(cluster, key, name="n1"):

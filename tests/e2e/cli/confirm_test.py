@@ -5,16 +5,13 @@ environment variable must not redirect such a command to another cluster."""
 
 import hashlib
 import json
-import pathlib
 import re
 import shutil
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
-from terminal import run_on_tty
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.terminal import run_on_tty
 
 
 class Records(unittest.TestCase):

@@ -1,17 +1,13 @@
-#!/usr/bin/env python3
 """Tests `raftctl debug metrics` and `debug bundle`.
 
 Dashboards depend on the metric names. Bundles are sent to third parties, so they must not contain records or keys."""
 
 import json
-import pathlib
 import re
-import sys
 import tarfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ROOT, Cluster, main, until
+from tests.harness.cluster import ROOT, Cluster, main, until
 
 PAGE = ROOT / "docs/reference/operations.md"
 SAMPLE = re.compile(r'(raftd_\w+)\{cluster="demo",member="(n\d)"(?:,(\w+)="([^"]*)")?\} (\d+(?:\.\d+)?)')

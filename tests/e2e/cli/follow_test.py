@@ -1,20 +1,16 @@
-#!/usr/bin/env python3
 """Tests that long-running commands exit on Ctrl-C and when the reader closes their output, be it a pipe or a socket.
 
 A process that failed to exit would poll the cluster forever and waste CPU time."""
 
 import os
-import pathlib
 import pty
 import select
 import signal
 import socket
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
 
 FOLLOWERS = (["tail", "-f"], ["events", "-f"], ["events", "-f", "-o", "jsonl"], ["logs", "-f"], ["status", "--watch"],
              ["append"])

@@ -1,15 +1,11 @@
-#!/usr/bin/env python3
 """Tests help texts, usage errors and hints. A hint that contains a command is run as printed."""
 
 import functools
-import pathlib
 import re
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl
+from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl
 
 
 def last_hint(done):

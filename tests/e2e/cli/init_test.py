@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests `raftctl init`, and the checks on the destination of commands that create a cluster or a file."""
 
 import json
@@ -8,14 +7,12 @@ import re
 import shutil
 import socket
 import subprocess
-import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-import small_disk
-from bounded import disk_usage
-from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
+from tests.harness import small_disk
+from tests.harness.bounded import disk_usage
+from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
 
 
 def hints_of(done):

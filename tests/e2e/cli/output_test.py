@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests the output conventions that all commands share: JSON, --quiet, terminals and write errors."""
 
 import contextlib
@@ -9,12 +8,10 @@ import pty
 import shlex
 import signal
 import subprocess
-import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
+from tests.harness.cluster import Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
 
 
 def shell(command, cwd):

@@ -1,14 +1,10 @@
-#!/usr/bin/env python3
 """Runs each code block of docs/guides/running.md that is marked `run=` on a fresh cluster. Every line must succeed."""
 
-import pathlib
 import re
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl
 
 PAGE = ROOT / "docs/guides/running.md"
 BLOCKS = dict(re.findall(r"^```sh run=(\w+)\n(.*?)^```", PAGE.read_text(), re.M | re.S))

@@ -1,14 +1,10 @@
-#!/usr/bin/env python3
 """Tests `raftctl start`: its preflight checks, its error messages and running in the foreground."""
 
 import os
-import pathlib
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
 
 LONG = "600s"  # longer than TIMEOUT, so a command that waits in vain fails the test
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests that `status`, `wait`, `start`, `verify` and `why` report the state of the cluster accurately.
 
 In particular, "healthy" and exit code 0 must imply that the cluster accepts appends."""
@@ -7,19 +6,16 @@ import contextlib
 import fcntl
 import json
 import os
-import pathlib
 import pty
 import re
 import shutil
 import signal
 import struct
 import subprocess
-import sys
 import termios
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
 
 TERMINAL = dict(ENVIRONMENT, TERM="xterm")
 

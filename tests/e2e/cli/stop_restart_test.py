@@ -1,18 +1,14 @@
-#!/usr/bin/env python3
 """Tests `raftctl stop`, `restart` and `destroy`."""
 
 import contextlib
 import json
 import os
-import pathlib
 import shutil
 import socket
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, ENVIRONMENT, Load, TIMEOUT, main, raftctl, verify
+from tests.harness.cluster import Cluster, ENVIRONMENT, Load, TIMEOUT, main, raftctl, verify
 
 
 def hints_of(done):

@@ -1,16 +1,13 @@
-#!/usr/bin/env python3
 """Tests the HTML timelines of `raftsim --html` and `raftctl events --html` in a headless browser."""
 
 import pathlib
 import re
 import subprocess
-import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from browser import PROGRAM, Browser
-from cluster import BUILD, ENVIRONMENT, ROOT, Cluster, main
+from tests.harness.browser import PROGRAM, Browser
+from tests.harness.cluster import BUILD, ENVIRONMENT, ROOT, Cluster, main
 
 DRAWN = "new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))"
 LIST = "[...document.querySelectorAll('#story li')].map((one) => one.textContent)"

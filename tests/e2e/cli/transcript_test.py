@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs the examples in README.md and the introductory pages of docs/ verbatim, on raftctl's default ports.
 
 The output of each README command is compared with the quoted output. Values that vary between runs, such as process
@@ -16,9 +15,8 @@ import tempfile
 import time
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BUILD, ENVIRONMENT, ROOT, TIMEOUT, long_tier, main, raftctl, stop_processes_in, until
-from kafka import requires_kcat
+from tests.harness.cluster import BUILD, ENVIRONMENT, ROOT, TIMEOUT, long_tier, main, raftctl, stop_processes_in, until
+from tests.harness.kafka import requires_kcat
 
 DEFAULT_PORTS = [*range(7101, 7105), *range(7201, 7205), *range(7301, 7305), *range(7351, 7354)]
 MASKS = [

@@ -1,19 +1,15 @@
-#!/usr/bin/env python3
 """Tests that `raftctl why` diagnoses each kind of failure, and that running the suggested command repairs it."""
 
 import contextlib
 import json
 import os
-import pathlib
 import re
 import shutil
 import signal
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
 
 
 class Why(unittest.TestCase):

@@ -1,14 +1,11 @@
 """Tests P7 (bounded resources): with a retention policy, a member's disk usage, memory, file descriptors and restart
 cost do not grow with the total amount written. This is a short version of `scripts/soak cluster bounded`."""
 
-import pathlib
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-import bounded
-from bounded import MIB
-from cluster import Cluster, main, until
+from tests.harness import bounded
+from tests.harness.bounded import MIB
+from tests.harness.cluster import Cluster, main, until
 
 
 class BoundedResources(unittest.TestCase):

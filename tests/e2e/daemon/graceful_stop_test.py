@@ -1,12 +1,8 @@
-#!/usr/bin/env python3
 """Tests that a stopping leader transfers leadership first, so that no append fails."""
 
-import pathlib
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, Load, main, verify
+from tests.harness.cluster import Cluster, Load, main, verify
 
 
 def current_log(cluster, name):

@@ -1,10 +1,8 @@
-#!/usr/bin/env python3
 """Members that are configured by host name: names with several addresses, lookups that hang or fail, and addresses that
 are not available yet at boot."""
 
 import contextlib
 import json
-import pathlib
 import re
 import signal
 import subprocess
@@ -13,8 +11,7 @@ import unittest
 import unittest.mock
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
 
 # Runs a command with a private /etc/hosts, leaving the machine's file unchanged.
 PREFIX = ["unshare", "--mount", "--map-root-user", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"']

@@ -1,20 +1,16 @@
-#!/usr/bin/env python3
 """Fills the limits of members and gateways. Each limit must raise an alarm before requests fail, and a cluster in which
 requests fail must not look healthy."""
 
 import json
-import pathlib
 import re
 import socket
 import struct
-import sys
 import unittest
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-import wire
-from cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, until
-from kafka import KafkaCluster
+from tests.harness import wire
+from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.kafka import KafkaCluster
 
 OFFSET_COMMIT, JOIN_GROUP, CREATE_TOPICS = 8, 11, 19
 

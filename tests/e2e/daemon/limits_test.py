@@ -1,16 +1,13 @@
-#!/usr/bin/env python3
 """Tests that a client cannot starve other clients by exhausting a member's memory or connections."""
 
 import pathlib
 import re
 import select
 import struct
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-import wire
-from cluster import Cluster, main, until
+from tests.harness import wire
+from tests.harness.cluster import Cluster, main, until
 
 MIB = 1 << 20
 

@@ -1,24 +1,20 @@
-#!/usr/bin/env python3
 """Tests /metrics with Prometheus's tools, and that the alerts and the Grafana dashboard refer only to existing metrics.
 An alert on a missing metric would never fire. Also runs the alerts in a real Prometheus while machines fail."""
 
 import http.server
 import json
 import os
-import pathlib
 import re
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import threading
 import unittest
 import urllib.parse
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, running, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, running, until
 
 DOCS = ROOT / "docs/reference"
 RULES = (DOCS / "alerts.yml").read_text()

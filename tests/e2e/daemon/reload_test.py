@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests reloading on SIGHUP, service manager notifications, log output and the admin socket."""
 
 import contextlib
@@ -7,11 +6,9 @@ import pathlib
 import signal
 import socket
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
 
 
 class Reload(unittest.TestCase):

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests that raftctl cooperates with systemd. Otherwise systemd would restart a member that an operator stopped, or a
 member would run outside its unit and not be restarted after a crash."""
 
@@ -8,13 +7,12 @@ import pwd
 import re
 import signal
 import subprocess
-import sys
 import tarfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, SteadyWriter, long_tier, main, until, verify
-from service_manager import ServiceManager
+from tests.harness.cluster import (BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, SteadyWriter, long_tier, main, until,
+                                   verify)
+from tests.harness.service_manager import ServiceManager
 
 OLDER = pathlib.Path(os.environ.get("RAFTD_OLDER", BUILD))
 OWN_UNIT = """[Service]

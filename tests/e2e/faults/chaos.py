@@ -17,14 +17,13 @@ import sys
 import threading
 import time
 
-import namespaces
-import stopped_thread
-from availability import ELECTION_TIMEOUT, Availability, MachineProbe
-from cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, raftctl, until
-from kv_cluster import Client, Kvd
-from linearizable import first_contradiction, linearizable
-from small_disk import MIB, mount
-from workload import Job, Producer, Reader, Oracle, check_backup
+from tests.e2e.faults.availability import ELECTION_TIMEOUT, Availability, MachineProbe
+from tests.e2e.faults.workload import Job, Producer, Reader, Oracle, check_backup
+from tests.harness import namespaces, stopped_thread
+from tests.harness.cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, raftctl, until
+from tests.harness.kv_cluster import Client, Kvd
+from tests.harness.linearizable import first_contradiction, linearizable
+from tests.harness.small_disk import MIB, mount
 
 HOSTS = [f"n{number}" for number in range(1, 8)]
 SMALL = {"n1": 200, "n2": 200}  # disk sizes in MiB of members on a tmpfs; they are never removed

@@ -1,18 +1,14 @@
-#!/usr/bin/env python3
 """Runs chaos.py for a minute. Every acknowledged record must be on every member, exactly once and in order."""
 
 import os
-import pathlib
 import signal
 import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-import chaos
-import workload
-from availability import PROBE_PAUSE, STALL_LIMIT, Availability
-from cluster import main, until
-from small_disk import enter_own_mounts, mount_skip_reason
+from tests.e2e.faults import chaos, workload
+from tests.e2e.faults.availability import PROBE_PAUSE, STALL_LIMIT, Availability
+from tests.harness.cluster import main, until
+from tests.harness.small_disk import enter_own_mounts, mount_skip_reason
 
 SECONDS = float(os.environ.get("RAFTD_CHAOS_SECONDS", "60"))
 

@@ -1,18 +1,14 @@
-#!/usr/bin/env python3
 """Makes a real member's Nth disk call of some kind fail, hang or kill the process (with
 tests/disk_conformance/shim.cpp). The member must exit with a documented code or keep working, and must have every
 acknowledged record after a restart."""
 
 import collections
 import contextlib
-import pathlib
 import signal
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 
 SHIM = BUILD / "libraftd_disk_shim.so"
 CALL_ALIASES = {"fill": "write", "sync_dir": "sync", "resize": "write", "make_dir": "create"}

@@ -1,14 +1,11 @@
-#!/usr/bin/env python3
 """Tests that `raftctl bench failover` reports consistent results, loses no records, and leaves the cluster healthy. The
 measured times are printed but never compared with a limit."""
 
 import json
-import pathlib
 import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, main
+from tests.harness.cluster import Cluster, main
 
 TIMES = 3
 

@@ -1,14 +1,10 @@
-#!/usr/bin/env python3
 """Tests `raftctl fault`. It is refused unless debug.faults is set. Each fault has its documented effect, appears in
 `status` and `events`, and expires automatically."""
 
 import json
-import pathlib
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, Load, main, until, verify
+from tests.harness.cluster import Cluster, Load, main, until, verify
 
 
 class FaultsDisabled(unittest.TestCase):

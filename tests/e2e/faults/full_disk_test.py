@@ -1,19 +1,15 @@
-#!/usr/bin/env python3
 """Tests full disks (H19): which requests are refused, leadership transfer, automatic recovery, kill -9 at any stage,
 and startup with no free space."""
 
 import base64
 import json
-import pathlib
 import random
 import subprocess
-import sys
 import time
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, Load, Writer, main, until, verify
-from small_disk import MIB, SmallDisks, enter_own_mounts, mount_skip_reason
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Load, Writer, main, until, verify
+from tests.harness.small_disk import MIB, SmallDisks, enter_own_mounts, mount_skip_reason
 
 
 class SlowWriter(Writer):

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests hung disks (H20) on the leader, a follower and a majority, by stopping the disk thread of real members.
 Leadership moves, appends continue while a majority can write, and memory use stays bounded. The log, `events`, `status`
 and `why` report the stall and its duration."""
@@ -8,12 +7,10 @@ import json
 import pathlib
 import re
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-import stopped_thread
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, until, verify
+from tests.harness import stopped_thread
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, until, verify
 
 MIB = 1 << 20
 DISK = "raftd-disk"

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests librdkafka and kafkajs against members that each have their own directory and network namespace. Producers and
 consumer groups must continue during each fault, store every record once and skip none."""
 
@@ -7,18 +6,16 @@ import os
 import pathlib
 import signal
 import socket
-import sys
 import tempfile
 import threading
 import unittest
 
-HERE = pathlib.Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parents[1] / "harness"))
-import namespaces
-from cluster import main, until
-from kafka import has_debian_module, install_kafkajs
-from kafka_machines import KafkaLoad, KafkaMachines
+from tests.harness import namespaces
+from tests.harness.cluster import main, until
+from tests.harness.kafka import has_debian_module, install_kafkajs
+from tests.harness.kafka_machines import KafkaLoad, KafkaMachines
 
+HERE = pathlib.Path(__file__).resolve().parent
 SKIP_REASON = namespaces.skip_reason()
 REQUIRED = os.environ.get("RAFTD_REQUIRE_NET") == "1"
 

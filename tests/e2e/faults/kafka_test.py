@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests that Kafka clients lose, duplicate and skip no records when members, gateways and consumers are killed, and
 that neither a replaced coordinator nor a lagging member changes the position of a consumer."""
 
@@ -14,9 +13,8 @@ import time
 import unittest
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import TIMEOUT, main, running, until
-from kafka import KafkaCluster, import_confluent_kafka
+from tests.harness.cluster import ROOT, TIMEOUT, main, running, until
+from tests.harness.kafka import KafkaCluster, import_confluent_kafka
 
 confluent_kafka = import_confluent_kafka()
 
@@ -122,8 +120,9 @@ class Worker:
 
     def __init__(self, bootstrap, output):
         self.output = output
+        command = [sys.executable, "-B", "-m", __spec__.name, "--worker", bootstrap]
         with output.open("w") as file:
-            self.process = subprocess.Popen([sys.executable, "-B", __file__, "--worker", bootstrap], stdout=file)
+            self.process = subprocess.Popen(command, cwd=ROOT, stdout=file)
 
     def kill(self):
         self.process.kill()

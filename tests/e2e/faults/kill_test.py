@@ -1,12 +1,8 @@
-#!/usr/bin/env python3
 """Tests that no acknowledged record is lost when the leader, or every member at once, is killed under load."""
 
-import pathlib
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, Load, long_tier, main, verify
+from tests.harness.cluster import Cluster, Load, long_tier, main, verify
 
 
 class Kill(unittest.TestCase):

@@ -11,7 +11,7 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from kafka import KafkaCluster
+from tests.harness.kafka import KafkaCluster
 
 # The other tests need no broker, or need Kafka's own tools or features that raftd does not have.
 REQUIRED = """0001 0002 0003 0005 0007 0008 0012 0013 0014 0015 0017 0018 0019 0020 0021 0022 0026 0029 0030 0031 0033

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests network faults with each member in its own network namespace: one-way partitions between each ordered pair;
 chain, ring and bridge topologies; flapping links; and an unplugged leader. Appends must continue while a majority is
 connected, no acknowledged record may be lost, and the term may grow only slightly."""
@@ -6,14 +5,12 @@ connected, no acknowledged record may be lost, and the term may grow only slight
 import itertools
 import json
 import os
-import pathlib
 import subprocess
 import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-import namespaces
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, raftctl, until, verify
+from tests.harness import namespaces
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, raftctl, until, verify
 
 TERMS_MAX = 3  # maximum growth of the term during one partition and its healing
 PARTITION_MS = 1500  # duration of a partition: three election timeouts

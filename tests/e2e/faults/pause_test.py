@@ -1,14 +1,10 @@
-#!/usr/bin/env python3
 """Pauses members with SIGSTOP. The others must continue, and a resumed member must catch up without causing harm."""
 
-import pathlib
 import signal
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, Cluster, Load, long_tier, main, until, verify
+from tests.harness.cluster import ENVIRONMENT, Cluster, Load, long_tier, main, until, verify
 
 
 class Pause(unittest.TestCase):

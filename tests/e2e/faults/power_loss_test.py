@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Cuts the power under a real member whose data is on a loop-mounted ext4 image.
 
 The image has only what the kernel has written to the device, so a copy of the image is the disk after a power loss.
@@ -11,7 +10,6 @@ import contextlib
 import itertools
 import json
 import os
-import pathlib
 import random
 import shutil
 import signal
@@ -20,9 +18,8 @@ import sys
 import time
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, until
-from small_disk import enter_own_mounts, mount, mount_image, mount_skip_reason
+from tests.harness.cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.small_disk import enter_own_mounts, mount, mount_image, mount_skip_reason
 
 IMAGE_MIB = 192  # a member with less than 132 MiB free does not recycle segments
 INODES, INODES_PER_BLOCK = 256, 16

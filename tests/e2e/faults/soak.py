@@ -38,8 +38,8 @@ def soak_chaos(options):
     five election timeouts while a healthy majority was connected. After a failure or a long silence, the members' logs
     and a timeline of the faults are kept in the build directory. docs/internals/testing.md explains the summary.
     """
-    import chaos
-    import small_disk
+    from tests.e2e.faults import chaos
+    from tests.harness import small_disk
     small_disk.enter_own_mounts()
     if reason := chaos.skip_reason() or small_disk.mount_skip_reason():
         sys.exit(f"chaos: cannot run on this machine: {reason}")
@@ -78,8 +78,7 @@ def soak_chaos(options):
 
 def soak_kv(options):
     os.environ["RAFTD_KV_SECONDS"] = str(60 * (options.minutes or 10))
-    sys.path.insert(0, str(ROOT / "tests" / "e2e" / "records"))
-    import kv_test
+    from tests.e2e.records import kv_test
     kv_test.unittest.main(module=kv_test, argv=[sys.argv[0], "Checker", "Linearizable"], verbosity=2)
 
 
@@ -92,8 +91,8 @@ def show(watch, given, started, restarts):
 
 
 def soak_bounded(options):
-    import bounded
-    from cluster import Cluster, until
+    from tests.harness import bounded
+    from tests.harness.cluster import Cluster, until
     settings = bounded.Settings(retention=options.retention)
     bound = settings.disk_max()
     print(f"limits per member: {bound / MIB:.0f} MiB of disk, {bounded.RSS_MAX / MIB:.0f} MiB of memory, "
@@ -150,7 +149,7 @@ def soak_upgrade(options):
     with code 1 if an append fails, the members' states differ, topics work too early or not at all, or a client of
     version 0.1.0 is not told to upgrade.
     """
-    import upgrade
+    from tests.e2e.faults import upgrade
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     try:
         upgrade.run(options.old.resolve() if options.old else upgrade.build_old(ROOT / "build-0.1.0"))
@@ -167,7 +166,7 @@ def soak_kafka(options):
 
     Exits with code 1 if a test fails or is skipped.
     """
-    import librdkafka_suite
+    from tests.e2e.faults import librdkafka_suite
     numbers = list(dict.fromkeys(number.zfill(4) for number in options.tests)) or librdkafka_suite.REQUIRED
     if unknown := [number for number in numbers if number not in librdkafka_suite.REQUIRED]:
         options.usage_error(f"unknown test {unknown[0]}; the tests are {' '.join(librdkafka_suite.REQUIRED)}")
@@ -216,7 +215,6 @@ def main():
     add("--jobs", type=int, default=6, help="tests to run at the same time (default: %(default)s)")
     options = parser.parse_args()
     os.environ["RAFTD_BUILD"] = str(options.build.resolve())  # The test libraries read this variable on import.
-    sys.path.insert(0, str(ROOT / "tests" / "harness"))
     options.run(options)
 
 

@@ -1,11 +1,9 @@
-#!/usr/bin/env python3
 """Tests conditional appends to topics across leader failures (P11). Writers increment counters by reading a topic's
 last value and appending the next one. A lost update, a duplicate or a wrongly resolved outcome changes a sum."""
 
 import collections
 import concurrent.futures
 import json
-import pathlib
 import random
 import signal
 import sys
@@ -13,9 +11,9 @@ import threading
 import time
 import unittest.mock
 
-sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[2] / name) for name in ("harness", "e2e/gateway")]
-from cluster import TIMEOUT, Cluster, main, until
-from python_test import raftd, start_with_gateways
+from client.python import raftd
+from tests.e2e.gateway.python_test import start_with_gateways
+from tests.harness.cluster import TIMEOUT, Cluster, main, until
 
 WRITERS, KILLS, INCREMENTS_PER_KILL = 16, 20, 50
 COUNTERS = [f"counter/{number:02}" for number in range(100)]

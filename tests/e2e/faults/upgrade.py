@@ -7,16 +7,14 @@ import os
 import re
 import shutil
 import subprocess
-import sys
 import time
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import (BASE_PORT, BUILD, ENVIRONMENT, ROOT, TIMEOUT, Cluster, Load, PacedWriter, Writer, until, verify)
-
-sys.path.insert(0, str(ROOT / "client" / "python"))
-import raftd
+from client.python import raftd
+from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, ROOT, TIMEOUT, Cluster, Load, PacedWriter, Writer,
+                                   until, verify)
 
 OLD_COMMIT = "cf711557"  # version 0.1.0
 PROGRAMS = ["raftd", "raftctl", "raftgate"]

@@ -11,7 +11,7 @@ import subprocess
 import threading
 import time
 
-from cluster import ENVIRONMENT, TIMEOUT, raftctl
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, raftctl
 
 
 class Oracle:

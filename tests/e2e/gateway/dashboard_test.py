@@ -1,20 +1,16 @@
-#!/usr/bin/env python3
 """Tests the dashboard at `GET /` in a real browser: while the leader or the gateway is killed, with records that look
 like markup, on a narrow screen, and without a mouse."""
 
 import json
 import os
-import pathlib
 import signal
-import sys
 import time
 import unittest
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from browser import PROGRAM, Browser
-from cluster import Cluster, main, until
-from lossy_proxy import LossyProxy
+from tests.harness.browser import PROGRAM, Browser
+from tests.harness.cluster import Cluster, main, until
+from tests.harness.lossy_proxy import LossyProxy
 
 STATE = "document.getElementById('state').textContent"
 FOUND = "document.getElementById('found')"

@@ -1,9 +1,7 @@
-#!/usr/bin/env python3
 """Runs the Python and Node.js programs in examples/ and the programs in docs/guides/python.md."""
 
 import concurrent.futures
 import json
-import pathlib
 import re
 import shutil
 import signal
@@ -11,9 +9,8 @@ import subprocess
 import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, until
-from python_test import raftd
+from client.python import raftd
+from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, until
 
 
 class Examples(unittest.TestCase):

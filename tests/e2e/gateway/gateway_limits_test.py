@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests gateway.toml, and that a real gateway stays available and within its memory limit under hostile clients."""
 
 import concurrent.futures
@@ -17,11 +16,9 @@ import signal
 import socket
 import ssl
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
 
 MIB = 1 << 20
 ADDRESS = ("127.0.0.1", BASE_PORT + 200)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Operating the gateways: every member gets one, they follow membership changes, and their failures are reported."""
 
 import json
@@ -11,18 +10,15 @@ import signal
 import socket
 import ssl
 import subprocess
-import sys
 import tarfile
 import tomllib
 import unittest
 import urllib.error
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, BUILD, ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, raftctl, running, until
-
-sys.path.insert(0, str(ROOT / "client/python"))
-import raftd  # noqa: E402
+from client.python import raftd
+from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl,
+                                   running, until)
 
 SPARE_ADDRESS = f"127.0.0.1:{BASE_PORT + 250}"
 

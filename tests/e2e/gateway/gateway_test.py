@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests the HTTP API without the client library: while the leader and the gateway are killed, with each invalid request
 that docs/reference/http.md lists, and with raw sockets for requests that an HTTP library refuses to send."""
 
@@ -6,17 +5,14 @@ import contextlib
 import http.client
 import json
 import os
-import pathlib
 import shutil
 import signal
 import socket
 import subprocess
-import sys
 import threading
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, running, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, running, until
 
 BATCHES = 150
 

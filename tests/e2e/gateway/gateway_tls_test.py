@@ -1,23 +1,17 @@
-#!/usr/bin/env python3
 """Tests authentication and authorization over HTTPS with certificates and tokens, while certificates are renewed,
 tokens are revoked, and leaders and gateways are killed."""
 
 import json
 import os
-import pathlib
 import shutil
 import signal
 import ssl
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from browser import PROGRAM, Browser
-from cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, until
-
-sys.path.insert(0, str(ROOT / "client/python"))
-import raftd  # noqa: E402
+from client.python import raftd
+from tests.harness.browser import PROGRAM, Browser
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
 
 RECORDS = 90
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Calls every route of a real gateway and validates the responses against the OpenAPI document that it serves. An
 undocumented field, header or status fails the test, and so does a documented response that no request has produced."""
 
@@ -6,16 +5,13 @@ import contextlib
 import hashlib
 import http.client
 import json
-import pathlib
 import re
-import sys
 import unittest
 import urllib.parse
 
 import jsonschema
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import TIMEOUT, Cluster, main, until
+from tests.harness.cluster import TIMEOUT, Cluster, main, until
 
 EVENT_STREAM = {"Accept": "text/event-stream"}
 

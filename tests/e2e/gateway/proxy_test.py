@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Uses the gateway through nginx, HAProxy and Caddy with the configurations in docs/guides/gateway.md, and from a real
 EventSource in Chromium."""
 
@@ -6,18 +5,15 @@ import contextlib
 import http.client
 import json
 import os
-import pathlib
 import re
 import shutil
 import signal
 import socket
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from browser import PROGRAM, Browser
-from cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, main, running, until
+from tests.harness.browser import PROGRAM, Browser
+from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, main, running, until
 
 GUIDE = (ROOT / "docs/guides/gateway.md").read_text()
 GATEWAY_PORT, PROXY_PORT = BASE_PORT + 200, BASE_PORT + 250

@@ -1,18 +1,15 @@
-#!/usr/bin/env python3
 """Tests the Python client's reads, consumers, checkpoints, argument checks and asyncio interface."""
 
 import asyncio
 import hashlib
-import pathlib
 import socket
-import sys
 import threading
 import unittest.mock
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import TIMEOUT, long_tier, main, until
-from lossy_proxy import LossyProxy
-from python_test import OneMember, raftd
+from client.python import raftd
+from tests.e2e.gateway.python_test import OneMember
+from tests.harness.cluster import TIMEOUT, long_tier, main, until
+from tests.harness.lossy_proxy import LossyProxy
 
 
 class Api(OneMember):
@@ -167,7 +164,8 @@ class Api(OneMember):
         self.assertEqual([found.sha256 for found in log.checkpoints()], [hashlib.sha256(data).hexdigest()])
         self.assertEqual([log.get_checkpoint(), log.get_checkpoint(lsn)], [raftd.CheckpointData(lsn, data)] * 2)
         self.assert_refused("conflict", log.put_checkpoint, lsn - 1, "older")
-        with unittest.mock.patch("raftd._log.read_bytes", lambda got: {**raftd._http.read_bytes(got), "data": b"x"}):
+        with unittest.mock.patch.object(raftd._log, "read_bytes",
+                                        lambda got: {**raftd._http.read_bytes(got), "data": b"x"}):
             self.assertRaisesRegex(raftd.Error, "corrupt", log.get_checkpoint)
 
     def test_async_appends_are_ordered_and_tails_can_be_canceled(self):

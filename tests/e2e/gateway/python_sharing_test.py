@@ -1,17 +1,15 @@
-#!/usr/bin/env python3
 """Tests a raftd.Log that is interrupted or shared by threads, processes or signal handlers."""
 
 import concurrent.futures
 import itertools
 import os
-import pathlib
 import signal
 import sys
 import threading
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import TIMEOUT, long_tier, main, until
-from python_test import OneMember, raftd
+from client.python import raftd
+from tests.e2e.gateway.python_test import OneMember
+from tests.harness.cluster import TIMEOUT, long_tier, main, until
 
 
 class Sharing(OneMember):

@@ -1,11 +1,9 @@
-#!/usr/bin/env python3
 """Tests the Python client: exactly-once, ordered delivery while leaders and gateways are killed, and the three
 outcomes of an append on a connection that loses requests or responses."""
 
 import concurrent.futures
 import json
 import os
-import pathlib
 import pickle
 import signal
 import socket
@@ -18,12 +16,9 @@ import unittest.mock
 import urllib.error
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, until
-from lossy_proxy import LossyProxy
-
-sys.path.insert(0, str(ROOT / "client/python"))
-import raftd  # noqa: E402
+from client.python import raftd
+from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.lossy_proxy import LossyProxy
 
 WRITERS = 8
 

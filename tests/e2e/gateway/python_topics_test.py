@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests topics in the Python client. Most cases check that a deleted topic is never confused with a newer topic of the
 same name."""
 
@@ -6,7 +5,6 @@ import asyncio
 import concurrent.futures
 import contextlib
 import functools
-import pathlib
 import queue
 import signal
 import sys
@@ -15,10 +13,10 @@ import unittest.mock
 import urllib.request
 import warnings
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import main, until
-from lossy_proxy import LossyProxy
-from python_test import OneMember, raftd
+from client.python import raftd
+from tests.e2e.gateway.python_test import OneMember
+from tests.harness.cluster import main, until
+from tests.harness.lossy_proxy import LossyProxy
 
 
 def positions(records):

@@ -1,21 +1,17 @@
-#!/usr/bin/env python3
 """Tests `raftctl token` with real gateways: several machines, token files, old feature levels and restores."""
 
 import hashlib
 import http.client
 import json
 import os
-import pathlib
 import re
 import shutil
 import signal
 import ssl
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, main, raftctl, stop_processes_in, until
+from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, main, raftctl, stop_processes_in, until
 
 
 def send(directory, token, path="/v1/cursors", name="n1", method="GET"):

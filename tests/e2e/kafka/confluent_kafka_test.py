@@ -1,17 +1,14 @@
-#!/usr/bin/env python3
 """Tests the Kafka listener with python3-confluent-kafka, which wraps librdkafka, and runs examples/worker_pool.py."""
 
 import json
-import pathlib
 import re
 import subprocess
 import sys
 import time
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ROOT, TIMEOUT, main, until
-from kafka import KafkaCluster, import_confluent_kafka
+from tests.harness.cluster import ROOT, TIMEOUT, main, until
+from tests.harness.kafka import KafkaCluster, import_confluent_kafka
 
 confluent = import_confluent_kafka()
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests the Kafka listener with python3-kafka and kafkajs, which implement the protocol independently of librdkafka,
 and with the log shipper rsyslog."""
 
@@ -8,14 +7,12 @@ import pathlib
 import shutil
 import socket
 import subprocess
-import sys
 import unittest
 
-HERE = pathlib.Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parents[1] / "harness"))
-from cluster import TIMEOUT, main, until
-from kafka import DEBIAN_PYTHON, KafkaCluster, has_debian_module, install_kafkajs
+from tests.harness.cluster import TIMEOUT, main, until
+from tests.harness.kafka import DEBIAN_PYTHON, KafkaCluster, has_debian_module, install_kafkajs
 
+HERE = pathlib.Path(__file__).resolve().parent
 RSYSLOGD = shutil.which("rsyslogd", path="/usr/sbin") if glob.glob("/usr/lib/*/rsyslog/omkafka.so") else None
 # Sends the messages from a socket to the topic syslog, and copies that topic to a file as a member of a group.
 RSYSLOG_CONFIGURATION = """

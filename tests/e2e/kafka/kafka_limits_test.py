@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Sends handwritten requests to the Kafka port of a real gateway: decompression bombs, other protocols, more bytes or
 connections than the gateway allows, and requests whose client has gone."""
 
@@ -11,14 +10,12 @@ import signal
 import socket
 import ssl
 import struct
-import sys
 import unittest
 import urllib.request
 import zlib
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import TIMEOUT, main, until
-from kafka import KafkaCluster
+from tests.harness.cluster import TIMEOUT, main, until
+from tests.harness.kafka import KafkaCluster
 
 MIB = 1 << 20
 PRODUCE, FETCH, OFFSET_COMMIT, OFFSET_FETCH, JOIN_GROUP, HEARTBEAT, SYNC_GROUP = 0, 1, 8, 9, 11, 12, 14

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Operating Kafka: listeners and advertised addresses, standalone gateways, replaced members, and how raftctl reports
 gateways that cannot serve."""
 
@@ -10,16 +9,14 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 import tempfile
 import unittest
 import urllib.error
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from browser import PROGRAM, Browser
-from cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, running, until
-from kafka import KafkaCluster, requires_kcat
+from tests.harness.browser import PROGRAM, Browser
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, running, until
+from tests.harness.kafka import KafkaCluster, requires_kcat
 
 FIRST, SECOND, THIRD = (f"127.0.0.1:{BASE_PORT + offset}" for offset in (270, 271, 272))
 # raftd takes this spelling of 127.0.0.1 for a remote host, so the tests need no port that other machines can reach.

@@ -1,16 +1,12 @@
-#!/usr/bin/env python3
 """Sends handwritten Kafka requests with names that are not UTF-8, and for topics whose cached IDs are stale. A real
 client would hide some of these errors by retrying."""
 
 import os
-import pathlib
 import struct
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import main, until
-from kafka import KafkaCluster
-from kafka_limits_test import PRODUCE, GatewayCase, crc32c, request, with_length
+from tests.e2e.kafka.kafka_limits_test import PRODUCE, GatewayCase, crc32c, request, with_length
+from tests.harness.cluster import main, until
+from tests.harness.kafka import KafkaCluster
 
 OFFSET_COMMIT, JOIN_GROUP, HEARTBEAT, LIST_GROUPS = 8, 11, 12, 16
 UNKNOWN_TOPIC, COORDINATOR_ERRORS, INVALID_GROUP_ID = 3, (14, 15, 16), 24

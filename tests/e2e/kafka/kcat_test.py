@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests the Kafka listener with kcat: the first steps of a new user, records that cross between Kafka, raftctl and
 HTTP, the lag of groups, and authentication over TLS."""
 
@@ -6,15 +5,13 @@ import base64
 import json
 import pathlib
 import subprocess
-import sys
 import tempfile
 import unittest
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from browser import PROGRAM, Browser
-from cluster import TIMEOUT, long_tier, main, until
-from kafka import KafkaCluster, requires_kcat
+from tests.harness.browser import PROGRAM, Browser
+from tests.harness.cluster import TIMEOUT, long_tier, main, until
+from tests.harness.kafka import KafkaCluster, requires_kcat
 
 FROM_START = ["-X", "auto.offset.reset=earliest"]
 # A consumer learns that it has reached the end from a fetch that stays empty for this long.

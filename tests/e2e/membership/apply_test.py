@@ -1,19 +1,15 @@
-#!/usr/bin/env python3
 """Tests membership changes made by editing cluster.toml and running `raftctl member apply`, including changes under
 load and while the leader is killed."""
 
 import json
 import os
-import pathlib
 import re
 import shutil
 import signal
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, raftctl, verify
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, raftctl, verify
 
 
 def members(cluster):

@@ -1,13 +1,10 @@
-#!/usr/bin/env python3
 """Grows a cluster from one member to seven and back without a failed append. See also chaos_test.py."""
 
 import json
-import pathlib
 import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import TIMEOUT, Cluster, Load, SteadyWriter, main, verify
+from tests.harness.cluster import TIMEOUT, Cluster, Load, SteadyWriter, main, verify
 
 
 class Members(unittest.TestCase):

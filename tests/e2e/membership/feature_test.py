@@ -4,14 +4,11 @@ exits with code 24 and a hint."""
 
 import json
 import os
-import pathlib
 import shutil
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, until
 
 NEWER = BUILD / "newer"
 TOO_NEW = 24

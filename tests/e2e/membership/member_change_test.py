@@ -1,15 +1,11 @@
-#!/usr/bin/env python3
 """Tests interrupted membership changes and `raftctl events -f`."""
 
 import json
-import pathlib
 import signal
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until, verify
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until, verify
 
 
 def voters(cluster):

@@ -1,14 +1,10 @@
-#!/usr/bin/env python3
 """Tests `init --min-members`, which delays the first election, and `init --max-members`, which limits growth."""
 
 import json
-import pathlib
 import re
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, main, raftctl, until
+from tests.harness.cluster import Cluster, main, raftctl, until
 
 
 class MemberLimits(unittest.TestCase):

@@ -1,18 +1,14 @@
-#!/usr/bin/env python3
 """Tests that operator mistakes, such as a typo in cluster.toml or a copied, moved or lost directory, harm no healthy
 member, and that the error names the mistake and its remedy."""
 
-import pathlib
 import re
 import shutil
 import signal
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
-from terminal import run_on_tty
+from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
+from tests.harness.terminal import run_on_tty
 
 
 def last_hint(done):

@@ -1,16 +1,13 @@
-#!/usr/bin/env python3
 """Tests adding, removing, replacing and moving members and transferring leadership, without failed or lost appends."""
 
 import json
-import pathlib
 import shutil
 import socket
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, Cluster, Load, SteadyWriter, long_tier, main, raftctl, run_foreground, until, verify
+from tests.harness.cluster import (ENVIRONMENT, Cluster, Load, SteadyWriter, long_tier, main, raftctl, run_foreground,
+                                   until, verify)
 
 
 def steady_load(cluster):

@@ -1,16 +1,12 @@
-#!/usr/bin/env python3
 """Tests address changes. A new address in cluster.toml takes effect at the next start, and `member apply` stores it in
 the cluster's configuration."""
 
 import contextlib
 import json
-import pathlib
 import socket
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, main
+from tests.harness.cluster import Cluster, main
 
 
 def occupy(address):

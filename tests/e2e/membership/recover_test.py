@@ -1,14 +1,10 @@
-#!/usr/bin/env python3
 """Tests recovery from a permanent loss of quorum: creating a new cluster from one member's data."""
 
 import json
-import pathlib
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, Cluster, Load, PacedWriter, long_tier, main, raftctl, until, verify
+from tests.harness.cluster import BASE_PORT, Cluster, Load, PacedWriter, long_tier, main, raftctl, until, verify
 
 
 class Recover(unittest.TestCase):

@@ -3,14 +3,11 @@
 import hashlib
 import json
 import os
-import pathlib
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-import wire
-from cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
+from tests.harness import wire
+from tests.harness.cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
 
 
 class Checkpoints(unittest.TestCase):

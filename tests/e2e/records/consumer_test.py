@@ -3,14 +3,11 @@
 import datetime
 import json
 import os
-import pathlib
 import signal
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 
 PRINT = "cat; echo"
 # Prints the record. For LSN 3, then waits until the test writes a line to the named pipe `resume`.

@@ -4,17 +4,14 @@ closes, the user interrupts, or a member fails."""
 import base64
 import json
 import os
-import pathlib
 import pty
 import random
 import select
 import signal
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
 
 
 class Data(unittest.TestCase):

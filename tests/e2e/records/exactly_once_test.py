@@ -1,18 +1,14 @@
-#!/usr/bin/env python3
 """Tests exactly-once appends end to end: automatic retries, leader failures under deep pipelines, resuming an input
 after the appending process is killed, and resolving unknown outcomes."""
 
 import json
-import pathlib
 import re
 import signal
 import subprocess
-import sys
 import threading
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
 
 
 def popen(cluster, *arguments, **options):

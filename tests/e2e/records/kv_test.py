@@ -5,20 +5,17 @@ import collections
 import copy
 import json
 import os
-import pathlib
 import random
 import re
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, stop_processes_in, until
-from kv_cluster import EXAMPLES, Client, Kvd, Link, kv, merged
-from linearizable import NEVER, Op, first_contradiction, linearizable
+from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, stop_processes_in, until
+from tests.harness.kv_cluster import EXAMPLES, Client, Kvd, Link, kv, merged
+from tests.harness.linearizable import NEVER, Op, first_contradiction, linearizable
 
 FAULT_SECONDS = float(os.environ.get("RAFTD_KV_SECONDS", "12"))
 

@@ -1,13 +1,9 @@
-#!/usr/bin/env python3
 """Tests `wait caught-up` and `--max-lag` with a lagging member."""
 
-import pathlib
 import signal
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, main, until
+from tests.harness.cluster import Cluster, main, until
 
 
 class CaughtUp(unittest.TestCase):

@@ -2,15 +2,13 @@
 
 import fcntl
 import json
-import pathlib
 import signal
 import subprocess
 import sys
 import termios
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
+from tests.harness.cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
 
 
 def numbers(first, last):

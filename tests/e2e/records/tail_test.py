@@ -1,14 +1,10 @@
-#!/usr/bin/env python3
 """Tests tails that read from disk during appends or start in the future, and the commit LSN of an idle cluster."""
 
-import pathlib
 import re
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until
 
 
 class Tail(unittest.TestCase):

@@ -4,13 +4,10 @@ at the last record with that timestamp or earlier: in memory, in open and sealed
 import bisect
 import datetime
 import json
-import pathlib
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, Cluster, long_tier, main
+from tests.harness.cluster import ENVIRONMENT, Cluster, long_tier, main
 
 RECORD_BYTES = 150_000
 ROUNDS = 30

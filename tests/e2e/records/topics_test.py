@@ -1,21 +1,17 @@
-#!/usr/bin/env python3
 """Tests topics through raftctl: P11, the commands and their errors, permissions, and topics in retention, snapshots,
 repair, backups and recovery."""
 
 import contextlib
 import json
-import pathlib
 import re
 import signal
 import struct
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, raftctl, until
-from corruption import archives, flip, small_log
-from terminal import run_on_tty
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.corruption import archives, flip, small_log
+from tests.harness.terminal import run_on_tty
 
 
 def objects(cluster, *arguments):

@@ -1,16 +1,13 @@
-#!/usr/bin/env python3
 """Tests that a member closes a connection that sends malformed data, and continues to serve."""
 
 import os
 import pathlib
 import socket
 import struct
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-import wire
-from cluster import Cluster, TIMEOUT, main
+from tests.harness import wire
+from tests.harness.cluster import Cluster, TIMEOUT, main
 
 
 def address(cluster, key, name="n1"):

@@ -1,17 +1,13 @@
-#!/usr/bin/env python3
 """Follows hostile names into responses, alarms, logs and URLs. A receiver discards a message with a string that is not
 UTF-8, and an HTTP client removes the path segment `..`."""
 
 import json
 import os
-import pathlib
-import sys
 import unittest
 import urllib.error
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import TIMEOUT, Cluster, main, until
+from tests.harness.cluster import TIMEOUT, Cluster, main, until
 
 LATIN_1 = os.fsdecode(b"caf\xe9")
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests root running raftctl in a directory of another user, who may plant symbolic links. The service user must not be
 able to make root write elsewhere, and root must not lock the service user out of the cluster."""
 
@@ -10,12 +9,10 @@ import shutil
 import signal
 import stat
 import subprocess
-import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, main, raftctl
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, main, raftctl
 
 OWNER = "nobody"
 

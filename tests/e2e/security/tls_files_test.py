@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests the certificates that raftctl issues, renews and replaces, and the identities that they carry. The handshakes
 use Python's ssl module as an independent check of raftd's TLS code."""
 
@@ -12,13 +11,11 @@ import signal
 import ssl
 import struct
 import subprocess
-import sys
 import tempfile
 import unittest
 import unittest.mock
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 
 SHIM = BUILD / "libraftd_disk_shim.so"
 

@@ -1,19 +1,16 @@
-#!/usr/bin/env python3
 """Tests a cluster with TLS: normal operation, the permissions in client certificates, and the rejection of
 unauthenticated clients."""
 
 import json
-import pathlib
 import re
 import signal
 import socket
 import struct
-import sys
 import unittest
 import unittest.mock
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl, run_foreground, until, verify
+from tests.harness.cluster import (BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl, run_foreground, until,
+                                   verify)
 
 
 class TlsCluster(unittest.TestCase):

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests backups of a running cluster and restores: with a different number of members, on several machines, up to a
 record or a time, and from invalid files. Also tests incremental backups."""
 
@@ -12,13 +11,12 @@ import re
 import shutil
 import stat
 import subprocess
-import sys
 import tarfile
 import unittest
 import unittest.mock
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, long_tier, main, raftctl, run_foreground, until
+from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, long_tier, main, raftctl,
+                                   run_foreground, until)
 
 PORTS = BASE_PORT + 40  # base port of restored clusters
 

@@ -1,16 +1,12 @@
-#!/usr/bin/env python3
 """Tests that a member catches up from a snapshot when the others no longer have the log entries that it needs, even if
 the receiver and the source are killed during the transfer."""
 
 import base64
 import os
-import pathlib
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, Cluster, main, until
+from tests.harness.cluster import ENVIRONMENT, Cluster, main, until
 
 LINES = 3000
 LINE_BYTES = 64 << 10

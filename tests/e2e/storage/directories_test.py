@@ -1,19 +1,15 @@
-#!/usr/bin/env python3
 """Tests data directories that are wiped, copied, rolled back, in use, or from another member or cluster. Each is
 rejected with a specific message, and the cluster is unaffected."""
 
 import os
-import pathlib
 import shutil
 import socket
 import subprocess
-import sys
 import unittest
 import unittest.mock
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import (BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl, run_foreground, until,
-                     verify)
+from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl,
+                                   run_foreground, until, verify)
 
 
 def copy(source, target):

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests that the current version reads the on-disk format of every release since 0.1.0. Each golden file is a cluster
 directory with archives, log segments, a cursor, a checkpoint and a producer. From version 0.2.0 on, it also has a topic
 with Kafka records and a consumer group.
@@ -7,17 +6,14 @@ If RAFTD_FREEZE=VERSION is set in the environment, the script creates the golden
 
 import json
 import os
-import pathlib
 import re
 import shutil
 import socket
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, ROOT, main
-from kafka import KafkaCluster, requires_kcat
+from tests.harness.cluster import BASE_PORT, ROOT, main
+from tests.harness.kafka import KafkaCluster, requires_kcat
 
 FROZEN = ROOT / "tests/support/golden"
 EARLY = [f"early {number}" for number in range(1, 41)]

@@ -1,17 +1,13 @@
-#!/usr/bin/env python3
 """Tests `raftctl fsck`: it refuses a running member, accepts intact files, reports corruption by file and offset, and
 repairs only what can be rebuilt from local data."""
 
 import json
 import os
-import pathlib
 import struct
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, main, raftctl, until
-from corruption import flip
+from tests.harness.cluster import Cluster, main, raftctl, until
+from tests.harness.corruption import flip
 
 
 class Fsck(unittest.TestCase):

@@ -1,16 +1,12 @@
-#!/usr/bin/env python3
 """Tests repair of on-disk corruption. A member with corrupt files starts and repairs them from the other members while
 the cluster keeps working. If no member has an intact copy, the member exits with code 21 and reports what is lost."""
-import pathlib
 import random
 import signal
 import subprocess
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, until
-from corruption import archives, data_files, fill, flip, flip_in_record, small_log
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, until
+from tests.harness.corruption import archives, data_files, fill, flip, flip_in_record, small_log
 
 
 def events(cluster):

@@ -1,18 +1,14 @@
-#!/usr/bin/env python3
 """Tests that a restored or recovered cluster deletes nothing until the operator resumes retention, and that neither
 corrupt derived data nor the files of other programs prevent a backup or a restore."""
 
 import json
 import os
-import pathlib
 import shlex
 import struct
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import BASE_PORT, Cluster, long_tier, main, raftctl, until
-from corruption import archives, flip
+from tests.harness.cluster import BASE_PORT, Cluster, long_tier, main, raftctl, until
+from tests.harness.corruption import archives, flip
 
 RECOVER = ("recover", "--force-new-cluster", "n1/data")
 

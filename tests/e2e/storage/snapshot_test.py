@@ -1,18 +1,14 @@
-#!/usr/bin/env python3
 """Tests archives and snapshots on real members. Archives are plain zstd files and identical on all members, even under
 load and kill -9. Archived log segments are removed, and all records remain readable."""
 
 import hashlib
 import json
-import pathlib
 import subprocess
-import sys
 import threading
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, Load, long_tier, main, until
-from corruption import SMALL_LOG_FILES, archives, small_log
+from tests.harness.cluster import Cluster, Load, long_tier, main, until
+from tests.harness.corruption import SMALL_LOG_FILES, archives, small_log
 
 
 def segments(cluster, name):

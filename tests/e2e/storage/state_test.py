@@ -1,17 +1,13 @@
-#!/usr/bin/env python3
 """Tests that the state store is only a cache. If the store is missing, outdated, corrupt or another member's, the
 member still starts, rebuilds the state from the log, and ends up with the same state as the others."""
 
 import json
 import os
-import pathlib
 import random
 import shutil
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, Load, main, raftctl, until
+from tests.harness.cluster import Cluster, Load, main, raftctl, until
 
 
 def dumped(cluster, name):

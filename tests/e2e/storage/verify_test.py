@@ -1,15 +1,11 @@
-#!/usr/bin/env python3
 """Tests `raftctl verify` on real members. It finds no differences under load or across leader changes, reports a member
 that is down, and locates corruption in archives and in the write-ahead log."""
 
 import json
-import pathlib
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from cluster import Cluster, Load, main, until
-from corruption import SMALL_LOG_FILES, archives, data_files, fill, flip, small_log
+from tests.harness.cluster import Cluster, Load, main, until
+from tests.harness.corruption import SMALL_LOG_FILES, archives, data_files, fill, flip, small_log
 
 
 def verify(cluster, *flags, code=True):

@@ -301,6 +301,17 @@ def skips(tree):
                 yield path, number, "skipped without NOT TESTED"
 
 
+@rule("imports", "Python programs import by package name, as in `from tests.harness import cluster`",
+      {"tests/e2e/a_test.py": "import sys\nsys" ".path.insert(0, '..')\n"})
+def imports(tree):
+    for path, text in tree.matching("*.py", "scripts/*"):
+        if path == "tests/install/pip_test.py":  # This test imports the client from the directory of an installation.
+            continue
+        for number, line in enumerate(text.splitlines(), 1):
+            if re.search(r"\bsys\.path\b", line):
+                yield path, number, "changes the module search path"
+
+
 @rule("scripts", "each script stops at the first error and supports --help",
       {"scripts/a": "#!/usr/bin/env bash\necho hello\n"})
 def scripts(tree):

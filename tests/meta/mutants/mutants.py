@@ -80,12 +80,12 @@ def code_tokens(text):
             if not token[0].startswith("//")]
 
 
-def e2e_script(name):
-    """Returns the path of the end-to-end test program e2e.`name`."""
+def e2e_module(name):
+    """Returns the module name of the end-to-end test program e2e.`name`."""
     scripts = list((ROOT / "tests/e2e").rglob(f"{name}_test.py"))
     if len(scripts) != 1:
         raise MutantError(f"expected one file named {name}_test.py, found {len(scripts)}")
-    return scripts[0]
+    return f"tests.e2e.{scripts[0].parent.name}.{scripts[0].stem}"
 
 
 def table():
@@ -158,9 +158,9 @@ class Runs:
     def run(self, test, directory):
         """Returns the test's exit code and the end of its output, or None if the test timed out."""
         words = shlex.split(test)
-        environment = dict(os.environ, RAFTD_BUILD=str(directory), PYTHONDONTWRITEBYTECODE="1")
+        environment = dict(os.environ, RAFTD_BUILD=str(directory), PYTHONPATH=str(ROOT), PYTHONDONTWRITEBYTECODE="1")
         if words[0] == "e2e":
-            words = [sys.executable, str(e2e_script(words[1])), *words[2:]]
+            words = [sys.executable, "-m", e2e_module(words[1]), *words[2:]]
         else:
             words[0] = str(directory / words[0])
         with self.default_ports if test.startswith(("e2e running", "e2e transcript")) else threading.Lock():
@@ -277,7 +277,7 @@ def chosen(options):
         try:
             mutant.mutated_source()
             if mutant.test.startswith("e2e "):
-                e2e_script(mutant.test.split()[1])
+                e2e_module(mutant.test.split()[1])
         except MutantError as error:
             stale.append(str(error))
     if stale:

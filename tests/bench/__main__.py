@@ -1,0 +1,76 @@
+"""Runs benchmarks on this machine, which should otherwise be idle.
+
+Without a subcommand, compares a three-member cluster with a baseline that replicates the same writes and syncs without
+Raft, and prints the medians and ranges as Markdown. The targets are a p50 of at most 1.5 x the baseline with one
+append in flight; at least 0.8 x its rate and at most 2 x its CPU time with 1,000 in flight; and tailing at 500 MB/s.
+
+`--peers` adds etcd and NATS JetStream to a shorter comparison. It unpacks their Debian 13 packages into build-peers/
+without installing them. `--scaling` measures the tables of docs/guides/scaling.md. `--what snapshots` measures
+archiving, catch-up from a snapshot and `snapshot take`, and prints the target in each row.
+
+Exits with code 1 if the results are invalid: a member lacks an acknowledged record, there were too few syncs, or an
+append was faster than a sync.
+
+Subcommands, each with its own --help:
+  restart   measure how long a member takes to rebuild its state after a restart
+  state     measure how long applying entries blocks the event loop, with every table at its limit
+  scale     compare a member that has a very long log with one that has an empty log
+  build     measure full and incremental build times
+  readers   measure how quickly a gateway delivers new records to many HTTP readers
+  topics    compare appends and reads with and without topics
+  kafka     compare a Kafka client with the native client
+"""
+
+import argparse
+import json
+import signal
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.bench import appends, build_time, kafka_clients, readers, restart, scale, state, topics
+from tests.bench.common import ROOT, fail
+
+# Each module defines PROGRAMS (the targets to build), add_arguments(), measure() and report().
+SUBCOMMANDS = {"restart": restart, "scale": scale, "build": build_time, "readers": readers, "topics": topics,
+               "kafka": kafka_clients, "state": state}
+
+
+def find_programs(names, directory):
+    """Returns the directory that contains the named programs. If `directory` is None, builds the release preset."""
+    if directory is None:
+        subprocess.run([ROOT / "scripts/build", "release", *names], check=True, stdout=subprocess.DEVNULL)
+        return ROOT / "build-release"
+    if missing := [name for name in names if not (directory / name).exists()]:
+        fail(f"cannot find {', '.join(missing)} in {directory}; omit --build to build them")
+    return directory.resolve()
+
+
+def main(arguments):
+    name = arguments.pop(0) if arguments and arguments[0] in SUBCOMMANDS else ""
+    benchmark = SUBCOMMANDS.get(name, appends)
+    parser = argparse.ArgumentParser(f"scripts/bench {name}".strip(), None, benchmark.__doc__ if name else __doc__,
+                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    add = parser.add_argument
+    benchmark.add_arguments(add)
+    if benchmark.PROGRAMS:
+        add("--build", type=Path, help="use the programs in this directory instead of building the release preset")
+    add("--dir", type=Path, help="write temporary files here, to measure this directory's disk (default: TMPDIR)")
+    add("--json", type=Path, help="also write all results to this file")
+    options = parser.parse_args(arguments)
+    programs = find_programs(benchmark.PROGRAMS, options.build) if benchmark.PROGRAMS else None
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    with tempfile.TemporaryDirectory(prefix="raftd-bench.", dir=options.dir, ignore_cleanup_errors=True) as work:
+        results = benchmark.measure(options, programs, Path(work).resolve())
+    benchmark.report(results)
+    if options.json:
+        options.json.write_text(json.dumps(results, indent=1, default=str))
+    return 1 if getattr(options, "strict", False) and results["missed"] else 0
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main(sys.argv[1:]))
+    except KeyboardInterrupt:
+        sys.exit(130)
