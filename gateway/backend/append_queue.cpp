@@ -2,6 +2,7 @@
 
 #include <set>
 
+#include "base/check.h"
 #include "base/format.h"
 
 namespace raftd::gateway {
@@ -18,21 +19,25 @@ TopicId condition_subject(const client::Batch& batch) { return batch.expected_po
 }  // namespace
 
 AppendQueue::AppendQueue(io::Network& network, io::Clock& clock, const client::ClientOptions& options)
-    : network_(network), clock_(clock), options_(options), appender_(network, options) {
-    open_session(plain_);
-    open_session(conditional_);
+    : network_(network), clock_(clock), options_(options), sequenced_{{network, options}} {
+    plain_.current = open_session();
+    conditional_.current = open_session();
 }
 
-void AppendQueue::open_session(Lane& lane) {
+AppendQueue::LaneSession AppendQueue::open_session() {
     ++options_.seed;
-    if (!lane.sessions.empty()) {  // The original endpoints may all have left the cluster.
-        options_.endpoints.clear();
-        for (const client::ConnectionPool::Link& link : lane.sessions.back().session->pool().links())
-            options_.endpoints.push_back(link.address);
-    }
-    lane.sessions.push_back({std::make_unique<client::Session>(network_, clock_, options_), {}});
-    // Only a connected session learns of new members.
-    lane.sessions.back().session->require_connection(true);
+    auto session = std::make_unique<client::Session>(network_, clock_, options_);
+    session->require_connection(true);  // Only a connected session learns of new members.
+    return {std::move(session), {}};
+}
+
+/// Replaces the lane's current session, which continues only until its batches are decided.
+void AppendQueue::retire_session(Lane& lane) {
+    CHECK(!lane.retired);
+    options_.endpoints.clear();  // The original endpoints may all have left the cluster.
+    for (const client::ConnectionPool::Link& link : lane.current.session->pool().links())
+        options_.endpoints.push_back(link.address);
+    lane.retired = std::exchange(lane.current, open_session());
 }
 
 /// Keeps the queue sorted by rank, which grows with the bytes that a caller has queued, so that a batch does not wait
@@ -48,16 +53,21 @@ void AppendQueue::insert_fairly(Queue& queue, QueuedBatch batch) {
 
 uint64_t AppendQueue::submit(client::Batch batch, const std::optional<client::SequencedAppender::BatchId>& batch_id,
                              const std::string& caller) {
-    Queue& queue = batch_id ? sequenced_queue_ : batch.is_conditional() ? conditional_.queue : plain_.queue;
     if (!batch_id) queued_bytes_ += batch.frame.size();
     QueuedBatch queued{++last_ticket_, std::move(batch), batch_id.value_or(client::SequencedAppender::BatchId{}),
                        clock_.now() + options_.timeout, caller};
-    &queue == &plain_.queue ? insert_fairly(queue, std::move(queued)) : queue.push_back(std::move(queued));
+    if (batch_id)
+        sequenced_.queue.push_back(std::move(queued));
+    else if (queued.batch.is_conditional())
+        conditional_.queue.push_back(std::move(queued));
+    else
+        insert_fairly(plain_.queue, std::move(queued));
     results_.emplace(last_ticket_, std::nullopt);
     return last_ticket_;
 }
 
 std::optional<client::AppendResult> AppendQueue::take_result(uint64_t ticket) {
+    CHECK_LE(ticket, last_ticket_);
     const auto it = results_.find(ticket);
     if (it == results_.end() || !it->second) return std::nullopt;
     auto result = std::move(it->second);
@@ -66,40 +76,41 @@ std::optional<client::AppendResult> AppendQueue::take_result(uint64_t ticket) {
 }
 
 void AppendQueue::abandon(uint64_t ticket) {
+    CHECK_LE(ticket, last_ticket_);
     results_.erase(ticket);
-    const auto it = sequenced_in_flight_.find(ticket);
-    if (it == sequenced_in_flight_.end()) return;
-    appender_.cancel(it->second.appender_ticket);
-    appender_tickets_.erase(it->second.appender_ticket);
+    const auto it = sequenced_.in_flight.find(ticket);
+    if (it == sequenced_.in_flight.end()) return;
+    sequenced_.appender.cancel(it->second.appender_ticket);
+    sequenced_.tickets.erase(it->second.appender_ticket);
     release_sequenced(ticket);
 }
 
 void AppendQueue::set_signing_secret(std::string secret) {
     signing_secret_ = std::move(secret);
-    if (signer_) signer_->set_secret(signing_secret_);
+    if (cluster_) cluster_->signer.set_secret(signing_secret_);
 }
 
 bool AppendQueue::is_backlogged() const { return queued_bytes_ >= options_.window_bytes / 2; }
 
 void AppendQueue::dequeue(Queue& queue, Queue::iterator queued) {
-    if (&queue != &sequenced_queue_) queued_bytes_ -= queued->batch.frame.size();
+    if (&queue != &sequenced_.queue) queued_bytes_ -= queued->batch.frame.size();
     queue.erase(queued);
 }
 
 /// Moves a batch into the lane's session. Returns false if the session's window is full.
 bool AppendQueue::send(Lane& lane, Queue::iterator queued) {
-    LaneSession& current = lane.sessions.back();
-    const uint64_t ticket = current.session->submit(queued->batch);
+    CHECK(!lane.retired);
+    const uint64_t ticket = lane.current.session->submit(queued->batch);
     if (ticket == 0) return false;
-    current.tickets.emplace(ticket, queued->ticket);
+    lane.current.tickets.emplace(ticket, queued->ticket);
     dequeue(lane.queue, queued);
     return true;
 }
 
 /// Sends batches in the order of the queue, except that a quarter of the window is reserved for small requests.
 void AppendQueue::send_plain() {
-    if (plain_.sessions.size() > 1) return;  // A series must not overtake its batches in a retired session.
-    const client::Appender& window = plain_.sessions.back().session->appender();
+    if (plain_.retired) return;  // A series must not overtake its batches in a retired session.
+    const client::Appender& window = plain_.current.session->appender();
     bool are_uploads_blocked = false;
     for (auto next = plain_.queue.begin(); next != plain_.queue.end();) {
         const auto queued = next++;
@@ -113,8 +124,8 @@ void AppendQueue::send_plain() {
 /// Sends one conditional batch at a time for each topic, and one with an expected LSN. The outcome of such a batch
 /// reveals the next position or LSN, which decides most of the batches that wait for it.
 void AppendQueue::send_conditional() {
-    if (conditional_.sessions.size() > 1) return;
-    const client::Appender& window = conditional_.sessions.back().session->appender();
+    if (conditional_.retired) return;
+    const client::Appender& window = conditional_.current.session->appender();
     for (auto next = conditional_.queue.begin(); next != conditional_.queue.end();) {
         const auto queued = next++;
         const TopicId subject = condition_subject(queued->batch);
@@ -131,27 +142,28 @@ void AppendQueue::send_conditional() {
 bool AppendQueue::send_sequenced(Queue::iterator queued) {
     const uint64_t bytes = queued->batch.frame.size();
     const bool is_small = bytes <= kSmallBatchBytes;
-    if (!is_small && appender_.bytes() >= options_.window_bytes / 4 * 3) return false;
+    if (!is_small && sequenced_.appender.bytes() >= options_.window_bytes / 4 * 3) return false;
     const Shares::key_type key(queued->caller, is_small);
-    if (const auto held = shares_.find(key);
-        held != shares_.end() && (held->second.bytes + appender_.bytes() >= options_.window_bytes ||
-                                  held->second.batches + appender_.size() >= options_.window_batches))
+    if (const auto held = sequenced_.shares.find(key);
+        held != sequenced_.shares.end() &&
+        (held->second.bytes + sequenced_.appender.bytes() >= options_.window_bytes ||
+         held->second.batches + sequenced_.appender.size() >= options_.window_batches))
         return false;
-    const uint64_t ticket = appender_.submit(queued->batch, queued->batch_id, clock_.now());
+    const uint64_t ticket = sequenced_.appender.submit(queued->batch, queued->batch_id, clock_.now());
     if (ticket == 0) return false;
-    const auto share = shares_.try_emplace(key).first;
+    const auto share = sequenced_.shares.try_emplace(key).first;
     share->second.bytes += bytes;
     ++share->second.batches;
-    appender_tickets_.emplace(ticket, queued->ticket);
-    sequenced_in_flight_.emplace(queued->ticket, SequencedInFlight{ticket, bytes, share});
-    dequeue(sequenced_queue_, queued);
+    sequenced_.tickets.emplace(ticket, queued->ticket);
+    sequenced_.in_flight.emplace(queued->ticket, SequencedInFlight{ticket, bytes, share});
+    dequeue(sequenced_.queue, queued);
     return true;
 }
 
 /// Sends the sequenced batches that fit. A batch that has to wait delays only later batches of its producer.
 void AppendQueue::send_sequenced() {
     std::set<uint64_t> blocked_producers;
-    for (auto next = sequenced_queue_.begin(); next != sequenced_queue_.end();) {
+    for (auto next = sequenced_.queue.begin(); next != sequenced_.queue.end();) {
         const auto queued = next++;
         const uint64_t producer = queued->batch_id.producer;
         if (!blocked_producers.contains(producer) && !send_sequenced(queued)) blocked_producers.insert(producer);
@@ -159,9 +171,10 @@ void AppendQueue::send_sequenced() {
 }
 
 void AppendQueue::release_sequenced(uint64_t ticket) {
-    const SequencedInFlight batch = sequenced_in_flight_.extract(ticket).mapped();
+    CHECK(sequenced_.in_flight.contains(ticket));
+    const SequencedInFlight batch = sequenced_.in_flight.extract(ticket).mapped();
     batch.share->second.bytes -= batch.bytes;
-    if (--batch.share->second.batches == 0) shares_.erase(batch.share);
+    if (--batch.share->second.batches == 0) sequenced_.shares.erase(batch.share);
 }
 
 void AppendQueue::refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause, Lsn observed) {
@@ -216,6 +229,7 @@ void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::Append
 void AppendQueue::store_result(uint64_t ticket, client::AppendResult result) {
     const auto it = results_.find(ticket);
     if (it == results_.end()) return;
+    CHECK(!it->second);  // a batch has one outcome
     it->second = std::move(result);
     has_new_outcome_ = true;
 }
@@ -225,54 +239,85 @@ void AppendQueue::store_result(TicketMap& tickets, client::AppendResult result) 
     store_result(ticket, std::move(result));
 }
 
-void AppendQueue::collect_results(Lane& lane) {
+/// Stores the outcomes that one of the lane's sessions has reported. Returns true if any of them is unknown.
+bool AppendQueue::collect_results(Lane& lane, LaneSession& sender) {
+    bool has_unknown = false;
     client::AppendResult result;
-    for (LaneSession& entry : lane.sessions)
-        while (entry.session->take_result(result)) {
-            entry.is_retired |= result.outcome == client::Outcome::unknown;
-            if (&lane == &conditional_) refuse_failed_conditions(entry.tickets.at(result.ticket), result);
-            store_result(entry.tickets, std::move(result));
-        }
-    if (lane.sessions.back().is_retired) open_session(lane);
-    std::erase_if(lane.sessions, [](const LaneSession& entry) { return entry.is_retired && entry.tickets.empty(); });
+    while (sender.session->take_result(result)) {
+        has_unknown |= result.outcome == client::Outcome::unknown;
+        if (&lane == &conditional_) refuse_failed_conditions(sender.tickets.at(result.ticket), result);
+        store_result(sender.tickets, std::move(result));
+    }
+    return has_unknown;
 }
 
 void AppendQueue::collect_results() {
-    collect_results(plain_);
-    collect_results(conditional_);
+    for (Lane* lane : {&plain_, &conditional_}) {
+        if (lane->retired) collect_results(*lane, *lane->retired);
+        const bool has_unknown = collect_results(*lane, lane->current);
+        if (has_unknown) retire_session(*lane);
+        if (lane->retired && lane->retired->tickets.empty()) lane->retired.reset();
+    }
     client::AppendResult result;
-    while (appender_.take_result(result)) {
-        release_sequenced(appender_tickets_.at(result.ticket));
-        store_result(appender_tickets_, std::move(result));
+    while (sequenced_.appender.take_result(result)) {
+        release_sequenced(sequenced_.tickets.at(result.ticket));
+        store_result(sequenced_.tickets, std::move(result));
     }
 }
 
 void AppendQueue::handle(io::Event& event) {
-    for (Lane* lane : {&plain_, &conditional_})
-        for (LaneSession& entry : lane->sessions) entry.session->handle(event);
-    appender_.handle(event);
-    if (const client::ConnectionPool& links = plain_.sessions.back().session->pool(); links.has_connected()) {
-        limits_ = links.limits();
-        if (!signer_) signer_.emplace(*links.cluster(), links.genesis(), signing_secret_);
+    for (Lane* lane : {&plain_, &conditional_}) {
+        if (lane->retired) lane->retired->session->handle(event);
+        lane->current.session->handle(event);
+    }
+    sequenced_.appender.handle(event);
+    if (const client::ConnectionPool& links = plain_.current.session->pool(); links.has_connected()) {
+        if (!cluster_) cluster_.emplace(ClusterFacts{{}, Signer(*links.cluster(), links.genesis(), signing_secret_)});
+        cluster_->limits = links.limits();
     }
     collect_results();
 }
 
 void AppendQueue::end_turn(Instant now) {
     has_new_outcome_ = false;
-    for (Queue* queue : {&plain_.queue, &conditional_.queue, &sequenced_queue_}) expire(*queue, now);
+    for (Queue* queue : {&plain_.queue, &conditional_.queue, &sequenced_.queue}) expire(*queue, now);
     send_plain();
     send_conditional();
     send_sequenced();
-    for (Lane* lane : {&plain_, &conditional_})
-        for (LaneSession& entry : lane->sessions) entry.session->end_turn(now);
-    if (const Instant when = appender_.run(now); when != kNever) clock_.wake_at(when);
+    for (Lane* lane : {&plain_, &conditional_}) {
+        if (lane->retired) lane->retired->session->end_turn(now);
+        lane->current.session->end_turn(now);
+    }
+    if (const Instant when = sequenced_.appender.run(now); when != kNever) clock_.wake_at(when);
     collect_results();
     if (has_new_outcome_) clock_.wake_at(now);  // The requests have already run in this turn.
+    DCHECK(check_invariants());
 }
 
 void AppendQueue::close_producers() {
-    for (Lane* lane : {&plain_, &conditional_}) lane->sessions.back().session->close_producer();
+    for (Lane* lane : {&plain_, &conditional_}) lane->current.session->close_producer();
+}
+
+bool AppendQueue::check_invariants() const {
+    for (const Lane* lane : {&plain_, &conditional_})
+        CHECK_IMPLIES(lane->retired, !lane->retired->tickets.empty() && lane->current.tickets.empty());
+    const LaneSession& sender = conditional_.retired ? *conditional_.retired : conditional_.current;
+    CHECK_EQ(conditions_.size(), sender.tickets.size());
+    CHECK_EQ(sequenced_.in_flight.size(), sequenced_.appender.size());
+    CHECK_EQ(sequenced_.in_flight.size(), sequenced_.tickets.size());
+    CHECK_LE(sequenced_.shares.size(), sequenced_.in_flight.size());
+    CHECK_EQ(sequenced_.shares.empty(), sequenced_.in_flight.empty());
+    // The remaining checks take linear time. They wait until the queues are short, because a wrong total persists.
+    constexpr size_t kScannedBatchesMax = 32;
+    if (plain_.queue.size() + conditional_.queue.size() + sequenced_.queue.size() > kScannedBatchesMax) return true;
+    CHECK(std::ranges::is_sorted(plain_.queue, {}, &QueuedBatch::rank));
+    CHECK(std::ranges::is_sorted(conditional_.queue, {}, &QueuedBatch::ticket));
+    CHECK(std::ranges::is_sorted(sequenced_.queue, {}, &QueuedBatch::ticket));
+    uint64_t bytes = 0;
+    for (const Lane* lane : {&plain_, &conditional_})
+        for (const QueuedBatch& queued : lane->queue) bytes += queued.batch.frame.size();
+    CHECK_EQ(bytes, queued_bytes_);
+    return true;
 }
 
 }  // namespace raftd::gateway

@@ -18,7 +18,20 @@
 
 namespace raftd::gateway {
 
-/// Multiplexes the batches of all HTTP append requests onto a few connections to the cluster.
+/// Multiplexes the batches of all append requests onto a few connections to the cluster. Single-threaded.
+///
+/// A batch uses one of three lanes (plain, conditional or sequenced), and passes through these states:
+///
+///   queued     In its lane's queue. It moves on when the window has capacity, or is refused without being sent.
+///   in flight  In a session or in the sequenced appender, which retries until it has an outcome.
+///   decided    Its outcome is stored. take_result() releases the ticket.
+///
+/// Invariants, which check_invariants() verifies after each turn:
+/// - A lane sends nothing while it has a retired session, and keeps that session only while it has batches in flight.
+/// - Each conditional batch in flight has an entry in `conditions_`, so at most one is in flight for each topic.
+/// - Each sequenced batch in flight is in the appender and counts toward one share. No share is empty.
+/// - The plain queue is sorted by rank, and the other queues by ticket.
+/// - `queued_bytes_` is the size of the batches in the plain and conditional queues.
 class AppendQueue {
 public:
     AppendQueue(io::Network& network, io::Clock& clock, const client::ClientOptions& options);
@@ -44,22 +57,20 @@ public:
     Instant read_deadline() const { return read_deadline_; }
 
     /// Returns the cluster's limits, or nullptr until a member has responded.
-    const client::Limits* limits() const { return limits_ ? &*limits_ : nullptr; }
+    const client::Limits* limits() const { return cluster_ ? &cluster_->limits : nullptr; }
     /// Returns the cluster's signer, or nullptr until a member has responded.
-    const Signer* signer() const { return signer_ ? &*signer_ : nullptr; }
+    const Signer* signer() const { return cluster_ ? &cluster_->signer : nullptr; }
     /// Replaces the secret with which signer() signs.
     void set_signing_secret(std::string secret);
     /// Describes the state of the connections to the members, for use in an error message.
-    std::string connection_summary() const { return plain_.sessions.back().session->pool().summary(); }
+    std::string connection_summary() const { return plain_.current.session->pool().summary(); }
 
     /// Passes a network event to the sessions and collects the outcomes that result.
     void handle(io::Event& event);
     /// Expires and sends queued batches, and schedules the next wakeup. Call this at the end of each turn.
     void end_turn(Instant now);
     /// Returns true if no batch is queued or in flight.
-    bool is_idle() const {
-        return plain_.is_idle() && conditional_.is_idle() && sequenced_queue_.empty() && appender_.size() == 0;
-    }
+    bool is_idle() const { return plain_.is_idle() && conditional_.is_idle() && sequenced_.is_idle(); }
     /// Closes the producers of the gateway's own sessions. Call this during shutdown.
     void close_producers();
 
@@ -90,18 +101,33 @@ private:
     using TicketMap = std::map<uint64_t, uint64_t>;  // maps a sender's ticket to the ticket from submit()
     struct LaneSession {
         std::unique_ptr<client::Session> session;
-        TicketMap tickets;
-        bool is_retired = false;
+        TicketMap tickets;  // of the batches in flight
     };
+    /// The batches for which a session assigns the sequence numbers.
     struct Lane {
         Queue queue;
-        std::vector<LaneSession> sessions;  // all but the last are retired
-        bool is_sending() const { return sessions.size() > 1 || !sessions.back().tickets.empty(); }
-        bool is_idle() const { return queue.empty() && !is_sending(); }
+        LaneSession current;
+        std::optional<LaneSession> retired;  // the previous session, which has reported an unknown outcome
+        bool is_idle() const { return queue.empty() && !retired && current.tickets.empty(); }
+    };
+    /// The batches that have their caller's sequence numbers.
+    struct SequencedLane {
+        client::SequencedAppender appender;
+        Queue queue = {};
+        TicketMap tickets = {};
+        std::map<uint64_t, SequencedInFlight> in_flight = {};  // by the ticket from submit()
+        Shares shares = {};
+        bool is_idle() const { return queue.empty() && in_flight.empty(); }
+    };
+    /// What is known once a member has responded.
+    struct ClusterFacts {
+        client::Limits limits;
+        Signer signer;
     };
 
     static void insert_fairly(Queue& queue, QueuedBatch batch);
-    void open_session(Lane& lane);
+    LaneSession open_session();
+    void retire_session(Lane& lane);
     bool send(Lane& lane, Queue::iterator queued);
     void send_plain();
     void send_conditional();
@@ -114,8 +140,10 @@ private:
     void refuse_failed_conditions(uint64_t ticket, const client::AppendResult& result);
     void store_result(uint64_t ticket, client::AppendResult result);
     void store_result(TicketMap& tickets, client::AppendResult result);
-    void collect_results(Lane& lane);
+    bool collect_results(Lane& lane, LaneSession& sender);
     void collect_results();
+    /// Aborts if an invariant is violated. Otherwise returns true, so that the call can be the argument of DCHECK.
+    bool check_invariants() const;
 
     io::Network& network_;
     io::Clock& clock_;
@@ -123,17 +151,13 @@ private:
     Lane plain_, conditional_;
     /// The conditional batches in flight, by the topic whose position they expect. The key for an expected LSN is 0.
     std::map<TopicId, ConditionInFlight> conditions_;
-    Queue sequenced_queue_;
-    client::SequencedAppender appender_;
-    TicketMap appender_tickets_;
-    Shares shares_;
-    std::map<uint64_t, SequencedInFlight> sequenced_in_flight_;  // by the ticket from submit()
-    std::optional<client::Limits> limits_;
+    SequencedLane sequenced_;
     std::string signing_secret_;
-    std::optional<Signer> signer_;
+    std::optional<ClusterFacts> cluster_;
+    /// Has each ticket that is neither released nor abandoned, with its outcome once the batch is decided.
     std::map<uint64_t, std::optional<client::AppendResult>> results_;
     uint64_t last_ticket_ = 0, queued_bytes_ = 0;
-    bool has_new_outcome_ = false;
+    bool has_new_outcome_ = false;  // an outcome was stored since the start of end_turn()
     Instant read_deadline_ = kNever;
 };
 
