@@ -31,9 +31,9 @@ Compaction::Compaction(Context& context, Replica& replica, wal::Wal& wal, LogRea
       wal_(wal),
       reader_(reader),
       applier_(applier),
+      transfer_pin_(pin),
       current_(context.dir.current.snapshot),
-      current_name_(context.dir.current.name),
-      transfer_pin_(pin) {
+      current_name_(context.dir.current.name) {
     reader_.is_live_file = [this](const std::string& name) { return is_live_file(name); };
     if (current_) reader_.set_archives(current_->archives);
     if (current_) pruned_ = was_pruned(*current_);
@@ -42,14 +42,16 @@ Compaction::Compaction(Context& context, Replica& replica, wal::Wal& wal, LogRea
 Compaction::~Compaction() = default;
 
 void Compaction::end_turn() {
-    // A requested snapshot may become a backup, so later trims must not remove archives from it.
+    // Trimmed archives are not needed. The exception is a requested snapshot, which may become a backup and therefore
+    // ignores later trims.
     if (!is_awaited()) needed_from_ = std::max(applier_.state().archives().marks().front().first, trimmed_before_);
     poll_saved_state();
     // Free disk space first. Otherwise the following steps could keep failing for lack of space.
     if (can_prune()) prune_archives();
-    if (!in_flight_ && !paused_ && target_ && context_.now >= next_run_at()) resume();
-    if (!in_flight_ && !paused_ && sweep_due_) sweep();
+    if (is_idle() && !paused_ && target_ && context_.now >= next_run_at()) resume();
+    if (is_idle() && !paused_ && sweep_due_) sweep();
     limit_log_size();
+    DCHECK(check_invariants());
 }
 
 void Compaction::add_alarms(std::vector<std::string>& alarms) const {
@@ -58,7 +60,7 @@ void Compaction::add_alarms(std::vector<std::string>& alarms) const {
 }
 
 bool Compaction::is_live_file(const std::string& name) const {
-    return current_ && current_->needs_file(name) && std::ranges::count(deleting_, name) == 0;
+    return current_ && current_->needs_file(name) && std::ranges::count(work_.deleting, name) == 0;
 }
 
 void Compaction::on_file_restored(std::string name) {
@@ -72,7 +74,7 @@ void Compaction::sweep() {
     auto job = std::make_unique<Job>();
     job->superseded = take_superseded();
     exclude_pinned(*job);
-    if (!job->superseded.empty()) submit(std::move(job));
+    if (!job->superseded.empty()) submit(Activity::sweeping, std::move(job));
 }
 
 std::vector<std::string> Compaction::take_superseded() {
@@ -141,7 +143,7 @@ void Compaction::select_next_target() {
 }
 
 Instant Compaction::deadline() const {
-    const bool is_waiting = target_ && !in_flight_ && !paused_;
+    const bool is_waiting = target_ && is_idle() && !paused_;
     const Instant prune_at = prune_retry_at_ > context_.now ? prune_retry_at_ : kNever;
     return std::min({next_drop_at_, prune_at, is_waiting ? std::max(next_run_at(), context_.now) : kNever});
 }
@@ -151,10 +153,11 @@ CompactionThrottle::LogStats Compaction::log_stats() const {
             context_.sync_time, is_awaited()};
 }
 
-LogPoint Compaction::position() const { return builder_ ? builder_->at : archived_upto(); }
+LogPoint Compaction::position() const { return progress_.builder ? progress_.builder->at : archived_upto(); }
 
 /// Archives the next part of the log, or commits the manifest once the target is reached.
 void Compaction::resume() {
+    CHECK(is_idle() && target_);
     const LogPoint at = position();
     const Index end = target_->point.at.index;
     // A snapshot must end with an archive, so the last archive is written even if it was trimmed.
@@ -171,22 +174,23 @@ void Compaction::read_next(Index first) {
     throttle_.begin_step(context_.now, log_stats());
     if (!would_skip(first) && reader_.read_from_memory(first, upto, throttle_.step_bytes(), slices))
         return submit_archive_job(std::move(slices), 0);
-    in_flight_ = true;
+    work_.activity = Activity::reading;
     reader_.read_from_files({wal::ReadRequest::By::index, raw(first), throttle_.step_bytes(), upto},
                             ReadFrom::segments_or_archives,
                             [this, first](const wal::ReadResult& result) { on_read_done(first, result); });
 }
 
 void Compaction::on_read_done(Index first, const wal::ReadResult& result) {
-    in_flight_ = false;
+    CHECK(work_.activity == Activity::reading);
+    work_ = {};
     if (result.code != wal::ReadCode::ok)
         return retry_later(result.message.empty() ? "the log is temporarily unreadable" : result.message);
     CHECK_EQ(result.first, first);
     if (would_skip(first)) {
         context_.log(LogLevel::info, "archives_skipped")("from", raw(archived_upto().index) + 1)("upto",
                                                                                                  raw(first) - 1);
-        skipped_upto_ = result.before;
-        builder_.reset();  // the next archive overwrites the partial file
+        progress_.skipped_upto = result.before;
+        progress_.builder.reset();  // the next archive overwrites the partial file
     }
     submit_archive_job({result.entries}, result.file_bytes);
 }
@@ -196,13 +200,13 @@ void Compaction::submit_archive_job(std::vector<Slice> entries, uint64_t log_byt
     auto job = std::make_unique<Job>();
     job->log_bytes = log_bytes;
     const ArchiveLimits& limits = context_.options.state_limits.archive;
-    if (!builder_) builder_ = std::make_unique<ArchiveBuilder>(dir(), limits, archived_upto());
-    builder_->level = static_cast<int>(context_.options.settings.snapshot.compression);
-    job->builder = std::move(builder_);
+    if (!progress_.builder) progress_.builder = std::make_unique<ArchiveBuilder>(dir(), limits, archived_upto());
+    progress_.builder->level = static_cast<int>(context_.options.settings.snapshot.compression);
+    job->builder = std::move(progress_.builder);
     job->entries = std::move(entries);
     if (sweep_due_) job->superseded = take_superseded();
     exclude_pinned(*job);
-    submit(std::move(job));
+    submit(Activity::archiving, std::move(job));
 }
 
 void Compaction::commit() {
@@ -215,12 +219,11 @@ void Compaction::commit() {
         job->superseded.push_back(current_->state.name);
         job->superseded.push_back(current_name_);
     }
-    drop_trimmed(*job, std::max(target_->point.first_index, skipped_upto_.index + 1));
+    drop_trimmed(*job, std::max(target_->point.first_index, progress_.skipped_upto.index + 1));
     // A later trim has removed archives that this state refers to, so mark the manifest as pruned.
     if (job->manifest->log_start().index + 1 > target_->point.first_index) ++job->manifest->revision;
     exclude_pinned(*job);
-    committing_ = true;
-    submit(std::move(job));
+    submit(Activity::committing, std::move(job));
 }
 
 /// Removes pinned files from the job's deletion list and keeps them for a later job.
@@ -234,7 +237,7 @@ void Compaction::exclude_pinned(Job& job) {
 }
 
 Compaction::PinnedManifest Compaction::pin(uint64_t holder) {
-    if (!current_ || committing_ || pruned_) return nullptr;
+    if (!current_ || is_replacing_manifest() || pruned_) return nullptr;
     return pinned_[holder] = std::make_shared<snapshot::SnapshotManifest>(*current_);
 }
 
@@ -270,7 +273,7 @@ void Compaction::drop_trimmed(Job& job, Index first_index) {
 /// failing or runs on an almost full disk does not count, because it may need the space first.
 bool Compaction::can_prune() const {
     const bool snapshot_in_progress = target_ && failures_ == 0 && !is_disk_low();
-    if (in_flight_ || paused_ || snapshot_in_progress || !current_ || context_.now < prune_retry_at_) return false;
+    if (!is_idle() || paused_ || snapshot_in_progress || !current_ || context_.now < prune_retry_at_) return false;
     return current_->archives.size() > 1 && current_->archives.front().last() < first_retained();
 }
 
@@ -285,10 +288,8 @@ void Compaction::prune_archives() {
     job->superseded.push_back(current_name_);
     drop_trimmed(*job, first_retained());
     exclude_pinned(*job);
-    committing_ = true;
-    job->is_prune = true;
     job->is_disk_full = context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve;
-    submit(std::move(job));
+    submit(Activity::pruning, std::move(job));
 }
 
 snapshot::SnapshotManifest Compaction::build_manifest() const {
@@ -304,29 +305,30 @@ snapshot::SnapshotManifest Compaction::build_manifest() const {
     result.used_ids = target_->point.used_ids;
     result.state = *target_->file;
     if (current_) result.archives = current_->archives;
-    result.archives.insert(result.archives.end(), new_archives_.begin(), new_archives_.end());
+    result.archives.insert(result.archives.end(), progress_.archives.begin(), progress_.archives.end());
     return result;
 }
 
-void Compaction::submit(std::unique_ptr<Job> job) {
-    in_flight_ = true;
+void Compaction::submit(Activity activity, std::unique_ptr<Job> job) {
+    CHECK(is_idle());
+    work_.activity = activity;
+    work_.deleting = job->superseded;
     job->dir = dir();
-    deleting_ = job->superseded;
     context_.world.worker.submit(io::WorkQueue::compact, std::move(job),
                                  [this](std::unique_ptr<Job> done) { on_job_done(*done); });
 }
 
 void Compaction::on_job_done(Job& job) {
-    in_flight_ = false;
-    deleting_.clear();
-    if (job.manifest) on_commit_done(job);
+    CHECK(!is_idle());
+    const Work work = std::exchange(work_, {});
+    if (job.manifest) on_commit_done(job, work);
     if (job.builder) on_archive_done(job);
 }
 
 void Compaction::on_archive_done(Job& job) {
-    new_archives_.insert(new_archives_.end(), job.new_archives.begin(), job.new_archives.end());
+    progress_.archives.insert(progress_.archives.end(), job.new_archives.begin(), job.new_archives.end());
     if (job.error) return retry_later(job.error->message);  // discards the builder and its partial archive
-    builder_ = std::move(job.builder);
+    progress_.builder = std::move(job.builder);
     uint64_t bytes = 0;
     for (const Slice& slice : job.entries) bytes += slice.size();
     const uint64_t yields = throttle_.yields();
@@ -338,21 +340,20 @@ void Compaction::on_archive_done(Job& job) {
                                                                                                        info.file_bytes);
 }
 
-void Compaction::on_commit_done(Job& job) {
-    committing_ = false;
+void Compaction::on_commit_done(Job& job, const Work& work) {
+    const bool is_prune = work.activity == Activity::pruning;
     if (job.error) {
-        resized_.clear();
         // The manifest may have become current even though the directory sync failed, so the next attempt
         // must use another name.
         next_revision_ = job.manifest->revision + 1;
         superseded_.insert(superseded_.end(), job.superseded.begin(), job.superseded.end());
         pruned_ |= job.is_disk_full;
-        if (job.is_prune) prune_retry_at_ = context_.now + kCompactRetryDelay;
+        if (is_prune) prune_retry_at_ = context_.now + kCompactRetryDelay;
         return retry_later(job.error->message);
     }
     current_ = std::move(job.manifest);
     sweep_due_ |= !restored_.empty();
-    for (const snapshot::ArchiveInfo& archive : std::exchange(resized_, {})) update_file_size(archive);
+    for (const snapshot::ArchiveInfo& archive : work.resized) update_file_size(archive);
     current_name_ = current_->name();
     next_revision_ = 0;
     pruned_ = was_pruned(*current_);
@@ -360,15 +361,15 @@ void Compaction::on_commit_done(Job& job) {
     if (failures_ != 0) context_.log(LogLevel::info, "snapshot_works_again")("failures", failures_);
     failures_ = 0;
     last_error_.clear();
-    if (job.is_prune) {
+    if (is_prune) {
         retry_at_ = context_.now;  // space has been freed
         context_.log(LogLevel::info, "archives_released")("archives", current_->archives.size())(
             "first_index", raw(current_->log_start().index) + 1);
         return;
     }
-    const uint64_t new_count = new_archives_.size();
-    new_archives_.clear();
-    drop_due_ = true;
+    const uint64_t new_count = progress_.archives.size();
+    progress_.archives.clear();
+    drop_due_ = std::max(drop_due_, Drop::beyond_keep_bytes);
     context_.log(LogLevel::info, "snapshot_taken")("index", raw(current_->at.index))(
         "lsn", raw(current_->at.lsn_next) - 1)("archives", current_->archives.size())("new", new_count)(
         "hash", snapshot::to_hex(current_->archives.back().hash).substr(0, 32))(
@@ -380,7 +381,7 @@ void Compaction::on_commit_done(Job& job) {
 bool Compaction::is_planned(const std::string& name) const {
     const auto sort_key = [](const std::string& state) { return std::pair(state.size(), state); };
     if (snapshot::is_state_file_name(name)) return !current_ || sort_key(name) > sort_key(current_->state.name);
-    return std::ranges::any_of(new_archives_, [&](const auto& archive) { return archive.name() == name; });
+    return std::ranges::any_of(progress_.archives, [&](const auto& archive) { return archive.name() == name; });
 }
 
 /// Removes duplicates and the files of the current snapshot from superseded_.
@@ -401,13 +402,11 @@ void Compaction::on_snapshot_installed(const snapshot::SnapshotManifest& manifes
     if (current_) {  // the installer reports these too, unless it cannot list the directory
         superseded_.push_back(current_->state.name);
         superseded_.push_back(current_name_);
-        new_archives_.insert(new_archives_.end(), current_->archives.begin(), current_->archives.end());
+        progress_.archives.insert(progress_.archives.end(), current_->archives.begin(), current_->archives.end());
     }
-    for (const snapshot::ArchiveInfo& archive : new_archives_) superseded_.push_back(archive.name());
-    if (builder_) superseded_.push_back(snapshot::ArchiveWriter::kTempName);
-    new_archives_.clear();
-    builder_.reset();
-    skipped_upto_ = {};
+    for (const snapshot::ArchiveInfo& archive : progress_.archives) superseded_.push_back(archive.name());
+    if (progress_.builder) superseded_.push_back(snapshot::ArchiveWriter::kTempName);
+    progress_ = {};
     current_ = manifest;
     current_name_ = manifest.name();
     next_revision_ = 0;
@@ -416,13 +415,13 @@ void Compaction::on_snapshot_installed(const snapshot::SnapshotManifest& manifes
     exclude_live_files();
     sweep_due_ = !superseded_.empty() || !restored_.empty();
     reader_.set_archives(current_->archives);
-    drop_due_ = true;
+    drop_due_ = std::max(drop_due_, Drop::beyond_keep_bytes);
 }
 
 // The manifest on disk keeps the old size. snapshot::update_archive_sizes() corrects it at startup.
 void Compaction::on_archive_repaired(const snapshot::ArchiveInfo& archive) {
     if (!current_) return;
-    if (committing_) resized_.push_back(archive);
+    if (is_replacing_manifest()) work_.resized.push_back(archive);
     update_file_size(archive);
     reader_.set_archives(current_->archives);
     ++repair_count_;
@@ -435,7 +434,7 @@ void Compaction::update_file_size(const snapshot::ArchiveInfo& archive) {
 }
 
 void Compaction::retry_later(const std::string& reason) {
-    builder_.reset();
+    progress_.builder.reset();
     retry_at_ = context_.now + kCompactRetryDelay * (1 << std::min(failures_, kCompactRetryDoublings));
     ++failures_;
     limit_queued_states(1);  // the retry may need the disk space
@@ -447,6 +446,32 @@ void Compaction::report_error(const std::string& reason) {
     last_error_ = reason;
     context_.log(LogLevel::warn, "snapshot_failed")("why", reason)("failures", failures_)(
         "hint", "no data was lost; the log is kept and the snapshot will be retried");
+}
+
+bool Compaction::check_invariants() const {
+    switch (work_.activity) {
+        case Activity::idle: CHECK(work_.deleting.empty()); break;
+        case Activity::reading: CHECK(target_ && work_.deleting.empty()); break;
+        case Activity::archiving: CHECK(target_ && !progress_.builder); break;
+        case Activity::committing: CHECK(target_ && archived_upto().index == target_->point.at.index); break;
+        case Activity::pruning: CHECK(current_.has_value()); break;
+        case Activity::sweeping: CHECK(!work_.deleting.empty()); break;
+    }
+    CHECK_IMPLIES(!work_.resized.empty(), is_replacing_manifest());
+    CHECK_IMPLIES(pruned_ || !pinned_.empty() || drop_due_ == Drop::all, current_.has_value());
+    if (!target_) {
+        CHECK(queued_.empty() && progress_.archives.empty());
+        return true;
+    }
+    Index previous = target_->point.at.index;
+    CHECK_LT(snapshot_end().index, previous);
+    CHECK_LE(position().index, previous);
+    CHECK_LE(queued_.size(), kQueuedStatesMax);
+    for (const Target& queued : queued_) {
+        CHECK_LT(previous, queued.point.at.index);
+        previous = queued.point.at.index;
+    }
+    return true;
 }
 
 // The parts of Compaction that limit the disk space of the write-ahead log: when an archive should end, when
@@ -465,7 +490,7 @@ void Compaction::limit_log_size() {
     check_open_archive();
     update_backpressure();
     const bool is_low = is_disk_low();
-    if (drop_due_ || is_low || context_.now >= next_drop_at_) drop_segments();
+    if (drop_due_ != Drop::none || is_low || context_.now >= next_drop_at_) drop_segments();
     if (is_low) wal_.release_recycled();
 }
 
@@ -481,8 +506,8 @@ void Compaction::check_open_archive() {
 }
 
 /// Returns the size of the unarchived log from which appends are slowed down. Whole segments count, so two
-/// are added. Unless the disk is almost full, the limit is far above the size at which archiving runs at full
-/// speed.
+/// are added. The limit is far above the size at which archiving runs at full speed, unless the disk is almost
+/// full.
 uint64_t Compaction::backlog_limit() const {
     const NodeOptions& options = context_.options;
     const uint64_t archive_bytes = options.state_limits.archive.bytes;
@@ -506,14 +531,15 @@ bool Compaction::discard_through(Index upto) {
     const raft::Status view = replica_.core().status();
     if (current_->at.index > std::min(view.commit, view.durable)) return false;
     if (wal_.base_after_drop(current_->at.index, 0).index < upto) return false;  // newer entries share its segment
-    return drop_all_ = drop_due_ = true;
+    drop_due_ = Drop::all;
+    return true;
 }
 
 /// Drops the segments that the current snapshot covers, notifying the core first. After a restart, this waits
 /// until the commit index has caught up.
 void Compaction::drop_segments() {
     if (!current_) {
-        drop_due_ = false;
+        drop_due_ = Drop::none;
         return;
     }
     const raft::Status view = replica_.core().status();
@@ -524,9 +550,10 @@ void Compaction::drop_segments() {
         keep_bytes = std::max(keep_bytes, settings.transfer_keep_bytes);
         next_drop_at_ = transfer_pin_.until();
     }
-    const LogPoint point = wal_.base_after_drop(current_->at.index, drop_all_ || is_disk_low() ? 0 : keep_bytes);
+    if (drop_due_ == Drop::all || is_disk_low()) keep_bytes = 0;
+    const LogPoint point = wal_.base_after_drop(current_->at.index, keep_bytes);
     if (point.index > std::min(view.commit, view.durable)) return;
-    drop_due_ = drop_all_ = false;
+    drop_due_ = Drop::none;
     if (point.index <= wal_.base().index) return;
     replica_.step(context_.now, raft::ev::Compacted{point.id()});
     // A burst of writes frees many segments at once. Keep them for recycling in the next burst.

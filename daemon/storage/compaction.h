@@ -30,6 +30,21 @@
 namespace raftd::daemon {
 
 /// Archives the log, takes snapshots, and deletes the segments and snapshot files that are no longer needed.
+///
+/// Each saved state becomes the *target*, or waits in a queue behind it. One read or job runs at a time, and `idle`
+/// separates any two of them:
+///
+///   reading     A part of the log before the target is read from files. `archiving` follows.
+///   archiving   A job adds that part to the archives. The job owns the builder.
+///   committing  The archives have reached the target, and a job makes it the current snapshot.
+///   pruning     A job replaces the current manifest with one that omits the trimmed archives.
+///   sweeping    A job only deletes superseded files.
+///
+/// Invariants, which check_invariants() verifies after each turn:
+/// - The current snapshot, the target and the queued states are in log order.
+/// - Queued states, new archives, `reading`, `archiving` and `committing` all require a target.
+/// - Archiving never passes the target.
+/// - Pins, pruning and discard_through() all require a current snapshot.
 class Compaction final : public Component {
 public:
     /// Starts from the snapshot in the data directory. While `pin` is held, additional segments are kept.
@@ -70,7 +85,7 @@ public:
     /// component may rename CURRENT.
     void set_paused(bool paused) { paused_ = paused; }
     /// Returns true if compaction is paused and its last read or job has finished.
-    bool is_paused() const { return paused_ && !in_flight_; }
+    bool is_paused() const { return paused_ && is_idle(); }
     /// Adopts a snapshot installed from another member as the current snapshot. Requires is_paused().
     void on_snapshot_installed(const snapshot::SnapshotManifest& manifest);
     /// Updates the file size of a repaired archive. The new file has the same content but may be compressed
@@ -108,6 +123,26 @@ private:
     struct ArchiveBuilder;
     struct Job;
     using Target = SavedState;
+    enum class Activity : uint8_t { idle, reading, archiving, committing, pruning, sweeping };
+    /// The read or job that is running.
+    struct Work {
+        Activity activity = Activity::idle;
+        std::vector<std::string> deleting;           // files that the job deletes
+        std::vector<snapshot::ArchiveInfo> resized;  // archives that were repaired after the job got its manifest
+    };
+    /// How far the log after the current snapshot has been archived.
+    struct Progress {
+        std::vector<snapshot::ArchiveInfo> archives;  // complete, but not yet in a manifest
+        LogPoint skipped_upto{};                      // end of the last skipped (trimmed) archive
+        std::unique_ptr<ArchiveBuilder> builder;      // null between builds or while a job owns it
+    };
+    /// Which of the segments that the current snapshot covers are due to be dropped. Later values include earlier ones.
+    enum class Drop : uint8_t { none, beyond_keep_bytes, all };
+
+    bool is_idle() const { return work_.activity == Activity::idle; }
+    bool is_replacing_manifest() const {
+        return work_.activity == Activity::committing || work_.activity == Activity::pruning;
+    }
     /// Maps a connection to a holder id that cannot collide with the ids passed to pin().
     static uint64_t holder_of(io::ConnId conn) { return 1ull << 63 | static_cast<uint64_t>(conn); }
 
@@ -122,7 +157,7 @@ private:
     void submit_archive_job(std::vector<Slice> entries, uint64_t log_bytes);
     void on_archive_done(Job& job);
     void commit();
-    void on_commit_done(Job& job);
+    void on_commit_done(Job& job, const Work& work);
     bool is_disk_low() const;
     uint64_t backlog_limit() const;
     void limit_log_size();
@@ -145,8 +180,8 @@ private:
     LogPoint snapshot_end() const { return current_ ? current_->at : context_.dir.base; }
     /// Returns the point up to which entries have been archived or skipped.
     LogPoint archived_upto() const {
-        const LogPoint end = new_archives_.empty() ? snapshot_end() : new_archives_.back().end;
-        return skipped_upto_.index > end.index ? skipped_upto_ : end;
+        const LogPoint end = progress_.archives.empty() ? snapshot_end() : progress_.archives.back().end;
+        return progress_.skipped_upto.index > end.index ? progress_.skipped_upto : end;
     }
     LogPoint position() const;  // after the last entry passed to the builder
     bool would_skip(Index first) const { return first > position().index + 1; }
@@ -156,46 +191,53 @@ private:
     void update_backpressure();
     Instant next_run_at() const { return std::max(retry_at_, throttle_.next_step_at()); }
     std::string dir() const { return context_.dir.path + "/snapshot"; }
-    void submit(std::unique_ptr<Job> job);
+    void submit(Activity activity, std::unique_ptr<Job> job);
     void on_job_done(Job& job);
+    /// Aborts if an invariant is violated. Otherwise returns true, so that the call can be the argument of DCHECK.
+    bool check_invariants() const;
 
     Replica& replica_;
     wal::Wal& wal_;
     LogReader& reader_;
     Applier& applier_;
-
-    std::optional<snapshot::SnapshotManifest> current_;
-    std::string current_name_;                         // file name of the current manifest
-    std::optional<Target> target_;                     // the snapshot in progress
-    std::deque<Target> queued_;                        // later targets, oldest first
-    std::vector<snapshot::ArchiveInfo> new_archives_;  // written since the current snapshot
-    LogPoint skipped_upto_{};                          // end of the last skipped (trimmed) archive
-    std::unique_ptr<ArchiveBuilder> builder_;          // null between builds or while a job owns it
-    std::vector<std::string> superseded_;              // files to delete
-    std::vector<std::string> deleting_;                // files that the running job deletes
-    std::vector<std::string> restored_;                // see on_file_restored()
-    std::map<uint64_t, PinnedManifest> pinned_;        // by holder
-    std::vector<snapshot::ArchiveInfo> resized_;       // archives repaired during the running commit
-    std::map<Index, uint64_t> digests_;                // see state_digests()
-    Index needed_from_{};                              // first entry of the oldest needed archive
-    Index trimmed_before_{};                           // see note_trim()
-    std::optional<Index> oversized_after_;
     const TransferPin& transfer_pin_;
-    bool in_flight_ = false;   // a read or job is running
-    bool committing_ = false;  // the running job renames CURRENT
-    bool pruned_ = false;
+
+    // The current snapshot
+    std::optional<snapshot::SnapshotManifest> current_;
+    std::string current_name_;                   // file name of the current manifest
+    bool pruned_ = false;                        // see is_pruned()
+    std::map<uint64_t, PinnedManifest> pinned_;  // by holder
+    std::map<Index, uint64_t> digests_;          // see state_digests()
     uint64_t repair_count_ = 0;
-    bool sweep_due_ = false;      // there may be files to delete
-    uint64_t next_revision_ = 0;  // lowest revision that no failed attempt has used
-    bool drop_due_ = true;
-    bool drop_all_ = false;          // see discard_through()
-    Instant next_drop_at_ = kNever;  // when the transfer pin expires
+
+    // The next snapshots
+    std::optional<Target> target_;  // the snapshot in progress
+    Instant started_at_{};          // when `target_` was selected
+    std::deque<Target> queued_;     // later targets, oldest first
+    Progress progress_;
+    Index needed_from_{};     // first entry of the oldest needed archive
+    Index trimmed_before_{};  // see note_trim()
+
+    // Scheduling
+    Work work_;
     bool paused_ = false;
-    Instant started_at_{}, retry_at_{};
-    Instant prune_retry_at_{};  // backoff after a failed prune
     CompactionThrottle throttle_;
+
+    // Failures
     uint32_t failures_ = 0;
     std::string last_error_;
+    Instant retry_at_{}, prune_retry_at_{};
+    uint64_t next_revision_ = 0;  // lowest revision that no failed attempt has used
+
+    // Files to delete
+    std::vector<std::string> superseded_;
+    std::vector<std::string> restored_;  // see on_file_restored()
+    bool sweep_due_ = false;             // either list may have a file that can be deleted now
+
+    // The write-ahead log
+    Drop drop_due_ = Drop::beyond_keep_bytes;
+    Instant next_drop_at_ = kNever;  // when the transfer pin expires
+    std::optional<Index> oversized_after_;
 };
 
 }  // namespace raftd::daemon

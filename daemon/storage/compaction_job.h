@@ -46,7 +46,6 @@ struct Compaction::Job {
     std::vector<snapshot::ArchiveInfo> new_archives;
     // For committing:
     std::optional<snapshot::SnapshotManifest> manifest;
-    bool is_prune = false;      // the manifest is the current one minus trimmed archives
     bool is_disk_full = false;  // allows deleting trimmed archives before the manifest is written
     // For all jobs:
     std::string dir;
