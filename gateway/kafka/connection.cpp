@@ -38,7 +38,7 @@ bool outlives_client(const Exchange& exchange) {
     if (key != kProduceKey) return key == kSaslHandshakeKey || key == kSaslAuthenticateKey;
     std::optional<std::string> transactional_id;
     int16_t acks = 0;
-    Codec codec = Codec::decoder(exchange.body, exchange.header.version);
+    Codec codec = Codec::decoder(exchange.body(), exchange.header.version);
     codec.since(3, transactional_id);
     codec(acks);
     return acks == 0;
@@ -50,7 +50,7 @@ void decode_request(Exchange& exchange, std::function<void(Exchange&, Request)> 
     exchange.await([&exchange, handler, bytes = uint64_t{0}](Instant) mutable {
         if (bytes != 0 && !exchange.charge_decoded(bytes)) return false;
         Request request;
-        Codec codec = Codec::decoder(exchange.body, exchange.header.version);
+        Codec codec = Codec::decoder(exchange.body(), exchange.header.version);
         codec(request);
         if (!codec.is_valid()) {
             exchange.disconnect(
@@ -62,10 +62,10 @@ void decode_request(Exchange& exchange, std::function<void(Exchange&, Request)> 
         const uint64_t needed = codec.element_count() * kDecodedElementBytes<Request> +
                                 codec.string_bytes() * kStringCopies + codec.copied_bytes();
         // The fixed cost of a connection covers one small request.
-        const bool is_covered = exchange.is_oldest && needed <= io::kSmallWriteBytes;
+        const bool is_covered = exchange.is_oldest() && needed <= io::kSmallWriteBytes;
         if (bytes == 0 && !is_covered &&
             !exchange.charge_decoded(bytes = kExchangeBytes + needed +
-                                             std::min(exchange.request.size(), io::kSmallReadBytes)))
+                                             std::min(exchange.request_bytes(), io::kSmallReadBytes)))
             return false;
         handler(exchange, std::move(request));
         return true;
@@ -183,13 +183,13 @@ void Connection::close() {
 
 bool Connection::can_park() const {
     return !incoming_ && !is_deferred_ && !client_->has_download &&
-           (exchanges_.empty() || exchanges_.front()->awaited_topics != nullptr);
+           (exchanges_.empty() || exchanges_.front()->is_waiting_for_records());
 }
 
 bool Connection::awaits_any(std::span<const TopicId> topics) const {
-    const std::vector<TopicId>* awaited = exchanges_.empty() ? nullptr : exchanges_.front()->awaited_topics;
-    return awaited != nullptr &&
-           std::ranges::any_of(topics, [&](TopicId topic) { return std::ranges::binary_search(*awaited, topic); });
+    if (exchanges_.empty() || !exchanges_.front()->is_waiting_for_records()) return false;
+    const std::span<const TopicId> awaited = exchanges_.front()->awaited_topics();
+    return std::ranges::any_of(topics, [&](TopicId topic) { return std::ranges::binary_search(awaited, topic); });
 }
 
 bool Connection::run(Instant now) {
@@ -219,7 +219,7 @@ bool Connection::run(Instant now) {
         deadline_ = std::min({deadline_, exchanges_.front()->deadline(), exchanges_.back()->deadline()});
     // A producer with acks=0 may disconnect right after its last request, which must still be read and appended.
     const bool is_done = exchanges_.empty() ? is_draining_ || (is_stream_closed_ && is_reading_)
-                                            : is_draining_ && exchanges_.front()->is_long_poll;
+                                            : is_draining_ && exchanges_.front()->is_long_poll();
     if (is_done && client_->output.is_empty()) close();
     if (!is_finished_) check_timeouts(now);
     return has_progress;
@@ -231,8 +231,8 @@ bool Connection::needs_peer_check(Instant now) const {
     const Exchange& newest = *exchanges_.back();
     const bool is_due = now >= peer_checked_at_ + kPeerCheckInterval;
     // These change nothing, so the check only frees their memory, as a pending read would.
-    if (newest.is_long_poll || newest.header.api_key == kFetchKey) return is_due && !is_reading_;
-    return is_due || !newest.is_pipelined;
+    if (newest.is_long_poll() || newest.header.api_key == kFetchKey) return is_due && !is_reading_;
+    return is_due || !newest.is_pipelined();
 }
 
 /// Detects a close even if it follows requests that have not been read, as it does after the gateway was paused.
@@ -245,7 +245,7 @@ void Connection::check_peer(Instant now) {
 /// Drops the requests of a client that has gone. It may have repeated them elsewhere and then made newer changes.
 /// Batches that precede a request with acks=0 stay, because dropping them would fail that request too.
 void Connection::drop_abandoned_requests() {
-    while (is_peer_gone_ && !exchanges_.empty() && !exchanges_.back()->outlives_client) exchanges_.pop_back();
+    while (is_peer_gone_ && !exchanges_.empty() && !exchanges_.back()->outlives_client()) exchanges_.pop_back();
 }
 
 /// Runs the oldest and the newest request, and sends the responses that are due. The other requests only wait for
@@ -254,12 +254,12 @@ bool Connection::run_exchanges(Instant now) {
     bool has_finished = false;
     while (!exchanges_.empty() && !is_finished_) {
         Exchange& oldest = *exchanges_.front();
-        oldest.is_oldest = true;
+        oldest.mark_oldest();
         oldest.run(now);
-        if (!oldest.is_finished) break;
+        if (!oldest.is_finished()) break;
         send_response(oldest);
-        is_draining_ |= oldest.closes_connection;
-        oldest.closes_connection ? exchanges_.clear() : exchanges_.pop_front();
+        is_draining_ |= oldest.closes_connection();
+        oldest.closes_connection() ? exchanges_.clear() : exchanges_.pop_front();
         has_finished = true;
     }
     if (exchanges_.size() > 1 && !is_finished_) exchanges_.back()->run(now);
@@ -272,9 +272,11 @@ bool Connection::run_exchanges(Instant now) {
 
 void Connection::send_response(Exchange& exchange) {
     // A write would provoke a reset, which can destroy requests with acks=0 that have not been read yet.
-    if (exchange.response.empty() || is_peer_gone_) return;
-    const uint64_t bytes = exchange.response.capacity();
-    streams_.write(id_, std::move(exchange.response));
+    if (is_peer_gone_) return;
+    std::string response = exchange.take_response();
+    if (response.empty()) return;
+    const uint64_t bytes = response.capacity();
+    streams_.write(id_, std::move(response));
     if (!client_->output.add(bytes, streams_.queued_bytes(id_)) && !client_->has_download)
         drop("not_reading", "the caller's unread responses exceed its share of the memory");
 }
@@ -296,7 +298,7 @@ void Connection::account_for_output(Instant now) {
 /// Starts the next request if it has arrived and may run. Returns true if a request was started.
 bool Connection::start_next_request(Instant now) {
     if (is_draining_ || streams_.queued_bytes(id_) > io::kSmallWriteBytes) return false;
-    if (!exchanges_.empty() && (!exchanges_.back()->is_pipelined || exchanges_.size() >= kPipelinedRequestsMax)) {
+    if (!exchanges_.empty() && (!exchanges_.back()->is_pipelined() || exchanges_.size() >= kPipelinedRequestsMax)) {
         if (input_.empty()) request_data(io::kSmallReadBytes);  // detects a disconnect
         return false;
     }
@@ -317,7 +319,7 @@ void Connection::request_data(size_t bytes) {
 
 /// Returns true once `incoming_` has all of its bytes.
 bool Connection::receive_request(Instant now) {
-    if (incoming_ && !incoming_->request.empty()) return true;
+    if (incoming_ && incoming_->state() == Exchange::State::received) return true;
     if (input_.size() < kPrefixBytes) {
         request_data(io::kSmallReadBytes);
         return false;
@@ -352,10 +354,11 @@ bool Connection::receive_request(Instant now) {
         return false;
     }
     if (total > io::kSmallReadBytes) {
-        incoming_->request = std::exchange(input_, input_.substr(total));
-        incoming_->request.resize(total);
+        std::string request = std::exchange(input_, input_.substr(total));
+        request.resize(total);
+        incoming_->set_request(std::move(request));
     } else {
-        incoming_->request = input_.substr(0, total);
+        incoming_->set_request(input_.substr(0, total));
         input_.erase(0, total);
     }
     return true;
@@ -388,15 +391,12 @@ bool Connection::check_prefix(Exchange& exchange, int32_t size) {
             "kafka_authentication",
             "authentication required: use a client certificate, or SASL/PLAIN with a token as the password");
     }
-    return !exchange.closes_connection;
+    return !exchange.closes_connection();
 }
 
 void Connection::dispatch(Exchange& exchange) {
-    Codec codec = Codec::decoder(std::string_view(exchange.request).substr(4));
-    codec(exchange.header);
-    if (!codec.is_valid()) return exchange.disconnect("kafka_malformed", "the request header is truncated");
-    exchange.body = codec.remaining();
-    exchange.outlives_client = outlives_client(exchange);
+    if (!exchange.start()) return exchange.disconnect("kafka_malformed", "the request header is truncated");
+    if (outlives_client(exchange)) exchange.mark_outliving_client();
     const int16_t key = exchange.header.api_key;
     may_use_sasl_ &= key == kApiVersionsKey || key == kSaslHandshakeKey || key == kSaslAuthenticateKey;
     ++counts_[exchange.api_name];
@@ -426,7 +426,8 @@ void Connection::handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRe
     exchange.respond(SaslHandshakeResponse{error, {"PLAIN"}});
     has_sasl_handshake_ = true;
     if (error != ErrorCode::none)
-        exchange.disconnect("kafka_authentication", "expected one SaslHandshake of version 1 with the mechanism PLAIN");
+        exchange.close_afterward("kafka_authentication",
+                                 "expected one SaslHandshake of version 1 with the mechanism PLAIN");
 }
 
 // The message is an authorization ID, a user name and a password, separated by null bytes (RFC 4616). Only the password
@@ -444,7 +445,7 @@ void Connection::handle_sasl_authenticate(Exchange& exchange, const SaslAuthenti
         failure = {ErrorCode::sasl_authentication_failed,
                    "the token is unknown or was revoked; pass a token from `raftctl token create` as the password"};
     exchange.respond(SaslAuthenticateResponse{failure.code, failure.message});
-    if (failure.message) return exchange.disconnect("kafka_authentication", *failure.message);
+    if (failure.message) return exchange.close_afterward("kafka_authentication", *failure.message);
     if (!backend_.auth) return;
     token_ = *token;
     new_identity_.emplace(token->name, token->permissions);
@@ -454,7 +455,7 @@ void Connection::check_timeouts(Instant now) {
     const Duration timeout = backend_.settings.body_timeout;
     if (!is_authenticated_ && now >= opened_at_ + kAuthenticationTimeout)
         return drop("kafka_authentication", "the client did not authenticate in time");
-    if (incoming_ && incoming_->request.empty() && is_reading_ &&
+    if (incoming_ && incoming_->state() == Exchange::State::receiving && is_reading_ &&
         now >= input_step_at_ + (incoming_->holds_scarce_memory() ? std::min(kContendedStepTime, timeout) : timeout))
         return drop("kafka_timeout", "the request was sent too slowly");
     if (!exchanges_.empty() || incoming_) return;

@@ -2,6 +2,7 @@
 
 #include <charconv>
 
+#include "base/check.h"
 #include "base/format.h"
 
 namespace raftd::gateway::kafka {
@@ -80,18 +81,59 @@ int32_t Exchange::authorized(int32_t operations) const {
                          (may(Permission::admin) ? kMayDelete : 0));
 }
 
+void Exchange::set_request(std::string request) {
+    CHECK(state_ == State::receiving);
+    request_ = std::move(request);
+    state_ = State::received;
+}
+
+bool Exchange::start() {
+    CHECK(state_ == State::received);
+    state_ = State::running;
+    Codec codec = Codec::decoder(std::string_view(request_).substr(4));
+    codec(header);
+    if (codec.is_valid()) body_ = codec.remaining();
+    return codec.is_valid();
+}
+
+void Exchange::await(Step step) {
+    CHECK(state_ == State::running && !step_);
+    step_ = std::move(step);
+}
+
 void Exchange::run(Instant now) {
-    while (step_ && !is_finished) {
-        deadline_ = kNever;
-        is_long_poll = false;
-        awaited_topics = nullptr;
-        Step current = std::exchange(step_, nullptr);
-        if (!current(now)) {
-            step_ = std::move(current);
-            return;
-        }
-        if (!is_finished && !has_time()) return;
-    }
+    while (state_ == State::running && poll_step(now))
+        if (!is_finished() && !has_time()) break;
+    DCHECK(check_invariants());
+}
+
+/// Returns true if the step has completed.
+bool Exchange::poll_step(Instant now) {
+    wait_ = {};
+    Step current = std::exchange(step_, nullptr);
+    if (current(now)) return true;
+    await(std::move(current));
+    return false;
+}
+
+bool Exchange::check_invariants() const {
+    CHECK_EQ(step_ != nullptr, state_ == State::running);
+    CHECK_IMPLIES(!response_.empty(), is_finished());
+    CHECK_IMPLIES(is_long_poll(), is_oldest_ && !is_pipelined_ && !outlives_client_);
+    CHECK_IMPLIES(is_waiting_for_records(), state_ == State::running && std::ranges::is_sorted(wait_.topics));
+    CHECK_IMPLIES(is_pipelined_, request_.empty() && request_charge_ == 0);
+    CHECK_GE(usage_.held(Resource::upload_bytes), request_charge_ + decoded_charge_);
+    return true;
+}
+
+void Exchange::mark_waiting_for(std::span<const TopicId> topics) {
+    wait_.kind = Wait::Kind::records;
+    wait_.topics = topics;
+}
+
+void Exchange::mark_pipelined() {
+    CHECK(state_ == State::running);
+    if (!std::exchange(is_pipelined_, true)) release_request();
 }
 
 bool Exchange::has_time() {
@@ -156,16 +198,28 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
 
 void Exchange::wait_to_list(std::function<void()> then) {
     await([this, then = std::move(then)](Instant) {
-        is_long_poll = true;
+        mark_long_poll();
         if (!usage_.acquire(Resource::lists, 1)) return false;
         then();
         return true;
     });
 }
 
-Codec Exchange::start_response() {
-    is_finished = true;
-    Codec codec = Codec::encoder(response, header.version);
+void Exchange::finish() {
+    CHECK(!is_finished());
+    state_ = State::finished;
+}
+
+std::string Exchange::take_response() {
+    CHECK(is_finished());
+    return std::exchange(response_, {});
+}
+
+Codec Exchange::start_response(size_t bytes_expected) {
+    CHECK(state_ == State::running);
+    finish();
+    response_.reserve(bytes_expected);
+    Codec codec = Codec::encoder(response_, header.version);
     codec.constant(0, int32_t{0});  // the size
     codec(header.correlation_id);
     return codec;
@@ -178,15 +232,20 @@ void Exchange::log_rejection(std::string_view reason, const std::string& detail)
                            {reason, peer, backend.auth ? caller() : "", api_name.empty() ? "" : description, detail});
 }
 
-void Exchange::disconnect(std::string_view reason, const std::string& detail) {
+void Exchange::close_afterward(std::string_view reason, const std::string& detail) {
     log_rejection(reason, detail);
-    is_finished = closes_connection = true;
+    close_afterward();
+}
+
+void Exchange::disconnect(std::string_view reason, const std::string& detail) {
+    close_afterward(reason, detail);
+    finish();
 }
 
 void Exchange::release_request() {
-    body = {};
-    request = std::string();
-    request.shrink_to_fit();
+    body_ = {};
+    request_ = std::string();
+    request_.shrink_to_fit();
     usage_.set(Resource::upload_bytes, usage_.held(Resource::upload_bytes) - std::exchange(request_charge_, 0));
 }
 

@@ -5,6 +5,7 @@
 #pragma once
 
 #include <array>
+#include <span>
 
 #include "base/random.h"
 #include "gateway/kafka/coordinator.h"
@@ -134,9 +135,26 @@ struct Origin {
     uint64_t epoch = 0;              // the coordinator's epoch, as far as the gateway knew
 };
 
-/// One request and the work that leads to its response.
+/// One request and the work that leads to its response. An exchange passes through these states in order:
+///
+///   receiving  Only the start of the request has arrived. set_request() supplies all of it.
+///   received   The request waits for earlier requests or for memory. The connection then calls start().
+///   running    The exchange has exactly one step, which run() polls. A step either waits, or completes after it has
+///              set the next step or finished the exchange.
+///   finished   respond(), finish() or disconnect() has been called, once. There is no step, and only this state has a
+///              response. The connection sends it when all earlier requests are finished.
+///
+/// An invalid request skips ahead to `finished` through disconnect(). Four marks are each set at most once and never
+/// cleared: is_oldest(), is_pipelined(), outlives_client() and closes_connection().
+///
+/// Further invariants, which check_invariants() verifies after each call to run():
+/// - Only the oldest request of a connection can be in a long poll, and only if it is neither pipelined nor outlives
+///   its client. The connection can therefore abandon a long poll at any time.
+/// - A pipelined request has released its bytes.
+/// - The charge for uploads covers at least the request and its decoded form.
 class Exchange {
 public:
+    enum class State : uint8_t { receiving, received, running, finished };
     /// Polled in each turn until it returns true. May call await() again before it returns true.
     using Step = std::function<bool(Instant now)>;
 
@@ -155,10 +173,25 @@ public:
     bool may(Permission permission) const;
     /// Returns the bits of `operations` that the client may perform, as an "authorized operations" field.
     int32_t authorized(int32_t operations) const;
-    /// Makes `step` the next step. A request has one step at a time.
-    void await(Step step) { step_ = std::move(step); }
+    /// Returns the part of the request after its header. It is empty before start() and once the bytes are released.
+    std::string_view body() const { return body_; }
+    /// Returns the size of the request with its header, or 0 once the bytes are released.
+    size_t request_bytes() const { return request_.size(); }
+    /// Returns true if all earlier requests of the connection are finished.
+    bool is_oldest() const { return is_oldest_; }
+    bool is_finished() const { return state_ == State::finished; }
+    /// Makes `step` the next step. Requires that the exchange is running and has no next step yet.
+    void await(Step step);
     /// Makes sure that the current step is polled again by `when`.
-    void wake_at(Instant when) { deadline_ = std::min(deadline_, when); }
+    void wake_at(Instant when) { wait_.deadline = std::min(wait_.deadline, when); }
+    /// Declares that the current step may wait for a long time, and has no effect if the client is gone. Like
+    /// wake_at(), this applies until the step is polled again.
+    void mark_long_poll() { wait_.kind = Wait::Kind::long_poll; }
+    /// Like mark_long_poll(), but the step needs to be polled only at deadline() or when one of `topics` has new
+    /// records. `topics` must be sorted and stay valid until then.
+    void mark_waiting_for(std::span<const TopicId> topics);
+    /// Releases the request's bytes, and lets the connection start the next Produce request. May be called repeatedly.
+    void mark_pipelined();
     /// Returns false if the caller has used up its time in this turn. A step with a long loop must then return false,
     /// and is polled again in a later turn.
     bool has_time();
@@ -171,23 +204,26 @@ public:
     void release_listings() { usage_.set(Resource::kafka_state_bytes, 0); }
     /// Calls `then` once no other request in the gateway is listing all topics or cursors.
     void wait_to_list(std::function<void()> then);
-    /// Finishes the request with `message` as its response.
+    /// Finishes the request with `message` as its response. `bytes_expected` is the memory to reserve for encoding it.
     template <class Response>
-    void respond(Response message) {
-        Codec codec = start_response();
+    void respond(Response message, size_t bytes_expected = 0) {
+        Codec codec = start_response(bytes_expected);
         codec(message);
-        patch_int32(response, 0, response.size() - 4);
+        patch_int32(response_, 0, response_.size() - 4);
     }
-    /// Finishes the request without a response.
-    void finish() { is_finished = true; }
-    /// Finishes the request, and closes the connection after the responses up to this one. `reason` becomes a metric
-    /// label, so it must be from a small fixed set.
+    /// Finishes the request without a response. Requires that it is not finished yet.
+    void finish();
+    /// Makes the connection close after this request, without responding to later ones. Does not finish the request.
+    void close_afterward() { closes_connection_ = true; }
+    /// Like close_afterward(), but also calls log_rejection().
+    void close_afterward(std::string_view reason, const std::string& detail);
+    /// Calls close_afterward() and finish().
     void disconnect(std::string_view reason, const std::string& detail);
     /// Counts and logs a rejection. Use this if the error code alone would not tell the user what is wrong.
+    /// `reason` becomes a metric label, so it must be from a small fixed set.
     void log_rejection(std::string_view reason, const std::string& detail);
-    /// Frees the request's bytes and their charge. The decoded request stays charged until the response is written.
-    void release_request();
-    /// Like release_request(), but also releases the charge for the decoded request, which the handler must not keep.
+    /// Frees the request's bytes, and releases the charges for them and for the decoded request, which the handler must
+    /// not keep. Otherwise, the decoded request stays charged until the response is written.
     void release_decoded();
     /// Charges `bytes` more for the handler's own buffers. Returns false if the step has to wait, because the caller is
     /// above its share of memory or has used up its time in this turn.
@@ -203,7 +239,17 @@ public:
 
     // For the connection
 
-    /// Charges `bytes` for `request`, unless that has been done. Returns false if the request has to wait.
+    State state() const { return state_; }
+    /// Supplies the complete request, including its size and header. Requires State::receiving.
+    void set_request(std::string request);
+    /// Decodes the header and enters State::running. The caller must then set a step or finish the exchange. Returns
+    /// false if the header is truncated. Requires State::received.
+    bool start();
+    /// Declares that all earlier requests of the connection are finished.
+    void mark_oldest() { is_oldest_ = true; }
+    /// Declares that the request is executed even if the client has closed the connection.
+    void mark_outliving_client() { outlives_client_ = true; }
+    /// Charges `bytes` for the request, unless that has been done. Returns false if the request has to wait.
     bool charge_request(uint64_t bytes);
     /// Charges `bytes` for the decoded request and its response. Returns false if the request has to wait.
     bool charge_decoded(uint64_t bytes);
@@ -213,7 +259,18 @@ public:
     /// Polls the steps until one has to wait, the caller's time is used up, or the request is finished.
     void run(Instant now);
     /// Returns the time at which run() must be called even if no event arrives, or kNever.
-    Instant deadline() const { return deadline_; }
+    Instant deadline() const { return wait_.deadline; }
+    /// Returns the response with its size and header, or an empty string if there is none. Requires State::finished.
+    std::string take_response();
+    bool is_pipelined() const { return is_pipelined_; }
+    bool outlives_client() const { return outlives_client_; }
+    bool closes_connection() const { return closes_connection_; }
+    /// Returns true after mark_long_poll() or mark_waiting_for().
+    bool is_long_poll() const { return wait_.kind != Wait::Kind::brief; }
+    /// Returns true after mark_waiting_for().
+    bool is_waiting_for_records() const { return wait_.kind == Wait::Kind::records; }
+    /// Returns the argument of mark_waiting_for(), or an empty span.
+    std::span<const TopicId> awaited_topics() const { return wait_.topics; }
 
     Services& services;
     const Backend& backend;
@@ -222,31 +279,32 @@ public:
     const Origin origin;
     std::string_view api_name;
     RequestHeader header;
-    std::string request;    // including its size and header
-    std::string_view body;  // the part of `request` after the header
-    std::string response;   // including its size and header; empty if there is no response
-
-    /// If set, the response must list the authorized operations for each topic or group, or for the cluster.
-    bool wants_operations = false, wants_cluster_operations = false;
-
-    bool is_oldest = false;        // all earlier requests of the connection are finished
-    bool is_pipelined = false;     // the next Produce request may start
-    bool outlives_client = false;  // the request is executed even if the client has closed the connection
-    bool is_finished = false, closes_connection = false;
-    // The current step sets the following fields each time it is polled.
-    bool is_long_poll = false;  // the step may wait for a long time, and has no effect if the client is gone
-    /// If not null, the step needs to be polled only at deadline() or when one of these sorted topics has new records.
-    const std::vector<TopicId>* awaited_topics = nullptr;
 
 private:
-    Codec start_response();
+    /// What the step declared when it was last polled.
+    struct Wait {
+        enum class Kind : uint8_t { brief, long_poll, records };
+        Kind kind = Kind::brief;
+        std::span<const TopicId> topics;  // for Kind::records
+        Instant deadline = kNever;
+    };
+
+    bool poll_step(Instant now);
+    Codec start_response(size_t bytes_expected);
+    void release_request();
     void continue_look_up(std::set<std::string> names, TopicListing listing,
                           std::function<void(const Result<TopicListing>&)> then);
+    /// Aborts if an invariant is violated. Otherwise returns true, so that the call can be the argument of DCHECK.
+    bool check_invariants() const;
 
+    State state_ = State::receiving;
+    Wait wait_;
+    bool is_oldest_ = false, is_pipelined_ = false, outlives_client_ = false, closes_connection_ = false;
+    std::string request_, response_;  // each includes its size and header
+    std::string_view body_;           // points into `request_`
     Quotas::Usage usage_;
     uint64_t request_charge_ = 0, decoded_charge_ = 0;  // the parts of the upload bytes that a handler cannot change
-    Step step_;
-    Instant deadline_ = kNever;
+    Step step_;                                         // declared last, because it may refer to the other fields
 };
 
 /// Returns the names of the topics in a request.

@@ -135,7 +135,7 @@ private:
         const bool is_contended = client_.usage.is_contended(Resource::download_bytes);
         // Records that exist are worth waiting for even after the deadline, because an empty response would be retried.
         if (has_pending_records && (bytes_ == 0 || (client_.has_download && now < deadline_))) {
-            exchange_.is_long_poll = true;
+            exchange_.mark_long_poll();
             exchange_.wake_at(bytes_ == 0 ? kNever : deadline_);
             return false;
         }
@@ -164,8 +164,7 @@ private:
         }
         std::ranges::sort(awaited_);
         if (bytes_ == 0) client_.release_download();
-        exchange_.is_long_poll = true;
-        exchange_.awaited_topics = &awaited_;
+        exchange_.mark_waiting_for(awaited_);
         exchange_.wake_at(std::min(deadline_, now + kContentionCheckInterval));
         return false;
     }
@@ -279,8 +278,7 @@ private:
                 last != client_.read_topics.end() && last->second.topic == item.reader.topic)
                 last->second = {last->second.topic, item.first, item.reader.next};
         }
-        exchange_.response.reserve(bytes_ + items_.size() * 64 + 1024);
-        exchange_.respond(std::move(response_));
+        exchange_.respond(std::move(response_), bytes_ + items_.size() * 64 + 1024);
     }
 
     Exchange& exchange_;
@@ -346,7 +344,7 @@ void handle_list_offsets(Exchange& exchange, ListOffsetsRequest request) {
     exchange.look_up(std::move(names), [&exchange, request = std::move(request)](const Result<TopicListing>& listing) {
         ListOffsetsResponse response{mirror_topics<ListOffsetsResponse>(request.topics)};
         exchange.await([&exchange, request, listing, response, t = size_t{0}, p = size_t{0}](Instant) mutable {
-            exchange.is_long_poll = true;
+            exchange.mark_long_poll();
             for (; t < request.topics.size(); ++t, p = 0)
                 for (const auto& topic = request.topics[t]; p < topic.partitions.size(); ++p) {
                     ListOffsetsResponse::Partition& result = response.topics[t].partitions[p];

@@ -34,7 +34,7 @@ ErrorCode check_coordinator(const Exchange& exchange, const std::string& group) 
 ErrorCode check_change(Exchange& exchange, const std::string& group) {
     if (const ErrorCode error = check_coordinator(exchange, group); error != ErrorCode::none) return error;
     if (exchange.origin.epoch == exchange.services.coordinator.epoch()) return ErrorCode::none;
-    exchange.closes_connection = true;
+    exchange.close_afterward();
     return ErrorCode::not_coordinator;
 }
 
@@ -61,7 +61,7 @@ void respond_when_stored(Exchange& exchange, const MemberIdentity& sender, Reply
     exchange.release_decoded();
     exchange.await([&exchange, sender, reply, failure](Instant now) {
         Coordinator& coordinator = exchange.services.coordinator;
-        exchange.is_long_poll = true;
+        exchange.mark_long_poll();
         if (*reply && (*reply)->error != ErrorCode::none) {
             exchange.respond(std::move(**reply));
         } else if (coordinator.epoch() != exchange.origin.epoch) {
@@ -75,14 +75,14 @@ void respond_when_stored(Exchange& exchange, const MemberIdentity& sender, Reply
             else if (bytes > io::kSmallWriteBytes && !exchange.has_memory_for_response())
                 exchange.respond(failure);  // the client tries again
         }
-        return exchange.is_finished;
+        return exchange.is_finished();
     });
 }
 
 /// Returns the quota for keeping the contents of the request in a group, or nullptr if there is no memory.
 std::unique_ptr<Quotas::Usage> charge_request(Exchange& exchange) {
     auto memory = std::make_unique<Quotas::Usage>(exchange.backend.quotas, exchange.caller());
-    if (memory->try_add(Resource::kafka_state_bytes, kGroupMemberBytes + exchange.request.size())) return memory;
+    if (memory->try_add(Resource::kafka_state_bytes, kGroupMemberBytes + exchange.request_bytes())) return memory;
     exchange.log_rejection("kafka_memory", "consumer groups need more memory; raise memory_bytes_max in gateway.toml");
     return nullptr;
 }
@@ -204,28 +204,30 @@ void respond_with_members(Exchange& exchange, DescribeGroupsResponse response) {
 }
 
 /// Describes the first group of `names`, and continues with the other groups.
-void describe_next_group(Exchange& exchange, std::set<std::string> names, DescribeGroupsResponse response) {
+void describe_next_group(Exchange& exchange, bool wants_operations, std::set<std::string> names,
+                         DescribeGroupsResponse response) {
     if (names.empty()) return respond_with_members(exchange, std::move(response));
     const std::string name = std::move(names.extract(names.begin()).value());
     const ErrorCode error = check_coordinator(exchange, name);
     response.groups.push_back({error, name, error == ErrorCode::none ? "Empty" : ""});
-    if (exchange.wants_operations && error == ErrorCode::none)  // the read permission allows these operations
+    if (wants_operations && error == ErrorCode::none)  // the read permission allows these operations
         response.groups.back().operations = kMayRead | kMayDescribe | kMayDelete;
     if (error != ErrorCode::none || exchange.services.coordinator.find(name) != nullptr)
-        return exchange.await([&exchange, names = std::move(names), response = std::move(response)](Instant) mutable {
-            describe_next_group(exchange, std::move(names), std::move(response));
-            return true;
-        });
-    query_cursors(
-        exchange, name,
-        [&exchange, names = std::move(names), response = std::move(response)](const QueryResult& result) mutable {
-            const bool exists = result && !(*result)->retained().cursors().empty();
-            DescribeGroupsResponse::Item& item = response.groups.back();
-            item.error = result ? ErrorCode::none : ErrorCode::coordinator_not_available;
-            item.state = exists ? "Empty" : "Dead";
-            item.protocol_type = exists ? "consumer" : "";
-            describe_next_group(exchange, std::move(names), std::move(response));
-        });
+        return exchange.await(
+            [&exchange, wants_operations, names = std::move(names), response = std::move(response)](Instant) mutable {
+                describe_next_group(exchange, wants_operations, std::move(names), std::move(response));
+                return true;
+            });
+    query_cursors(exchange, name,
+                  [&exchange, wants_operations, names = std::move(names),
+                   response = std::move(response)](const QueryResult& result) mutable {
+                      const bool exists = result && !(*result)->retained().cursors().empty();
+                      DescribeGroupsResponse::Item& item = response.groups.back();
+                      item.error = result ? ErrorCode::none : ErrorCode::coordinator_not_available;
+                      item.state = exists ? "Empty" : "Dead";
+                      item.protocol_type = exists ? "consumer" : "";
+                      describe_next_group(exchange, wants_operations, std::move(names), std::move(response));
+                  });
 }
 
 void delete_group(Exchange& exchange, const std::string& name, const std::function<void(ErrorCode)>& then) {
@@ -408,8 +410,7 @@ void handle_list_groups(Exchange& exchange, EmptyRequest) {
 }
 
 void handle_describe_groups(Exchange& exchange, GroupsRequest request) {
-    exchange.wants_operations = request.wants_operations;
-    describe_next_group(exchange, {request.groups.begin(), request.groups.end()}, {});
+    describe_next_group(exchange, request.wants_operations, {request.groups.begin(), request.groups.end()}, {});
 }
 
 void handle_delete_groups(Exchange& exchange, GroupsRequest request) {

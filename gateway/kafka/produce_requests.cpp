@@ -160,18 +160,18 @@ private:
 
     bool run(Instant now) {
         collect_outcomes(now);
-        if (!refused_.empty() && !exchange_.is_finished && !resubmit(now)) return false;
-        if (!exchange_.is_finished && !restart(now)) return false;
-        for (; next_ < items_.size() && !exchange_.is_finished; ++next_)
+        if (!refused_.empty() && !exchange_.is_finished() && !resubmit(now)) return false;
+        if (!exchange_.is_finished() && !restart(now)) return false;
+        for (; next_ < items_.size() && !exchange_.is_finished(); ++next_)
             if (!items_[next_].has_failed() && !submit(items_[next_], now)) return false;
-        if (exchange_.is_finished) return true;
-        if (!std::exchange(exchange_.is_pipelined, true)) exchange_.release_request();
+        if (exchange_.is_finished()) return true;
+        exchange_.mark_pipelined();
         if (!in_flight_.empty()) return false;
         // The requests that the client has already sent would get OUT_OF_ORDER_SEQUENCE_NUMBER, which can be fatal.
         if (const auto blocking = std::ranges::find_if(items_, &Item::blocks_later_batches); blocking != items_.end())
-            exchange_.disconnect("kafka_produce", blocking->result.error_message.value_or(""));
+            exchange_.close_afterward("kafka_produce", blocking->result.error_message.value_or(""));
         else if (!remember_failures())
-            exchange_.disconnect("kafka_produce", "the batches of too many partitions have failed");
+            exchange_.close_afterward("kafka_produce", "the batches of too many partitions have failed");
         const auto failed = std::ranges::find_if(items_, &Item::has_failed);
         if (needs_response_)
             exchange_.respond(std::move(response_));
@@ -251,7 +251,7 @@ private:
         if (!decoded_ && !decode(item)) return item.has_failed();
         if (decoded_->header.producer_id < 0) {
             if (client_.series->has_failed) {
-                if (!exchange_.is_oldest || !in_flight_.empty()) return false;  // earlier batches may be resubmitted
+                if (!exchange_.is_oldest() || !in_flight_.empty()) return false;  // earlier batches may be resubmitted
                 client_.series = std::make_shared<client::BatchSeries>();
                 client_.has_stale_topic = false;
             }
@@ -375,7 +375,7 @@ private:
     /// Opens the producer, or requests its recent batches once it is open. Does nothing while it has to wait.
     void start_query(const Item& item, const ProducerState& state, Instant now) {
         // Opening would fence this connection's batches, and their failure decides whether this one may be the first.
-        if (!exchange_.is_oldest || !in_flight_.empty()) return;
+        if (!exchange_.is_oldest() || !in_flight_.empty()) return;
         pb::Request request;
         if (has_opened_) {
             request.mutable_query_producer()->set_id(state.last.producer);
@@ -437,8 +437,8 @@ private:
     }
 
     void collect_outcomes(Instant now) {
-        if (client_.series->has_failed && !exchange_.is_oldest) return;  // an earlier request may find the cause
-        for (; !in_flight_.empty() && !exchange_.is_finished; in_flight_.pop_front()) {
+        if (client_.series->has_failed && !exchange_.is_oldest()) return;  // an earlier request may find the cause
+        for (; !in_flight_.empty() && !exchange_.is_finished(); in_flight_.pop_front()) {
             Item& item = *in_flight_.front();
             const std::optional<client::AppendResult> result = queue_.take_result(item.ticket);
             if (!result) return;

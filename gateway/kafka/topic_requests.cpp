@@ -27,8 +27,12 @@ struct TopicSummary {
     size_t partitions = 0;
 };
 using TopicSummaries = std::map<std::string, TopicSummary>;
+/// The optional lists of authorized operations that a Metadata request asks for.
+struct WantedOperations {
+    bool of_topics, of_cluster;
+};
 
-void send_metadata(Exchange& exchange, const TopicSummaries& topics) {
+void send_metadata(Exchange& exchange, WantedOperations wanted, const TopicSummaries& topics) {
     const Brokers brokers(exchange.backend.registration, exchange.origin.listener);
     if (brokers.all().empty())
         return exchange.disconnect(
@@ -38,12 +42,12 @@ void send_metadata(Exchange& exchange, const TopicSummaries& topics) {
     const Brokers::Broker* self = brokers.find(exchange.backend.registration.id());
     MetadataResponse response{brokers.all(), to_hex(*exchange.backend.session.pool().cluster()),
                               (self != nullptr ? *self : brokers.all().front()).id};
-    if (exchange.wants_cluster_operations)
+    if (wanted.of_cluster)
         response.cluster_operations =
             exchange.authorized(kMayCreate | kMayDescribe | kMayDescribeConfigs | kMayWriteIdempotently);
     for (const auto& [name, topic] : topics) {
         response.topics.push_back({topic.error, name, name == kAllTopic});
-        if (exchange.wants_operations) response.topics.back().operations = exchange.authorized(~kMayWriteIdempotently);
+        if (wanted.of_topics) response.topics.back().operations = exchange.authorized(~kMayWriteIdempotently);
         for (size_t index = 0; index < topic.partitions; ++index)
             response.topics.back().partitions.push_back(brokers.describe_partition(name, static_cast<int32_t>(index)));
     }
@@ -52,26 +56,27 @@ void send_metadata(Exchange& exchange, const TopicSummaries& topics) {
 
 /// Ends a Metadata request after a failed query. If the gateway cannot reach the leader, it closes the connection
 /// instead of responding, so that the client tries another broker.
-void fail_metadata(Exchange& exchange, TopicSummaries topics, const Error& cause) {
+void fail_metadata(Exchange& exchange, WantedOperations wanted, TopicSummaries topics, const Error& cause) {
     const Failure failure = admin_failure(cause);
     if (failure.code == ErrorCode::request_timed_out) return exchange.disconnect("kafka_unavailable", cause.message);
     exchange.log_rejection("kafka_topic", *failure.message);
     for (auto& [name, topic] : topics)
         if (topic.error == ErrorCode::none && topic.partitions == 0) topic.error = failure.code;
-    send_metadata(exchange, topics);
+    send_metadata(exchange, wanted, topics);
 }
 
 /// Adds the pages of the topic list that follow the name `after` to `partitions`, and then responds.
-void list_all_topics(Exchange& exchange, const std::string& after,
+void list_all_topics(Exchange& exchange, WantedOperations wanted, const std::string& after,
                      std::set<std::pair<std::string, int32_t>> partitions) {
     pb::Request request;
     request.mutable_get_topics()->set_after(after);
-    exchange.query(request, [&exchange, partitions = std::move(partitions)](const QueryResult& result) mutable {
-        if (!result) return fail_metadata(exchange, {}, result.error());
+    exchange.query(request, [&exchange, wanted, partitions = std::move(partitions)](const QueryResult& result) mutable {
+        if (!result) return fail_metadata(exchange, wanted, {}, result.error());
         const pb::Topics& page = (*result)->topics();
         for (const pb::TopicInfo& info : page.topics())
             if (auto partition = split_partition_name(info.name())) partitions.insert(std::move(*partition));
-        if (page.more()) return list_all_topics(exchange, page.topics().rbegin()->name(), std::move(partitions));
+        if (page.more())
+            return list_all_topics(exchange, wanted, page.topics().rbegin()->name(), std::move(partitions));
         TopicSummaries topics;  // without kAllTopic, or a subscription to a pattern would deliver each record twice
         for (; !partitions.empty(); partitions.erase(partitions.begin())) {
             const auto& [name, index] = *partitions.begin();
@@ -79,7 +84,7 @@ void list_all_topics(Exchange& exchange, const std::string& after,
             if (topic != topics.end() && topic->second.partitions == static_cast<size_t>(index))
                 ++topic->second.partitions;
         }
-        send_metadata(exchange, topics);
+        send_metadata(exchange, wanted, topics);
     });
 }
 
@@ -89,13 +94,13 @@ void add_partition_names(pb::Request& request, const std::string& topic, uint64_
 }
 
 /// Looks up the topics that have no error yet, creates the missing ones if `may_create` is true, and then responds.
-void describe_topics(Exchange& exchange, TopicSummaries topics, bool may_create) {
+void describe_topics(Exchange& exchange, WantedOperations wanted, TopicSummaries topics, bool may_create) {
     std::set<std::string> names{std::string(kAllTopic)};  // so that only a gateway with a leader responds
     for (const auto& [name, topic] : topics)
         if (topic.error == ErrorCode::none) names.insert(name);
-    exchange.look_up(std::move(names), [&exchange, topics = std::move(topics),
+    exchange.look_up(std::move(names), [&exchange, wanted, topics = std::move(topics),
                                         may_create](const Result<TopicListing>& listing) mutable {
-        if (!listing) return fail_metadata(exchange, std::move(topics), listing.error());
+        if (!listing) return fail_metadata(exchange, wanted, std::move(topics), listing.error());
         const uint64_t count = exchange.backend.settings.kafka_partitions;
         pb::Request creation;
         for (auto& [name, topic] : topics) {
@@ -109,9 +114,10 @@ void describe_topics(Exchange& exchange, TopicSummaries topics, bool may_create)
             else
                 topic.error = ErrorCode::leader_not_available;  // the client's retry creates the topic
         }
-        if (!creation.has_create_topics()) return send_metadata(exchange, topics);
-        exchange.query(creation, [&exchange, topics = std::move(topics)](const QueryResult& created) {
-            created ? describe_topics(exchange, topics, false) : fail_metadata(exchange, topics, created.error());
+        if (!creation.has_create_topics()) return send_metadata(exchange, wanted, topics);
+        exchange.query(creation, [&exchange, wanted, topics = std::move(topics)](const QueryResult& created) {
+            created ? describe_topics(exchange, wanted, topics, false)
+                    : fail_metadata(exchange, wanted, topics, created.error());
         });
     });
 }
@@ -281,18 +287,18 @@ pb::Request retention_request() {
 }  // namespace
 
 void handle_metadata(Exchange& exchange, MetadataRequest request) {
-    exchange.wants_operations = request.wants_topic_operations;
-    exchange.wants_cluster_operations = request.wants_cluster_operations;
+    const WantedOperations wanted{request.wants_topic_operations, request.wants_cluster_operations};
     const bool may_read = exchange.may(Permission::read), may_append = exchange.may(Permission::append);
     const bool is_list = !request.topics || (exchange.header.version == 0 && request.topics->empty());
-    if (is_list && may_read) return exchange.wait_to_list([&exchange] { list_all_topics(exchange, "", {}); });
+    if (is_list && may_read)
+        return exchange.wait_to_list([&exchange, wanted] { list_all_topics(exchange, wanted, "", {}); });
     TopicSummaries topics;
     for (const std::string& name : request.topics.value_or(std::vector<std::string>())) {
         ErrorCode& error = topics[name].error;
         if (!is_valid_topic_name(name)) error = ErrorCode::invalid_topic;
         if (!may_read && !may_append) error = ErrorCode::topic_authorization_failed;
     }
-    describe_topics(exchange, std::move(topics), request.allows_creation && may_append);
+    describe_topics(exchange, wanted, std::move(topics), request.allows_creation && may_append);
 }
 
 void handle_create_topics(Exchange& exchange, CreateTopicsRequest request) {
