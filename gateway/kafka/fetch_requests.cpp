@@ -3,6 +3,7 @@
 // A partition near its end is served from the gateway's shared tail. Other partitions take turns with the connection's
 // own tail. An offset or a topic is reported as missing only after a linearizable read, because such an error makes a
 // consumer reset its position.
+#include "base/check.h"
 #include "base/checksum.h"
 #include "gateway/kafka/exchange.h"
 #include "gateway/kafka/record_batch.h"
@@ -40,7 +41,20 @@ int64_t known_start_offset(const TopicListing& listing, TopicId topic) {
 
 uint64_t to_unsigned(int32_t value) { return static_cast<uint64_t>(std::max(value, 0)); }
 
-/// Collects the records for one Fetch request.
+/// Collects the records for one Fetch request. Each poll of run() starts a lookup, waits for records, or responds.
+///
+/// Each valid partition of the request is an Item, which starts in the state `open`:
+///
+///   open       Records are added as they become available.
+///   in_lookup  A lookup determines the partition's topic and end. The item then becomes `open` or `failed`.
+///   full       The remaining records are left for the next fetch. This state is final.
+///   failed     The reader starts over in the next fetch. This state is final.
+///
+/// Invariants, which check_invariants() verifies before and after the partitions are read:
+/// - `bytes_` is the total size of the batches, and a reader has advanced exactly if its item has records.
+/// - A lookup runs only while the response has no records, so that it never delays any.
+/// - Only a failed item without records reports an error.
+/// - A `full` item implies `is_full_`, and a `failed` item implies `has_error_`. Either ends the wait for new records.
 class Fetch : public std::enable_shared_from_this<Fetch> {
 public:
     Fetch(Exchange& exchange, const FetchRequest& request, Instant now)
@@ -70,6 +84,8 @@ public:
 
 private:
     struct Item {
+        enum class State : uint8_t { open, in_lookup, full, failed };
+
         const std::string& topic_name;
         const std::string& partition;  // the key of `reader`
         PartitionReader& reader;
@@ -77,9 +93,9 @@ private:
         uint64_t bytes_max;
         uint64_t first;  // the requested position
         RecordBatchWriter batch = {};
-        bool is_complete = false;   // the next record does not fit in the response, or the partition has failed
-        bool is_in_lookup = false;  // the lookup in progress is for this partition
+        State state = State::open;
 
+        bool is_open() const { return state == State::open; }
         /// Returns true if the shared tail can serve the reader's next record.
         bool is_shared() const { return reader.channel && reader.channel->can_serve(Lsn{reader.next}); }
         /// Returns true if the reader's next record is known to be committed.
@@ -108,32 +124,31 @@ private:
         if (client_.tail_partition == partition) client_.tail.reset();
     }
 
-    /// Stops reading the item's partition. If records were already collected, the response has them instead of `error`,
-    /// which the next fetch encounters again.
+    /// Leaves the remaining records of the item's partition for the next fetch.
+    void mark_full(Item& item) {
+        CHECK(item.is_open());
+        item.state = Item::State::full;
+        is_full_ = true;
+    }
+
+    /// Stops reading the item's partition and reports `error`. If the item already has records, the response has them
+    /// instead, and the next fetch encounters the error again.
     void fail(Item& item, ErrorCode error) {
+        CHECK(item.is_open());
         if (item.batch.size() == 0) item.result.error = error;
-        item.is_complete = has_error_ = true;
+        item.state = Item::State::failed;
+        has_error_ = true;
         reset_reader(item.partition, item.reader);
     }
 
     bool run(Instant now) {
-        std::set<std::string> names;
-        for (Item& item : items_) {
-            item.is_in_lookup =
-                bytes_ == 0 && now >= look_up_at_ && !item.is_complete && !item.is_behind() && !item.is_shared();
-            if (item.is_in_lookup) names.insert(item.topic_name);
-        }
-        if (!names.empty()) {
-            client_.usage.stop_waiting(Resource::download_bytes);
-            exchange_.look_up(std::move(names), [self = shared_from_this()](const Result<TopicListing>& listing) {
-                self->on_lookup(listing);
-                self->start();
-            });
-            return true;
-        }
+        DCHECK(check_invariants());
+        if (bytes_ == 0 && now >= look_up_at_ && start_lookup()) return true;
         const bool has_pending_records = !std::ranges::all_of(order_, [this](Item* item) { return read(*item); });
+        DCHECK(check_invariants());
         const bool is_contended = client_.usage.is_contended(Resource::download_bytes);
-        // Records that exist are worth waiting for even after the deadline, because an empty response would be retried.
+        // Wait for records that exist until the deadline. An empty response waits even longer, because the client would
+        // only repeat the request.
         if (has_pending_records && (bytes_ == 0 || (client_.has_download && now < deadline_))) {
             exchange_.mark_long_poll();
             exchange_.wake_at(bytes_ == 0 ? kNever : deadline_);
@@ -146,6 +161,24 @@ private:
             return true;
         }
         return wait_for_records(now);
+    }
+
+    /// Looks up the open partitions of which it is unknown whether they have new records, and then runs again. Returns
+    /// false if there is no such partition.
+    bool start_lookup() {
+        std::set<std::string> names;
+        for (Item& item : items_) {
+            if (!item.is_open() || item.is_behind() || item.is_shared()) continue;
+            item.state = Item::State::in_lookup;
+            names.insert(item.topic_name);
+        }
+        if (names.empty()) return false;
+        client_.usage.stop_waiting(Resource::download_bytes);
+        exchange_.look_up(std::move(names), [self = shared_from_this()](const Result<TopicListing>& listing) {
+            self->on_lookup(listing);
+            self->start();
+        });
+        return true;
     }
 
     /// Starts a long poll and returns false. Responds and returns true instead if the response already has records and
@@ -182,10 +215,12 @@ private:
     }
 
     void on_lookup(const Result<TopicListing>& listing) {
+        CHECK_EQ(bytes_, 0u);
         look_up_at_ = exchange_.backend.clock.now() + kLookupInterval;
         exchange_.release_listings();
         for (Item& item : items_) {
-            if (!std::exchange(item.is_in_lookup, false)) continue;
+            if (item.state != Item::State::in_lookup) continue;
+            item.state = Item::State::open;
             const TopicListing::Partition* found =
                 listing ? listing->find(item.topic_name, item.result.index) : nullptr;
             PartitionReader& reader = item.reader;
@@ -210,16 +245,16 @@ private:
     /// Adds the available records of a partition. Returns false if more records exist but have to be waited for.
     bool read(Item& item) {
         if (item.reader.channel) item.reader.end = std::max(item.reader.end, raw(item.reader.channel->end()));
-        if (item.is_complete || !item.is_behind()) return true;
+        if (!item.is_open() || !item.is_behind()) return true;
         if (bytes_ != 0 && bytes_ + BatchHeader::kBytes >= bytes_max_) return is_full_ = true;
         if (!item.is_shared() && !read_own_tail(item)) return false;
-        return item.is_complete || !item.is_shared() || read_shared_tail(item);
+        return !item.is_open() || !item.is_shared() || read_shared_tail(item);
     }
 
     bool read_shared_tail(Item& item) {
         const TailFanout::Channel& channel = *item.reader.channel;
         if (client_.tail_partition == item.partition) client_.tail.reset();  // it would fall behind the reader
-        while (!item.is_complete && channel.has_record(Lsn{item.reader.next})) {
+        while (item.is_open() && channel.has_record(Lsn{item.reader.next})) {
             Lsn next{item.reader.next};
             ByteReader records(as_bytes(channel.read(next, io::kSmallWriteBytes)));
             if (bytes_ + records.remaining().size() > io::kSmallWriteBytes && !client_.reserve_download()) return false;
@@ -243,12 +278,12 @@ private:
         Lookahead& tail = *client_.tail;
         for (const client::Record* record; (record = tail.peek()) != nullptr && add(item, *record);) tail.pop();
         item.reader.end = std::max({item.reader.end, item.reader.next, tail.stream().commit_lsn() + 1});
-        if (item.is_complete) return true;
+        if (!item.is_open()) return true;
         if (!tail.stream().has_ended()) return false;
         const std::optional<Error> failure = tail.stream().failure();
         client_.tail.reset();
         if (failure) fail(item, read_error(*failure));
-        if (item.is_behind() && !item.is_shared()) item.is_complete = is_full_ = true;  // the partition has grown
+        if (item.is_behind() && !item.is_shared()) mark_full(item);  // the partition has grown
         return true;
     }
 
@@ -258,7 +293,7 @@ private:
         const uint64_t limit =
             bytes_ == 0 ? UINT64_MAX : std::min(item.bytes_max, bytes_max_ - std::min(bytes_max_, other_bytes));
         if (!item.batch.try_add(record, static_cast<int64_t>(item.reader.next) - 1, limit)) {
-            item.is_complete = is_full_ = true;
+            mark_full(item);
             return false;
         }
         bytes_ = other_bytes + item.batch.size();
@@ -281,6 +316,24 @@ private:
         exchange_.respond(std::move(response_), bytes_ + items_.size() * 64 + 1024);
     }
 
+    /// Aborts if an invariant is violated. Otherwise returns true, so that the call can be the argument of DCHECK.
+    bool check_invariants() const {
+        uint64_t bytes = 0;
+        for (const Item& item : items_) {
+            const bool has_records = item.batch.size() != 0, has_failed = item.state == Item::State::failed;
+            bytes += item.batch.size();
+            CHECK(item.state != Item::State::in_lookup);  // run() is not polled during a lookup
+            CHECK_GE(item.reader.next, item.first);
+            CHECK_EQ(item.reader.next > item.first, has_records);
+            CHECK_EQ(item.result.error != ErrorCode::none, has_failed && !has_records);
+            CHECK_IMPLIES(has_failed, has_error_ && !item.reader.topic);
+            CHECK_IMPLIES(item.state == Item::State::full, is_full_);
+            CHECK_IMPLIES(item.reader.channel, item.reader.topic.has_value());
+        }
+        CHECK_EQ(bytes, bytes_);
+        return true;
+    }
+
     Exchange& exchange_;
     Client& client_;
     FetchResponse response_;
@@ -291,8 +344,8 @@ private:
     const Instant deadline_;
     Instant look_up_at_{};
     uint64_t bytes_ = 0;
-    bool is_full_ = false;  // records were left for the next fetch
-    bool has_error_ = false;
+    bool is_full_ = false;    // records were left for the next fetch
+    bool has_error_ = false;  // an item has failed, or a partition is invalid
 };
 
 /// Fills in `result` for one partition of a ListOffsets request. Returns false if the request has to wait for memory or
