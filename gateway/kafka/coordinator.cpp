@@ -28,10 +28,10 @@ void Coordinator::update_role(Instant now) {
     groups_.clear();
     if (epoch_ == 0) return;
     for (const pb::StoredGroup& stored : registration.take_groups()) {
-        Group& group = groups_[stored.name()];
+        auto slot = std::make_unique<Quotas::Usage>(backend_.quotas, stored.caller());
+        slot->set(Resource::groups, 1);
+        Group& group = groups_.try_emplace(stored.name(), std::move(slot)).first->second;
         group.restore(stored, now + grace, backend_.quotas);
-        group.slot = std::make_unique<Quotas::Usage>(backend_.quotas, stored.caller());
-        group.slot->set(Resource::groups, 1);
     }
     ++takeover_count_;
 }
@@ -62,9 +62,7 @@ Group* Coordinator::find_or_create(const std::string& name, bool adds_member, Qu
     if (const auto found = groups_.find(name); found != groups_.end()) return &found->second;
     auto slot = std::make_unique<Quotas::Usage>(backend_.quotas, usage.caller());
     if (!slot->try_add(Resource::groups, 1)) return nullptr;
-    Group& group = groups_[name];
-    group.slot = std::move(slot);
-    return &group;
+    return &groups_.try_emplace(name, std::move(slot)).first->second;
 }
 
 bool Coordinator::request_stored(const std::string& name) {
@@ -127,8 +125,7 @@ void Coordinator::start_store() {
         const size_t size = group.member_count() + kStoreOverheadBytes / kStoredMemberBytes;
         if (members != 0 && members + size > group_size_max()) continue;
         members += size;
-        pb::StoredGroup& record = *params.add_groups() = group.take_record(name);
-        record.set_caller(group.slot->caller().substr(0, proto::kCallerNameBytesMax));
+        *params.add_groups() = group.take_record(name);
         storing_.insert(name);
     }
     // No caller has this name, so no caller can delay the request.

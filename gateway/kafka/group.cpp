@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/checksum.h"
+#include "proto/gateways.h"
 
 namespace raftd::gateway::kafka {
 namespace {
@@ -56,16 +57,17 @@ void Group::Member::fail_replies(ErrorCode error) {
 void Group::restore(const pb::StoredGroup& record, Instant start, Quotas& quotas) {
     CHECK(members_.empty());
     for (const pb::StoredGroup::Member& stored : record.members()) {
-        Member& member = members_.emplace_back(Member{stored.id_hash(), stored.instance_hash(), true});
+        Member& member =
+            members_.emplace_back(Member{stored.id_hash(), stored.instance_hash(), Member::State::restored});
         member.session_timeout = milliseconds(stored.session_timeout_ms());
         member.rebalance_timeout = milliseconds(stored.rebalance_timeout_ms());
         member.memory = std::make_unique<Quotas::Usage>(quotas, record.caller());
         member.memory->set(Resource::group_members, 1);
     }
-    assigned_generation_ = generation_ = record.generation();
-    is_restored_ = true;
-    phase_ = Phase::joining;
+    assigned_generation_ = generation_.number = record.generation();
+    phase_ = Phase::restored;
     extend_timeouts(start);
+    DCHECK(check_invariants());
 }
 
 void Group::extend_timeouts(Instant now) {
@@ -79,6 +81,7 @@ pb::StoredGroup Group::take_record(const std::string& name) {
     has_unstored_change_ = false;
     pb::StoredGroup record;
     record.set_name(name);
+    record.set_caller(slot_->caller().substr(0, proto::kCallerNameBytesMax));
     if (!assigned_generation_) return record;
     record.set_generation(*assigned_generation_);
     for (const Member& member : members_) {
@@ -112,8 +115,9 @@ ErrorCode Group::check_member(const MemberIdentity& sender, Instant now, Member*
     member = find(sender.member_id, sender.instance_id);
     if (member == nullptr || member->is_pending()) return ErrorCode::unknown_member_id;
     if (member->id_hash != hash_of(sender.member_id)) return ErrorCode::fenced_instance_id;
-    // The previous coordinator may have started later generations, but has distributed no assignments for them.
-    if (is_restored_ ? sender.generation < generation_ : sender.generation != generation_)
+    // The generation must be the current one. A restored group also accepts later generations, because the previous
+    // coordinator may have started them without distributing assignments.
+    if (sender.generation < generation_.number || (sender.generation > generation_.number && phase_ != Phase::restored))
         return ErrorCode::illegal_generation;
     member->expires_at = std::max(member->expires_at, now + member->session_timeout);
     return ErrorCode::none;
@@ -133,15 +137,16 @@ bool Group::is_compatible(const JoinGroupRequest& request, const Member* member)
                                [&](const NamedBytes& protocol) { return is_supported_by_all(protocol.name, member); });
 }
 
-/// Returns true if `request` needs no rebalance. A leader joins a stable group in order to compute new assignments.
-/// Other members may have missed a response.
+/// Returns true if `request` needs no rebalance. That is the case if its subscription is unchanged, because the member
+/// has only missed a response or restarted. The exception is a running leader, which joins a stable group in order to
+/// compute new assignments.
 bool Group::keeps_generation(const JoinGroupRequest& request, const Member& member, bool is_restart) const {
     if (!is_restart)
         return member.protocols == request.protocols &&
-               (phase_ == Phase::syncing || (phase_ == Phase::stable && member.id != leader_id_));
-    const auto requested = std::ranges::find(request.protocols, protocol_, &NamedBytes::name);
+               (phase_ == Phase::syncing || (phase_ == Phase::stable && member.id != generation_.leader_id));
+    const auto requested = std::ranges::find(request.protocols, generation_.protocol, &NamedBytes::name);
     if (phase_ != Phase::stable || requested == request.protocols.end()) return false;
-    const Bytes& previous = member.find_protocol(protocol_)->bytes;
+    const Bytes& previous = member.find_protocol(generation_.protocol)->bytes;
     return protocol_type_ == "consumer" ? subscribed_topics(requested->bytes) == subscribed_topics(previous)
                                         : requested->bytes == previous;
 }
@@ -160,7 +165,7 @@ Reply<JoinGroupResponse> Group::join(JoinGroupRequest request, Joiner joiner, In
         member =
             &members_.emplace_back(Member{.instance_hash = request.instance_id ? hash_of(*request.instance_id) : 0});
     member->fail_replies(is_restart ? ErrorCode::fenced_instance_id : ErrorCode::rebalance_in_progress);
-    const bool is_leader = member->has_joined() && member->id == leader_id_;
+    const bool is_leader = member->has_joined() && member->id == generation_.leader_id;
     const bool needs_rebalance = !keeps_generation(request, *member, is_restart);
     member->id = has_id ? request.member_id : joiner.new_member_id;
     member->id_hash = hash_of(member->id);
@@ -168,9 +173,10 @@ Reply<JoinGroupResponse> Group::join(JoinGroupRequest request, Joiner joiner, In
     member->memory = std::move(joiner.memory);
     if (!has_id && !request.instance_id && joiner.can_retry_with_id) {
         member->expires_at = now + kPendingMemberTimeout;
+        DCHECK(check_invariants());
         return join_error(ErrorCode::member_id_required, member->id);
     }
-    member->is_restored = false;
+    member->state = Member::State::joined;
     member->protocols = std::move(request.protocols);
     member->client_id = std::move(joiner.client_id);
     member->host = std::move(joiner.host);
@@ -183,20 +189,23 @@ Reply<JoinGroupResponse> Group::join(JoinGroupRequest request, Joiner joiner, In
     if (!needs_rebalance) {
         // A restarted leader is told its old ID as the leader's, so that it keeps the current assignments.
         auto reply = make_reply<JoinGroupResponse>(join_response(*member));
-        if (is_leader) leader_id_ = member->id;
+        if (is_leader) generation_.leader_id = member->id;
+        DCHECK(check_invariants());
         return reply;
     }
     const auto reply = member->join_reply = make_reply<JoinGroupResponse>(std::nullopt);
     start_rebalance(now);
+    DCHECK(check_invariants());
     return reply;
 }
 
 JoinGroupResponse Group::join_response(const Member& member) const {
-    JoinGroupResponse response{ErrorCode::none, generation_, protocol_, leader_id_, member.id};
-    if (member.id != leader_id_) return response;
+    JoinGroupResponse response{ErrorCode::none, generation_.number, generation_.protocol, generation_.leader_id,
+                               member.id};
+    if (member.id != generation_.leader_id) return response;
     for (const Member& other : members_)
         if (other.has_joined())
-            response.members.push_back({other.id, other.instance_id, other.find_protocol(protocol_)->bytes});
+            response.members.push_back({other.id, other.instance_id, other.find_protocol(generation_.protocol)->bytes});
     return response;
 }
 
@@ -208,7 +217,7 @@ void Group::start_phase(Phase phase, Instant now) {
 
 void Group::start_rebalance(Instant now) {
     if (phase_ == Phase::empty) join_until_ = now + kInitialRebalanceDelay;
-    if (phase_ != Phase::joining) start_phase(Phase::joining, now);
+    if (!is_joining()) start_phase(Phase::joining, now);
     for (Member& member : members_) {
         if (member.sync_reply) member.expires_at = now + member.session_timeout;
         complete(member.sync_reply, {.error = ErrorCode::rebalance_in_progress});
@@ -219,20 +228,20 @@ void Group::start_rebalance(Instant now) {
 /// Ends the join phase if all members have joined or the phase has timed out. After the timeout, static members that
 /// have not joined stay in the group until their sessions expire.
 void Group::try_start_generation(Instant now) {
-    if (phase_ != Phase::joining || now < join_until_) return;
+    if (!is_joining() || now < join_until_) return;
     const auto is_waiting = [](const Member& member) { return member.join_reply != nullptr; };
     if (now < phase_deadline_ && !std::ranges::all_of(members_, is_waiting)) return;
     const auto is_overdue = [](const Member& member) { return !member.join_reply && !member.instance_id; };
     if (members_.remove_if(is_overdue) != 0) on_members_changed();
     const auto first = std::ranges::find_if(members_, is_waiting);
     if (first == members_.end()) return;
-    if (const Member* leader = find(leader_id_, {}); leader == nullptr || !is_waiting(*leader)) leader_id_ = first->id;
-    DCHECK(std::ranges::all_of(members_, &Member::has_joined));
-    ++generation_;
-    is_restored_ = false;
+    if (const Member* leader = find(generation_.leader_id, {}); leader == nullptr || !is_waiting(*leader))
+        generation_.leader_id = first->id;
+    CHECK(std::ranges::all_of(members_, &Member::has_joined));
+    ++generation_.number;
     choose_protocol();
     start_phase(Phase::syncing, now);
-    assignment_memory_.reset();
+    generation_.assignment_memory.reset();
     for (Member& member : members_) {
         member.assignment = {};
         if (!is_waiting(member)) continue;
@@ -250,22 +259,22 @@ void Group::choose_protocol() {
         ++votes[std::ranges::find_if(member.protocols, [&](const NamedBytes& p) {
                     return votes.contains(p.name);
                 })->name];
-    protocol_ = std::ranges::max_element(votes, {}, [](const auto& entry) { return entry.second; })->first;
+    generation_.protocol = std::ranges::max_element(votes, {}, [](const auto& entry) { return entry.second; })->first;
 }
 
 Reply<SyncGroupResponse> Group::sync(SyncGroupRequest request, std::unique_ptr<Quotas::Usage> memory, Instant now) {
     Member* member = nullptr;
     ErrorCode error = check_member(request.sender, now, member);
-    if (error == ErrorCode::none && phase_ == Phase::joining) error = ErrorCode::rebalance_in_progress;
+    if (error == ErrorCode::none && is_joining()) error = ErrorCode::rebalance_in_progress;
     if (error != ErrorCode::none) return make_reply<SyncGroupResponse>(SyncGroupResponse{error});
     member->fail_replies(ErrorCode::rebalance_in_progress);
     const auto reply = member->sync_reply = make_reply<SyncGroupResponse>(std::nullopt);
     if (phase_ == Phase::stable) complete(member->sync_reply, {.assignment = member->assignment});
-    if (phase_ == Phase::stable || member->id != leader_id_) return reply;
+    if (phase_ == Phase::stable || member->id != generation_.leader_id) return reply;
     phase_ = Phase::stable;
-    assigned_generation_ = generation_;
+    assigned_generation_ = generation_.number;
     has_unstored_change_ = true;
-    assignment_memory_ = std::move(memory);
+    generation_.assignment_memory = std::move(memory);
     std::map<std::string, Bytes> assignments;
     for (NamedBytes& assignment : request.assignments) assignments[assignment.name] = std::move(assignment.bytes);
     for (Member& other : members_) {
@@ -273,18 +282,19 @@ Reply<SyncGroupResponse> Group::sync(SyncGroupRequest request, std::unique_ptr<Q
         if (other.sync_reply) other.expires_at = now + other.session_timeout;
         complete(other.sync_reply, {.assignment = other.assignment});
     }
+    DCHECK(check_invariants());
     return reply;
 }
 
 ErrorCode Group::heartbeat(const MemberIdentity& sender, Instant now) {
     Member* member = nullptr;
     const ErrorCode error = check_member(sender, now, member);
-    return error == ErrorCode::none && phase_ == Phase::joining ? ErrorCode::rebalance_in_progress : error;
+    return error == ErrorCode::none && is_joining() ? ErrorCode::rebalance_in_progress : error;
 }
 
 ErrorCode Group::check_commit(const MemberIdentity& sender, Instant now) {
     if (phase_ == Phase::empty && sender.generation < 0) return ErrorCode::none;
-    // Members commit just before they join, so only the second phase of a rebalance excludes commits.
+    // Members may commit except in the second phase of a rebalance. They commit in the first phase just before joining.
     Member* member = nullptr;
     const ErrorCode error = check_member(sender, now, member);
     return error == ErrorCode::none && phase_ == Phase::syncing ? ErrorCode::rebalance_in_progress : error;
@@ -310,6 +320,7 @@ void Group::remove_members(const std::function<bool(const Member&)>& should_remo
     if (needs_rebalance) on_members_changed();
     if (needs_rebalance && phase_ != Phase::empty) start_rebalance(now);
     try_start_generation(now);
+    DCHECK(check_invariants());
 }
 
 void Group::expire(Instant now) {
@@ -322,16 +333,35 @@ void Group::expire(Instant now) {
 }
 
 void Group::describe(DescribeGroupsResponse::Item& out) const {
-    constexpr const char* kPhaseNames[] = {"Empty", "PreparingRebalance", "CompletingRebalance", "Stable"};
+    constexpr const char* kPhaseNames[] = {"Empty", "PreparingRebalance", "PreparingRebalance", "CompletingRebalance",
+                                           "Stable"};
     const bool is_stable = phase_ == Phase::stable;
     out.state = kPhaseNames[static_cast<size_t>(phase_)];
     out.protocol_type = protocol_type_;
-    if (is_stable) out.protocol = protocol_;
+    if (is_stable) out.protocol = generation_.protocol;
     for (const Member& member : members_)
         if (member.has_joined())
             out.members.push_back({member.id, member.instance_id, member.client_id, "/" + member.host,
-                                   is_stable ? member.find_protocol(protocol_)->bytes : Bytes(),
+                                   is_stable ? member.find_protocol(generation_.protocol)->bytes : Bytes(),
                                    is_stable ? member.assignment : Bytes()});
+}
+
+bool Group::check_invariants() const {
+    const bool has_generation = phase_ == Phase::syncing || phase_ == Phase::stable;
+    bool has_leader = false;
+    for (const Member& member : members_) {
+        CHECK(member.memory != nullptr);
+        CHECK_EQ(member.has_joined(), !member.protocols.empty());
+        CHECK_IMPLIES(member.join_reply, is_joining() && member.has_joined());
+        CHECK_IMPLIES(member.sync_reply, phase_ == Phase::syncing && member.has_joined());
+        CHECK_IMPLIES(has_generation && !member.is_pending(), member.find_protocol(generation_.protocol) != nullptr);
+        has_leader |= member.has_joined() && member.id == generation_.leader_id;
+    }
+    CHECK_IMPLIES(has_generation, has_leader);
+    CHECK_EQ(phase_ == Phase::empty, std::ranges::all_of(members_, &Member::is_pending));
+    CHECK_IMPLIES(phase_ == Phase::empty, !assigned_generation_);
+    CHECK_IMPLIES(phase_ == Phase::restored || phase_ == Phase::stable, assigned_generation_ == generation_.number);
+    return true;
 }
 
 }  // namespace raftd::gateway::kafka

@@ -19,7 +19,22 @@ namespace raftd::gateway::kafka {
 template <class Response>
 using Reply = std::shared_ptr<std::optional<Response>>;
 
-/// One consumer group.
+/// One consumer group, which is in one of these phases:
+///
+///   empty     There are no members, except for clients that have only been told their IDs. A join starts `joining`.
+///   restored  Like `joining`, but waits for the members that the previous coordinator stored. See restore().
+///   joining   JoinGroup replies are held until all members have joined or the phase times out. `syncing` follows.
+///   syncing   A new generation has started. SyncGroup replies are held until the leader sends the assignments.
+///   stable    The members have their assignments.
+///
+/// From `syncing` and `stable`, a change of the members or their subscriptions leads back to `joining`. From any phase,
+/// removing the last member leads to `empty`.
+///
+/// Invariants, which check_invariants() verifies after each change:
+/// - JoinGroup replies are held only in `restored` and `joining`, and SyncGroup replies only in `syncing`.
+/// - In `syncing` and `stable`, the leader is a member, and every member that is not pending has joined and supports
+///   the generation's protocol.
+/// - The generation that got assignments last is the current one in `restored` and `stable`. There is none in `empty`.
 class Group {
 public:
     /// What the coordinator knows about the sender of a JoinGroup request.
@@ -31,8 +46,13 @@ public:
         std::unique_ptr<Quotas::Usage> memory;  // accounts for the request while the group keeps it
     };
 
+    /// Creates an empty group. `slot` charges it to the caller that created it, and may be null if the group is never
+    /// stored.
+    explicit Group(std::unique_ptr<Quotas::Usage> slot) : slot_(std::move(slot)) {}
+
     /// Starts a rebalance that waits for the members in `record`, who may commit until it ends. Their timeouts begin at
-    /// `start`. They are charged to the record's caller until they join. Requires a new group.
+    /// `start`. They are charged to the record's caller until they join. Requires a new group, and a record with
+    /// members.
     void restore(const pb::StoredGroup& record, Instant start, Quotas& quotas);
     /// Adds or updates a member, and starts a rebalance if necessary. The reply is filled in when all members have
     /// joined or the rebalance has timed out.
@@ -64,17 +84,27 @@ public:
     /// Fills in everything except the name and the error.
     void describe(DescribeGroupsResponse::Item& out) const;
 
-    std::unique_ptr<Quotas::Usage> slot;  // charges the group to the caller that created it
-
 private:
-    enum class Phase : uint8_t { empty, joining, syncing, stable };
+    enum class Phase : uint8_t { empty, restored, joining, syncing, stable };
+    /// The result of a join phase.
+    struct Generation {
+        int32_t number = 0;
+        std::string protocol, leader_id;
+        std::unique_ptr<Quotas::Usage> assignment_memory;
+    };
     struct Member {
+        enum class State : uint8_t {
+            pending,   // the client has only been told its ID
+            restored,  // only the hashes and timeouts are known
+            joined,    // all fields are known, and `protocols` is not empty
+        };
+
         uint64_t id_hash = 0, instance_hash = 0;  // identify the member; see pb::StoredGroup::Member
-        bool is_restored = false;                 // only the hashes and timeouts are known until the member joins
+        State state = State::pending;
         std::string id = {};
         std::optional<std::string> instance_id = {};
         std::string client_id = {}, host = {};
-        std::vector<NamedBytes> protocols = {};  // empty until the member has joined
+        std::vector<NamedBytes> protocols = {};
         Bytes assignment = {};
         Duration session_timeout{}, rebalance_timeout{};
         Instant expires_at{};
@@ -82,13 +112,13 @@ private:
         Reply<SyncGroupResponse> sync_reply = {};
         std::unique_ptr<Quotas::Usage> memory = {};
 
-        bool has_joined() const { return !protocols.empty(); }
-        /// Returns true if the client has only been told its ID.
-        bool is_pending() const { return !has_joined() && !is_restored; }
+        bool has_joined() const { return state == State::joined; }
+        bool is_pending() const { return state == State::pending; }
         const NamedBytes* find_protocol(const std::string& name) const;
         void fail_replies(ErrorCode error);
     };
 
+    bool is_joining() const { return phase_ == Phase::restored || phase_ == Phase::joining; }
     Member* find(const std::string& member_id, const std::optional<std::string>& instance_id);
     ErrorCode check_member(const MemberIdentity& sender, Instant now, Member*& member);
     bool is_supported_by_all(const std::string& protocol, const Member* except = nullptr) const;
@@ -101,17 +131,18 @@ private:
     void try_start_generation(Instant now);
     void choose_protocol();
     void start_phase(Phase phase, Instant now);
+    /// Aborts if an invariant is violated. Otherwise returns true, so that the call can be the argument of DCHECK.
+    bool check_invariants() const;
 
+    std::unique_ptr<Quotas::Usage> slot_;
     std::list<Member> members_;
+    std::string protocol_type_;
     Phase phase_ = Phase::empty;
-    int32_t generation_ = 0;
-    std::optional<int32_t> assigned_generation_;  // the last one that got assignments since the group was empty
-    bool is_restored_ = false;                    // no generation has started since restore()
-    bool has_unstored_change_ = false;
-    std::string protocol_type_, protocol_, leader_id_;
     Instant phase_deadline_{};
     Instant join_until_{};  // a new group waits until then for more members
-    std::unique_ptr<Quotas::Usage> assignment_memory_;
+    Generation generation_;
+    std::optional<int32_t> assigned_generation_;  // the last one that got assignments since the group was empty
+    bool has_unstored_change_ = false;
 };
 
 }  // namespace raftd::gateway::kafka

@@ -379,7 +379,7 @@ void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request) {
     Coordinator& coordinator = exchange.services.coordinator;
     ErrorCode error = check_change(exchange, request.sender.group);
     // A group without members is checked like a new group, which accepts only commits without a generation.
-    Group empty;
+    Group empty(nullptr);
     Group* group = coordinator.find(request.sender.group);
     if (error == ErrorCode::none)
         error = (group != nullptr ? *group : empty).check_commit(request.sender, exchange.backend.clock.now());
