@@ -17,20 +17,6 @@ BatchInfo decode_batch_info(const pb::SequenceInfo& batch) {
 /// Larger requests upload checkpoints or change the membership, and are safe to repeat.
 constexpr size_t kInspectedBytesMax = 4096;
 
-bool is_overwrite(const pb::Request& request) {
-    return request.has_change_retention() || request.has_change_cursor_if() || request.has_commit_offsets() ||
-           request.has_change_tokens() ||
-           (request.has_change_cursor() && request.change_cursor().op() != pb::CursorChange::ADVANCE);
-}
-
-bool needs_precondition(const pb::Request& request) {
-    const bool acquires_name = request.open_producer().id() == 0 && !request.open_producer().name().empty();
-    return !request.has_precondition() &&
-           (acquires_name || request.has_change_cursor() || request.has_change_cursor_if() ||
-            request.has_commit_offsets() || request.has_change_retention() || request.has_trim() ||
-            request.has_change_tokens());
-}
-
 /// Returns true if only the leader sends a response of this kind.
 bool is_from_leader(const pb::Response& response) {
     return response.has_producer() || response.has_retained() || response.has_topics() ||
@@ -115,9 +101,9 @@ void LeaderCall::start(std::string request, bool accept_any) {
     request_ = std::move(request);
     pb::Request parsed;
     if (request_.size() <= kInspectedBytesMax) parsed.ParseFromString(request_);
-    precondition_ = needs_precondition(parsed) ? encode_precondition(pb::Precondition()) : std::string();
-    is_overwrite_ = is_overwrite(parsed);
-    is_topic_request_ = parsed.has_create_topics() || parsed.has_delete_topics() || parsed.has_get_topics();
+    properties_ = proto::properties_of(parsed);
+    precondition_.clear();
+    if (properties_.needs_precondition && !parsed.has_precondition()) precondition_ = encode_precondition({});
     has_precondition_ = is_in_doubt_ = false;
     accept_any_ = accept_any;
     last_error_ = nullptr;
@@ -136,7 +122,7 @@ void LeaderCall::record_lost_attempt() {
 void LeaderCall::renew_precondition(const pb::Error& refusal) {
     precondition_ = encode_precondition(refusal.precondition());
     has_precondition_ = true;
-    if (!is_in_doubt_ || !is_overwrite_ || !refusal.superseded()) return;
+    if (!is_in_doubt_ || !properties_.is_overwrite || !refusal.superseded()) return;
     const Error cause = error(Errc::unknown, "the response was lost, and another client has since made a newer change",
                               "check the current value before repeating the change");
     auto parsed_response = std::make_shared<pb::Response>();
@@ -189,7 +175,7 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
         const pb::Error& wire_error = response.error();
         failure = raftd::decode_error(wire_error);
         // Version 0.1.0 rejects topic requests as unknown.
-        if (is_topic_request_ && failure->code == Errc::bad_input && !link.supports_topics)
+        if (properties_.needs_topics && failure->code == Errc::bad_input && !link.supports_topics)
             failure = error(Errc::conflict, Reason::feature_level, "the leader's version does not support topics",
                             "upgrade all members, then run raftctl feature raise");
         // The leader stepped down with the request in its log, so the request may still take effect.

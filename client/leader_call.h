@@ -8,6 +8,7 @@
 #include <string>
 
 #include "client/connection_pool.h"
+#include "proto/requests.h"
 
 namespace raftd::pb {
 class Response;
@@ -93,10 +94,9 @@ private:
     const ClientOptions& options_;
     uint32_t& last_stream_;
     std::string request_;
-    std::string precondition_;       // a serialized Request with only that field; empty if the call adds none
-    bool has_precondition_ = false;  // the leader issued precondition_
-    bool is_overwrite_ = false;      // repeating the request could undo another client's change
-    bool is_topic_request_ = false;
+    std::string precondition_;             // a serialized Request with only that field; empty if the call adds none
+    bool has_precondition_ = false;        // the leader issued precondition_
+    proto::RequestProperties properties_;  // of `request_`
     bool is_in_doubt_ = false;
     bool accept_any_ = false;
     std::optional<LeaderResponse> response_;

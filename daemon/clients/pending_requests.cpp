@@ -4,6 +4,7 @@
 #include "base/format.h"
 #include "daemon/log/disk_monitor.h"
 #include "proto/control.pb.h"
+#include "proto/requests.h"
 
 namespace raftd::daemon {
 namespace {
@@ -28,17 +29,13 @@ bool PendingRequests::check_accepting(const Requester& from) {
 std::optional<Error> PendingRequests::check_capacity(const Requester& from, const pb::Command& command) const {
     const pb::Request& request = command.request();
     const uint64_t bytes = command.ByteSizeLong();
-    const bool may_be_large = request.has_put_checkpoint() || request.has_create_topics() ||
-                              request.has_delete_topics() || request.has_store_groups() || request.has_change_tokens();
-    const uint64_t bytes_max = may_be_large ? context_.options.settings.raft.batch_bytes_max : kSmallChangeBytes;
+    const proto::RequestProperties properties = proto::properties_of(request);
+    const uint64_t bytes_max =
+        properties.may_be_large ? context_.options.settings.raft.batch_bytes_max : kSmallChangeBytes;
     if (bytes > bytes_max) return error(Errc::bad_input, fmt::format("the request is longer than {} bytes", bytes_max));
-    // Requests that can free disk space or revoke access, and those that consumers depend on, are accepted even when
-    // the disk is almost full.
-    const bool is_essential = request.has_trim() || request.has_change_retention() || request.has_change_cursor() ||
-                              request.has_commit_offsets() || request.has_store_groups() ||
-                              request.has_change_tokens() ||
-                              (request.open_producer().name() == kCoordinatorProducer &&
-                               state_.feature_level() < kProducerPropertiesFeatureLevel);
+    // Below feature level 3, the coordinator of consumer groups opens a producer before it can commit offsets.
+    const bool is_essential = properties.is_essential || (request.open_producer().name() == kCoordinatorProducer &&
+                                                          state_.feature_level() < kProducerPropertiesFeatureLevel);
     if (!is_essential && append_capacity(context_, wal_) == 0)
         return error(Errc::unavailable, Reason::disk_full,
                      context_.dir.identity.name + (context_.world.disk.has_free_inodes()

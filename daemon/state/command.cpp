@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "base/topic.h"
 #include "proto/control.pb.h"
+#include "proto/requests.h"
 
 namespace raftd::daemon {
 
@@ -24,25 +25,7 @@ pb::Command decode_command(ByteView body) {
     return command;
 }
 
-bool is_supported(const pb::Command& command) {
-    switch (command.request().body_case()) {
-        case pb::Request::kRaiseFeature:
-        case pb::Request::kOpenProducer:
-        case pb::Request::kCloseProducer:
-        case pb::Request::kTrim:
-        case pb::Request::kChangeRetention:
-        case pb::Request::kChangeCursor:
-        case pb::Request::kCommitOffsets:
-        case pb::Request::kPutCheckpoint:
-        case pb::Request::kCreateTopics:
-        case pb::Request::kDeleteTopics:
-        case pb::Request::kChangeGateway:
-        case pb::Request::kStoreGroups:
-        case pb::Request::kChangeTokens:
-        case pb::Request::kTakeSnapshot: return true;
-        default: return false;
-    }
-}
+bool is_supported(const pb::Command& command) { return proto::properties_of(command.request()).is_command; }
 
 bool is_within_bounds(const pb::Command& command) {
     return command.request().open_producer().name().size() <= kProducerNameBytesMax &&

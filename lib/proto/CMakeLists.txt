@@ -15,5 +15,6 @@ endif()
 raftd_add_library(raftd_proto PCH raftd_std_pch
     SOURCES
         frame.cpp
+        requests.cpp
         serialize.cpp
     LINK raftd_base raftd_pb)

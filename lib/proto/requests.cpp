@@ -1,0 +1,71 @@
+#include "proto/requests.h"
+
+#include "proto/control.pb.h"
+
+namespace raftd::proto {
+
+// The switch has no default, so that the compiler reports a request without a row.
+#pragma GCC diagnostic push
+#pragma GCC diagnostic error "-Wswitch"
+RequestProperties properties_of(const pb::Request& request) {
+    using Kind = pb::Request;
+    switch (request.body_case()) {
+        case Kind::kOpenProducer: {
+            const bool acquires_name = request.open_producer().id() == 0 && !request.open_producer().name().empty();
+            return {.is_command = true, .needs_precondition = acquires_name};
+        }
+        case Kind::kCreateTopics:
+        case Kind::kDeleteTopics: return {.is_command = true, .may_be_large = true, .needs_topics = true};
+        case Kind::kGetTopics: return {.needs_topics = true};
+        case Kind::kTrim: return {.is_command = true, .is_essential = true, .needs_precondition = true};
+        case Kind::kChangeRetention:
+        case Kind::kCommitOffsets:
+            return {.is_command = true, .is_essential = true, .needs_precondition = true, .is_overwrite = true};
+        case Kind::kChangeCursor: {
+            const bool is_advance = request.change_cursor().op() == pb::CursorChange::ADVANCE;
+            return {.is_command = true, .is_essential = true, .needs_precondition = true, .is_overwrite = !is_advance};
+        }
+        case Kind::kChangeCursorIf: return {.needs_precondition = true, .is_overwrite = true};  // logged as above
+        case Kind::kPutCheckpoint: return {.is_command = true, .may_be_large = true};
+        case Kind::kStoreGroups: return {.is_command = true, .may_be_large = true, .is_essential = true};
+        case Kind::kChangeTokens:
+            return {.is_command = true,
+                    .may_be_large = true,
+                    .is_essential = true,
+                    .needs_precondition = true,
+                    .is_overwrite = true};
+        case Kind::kCloseProducer:
+        case Kind::kChangeGateway:
+        case Kind::kRaiseFeature:
+        case Kind::kTakeSnapshot: return {.is_command = true};
+
+        case Kind::kStatus:
+        case Kind::kDump:
+        case Kind::kListMembers:
+        case Kind::kGenesis:
+        case Kind::kChangeMembers:
+        case Kind::kTransferLeader:
+        case Kind::kEvents:
+        case Kind::kTimes:
+        case Kind::kQueryProducer:
+        case Kind::kFeatures:
+        case Kind::kFault:
+        case Kind::kRetention:
+        case Kind::kCursors:
+        case Kind::kCheckpoints:
+        case Kind::kGatewayHeartbeat:
+        case Kind::kTokens:
+        case Kind::kSnapshots:
+        case Kind::kChain:
+        case Kind::kVerify:
+        case Kind::kBeginBackup:
+        case Kind::kReadBackup:
+        case Kind::kEndBackup:
+        case Kind::kListBackup:
+        case Kind::BODY_NOT_SET: break;
+    }
+    return {};
+}
+#pragma GCC diagnostic pop
+
+}  // namespace raftd::proto

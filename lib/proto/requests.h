@@ -1,0 +1,33 @@
+// The properties of each kind of control request that the client library and the members act on. requests.cpp has one
+// row for each request in control.proto, and does not compile if a row is missing. Thread-safe.
+//
+// Read next: daemon/clients/request_router.cpp, which assigns each request its handler and its permission.
+#pragma once
+
+namespace raftd::pb {
+class Request;
+}
+
+namespace raftd::proto {
+
+/// How a control request is sent and admitted.
+struct RequestProperties {
+    /// The request can be the body of a command entry in the log.
+    bool is_command = false;
+    /// The command may be as large as a batch. Other commands are limited to 4 KiB.
+    bool may_be_large = false;
+    /// The command is accepted even when the disk is almost full, because it can free space, revokes access, or is
+    /// needed by consumers.
+    bool is_essential = false;
+    /// A delayed copy of the request must not take effect after a later change, so the client adds a precondition.
+    bool needs_precondition = false;
+    /// The request replaces a value, so a retry could undo the change of another client.
+    bool is_overwrite = false;
+    /// The request is about topics, which version 0.1.0 does not know.
+    bool needs_topics = false;
+};
+
+/// Returns the properties of `request`. All of them are false if the request is empty or unknown to this version.
+RequestProperties properties_of(const pb::Request& request);
+
+}  // namespace raftd::proto
