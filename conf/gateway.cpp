@@ -171,7 +171,6 @@ Result<void> resolve_listeners(GatewaySettings& settings, const MemberSpec* memb
             return fail("clients must be told an address at which they can reach " + listen,
                         "add --advertise " + listener.name + "=HOST:PORT");
     }
-    settings.has_kafka_listener = !settings.kafka.empty();
     return {};
 }
 

@@ -42,7 +42,6 @@ struct GatewaySettings {
     std::vector<KafkaListenerSettings> kafka = {};
 
     // The file does not set the remaining fields.
-    bool has_kafka_listener = false;
     bool is_exposed = false;                  // plaintext is allowed beyond loopback
     std::vector<std::string> own_hosts = {};  // accepted in the Host header if `is_exposed` is set
 

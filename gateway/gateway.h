@@ -31,7 +31,7 @@ struct GatewayOptions {
     std::function<uint64_t()> load_member_id = {};     // see Registration::set_id_source()
     bool has_background_polls = false;                 // extend the history even while no caller requests the status
     std::optional<pb::GatewayInfo> self = {};          // what the gateway registers; only tests omit it
-    std::optional<kafka::ListenerOptions> kafka = {};  // requires `self` and settings.has_kafka_listener
+    std::optional<kafka::ListenerOptions> kafka = {};  // requires `self` and settings.kafka
 };
 
 /// Serves the HTTP API. Authorizes each request, creates a RequestHandler for the request, and runs the

@@ -338,10 +338,9 @@ Result<void> start_listening(const Arguments& arguments, io::asio::HttpServer& s
     self.set_version(RAFTD_VERSION);
     self.set_url((options.principal ? "https://" : "http://") + conf::format_host_port(http));
     if (settings.kafka.empty()) return {};
-    options.kafka = kafka::ListenerOptions{&server.streams(), {}, server.address()};
+    options.kafka = kafka::ListenerOptions{&server.streams(), server.address()};
     for (const auto& [name, listen, advertised] : settings.kafka) {
         TRY(bound, server.streams().bind(listen));
-        options.kafka->names.push_back(name);
         settings.own_hosts.push_back(advertised.host);
         pb::KafkaListener& listener = *self.add_listeners();
         listener.set_name(name);

@@ -57,7 +57,7 @@ constexpr BudgetRow kBudgetRows[] = {
 }  // namespace
 
 MemoryBudget::MemoryBudget(const conf::GatewaySettings& settings) : margin_bytes(settings.memory_bytes_max / 16) {
-    const auto rows = std::span(kBudgetRows).first(std::size(kBudgetRows) - (settings.has_kafka_listener ? 0 : 1));
+    const auto rows = std::span(kBudgetRows).first(std::size(kBudgetRows) - (settings.kafka.empty() ? 1 : 0));
     uint64_t assigned = margin_bytes + settings.connections_max * conf::kGatewayConnectionBytes, shares = 0;
     for (const BudgetRow& row : rows) {
         assigned += row.minimum_mib << 20;

@@ -35,8 +35,8 @@ bool Listener::run(Instant now, std::span<const TopicId> woken) {
     for (io::StreamEvent event; impl.options.streams->take_event(event);) {
         if (event.kind == io::StreamEvent::Kind::opened)
             impl.connections.try_emplace(event.id, impl.services, *impl.options.streams, event,
-                                         impl.options.names.at(event.listener), impl.options.http_address,
-                                         impl.request_counts);
+                                         impl.services.backend.settings.kafka.at(event.listener).name,
+                                         impl.options.http_address, impl.request_counts);
         const auto found = impl.connections.find(event.id);
         if (found == impl.connections.end()) continue;
         found->second.on_event(event);

@@ -10,11 +10,10 @@
 
 namespace raftd::gateway::kafka {
 
-/// The configuration of a Listener.
+/// The configuration of a Listener. StreamEvent::listener is an index into the `kafka` list of the settings.
 struct ListenerOptions {
-    io::Stream* streams = nullptr;        // must outlive the listener
-    std::vector<std::string> names = {};  // of the listeners, by StreamEvent::listener
-    std::string http_address = {};        // is logged if a client sends HTTP to the Kafka port
+    io::Stream* streams = nullptr;  // must outlive the listener
+    std::string http_address = {};  // is logged if a client sends HTTP to the Kafka port
 };
 
 /// Serves the connections of Kafka clients.

@@ -65,7 +65,7 @@ void GatewayFleet::supervise_gateways() {
 }
 
 void GatewayFleet::start(uint32_t gateway, Slot& slot) {
-    gateway::GatewayOptions options{.session = {}, .settings = {.kafka_partitions = 2, .has_kafka_listener = true}};
+    gateway::GatewayOptions options{.session = {}, .settings = {.kafka_partitions = 2, .kafka = {{"default"}}}};
     options.session.endpoints = {cluster_.client_address(gateway)};
     for (const std::string& address : cluster_.committed_addresses())
         if (address != options.session.endpoints.front()) options.session.endpoints.push_back(address);
@@ -75,12 +75,12 @@ void GatewayFleet::start(uint32_t gateway, Slot& slot) {
                                                                        .permissions = {.read = true, .append = true},
                                                                        .name = cluster_.member_name(gateway),
                                                                        .is_gateway = true};
-    options.kafka = {nullptr, {"default"}};
+    options.kafka.emplace();
     pb::GatewayInfo& self = options.self.emplace();
     self.set_id(gateway);
     self.set_name(cluster_.member_name(gateway));
     pb::KafkaListener& listener = *self.add_listeners();
-    listener.set_name(options.kafka->names.front());
+    listener.set_name(options.settings.kafka.front().name);
     listener.set_host(name_of(gateway));
     listener.set_port(9092);
     network_.set_host_up(host_of(gateway), true);

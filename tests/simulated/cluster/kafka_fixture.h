@@ -48,15 +48,15 @@ public:
 
 private:
     static GatewayOptions make_options(sim::SimFixture& world, int32_t number, uint64_t seed, Duration timeout) {
-        GatewayOptions options{.session = {}, .settings = {.has_kafka_listener = true}};
+        GatewayOptions options{.session = {}, .settings = {.kafka = {{"internal"}, {"external"}}}};
         for (const std::string& name : world.cluster.names()) options.session.endpoints.push_back(name + ":7002");
         options.session.timeout = timeout;
         options.session.seed = seed;
         pb::GatewayInfo& self = options.self.emplace();
         self.set_id(static_cast<uint64_t>(kFirstBrokerId + number));
         self.set_is_standalone(true);
-        options.kafka = {nullptr, {"internal", "external"}, "g:7301"};
-        for (const std::string& name : options.kafka->names) {
+        options.kafka = {nullptr, "g:7301"};
+        for (const auto& [name, listen, advertised] : options.settings.kafka) {
             pb::KafkaListener& listener = *self.add_listeners();
             listener.set_name(name);
             listener.set_host(fmt::format("g{}.{}", number, name));

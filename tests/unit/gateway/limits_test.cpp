@@ -67,7 +67,7 @@ TEST(GatewayQuotas, NoCallerGetsAllOfAResource) {
 }
 
 TEST(GatewayQuotas, NoSingleStepOrExcessTakesTheShareOfOthers) {
-    Quotas quotas({.has_kafka_listener = true});
+    Quotas quotas({.kafka = {{"default"}}});
     Quotas::Usage greedy(quotas, "greedy"), other(quotas, "other");
     EXPECT_FALSE(greedy.try_add(Resource::kafka_state_bytes, quotas.limit(Resource::kafka_state_bytes) - 1));
     for (const Resource resource : {Resource::upload_bytes, Resource::download_bytes}) {
