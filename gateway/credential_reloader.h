@@ -79,7 +79,7 @@ public:
 private:
     Result<void> load() {
         TRY(certificate, io::asio::ServerCertificate::load(chain_, key_));
-        http_.set_certificate(std::move(certificate));
+        http_.streams().set_certificate(std::move(certificate));
         return {};
     }
 
@@ -151,7 +151,7 @@ private:
         failures_ = 0;
         gateway_.set_principal((*keys)->principal());
         reload_secret();
-        http_.set_tls_keys(*keys);
+        http_.streams().set_tls_keys(*keys);
         loop_.set_tls_keys(std::move(*keys));
         LogLine(log_, LogLevel::info, "reloaded")("taken", "certificate");
     }

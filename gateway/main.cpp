@@ -384,11 +384,11 @@ void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, C
             check_lock_at = clock.now() + kLockCheckInterval;
             if (lock->is_lost() && !gateway.is_stopping()) gateway.stop();
         }
-        if (gateway.is_stopping() && std::exchange(is_listening, false)) http.stop_listening();
+        if (gateway.is_stopping() && std::exchange(is_listening, false)) http.streams().stop_listening();
     }
     gateway.close_producers();
     loop.turn(credentials, Instant{});
-    for (const Instant deadline = clock.now() + kDrainTimeout; !http.is_idle() && clock.now() < deadline;)
+    for (const Instant deadline = clock.now() + kDrainTimeout; !http.streams().is_idle() && clock.now() < deadline;)
         loop.turn(credentials, deadline);
 }
 
@@ -424,7 +424,7 @@ int run(const Arguments& arguments) {
     CertificateReloader certificate(http, options->settings, log);
     if (auto started = certificate.start(requires_auth); !started) return report_fatal(started.error());
     if (requires_auth) {
-        http.set_tls_keys(*keys);
+        http.streams().set_tls_keys(*keys);
         options->principal = (*keys)->principal();
     }
     // The only other early event is SIGHUP, which the gateway ignores.

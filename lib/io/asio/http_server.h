@@ -35,18 +35,11 @@ public:
     Result<void> listen(const std::string& address);
     /// Returns the listening address, with the actual port if port 0 was requested.
     const std::string& address() const { return address_; }
-    /// Returns the underlying server, which can also listen for plain streams.
+    /// Returns the underlying server, which owns the TLS keys and the connections, and can also listen for plain
+    /// streams.
     StreamServer& streams() { return streams_; }
-    /// See StreamServer::set_tls_keys().
-    void set_tls_keys(std::shared_ptr<const TlsKeys> tls) { streams_.set_tls_keys(std::move(tls)); }
-    /// See StreamServer::set_certificate().
-    void set_certificate(std::shared_ptr<const ServerCertificate> chain) { streams_.set_certificate(std::move(chain)); }
-    /// Stops accepting new connections and requests. Responses in progress continue.
-    void stop_listening() { streams_.stop_listening(); }
     /// Returns true if take_event() or streams() has an event. Loop::turn() may return for this reason alone.
     bool has_events() const { return !events_.empty() || streams_.has_events(); }
-    /// Returns true if all responses have been sent.
-    bool is_idle() const { return streams_.is_idle(); }
 
     bool take_event(HttpEvent& into) override;
     void read_body(HttpId id) override { read_body(id, options_.body_chunk_bytes); }

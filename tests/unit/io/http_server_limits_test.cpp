@@ -57,7 +57,7 @@ TEST_F(HttpLimits, AnUnreadResponseCanBeMeasuredAndAborted) {
     EXPECT_GT(server->queued_bytes(requests.back().id), 0u);
     server->abort_response(requests.back().id);
     EXPECT_EQ(server->queued_bytes(requests.back().id), 0u);
-    EXPECT_TRUE(server->is_idle());
+    EXPECT_TRUE(server->streams().is_idle());
 }
 
 TEST_F(HttpLimits, StreamsReportTheirListenerAndACloseAfterUnreadData) {

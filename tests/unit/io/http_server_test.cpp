@@ -92,7 +92,7 @@ TEST_F(HttpOverSockets, StreamEndsWhenClientDisconnects) {
     server->begin_response(requests[0].id, {});
     client.reset();
     EXPECT_TRUE(run([&] { return closed_ids == std::vector{requests[0].id}; }));
-    EXPECT_TRUE(run([&] { return server->is_idle(); }));
+    EXPECT_TRUE(run([&] { return server->streams().is_idle(); }));
 }
 
 // The server does not read pipelined input during a response, but it must still detect the disconnect that
@@ -221,7 +221,7 @@ struct HttpOverTls : HttpOverSockets {
     HttpOverTls() {
         members_ca.write(dir / "members-ca.pem");
         clients_ca.write(dir / "clients-ca.pem");
-        server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+        server->streams().set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     }
     std::shared_ptr<const TlsKeys> make_keys(const std::string& uri, const TestCertificate& issuer,
                                              long ends_s = 3600) {
@@ -292,7 +292,7 @@ TEST_F(HttpOverTls, InvalidCertificateProducesNoRequest) {
 
 TEST_F(HttpOverTls, StalledReaderIsDisconnected) {
     open({.write_timeout = milliseconds(1)});
-    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    server->streams().set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     manual_responses = true;
     TlsClient client(server->address(), make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
     ASSERT_TRUE(run([&] { return !client.pump("GET / HTTP/1.1\r\nHost: x\r\n\r\n") || !requests.empty(); }));
@@ -305,7 +305,7 @@ TEST_F(HttpOverTls, StalledReaderIsDisconnected) {
 
 TEST_F(HttpOverTls, PlainHttpGetsTlsRequiredResponse) {
     open({.tls_required_body = "speaks TLS"});
-    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    server->streams().set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     const std::string text = fetch_response("GET / HTTP/1.1\r\nHost: x\r\n\r\n", "");
     EXPECT_TRUE(text.starts_with("HTTP/1.1 400 ") && text.ends_with("speaks TLS")) << text;
     EXPECT_TRUE(requests.empty());
@@ -313,7 +313,7 @@ TEST_F(HttpOverTls, PlainHttpGetsTlsRequiredResponse) {
 
 TEST_F(HttpOverTls, IncompleteHandshakeTimesOut) {
     open({.header_timeout = milliseconds(1)});
-    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    server->streams().set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     EXPECT_EQ(fetch_response("\x16\x03\x01", ""), "");
     EXPECT_TRUE(requests.empty());
 }
@@ -326,12 +326,12 @@ TEST_F(HttpOverTls, ReplacingCaClosesStreams) {
     ASSERT_TRUE(run([&] { return !client.pump("GET /a HTTP/1.1\r\nHost: x\r\n\r\n") || !requests.empty(); }));
     ASSERT_EQ(requests.size(), 1u);
     server->begin_response(requests[0].id, {});
-    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    server->streams().set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     server->send_body(requests[0].id, "news");
     EXPECT_TRUE(run([&] { return !client.pump("") || client.received.find("news") != std::string::npos; }));
     EXPECT_TRUE(closed_ids.empty());
     members_ca.write(dir / "clients-ca.pem");  // replace the client CA
-    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    server->streams().set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     EXPECT_TRUE(run([&] { return closed_ids == std::vector{requests[0].id}; }));
 }
 
@@ -342,7 +342,7 @@ TEST_F(HttpOverTls, HandshakeInProgressIsVerifiedWithNewKeys) {
     ASSERT_TRUE(run([&] { return !client.pump(request) || client.session.is_established(); }));
     ASSERT_FALSE(client.session.pending_output().empty()) << "the client's certificate was sent too early";
     members_ca.write(dir / "clients-ca.pem");  // replace the client CA
-    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    server->streams().set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     EXPECT_TRUE(run([&] { return !client.pump(request); }));
     EXPECT_TRUE(requests.empty());
 }
@@ -380,7 +380,7 @@ TEST_F(HttpOverTls, NewKeysCloseIdleConnections) {
     TlsClient idle(server->address(), reader), new_client(server->address(), reader);
     const std::string request = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
     ASSERT_TRUE(run([&] { return !idle.pump(request) || idle.received.ends_with("/a "); }));
-    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    server->streams().set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
     EXPECT_TRUE(run([&] { return !idle.pump(request); }));
     EXPECT_TRUE(run([&] { return !new_client.pump(request); }));
     // The new connection serves one request before it is closed.
