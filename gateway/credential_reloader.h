@@ -169,10 +169,11 @@ private:
 
     void reload_tokens() {
         auto text = conf::read_text_file(tokens_file_);
-        const bool is_missing = !text && text.error().code == Errc::not_found;
-        Result<conf::Tokens> tokens = is_missing ? conf::Tokens()
-                                      : text     ? conf::parse_tokens(*text)
-                                                 : Result<conf::Tokens>(text.error());
+        Result<conf::Tokens> tokens = conf::Tokens();  // a missing file has no tokens
+        if (text)
+            tokens = conf::parse_tokens(*text);
+        else if (text.error().code != Errc::not_found)
+            tokens = text.error();
         if (!std::exchange(tokens_unreadable_, !tokens) && !tokens)
             LogLine(log_, LogLevel::error, "reload_failed")("why",
                                                             (text ? tokens_file_ + ": " : "") + tokens.error().message)(

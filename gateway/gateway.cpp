@@ -254,9 +254,8 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
     }
     if (is_cors_allowed && request.method == "OPTIONS") return http_.respond(id, {204, preflight_headers(request)}, {});
     if (http_error) return send_error(http_, id, *http_error);
-    const std::string& caller = !token.name.empty() ? token.name
-                                : request.principal ? request.principal->name
-                                                    : request.peer;
+    const std::string& peer_name = request.principal ? request.principal->name : request.peer;
+    const std::string& caller = token.name.empty() ? peer_name : token.name;
     const bool is_stream = parsed.route->operation == Operation::watch || parsed.flag("follow") ||
                            accepts_event_stream(request, parsed.route);
     // Routes that need no permission, such as health checks, are exempt from quotas.

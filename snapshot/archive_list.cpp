@@ -2,6 +2,7 @@
 
 #include <charconv>
 
+#include "base/text.h"
 #include "base/uuid.h"
 
 namespace raftd::snapshot {
@@ -40,8 +41,7 @@ public:
     uint64_t read_hex() {
         uint64_t value = 0;
         for (size_t i = 0; i < 16 && ok_; ++i) {
-            const char c = i < remaining_.size() ? remaining_[i] : '?';
-            const int digit = c >= '0' && c <= '9' ? c - '0' : c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
+            const int digit = i < remaining_.size() ? hex_digit_value(remaining_[i]) : -1;
             if (digit < 0) ok_ = false;
             value = value << 4 | static_cast<uint64_t>(digit);
         }

@@ -253,7 +253,8 @@ const MemberView* ClusterView::find(std::string_view member_name) const {
 }
 
 const char* member_state_name(const MemberView& member) {
-    return member.status ? "up" : member.is_denied ? "denied" : "down";
+    if (member.status) return "up";
+    return member.is_denied ? "denied" : "down";
 }
 
 bool is_stopped(const MemberView& member) { return !member.status && member.reason == Reason::connection_refused; }
@@ -375,10 +376,11 @@ std::string format_summary_details(const ClusterView& view) {
                 return fmt::format("waiting for members ({} of the {} required for the first election are up)",
                                    view.count_up(), member.status->min_members());
         const auto any = [&](bool MemberView::*flag) { return std::ranges::any_of(view.members, flag); };
-        if (view.count_up() == 0)
-            return (any(&MemberView::is_denied)          ? "access denied"
-                    : any(&MemberView::is_wrong_cluster) ? "its addresses belong to another cluster"
-                                                         : "no member is responding");
+        if (view.count_up() == 0) {
+            if (any(&MemberView::is_denied)) return "access denied";
+            return any(&MemberView::is_wrong_cluster) ? "its addresses belong to another cluster"
+                                                      : "no member is responding";
+        }
         std::string denied_names;
         for (const MemberView& member : view.members)
             if (member.is_denied) denied_names += (denied_names.empty() ? "" : ", ") + member.name;

@@ -355,10 +355,9 @@ std::string format_prometheus(const std::vector<MetricFamily>& families) {
     std::string text;
     for (const MetricFamily& family : families) {
         text += "# HELP " + family.name + " " + escape_prometheus(family.help, false) + "\n";
-        text += "# TYPE " + family.name +
-                (family.is_histogram ? " histogram\n"
-                 : family.is_counter ? " counter\n"
-                                     : " gauge\n");
+        const char* type = family.is_counter ? "counter" : "gauge";
+        if (family.is_histogram) type = "histogram";
+        text += "# TYPE " + family.name + " " + type + "\n";
         std::set<std::string> written;  // two values can have the same escaped form, and a series must be unique
         for (const MetricSample& sample : family.samples) {
             std::string labels;

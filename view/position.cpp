@@ -51,7 +51,11 @@ public:
     /// Consumes a zone such as `Z`, `+01:00` or `-0530` and returns its offset in seconds east of UTC.
     std::optional<int> consume_zone() {
         if (consume_any_of("Zz")) return 0;
-        int sign = consume_any_of("+") ? 1 : consume_any_of("-") ? -1 : 0;
+        int sign = 0;
+        if (consume_any_of("+"))
+            sign = 1;
+        else if (consume_any_of("-"))
+            sign = -1;
         auto hours = consume_number(2, 0, 23);
         consume_any_of(":");
         auto minutes = consume_number(2, 0, 59);

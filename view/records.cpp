@@ -10,6 +10,11 @@
 namespace raftd::view {
 namespace {
 
+constexpr std::pair<std::string_view, Framing> kFramings[] = {
+    {"length", Framing::length}, {"lines", Framing::lines}, {"nul", Framing::nul}, {"raw", Framing::raw}};
+constexpr std::pair<std::string_view, DataEncoding> kEncodings[] = {
+    {"auto", DataEncoding::automatic}, {"base64", DataEncoding::encode_base64}, {"text", DataEncoding::text}};
+
 uint32_t decode_big_endian(std::string_view bytes) {
     uint32_t value = 0;
     for (char byte : bytes.substr(0, 4)) value = value << 8 | static_cast<unsigned char>(byte);
@@ -18,11 +23,18 @@ uint32_t decode_big_endian(std::string_view bytes) {
 
 }  // namespace
 
-FramingNames framing_names() {
-    return {{"length", Framing::length}, {"lines", Framing::lines}, {"nul", Framing::nul}, {"raw", Framing::raw}};
+FramingNames framing_names() { return {std::begin(kFramings), std::end(kFramings)}; }
+EncodingNames encoding_names() { return {std::begin(kEncodings), std::end(kEncodings)}; }
+
+std::optional<Framing> find_framing(std::string_view name) {
+    for (const auto& [word, framing] : kFramings)
+        if (word == name) return framing;
+    return std::nullopt;
 }
-EncodingNames encoding_names() {
-    return {{"auto", DataEncoding::automatic}, {"base64", DataEncoding::encode_base64}, {"text", DataEncoding::text}};
+std::optional<DataEncoding> find_encoding(std::string_view name) {
+    for (const auto& [word, encoding] : kEncodings)
+        if (word == name) return encoding;
+    return std::nullopt;
 }
 
 Error RecordSplitter::too_long_error(uint64_t bytes) const {

@@ -27,6 +27,9 @@ using FramingNames = std::vector<std::pair<std::string, Framing>>;
 using EncodingNames = std::vector<std::pair<std::string, DataEncoding>>;
 FramingNames framing_names();
 EncodingNames encoding_names();
+/// Returns the framing or encoding called `name`, or std::nullopt if there is none.
+std::optional<Framing> find_framing(std::string_view name);
+std::optional<DataEncoding> find_encoding(std::string_view name);
 
 /// Incrementally splits a byte stream into records.
 class RecordSplitter {

@@ -129,9 +129,8 @@ Result<bool> GroupScanner::apply_outcome(GroupOutcome outcome, const ScannedGrou
 Result<bool> GroupScanner::scan_next(FileWindow& window) {
     const ScanPosition& position = result_.end;
     if (bounds_.is_active && position.offset >= bounds_.end_offset) return true;
-    const KnownEnd end = bounds_.end_offset == 0                 ? KnownEnd::none
-                         : position.offset >= bounds_.end_offset ? KnownEnd::here
-                                                                 : KnownEnd::further;
+    KnownEnd end = KnownEnd::none;
+    if (bounds_.end_offset != 0) end = position.offset >= bounds_.end_offset ? KnownEnd::here : KnownEnd::further;
     const ScannedGroup scanned = read_group(window, key_, position, &result_.index);
     std::optional<GroupHeader> later;
     if (scanned.status != GroupStatus::valid && end != KnownEnd::here)
@@ -140,9 +139,8 @@ Result<bool> GroupScanner::scan_next(FileWindow& window) {
     const int read_error = window.error();
     const uint64_t read_error_offset = window.error_offset();
     window.clear_error();
-    const LaterGroup later_group = !later                            ? LaterGroup::none
-                                   : is_contiguous(*later, position) ? LaterGroup::contiguous
-                                                                     : LaterGroup::after_gap;
+    LaterGroup later_group = LaterGroup::none;
+    if (later) later_group = is_contiguous(*later, position) ? LaterGroup::contiguous : LaterGroup::after_gap;
     const GroupOutcome outcome = decide_group(scanned.status, later_group, end);
     const std::string error_suffix = read_error != 0 ? std::string(", ") + std::strerror(read_error) : "";
     if (outcome == GroupOutcome::corrupt && is_truncated(scanned)) {

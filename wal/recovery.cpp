@@ -179,9 +179,8 @@ Result<void> Recovery::classify_files() {
 }
 
 Result<void> Recovery::apply_outcome(FileOutcome outcome, SegmentFile* file) {
-    const std::string& path = file != nullptr          ? file->path
-                              : segment_files_.empty() ? options_.dir
-                                                       : segment_files_.back()->path;
+    const std::string& last_path = segment_files_.empty() ? options_.dir : segment_files_.back()->path;
+    const std::string& path = file != nullptr ? file->path : last_path;
     switch (outcome) {
         case FileOutcome::end_of_log: break;
         case FileOutcome::finish_roll:

@@ -70,8 +70,11 @@ std::unique_ptr<ReadJob> Wal::make_read_job(const ReadRequest& request) {
             uint64_t from = kFirstGroupOffset;
             if (it == first) {
                 std::shared_ptr<const SparseIndex> cached = index_cache_.find(it->key.id);
-                const SeekPoint* seek_point = it->is_sealed ? cached ? find_seek_point(*cached, request) : nullptr
-                                                            : find_seek_point(active_index_.seek_points, request);
+                const SeekPoint* seek_point = nullptr;
+                if (!it->is_sealed)
+                    seek_point = find_seek_point(active_index_.seek_points, request);
+                else if (cached)
+                    seek_point = find_seek_point(*cached, request);
                 if (seek_point != nullptr) job->seek_point = *seek_point;
                 if (seek_point != nullptr) from = seek_point->offset;
             }

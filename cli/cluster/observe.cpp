@@ -139,9 +139,8 @@ Errc cluster_error_code(const ClusterView& view) {
         case ClusterState::degraded: return Errc::degraded;
         case ClusterState::unavailable: return Errc::unavailable;
         case ClusterState::unknown:
-            return any(&MemberView::is_denied)          ? Errc::denied
-                   : any(&MemberView::is_wrong_cluster) ? Errc::conflict
-                                                        : Errc::unreachable;
+            if (any(&MemberView::is_denied)) return Errc::denied;
+            return any(&MemberView::is_wrong_cluster) ? Errc::conflict : Errc::unreachable;
     }
     return Errc::failed;
 }

@@ -172,9 +172,8 @@ Result<void> print_settings_file(const Context& context, const std::string& path
                      .add("value", value)
                      .add("default", default_value)
                      .add("origin", is_explicit ? path : std::string("default")));
-        rows.push_back(
-            {name + " = " + value,
-             is_explicit ? "# " + path + (default_value.empty() ? "" : ", default " + default_value) : "# default"});
+        const std::string origin = "# " + path + (default_value.empty() ? "" : ", default " + default_value);
+        rows.push_back({name + " = " + value, is_explicit ? origin : "# default"});
     }
     for (auto [name, value] : read_genesis_limits(conf::resolve_relative_to_file(path, settings.data_dir))) {
         list.add(Json::object()

@@ -205,9 +205,7 @@ Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options
                            cursor_set_command(cursor.name,
                                               std::to_string(raw(std::clamp(cursor.lsn, retention->first_lsn,
                                                                             retention->last_lsn + 1))),
-                                              !options.hold_max.empty() ? " --hold-max " + shell_quote(options.hold_max)
-                                              : options.hold            ? " --hold"
-                                                                        : "")));
+                                              hold_flag(options.hold, options.hold_max))));
     if (!result) return fail_with_cluster(context, connection, result.error());
     if (context.output != Output::text) print_json(cursor_to_brief_json(cursor));
     return finish_output(ExitCode::success);

@@ -108,17 +108,17 @@ void examine_disk(const LocalMember& member, const conf::NodeSettings& settings,
     if (::statvfs(dir.c_str(), &fs_stat) == 0) {
         const uint64_t free_bytes = uint64_t{fs_stat.f_bavail} * fs_stat.f_frsize;
         const std::string minimum = fmt::format("log.disk_free_min ({})", format_bytes(settings.log.disk_free_min));
-        const bool is_full = free_bytes < settings.log.disk_free_min,
-                   is_nearly_full = free_bytes < 2 * settings.log.disk_free_min;
+        Verdict verdict = Verdict::good;
+        std::string message = format_bytes(free_bytes) + " of disk space free";
+        if (free_bytes < settings.log.disk_free_min) {
+            verdict = Verdict::bad;
+            message += ", less than " + minimum + ": appends are refused";
+        } else if (free_bytes < 2 * settings.log.disk_free_min) {
+            verdict = Verdict::warning;
+            message += ", less than twice " + minimum;
+        }
         findings.push_back(
-            {is_full          ? Verdict::bad
-             : is_nearly_full ? Verdict::warning
-                              : Verdict::good,
-             member.spec.name,
-             format_bytes(free_bytes) + " of disk space free" +
-                 (is_full          ? ", less than " + minimum + ": appends are refused"
-                  : is_nearly_full ? ", less than twice " + minimum
-                                   : ""),
+            {verdict, member.spec.name, message,
              Json::object().add("free_bytes", free_bytes).add("disk_free_min", settings.log.disk_free_min)});
         if (fs_stat.f_files != 0 && fs_stat.f_favail < 100)
             findings.push_back(

@@ -41,9 +41,10 @@ Error record_not_found_error(client::Client& client, const client::Tail& tail, b
     const bool is_empty = nearest == 0 || (log && log->last_lsn < log->first_lsn);
     if (log && is_empty && nearest != 0)
         failure.message = fmt::format("all records were trimmed; the next record will get LSN {}", log->first_lsn);
-    failure.hint = nearest == 0 ? "raftctl append hello"
-                   : is_empty   ? "raftctl retention show"
-                                : "raftctl get " + std::to_string(nearest);
+    if (nearest == 0)
+        failure.hint = "raftctl append hello";
+    else
+        failure.hint = is_empty ? "raftctl retention show" : "raftctl get " + std::to_string(nearest);
     return failure;
 }
 

@@ -77,11 +77,10 @@ ExitCode restart_member(const Context& context, const LocatedCluster& cluster, c
     const ClusterView before = observe(cluster, kHealthCheckTimeout);
     if (!before.is_intact) {
         const NextStep step = choose_next_step(before, cluster);
+        const std::string hint = step.is_start_command ? step.hint + " && raftctl wait healthy" : step.hint;
         return fail(context, error(Errc::degraded,
                                    fmt::format("not restarting {}: {}", member.spec.name, format_summary(before)),
-                                   before.count_up() == 0  ? "raftctl restart"
-                                   : step.is_start_command ? step.hint + " && raftctl wait healthy"
-                                                           : step.hint));
+                                   before.count_up() == 0 ? "raftctl restart" : hint));
     }
     if (auto ready = wait_until_safe_to_stop(context, cluster, member); !ready)
         return is_interrupted() ? ExitCode::interrupted : fail(context, ready.error());

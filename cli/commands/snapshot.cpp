@@ -126,11 +126,10 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
         return finish_output(context.output == Output::text ? fail(context, failure) : ExitCode::damaged);
     }
     if (missing == 0) {
-        if (context.output == Output::text)
-            write_summary(context, members.size() == 1 ? fmt::format("snapshot taken on {}; nothing was compared\n",
-                                                                     members.front().name)
-                                   : is_subset         ? "identical on these members\n"
-                                                       : "identical on all members\n");
+        std::string summary = is_subset ? "identical on these members\n" : "identical on all members\n";
+        if (members.size() == 1)
+            summary = fmt::format("snapshot taken on {}; nothing was compared\n", members.front().name);
+        if (context.output == Output::text) write_summary(context, summary);
         return finish_output(ExitCode::success);
     }
     for (const MemberSnapshots& member : members)

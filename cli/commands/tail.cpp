@@ -57,10 +57,12 @@ Result<void> set_range_start(const TailOptions& options, int64_t now_ms, TailRan
                          "use --count to limit the number of records");
         TRY(from, parse_position(options.from, now_ms));
         range.tail.value = from.value;
-        range.tail.from = from.kind == Kind::lsn     ? client::StartPosition::lsn
-                          : from.kind == Kind::first ? client::StartPosition::first
-                          : from.kind == Kind::end   ? client::StartPosition::end
-                                                     : client::StartPosition::time_ms;
+        switch (from.kind) {
+            case Kind::lsn: range.tail.from = client::StartPosition::lsn; break;
+            case Kind::first: range.tail.from = client::StartPosition::first; break;
+            case Kind::end: range.tail.from = client::StartPosition::end; break;
+            case Kind::time: range.tail.from = client::StartPosition::time_ms; break;
+        }
         return {};
     }
     range.tail.from = client::StartPosition::last_n;
@@ -433,9 +435,8 @@ Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
     session.starts_at_random_endpoint = !options.local;
     bool can_cancel = true;  // becomes false, because the cursor must still be committed after Ctrl-C
     session.should_cancel = [&can_cancel] { return can_cancel && is_interrupted(); };
-    const Requirement requirement = options.follow  ? Requirement::starting_member
-                                    : options.local ? Requirement::member
-                                                    : Requirement::leader;
+    Requirement requirement = options.local ? Requirement::member : Requirement::leader;
+    if (options.follow) requirement = Requirement::starting_member;
     TRY(connection, connect(context, session, requirement));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
     const auto has_scope = resolve_range_scope(context, options, connection.client, range);

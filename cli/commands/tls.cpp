@@ -168,6 +168,14 @@ Json certificate_to_json(const LocatedCluster& cluster, const CertificateFile& c
         .add("ends_soon", certificate.info->expires_soon());
 }
 
+/// Returns the text that follows the file name in the warning about an invalid or expiring certificate.
+std::string describe_problem(const CertificateFile& certificate) {
+    if (!certificate.info) return ": " + certificate.info.error().message;
+    if (!certificate.problem.empty()) return ": " + certificate.problem;
+    return certificate.info->remaining_s > 0 ? " expires in " + format_validity_left(*certificate.info)
+                                             : " has expired";
+}
+
 void print_certificates(const Context& context, const LocatedCluster& cluster,
                         const std::vector<CertificateFile>& certificates) {
     std::vector<std::vector<std::string>> rows{{"CERTIFICATE", "SUBJECT", "EXPIRES", "LEFT", "URI"}};
@@ -188,11 +196,7 @@ void print_certificates(const Context& context, const LocatedCluster& cluster,
     for (const CertificateFile& certificate : certificates) {
         if (certificate.info && certificate.problem.empty() && !certificate.info->expires_soon()) continue;
         print_note(context,
-                   "warning: " + relative_to_cluster(cluster, certificate.file) +
-                       (!certificate.info                   ? ": " + certificate.info.error().message
-                        : !certificate.problem.empty()      ? ": " + certificate.problem
-                        : certificate.info->remaining_s > 0 ? " expires in " + format_validity_left(*certificate.info)
-                                                            : " has expired"));
+                   "warning: " + relative_to_cluster(cluster, certificate.file) + describe_problem(certificate));
         if (std::string hint = renewal_hint(certificate); std::ranges::find(hints, hint) == hints.end())
             hints.push_back(std::move(hint));
     }

@@ -55,7 +55,8 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
                                "run this command with --into DIR on that machine, then move the files from "
                                "DIR to NODE/tls here"));
     const auto member = options.into.empty() ? find_local_member(cluster, options.user) : std::nullopt;
-    const std::string dir = member ? member->dir + "/tls" : options.into.empty() ? options.user + "-tls" : options.into;
+    std::string dir = options.into;
+    if (dir.empty()) dir = member ? member->dir + "/tls" : options.user + "-tls";
     if (!member) TRY_VOID(check_new_tls_dir(dir));
     const conf::MemberSpec* listed = conf::find_member(*cluster.spec, options.user);
     CertificateHolder holder{dir, principal, options.user, options.hosts};

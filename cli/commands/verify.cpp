@@ -285,9 +285,8 @@ ExitCode report_verification(const Context& context, const Verification& verific
     const Comparison& comparison = verification.comparison();
     if (context.output != Output::text) {
         print_json(verification_to_json(verification, deep));
-        return finish_output(!comparison.differences.empty() ? ExitCode::damaged
-                             : verification.is_complete()    ? ExitCode::success
-                                                             : ExitCode::degraded);
+        if (!comparison.differences.empty()) return finish_output(ExitCode::damaged);
+        return finish_output(verification.is_complete() ? ExitCode::success : ExitCode::degraded);
     }
     print_verification(context, verification, deep);
     if (!comparison.differences.empty())

@@ -115,10 +115,8 @@ Result<ExitCode> run_why(const Context& context, const WhyOptions& options) {
     } else {
         const bool color = is_color_enabled(context, STDOUT_FILENO);
         for (const Finding& finding : findings) {
-            const Highlight tone = !color                   ? Highlight::none
-                                   : finding.blocks_commits ? Highlight::error
-                                                            : Highlight::warning;
-            write_stdout(colorize(escape_unprintable(finding.cause), tone) + ": " +
+            const Highlight tone = finding.blocks_commits ? Highlight::error : Highlight::warning;
+            write_stdout(colorize(escape_unprintable(finding.cause), color ? tone : Highlight::none) + ": " +
                          escape_unprintable(finding.message) + "\n");
         }
         write_stdout(format_colored_summary(view, color) + "\n");

@@ -333,10 +333,8 @@ Error Command::unknown_argument_error(const std::vector<std::string>& args, cons
     const Command& command = selected();
     const bool is_flag = word.starts_with('-');
     const std::string name = is_flag ? word.substr(0, word.find('=')) : word;
-    std::string message = is_flag                        ? "unknown flag `"
-                          : command.subcommands_.empty() ? "unexpected argument `"
-                                                         : "unknown command `";
-    message += name + "`";
+    const char* word_problem = command.subcommands_.empty() ? "unexpected argument" : "unknown command";
+    std::string message = fmt::format("{} `{}`", is_flag ? "unknown flag" : word_problem, name);
     std::string hint = &command == this ? "raftctl help all" : command.path() + " --help";
     const std::string suggestion = command.suggest(name, *this);
     if (!suggestion.empty())

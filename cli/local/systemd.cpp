@@ -88,7 +88,10 @@ std::string escape_unit_name(const std::string& path) {
         const bool is_safe = std::isalnum(static_cast<unsigned char>(c)) != 0 || c == '_' || c == '.';
         char code[8];
         std::snprintf(code, sizeof code, "\\x%02x", static_cast<unsigned char>(c));
-        text += is_safe ? std::string(1, c) : c == '/' ? "-" : code;
+        if (is_safe)
+            text += c;
+        else
+            text += c == '/' ? "-" : code;
     }
     return text;
 }

@@ -16,7 +16,8 @@ namespace raftd::cli {
 namespace {
 
 std::string member_role_text(const pb::MemberInfo& member) {
-    return member.voter() ? "voter" : member.promote() ? "learner, to be promoted" : "learner";
+    if (member.voter()) return "voter";
+    return member.promote() ? "learner, to be promoted" : "learner";
 }
 
 std::string format_member_summary(const pb::MemberList& list) {

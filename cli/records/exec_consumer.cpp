@@ -100,9 +100,8 @@ private:
 
     std::string retry_hint(Lsn failed) const {
         // `cursor set` releases a hold unless the hold is specified again.
-        const std::string hold = !cursor_.hold             ? ""
-                                 : !cursor_.hold_bytes_max ? " --hold"
-                                                           : fmt::format(" --hold-max {}", *cursor_.hold_bytes_max);
+        const bool has_limit = cursor_.hold && cursor_.hold_bytes_max;
+        const std::string hold = hold_flag(cursor_.hold, has_limit ? std::to_string(*cursor_.hold_bytes_max) : "");
         return "the next run retries this record; to skip it, run " +
                cursor_set_command(options_.cursor, std::to_string(raw(failed + 1)), scope_.flag() + hold);
     }

@@ -17,7 +17,10 @@ struct TopicScope : client::TopicInfo {
     const char* unit() const { return is_topic() ? "position" : "LSN"; }
     Lsn number_of(const client::Record& record) const { return is_topic() ? Lsn{record.position} : record.lsn; }
     /// Returns the flag that selects this scope in a hint, with a leading space, or an empty string.
-    std::string flag() const { return !is_topic() ? "" : (name[0] == '-' ? " --topic=" : " --topic ") + name; }
+    std::string flag() const {
+        if (!is_topic()) return "";
+        return (name[0] == '-' ? " --topic=" : " --topic ") + name;
+    }
     /// Restricts `tail` to this scope.
     void apply_to(client::TailOptions& tail) const {
         tail.topic = name;

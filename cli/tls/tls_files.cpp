@@ -264,7 +264,8 @@ Result<void> check_new_tls_dir(const std::string& dir) {
 Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas, const CertificateHolder& holder,
                                 const IssueOptions& issue_options, WrittenPaths& written) {
     const bool is_member = holder.principal.member != NodeId{};
-    const std::string name = is_member ? kMemberStem : holder.hosts.empty() ? kClientStem : kGatewayStem;
+    std::string name = kMemberStem;
+    if (!is_member) name = holder.hosts.empty() ? kClientStem : kGatewayStem;
     TRY_VOID(builder.create_dir(holder.dir));
     TRY_VOID(write_ca_copy(builder, holder.dir, kMembersCaStem, cas.members, written));
     // The client CA also signs gateway certificates, so clients need a copy too.

@@ -18,10 +18,12 @@ void TailService::seek_topic(Tail& tail) {
     const uint64_t next = tail.initial_lsn_end = topic->next_position;
     if (tail.from == TailFrom::lsn && tail.value >= next && !tail.follow)
         return end(tail, proto::TailCode::beyond_end, next - 1);
-    read.position = tail.from == TailFrom::lsn      ? tail.value
-                    : tail.from == TailFrom::end    ? next
-                    : tail.from == TailFrom::last_n ? next - std::min(tail.value, next - 1)
-                                                    : 1;
+    switch (tail.from) {
+        case TailFrom::lsn: read.position = tail.value; break;
+        case TailFrom::end: read.position = next; break;
+        case TailFrom::last_n: read.position = next - std::min(tail.value, next - 1); break;
+        default: read.position = 1;
+    }
     read.is_start_open = tail.from != TailFrom::lsn;
     if (tail.from == TailFrom::time_ms) read.time_ms = tail.value;
     if (read.time_ms != 0) read.lsn_min = {};

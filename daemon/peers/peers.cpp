@@ -114,9 +114,8 @@ void Peers::on_opened(const io::Opened& opened) {
     if (auto refusal = authenticate(context_, conn.peer, conn.principal))
         return conn.probe != 0 ? finish_probe(conn, std::nullopt, {refusal->message, refusal->hint})
                                : refuse(conn, *refusal);
-    const DialPurpose purpose = conn.probe != 0 ? DialPurpose::probe
-                                : conn.bulk     ? DialPurpose::bulk
-                                                : DialPurpose::messages;
+    DialPurpose purpose = conn.bulk ? DialPurpose::bulk : DialPurpose::messages;
+    if (conn.probe != 0) purpose = DialPurpose::probe;
     send_frame(conn.id, encode_hello(context_, conn.peer, purpose));
 }
 

@@ -423,7 +423,8 @@ bool RetentionState::is_consistent(const LogPoint& applied, uint64_t bytes_total
         return false;
     for (const auto& [id, named] : cursors_) {
         const TopicRecord* topic = topics.find(id);
-        const Lsn end = id == 0 ? applied.lsn_next : Lsn{topic != nullptr ? topic->next_position : 0};
+        const Lsn topic_end{topic != nullptr ? topic->next_position : 0};
+        const Lsn end = id == 0 ? applied.lsn_next : topic_end;
         // A consumer group may commit an offset beyond the end, but only in a topic that exists.
         for (const auto& [name, cursor] : named)
             if (cursor.lsn > end && (end == Lsn{} || !name.starts_with(kGroupCursorPrefix))) return false;

@@ -205,9 +205,8 @@ void FileServer::on_entries_read(io::ConnId conn, uint64_t request_id, const wal
     chunk.request_id = request_id;
     const bool ok = result.code == wal::ReadCode::ok;
     const bool unreadable = result.code == wal::ReadCode::corrupt || result.code == wal::ReadCode::failed;
-    chunk.code = static_cast<uint32_t>(ok           ? proto::FileCode::ok
-                                       : unreadable ? proto::FileCode::failed
-                                                    : proto::FileCode::gone);
+    const proto::FileCode failure = unreadable ? proto::FileCode::failed : proto::FileCode::gone;
+    chunk.code = static_cast<uint32_t>(ok ? proto::FileCode::ok : failure);
     if (ok) chunk.checksum = checksum(result.entries.view());
     send_chunk(conn, chunk, ok ? result.entries : Slice());
     read_next(conn, found->second);

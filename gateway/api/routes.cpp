@@ -423,11 +423,11 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
     }
     if (match == nullptr) {
         const auto suggestion = conf::closest_match(*name, names);
-        const std::string list = fmt::format("valid parameters: {}", fmt::join(names, ", "));
+        std::string hint = fmt::format("valid parameters: {}", fmt::join(names, ", "));
+        if (names.empty()) hint = "this request takes no parameters";
+        if (suggestion) hint = fmt::format("did you mean {}?", *suggestion);
         return bad_request(fmt::format("{} {} has no parameter `{}`", route.method, route.path, name->substr(0, 200)),
-                           suggestion      ? fmt::format("did you mean {}?", *suggestion)
-                           : names.empty() ? "this request takes no parameters"
-                                           : list);
+                           hint);
     }
     if (auto invalid = validate_value(match->type, *value)) {
         invalid->message =

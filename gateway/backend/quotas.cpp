@@ -164,7 +164,8 @@ bool Quotas::Usage::acquire(Resource resource, uint64_t amount, bool may_overdra
     const auto index = static_cast<size_t>(resource);
     const bool is_upload = resource == Resource::upload_bytes;
     // Older uploads go first, because finishing them frees memory. Downloads take turns.
-    const uint64_t ticket = tickets_[index] != 0 ? tickets_[index] : is_upload ? first_ticket_ : ++quotas_.last_ticket_;
+    uint64_t ticket = tickets_[index];
+    if (ticket == 0) ticket = is_upload ? first_ticket_ : ++quotas_.last_ticket_;
     const bool is_first = is_next(index, ticket);
     // Queued uploads leave a margin for the small uploads that use try_add().
     const Pool& pool = quotas_.pools_[index];

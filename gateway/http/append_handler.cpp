@@ -51,11 +51,7 @@ struct BatchBuilder {
 };
 
 Framing parse_framing(const ParsedRequest& parsed) {
-    const std::string format = parsed.text("format");
-    return format == "lines"    ? Framing::lines
-           : format == "nul"    ? Framing::nul
-           : format == "length" ? Framing::length
-                                : Framing::raw;
+    return view::find_framing(parsed.text("format")).value_or(Framing::raw);
 }
 
 /// Returns the response for a refused batch. `next_field` names the number that a failed condition reports.

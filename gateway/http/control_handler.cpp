@@ -58,9 +58,10 @@ pb::Request cursor_change_request(const ParsedRequest& parsed, TopicId topic) {
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
     change.set_name(parsed.path_param);
-    change.set_op(parsed.route->operation == Operation::delete_cursor ? pb::CursorChange::REMOVE
-                  : parsed.flag("advance")                            ? pb::CursorChange::ADVANCE
-                                                                      : pb::CursorChange::SET);
+    if (parsed.route->operation == Operation::delete_cursor)
+        change.set_op(pb::CursorChange::REMOVE);
+    else
+        change.set_op(parsed.flag("advance") ? pb::CursorChange::ADVANCE : pb::CursorChange::SET);
     change.set_topic(topic);
     change.set_lsn(parsed.number(topic != 0 ? "position" : "lsn"));
     change.set_hold(parsed.flag("hold") || parsed.has("hold_max"));
@@ -281,10 +282,13 @@ private:
             leader_call_.start(client::query_producer_request({}, receipt_->producer, sequence));
             return false;
         }
-        const char* outcome = response.error                                  ? "forgotten"
-                              : sequence == 0                                 ? "never"
-                              : sequence == receipt_->unknown.back().sequence ? "committed"
-                                                                              : "partial";
+        const char* outcome = "partial";
+        if (response.error)
+            outcome = "forgotten";
+        else if (sequence == 0)
+            outcome = "never";
+        else if (sequence == receipt_->unknown.back().sequence)
+            outcome = "committed";
         const uint64_t last_lsn = response.batch ? raw(response.batch->first_lsn) + end_offset - 1 : 0;
         return respond_json(view::Json::object()
                                 .add("outcome", outcome)

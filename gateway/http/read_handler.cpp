@@ -133,9 +133,10 @@ private:
         progress_at_ = now;
         if (!is_event_stream()) return;
         const client::TailOptions& start = query_.tail;
-        send_id(start.from == StartPosition::lsn
-                    ? std::to_string(start.value - 1)
-                    : "@" + std::to_string(start.from == StartPosition::time_ms ? start.value : 0));
+        if (start.from == StartPosition::lsn)
+            send_id(std::to_string(start.value - 1));
+        else
+            send_id("@" + std::to_string(start.from == StartPosition::time_ms ? start.value : 0));
     }
 
     /// Reads through the reader's own tail. Returns true if the response has ended.
@@ -369,9 +370,11 @@ private:
     }
 
     void begin_response(Instant now) {
-        const char* type = is_event_stream()                                     ? "text/event-stream"
-                           : query_.record_format.kind == FormatKind::json_lines ? "application/x-ndjson"
-                                                                                 : "application/octet-stream";
+        const char* type = "application/octet-stream";
+        if (is_event_stream())
+            type = "text/event-stream";
+        else if (query_.record_format.kind == FormatKind::json_lines)
+            type = "application/x-ndjson";
         io::HttpResponse response_head{
             200, {{"Content-Type", type}, {"Cache-Control", "no-store"}, {"X-Content-Type-Options", "nosniff"}}};
         if (topic_.id() != 0) response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(topic_.id()));

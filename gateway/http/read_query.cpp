@@ -44,13 +44,8 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     if (is_event_stream && !format.empty() && format != "jsonl")
         parse_error = bad_request(fmt::format("cannot use format={} with an event stream", format),
                                   "remove `format` or the Accept header");
-    record_format.framing = format == "nul"      ? Framing::nul
-                            : format == "length" ? Framing::length
-                            : format == "raw"    ? Framing::raw
-                                                 : Framing::lines;
-    record_format.encoding = parsed.text("data") == "text"     ? DataEncoding::text
-                             : parsed.text("data") == "base64" ? DataEncoding::encode_base64
-                                                               : DataEncoding::automatic;
+    record_format.framing = view::find_framing(format).value_or(Framing::lines);
+    record_format.encoding = view::find_encoding(parsed.text("data")).value_or(DataEncoding::automatic);
     record_format.topic_name = tail.topic = parsed.text("topic");
     tail.topic_id = parsed.number("topic_id");
     tail.follow = is_event_stream || parsed.flag("follow");
@@ -90,10 +85,12 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
     if (parsed.has("from")) {
         const auto from = view::parse_position(parsed.text("from"), now_ms);
         tail.value = from->value;
-        tail.from = from->kind == Kind::lsn     ? StartPosition::lsn
-                    : from->kind == Kind::first ? StartPosition::first
-                    : from->kind == Kind::end   ? StartPosition::end
-                                                : StartPosition::time_ms;
+        switch (from->kind) {
+            case Kind::lsn: tail.from = StartPosition::lsn; break;
+            case Kind::first: tail.from = StartPosition::first; break;
+            case Kind::end: tail.from = StartPosition::end; break;
+            case Kind::time: tail.from = StartPosition::time_ms; break;
+        }
     }
     if (!parsed.has("to") || parsed.text("to") == "end") {
         if (parsed.has("to") && tail.follow) parse_error = bad_request("cannot use to=end when following the log");

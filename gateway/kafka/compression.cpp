@@ -124,11 +124,14 @@ ErrorCode decompress(Compression compression, std::string_view input, std::span<
     // No codec expands its data by a quarter. Snappy comes closest, with a sixth.
     if (input.size() > output.size() + output.size() / 4 + 1024) return ErrorCode::message_too_large;
     std::span<char> space = output;
-    const ErrorCode result = compression == Compression::gzip     ? decompress_gzip(input, space)
-                             : compression == Compression::snappy ? decompress_snappy(input, space)
-                             : compression == Compression::lz4    ? decompress_lz4(input, space)
-                             : compression == Compression::zstd   ? decompress_zstd(input, space)
-                                                                  : ErrorCode::unsupported_compression_type;
+    ErrorCode result = ErrorCode::unsupported_compression_type;
+    switch (compression) {
+        case Compression::gzip: result = decompress_gzip(input, space); break;
+        case Compression::snappy: result = decompress_snappy(input, space); break;
+        case Compression::lz4: result = decompress_lz4(input, space); break;
+        case Compression::zstd: result = decompress_zstd(input, space); break;
+        default: break;
+    }
     output = output.first(output.size() - space.size());
     return result;
 }

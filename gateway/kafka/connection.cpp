@@ -419,10 +419,13 @@ void Connection::handle_api_versions(Exchange& exchange, const EmptyRequest&) {
 }
 
 void Connection::handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRequest& request) {
-    const ErrorCode error = exchange.header.version == 0            ? ErrorCode::unsupported_version
-                            : !may_use_sasl_ || has_sasl_handshake_ ? ErrorCode::illegal_sasl_state
-                            : request.mechanism != "PLAIN"          ? ErrorCode::unsupported_sasl_mechanism
-                                                                    : ErrorCode::none;
+    ErrorCode error = ErrorCode::none;
+    if (exchange.header.version == 0)
+        error = ErrorCode::unsupported_version;
+    else if (!may_use_sasl_ || has_sasl_handshake_)
+        error = ErrorCode::illegal_sasl_state;
+    else if (request.mechanism != "PLAIN")
+        error = ErrorCode::unsupported_sasl_mechanism;
     exchange.respond(SaslHandshakeResponse{error, {"PLAIN"}});
     has_sasl_handshake_ = true;
     if (error != ErrorCode::none)

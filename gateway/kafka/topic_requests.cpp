@@ -11,14 +11,19 @@ namespace {
 
 constexpr size_t kDescribedResourcesMax = 1024;
 
+ErrorCode admin_error_code(const Error& cause) {
+    if (cause.code == Errc::denied) return ErrorCode::topic_authorization_failed;
+    switch (cause.reason) {
+        case Reason::topic_exists: return ErrorCode::topic_already_exists;
+        case Reason::topic_limit: return ErrorCode::policy_violation;
+        case Reason::disk_full: return ErrorCode::kafka_storage_error;
+        case Reason::feature_level: return ErrorCode::unsupported_version;
+        default: return ErrorCode::request_timed_out;
+    }
+}
+
 Failure admin_failure(const Error& cause) {
-    const ErrorCode code = cause.code == Errc::denied              ? ErrorCode::topic_authorization_failed
-                           : cause.reason == Reason::topic_exists  ? ErrorCode::topic_already_exists
-                           : cause.reason == Reason::topic_limit   ? ErrorCode::policy_violation
-                           : cause.reason == Reason::disk_full     ? ErrorCode::kafka_storage_error
-                           : cause.reason == Reason::feature_level ? ErrorCode::unsupported_version
-                                                                   : ErrorCode::request_timed_out;
-    return {code, cause.hint.empty() ? cause.message : cause.message + "; hint: " + cause.hint};
+    return {admin_error_code(cause), cause.hint.empty() ? cause.message : cause.message + "; hint: " + cause.hint};
 }
 
 /// What a Metadata response says about a topic.
@@ -196,8 +201,8 @@ void create_next_topic(Exchange& exchange, CreateTopicsRequest request, QueryRes
         return exchange.query(message, [&exchange, request = std::move(request), retention,
                                         response = std::move(response)](const QueryResult& result) mutable {
             const bool exists = result && request.only_validates && !(*result)->topics().topics().empty();
-            const Failure outcome = !result ? admin_failure(result.error())
-                                            : Failure{exists ? ErrorCode::topic_already_exists : ErrorCode::none};
+            Failure outcome{exists ? ErrorCode::topic_already_exists : ErrorCode::none};
+            if (!result) outcome = admin_failure(result.error());
             response.topics.back().error = outcome.code;
             response.topics.back().error_message = outcome.message;
             create_next_topic(exchange, std::move(request), retention, std::move(response));
@@ -211,10 +216,8 @@ void delete_next_topic(Exchange& exchange, DeleteTopicsRequest request, TopicLis
     while (response.results.size() < request.names.size()) {
         const std::string& name = request.names[response.results.size()];
         const auto found = listing.topics.extract(name);
-        const ErrorCode error = !exchange.may(Permission::admin) || name == kAllTopic
-                                    ? ErrorCode::topic_authorization_failed
-                                : found ? ErrorCode::none
-                                        : ErrorCode::unknown_topic_or_partition;
+        ErrorCode error = found ? ErrorCode::none : ErrorCode::unknown_topic_or_partition;
+        if (!exchange.may(Permission::admin) || name == kAllTopic) error = ErrorCode::topic_authorization_failed;
         response.results.push_back({name, error});
         if (error != ErrorCode::none) continue;
         pb::Request message;

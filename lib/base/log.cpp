@@ -96,8 +96,12 @@ LogRecord parse_json_record(std::string_view rest) {
         // The event's own fields follow its name, and one of them may be called "level".
         if (!record.event.empty())
             record.fields.emplace_back(std::move(key), std::move(value));
-        else if (key == "time" || key == "level" || key == "event")
-            (key == "time" ? record.time : key == "level" ? record.level : record.event) = std::move(value);
+        else if (key == "time")
+            record.time = std::move(value);
+        else if (key == "level")
+            record.level = std::move(value);
+        else if (key == "event")
+            record.event = std::move(value);
     }
     return rest == "}" ? record : LogRecord{};
 }

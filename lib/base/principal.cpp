@@ -29,7 +29,8 @@ std::string_view take_until(std::string_view& text, char delimiter) {
 std::string text_of(const Permissions& permissions) {
     if (permissions.admin) return "admin";
     if (permissions.append && permissions.read) return "append+read";
-    return permissions.append ? "append" : permissions.read ? "read" : "";
+    if (permissions.append) return "append";
+    return permissions.read ? "read" : "";
 }
 
 std::optional<Permissions> parse_permissions(std::string_view text) {

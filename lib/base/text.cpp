@@ -21,13 +21,18 @@ size_t utf8_sequence_length(std::string_view text) {
     auto at = [&](size_t i) { return i < text.size() ? static_cast<unsigned char>(text[i]) : 0u; };
     const unsigned first = at(0), second = at(1);
     if (first < 0x80) return text.empty() ? 0 : 1;
-    const size_t count = first >= 0xc2 && first < 0xe0   ? 2
-                         : (first & 0xf0) == 0xe0        ? 3
-                         : first >= 0xf0 && first < 0xf5 ? 4
-                                                         : 0;
+    if (first < 0xc2 || first >= 0xf5) return 0;
+    size_t count = 4;
+    if (first < 0xf0) count = first < 0xe0 ? 2 : 3;
     // The range of the second byte excludes overlong encodings, surrogates and code points above U+10FFFF.
-    const unsigned low = first == 0xe0 ? 0xa0 : first == 0xf0 ? 0x90 : 0x80;
-    const unsigned high = first == 0xed ? 0x9f : first == 0xf4 ? 0x8f : 0xbf;
+    unsigned low = 0x80, high = 0xbf;
+    switch (first) {
+        case 0xe0: low = 0xa0; break;
+        case 0xed: high = 0x9f; break;
+        case 0xf0: low = 0x90; break;
+        case 0xf4: high = 0x8f; break;
+        default: break;
+    }
     if (second < low || second > high) return 0;
     for (size_t i = 2; i < count; ++i)
         if ((at(i) & 0xc0) != 0x80) return 0;

@@ -15,6 +15,11 @@ size_t printable_length(std::string_view text);
 bool is_utf8(std::string_view text);
 /// Appends `prefix` and then `byte` as two hexadecimal digits to `text`.
 void append_hex(std::string& text, const char* prefix, unsigned char byte);
+/// Returns the value of a lowercase hexadecimal digit, or -1 if `c` is not one.
+constexpr int hex_digit_value(char c) {
+    if (c >= '0' && c <= '9') return c - '0';
+    return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
+}
 /// Returns `bytes` with each byte that is not part of valid UTF-8 replaced by \xNN.
 std::string escape_invalid_utf8(std::string_view bytes);
 /// Returns `bytes` with invalid UTF-8 and control characters (including newlines, but not tabs) replaced by

@@ -1,5 +1,7 @@
 #include "base/uuid.h"
 
+#include "base/text.h"
+
 namespace raftd {
 
 std::string to_hex(uint64_t value) {
@@ -15,8 +17,7 @@ std::optional<Uuid> parse_uuid(std::string_view text) {
     if (text.size() != 32) return std::nullopt;
     uint64_t half[2] = {0, 0};
     for (size_t i = 0; i < 32; ++i) {
-        char c = text[i];
-        int digit = c >= '0' && c <= '9' ? c - '0' : c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
+        const int digit = hex_digit_value(text[i]);
         if (digit < 0) return std::nullopt;
         half[i / 16] = half[i / 16] << 4 | static_cast<uint64_t>(digit);
     }

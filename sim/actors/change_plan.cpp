@@ -294,7 +294,9 @@ ChangeKind random_change_kind(const pb::MemberList& list, Random& random) {
     auto weight = [&](ChangeKind kind) -> uint64_t {
         switch (kind) {
             case ChangeKind::add_learner: return 2;
-            case ChangeKind::add_voter: return voters <= 2 ? 12 : voters <= 4 ? 5 : 1;
+            case ChangeKind::add_voter:
+                if (voters <= 2) return 12;
+                return voters <= 4 ? 5 : 1;
             case ChangeKind::promote: return 4;
             case ChangeKind::demote: return voters >= 4 ? 3 : 1;
             case ChangeKind::remove: return voters >= 5 ? 6 : 2;

@@ -143,7 +143,8 @@ void randomize_log_operator(Knobs& knobs, Profile profile, uint64_t seed) {
 /// that count would include the retired source machines.
 void randomize_restore(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0xf0e3e1);
-    const double chance = profile == Profile::restored ? 1 : profile == Profile::swarm ? 0.06 : 0;
+    double chance = profile == Profile::swarm ? 0.06 : 0;
+    if (profile == Profile::restored) chance = 1;
     const bool on = random.chance(chance) && !knobs.corruption;
     const auto members = static_cast<uint32_t>(random.between(1, 3));
     if (on) knobs.source_members = members;

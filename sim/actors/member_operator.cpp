@@ -26,7 +26,8 @@ void MemberOperator::trace(const std::string& text) {
 }
 
 std::string MemberOperator::change_name() const {
-    return plan_ ? std::string(text_of(plan_->kind)) : task_.kind ? std::string(text_of(*task_.kind)) : "?";
+    if (plan_) return std::string(text_of(plan_->kind));
+    return task_.kind ? std::string(text_of(*task_.kind)) : "?";
 }
 
 void MemberOperator::start(const Task& task) {

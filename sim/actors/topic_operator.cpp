@@ -16,7 +16,10 @@ void TopicOperator::start_operation(Schedule::Event& event) {
     Random random(event.seed);
     request_.Clear();
     const bool is_deletion = random.chance(0.6), is_list = !is_deletion && random.chance(0.4);
-    event.description = is_deletion ? "delete" : is_list ? "list" : "create";
+    if (is_deletion)
+        event.description = "delete";
+    else
+        event.description = is_list ? "list" : "create";
     if (is_list) request_.mutable_get_topics();
     for (uint64_t count = is_list ? 0 : random.between(1, 2); count > 0; --count) {
         // The busiest topic is rarely deleted, so that its records span many archives.

@@ -66,6 +66,12 @@ uint64_t first_truncated(const std::vector<TermRun>& before, uint64_t last_befor
     return last_before + 1;
 }
 
+const char* explain_configuration(bool is_joint, bool is_committed) {
+    if (is_committed) return is_joint ? "both majorities have it, so the leader can move on to C_new" : "";
+    return is_joint ? "during joint consensus, every decision needs both majorities"
+                    : "a member uses the latest configuration in its log, committed or not";
+}
+
 }  // namespace
 
 std::string join_member_names(const std::vector<uint32_t>& members) {
@@ -196,12 +202,13 @@ void History::track_role(Instant at, uint32_t node, const raft::Core& core) {
     if (role == Role::pre_candidate && before.role != role)
         add({at, Kind::pre_vote_started, node, term, self + " times out and starts a pre-vote",
              explain_lost_leader(at, node), raft::to_text(core.status()), "campaign " + self});
-    if (role == Role::candidate && (before.role != role || before.term != term))
-        add({at, Kind::election_started, node, term, fmt::format("{} requests votes for term {}", self, term),
-             is_transfer                          ? "the leader transferred leadership to it"
-             : before.role == Role::pre_candidate ? "it won the pre-vote"
-                                                  : explain_lost_leader(at, node),
+    if (role == Role::candidate && (before.role != role || before.term != term)) {
+        std::string cause = "the leader transferred leadership to it";
+        if (!is_transfer)
+            cause = before.role == Role::pre_candidate ? "it won the pre-vote" : explain_lost_leader(at, node);
+        add({at, Kind::election_started, node, term, fmt::format("{} requests votes for term {}", self, term), cause,
              raft::to_text(core.status()), "campaign " + self});
+    }
     if (role == Role::leader && (before.role != role || before.term != term)) {
         std::vector<uint32_t> others;
         if (member.votes_term == term) others.assign(member.votes.begin(), member.votes.end());
@@ -212,13 +219,14 @@ void History::track_role(Instant at, uint32_t node, const raft::Core& core) {
         member.last_leader = node;
         member.is_transferring = false;
     }
-    if (before.role == Role::leader && role != Role::leader && member.up)
-        add({at, Kind::stepped_down, node, term, self + " steps down",
-             term > before.term ? fmt::format("it learned of term {}", term)
-             : std::exchange(member.is_transferring, false)
-                 ? "it transferred leadership"
-                 : "it lost contact with a majority, or its disk is unresponsive",
-             raft::to_text(core.status()), ""});
+    if (before.role == Role::leader && role != Role::leader && member.up) {
+        std::string cause = "it lost contact with a majority, or its disk is unresponsive";
+        if (term > before.term)
+            cause = fmt::format("it learned of term {}", term);
+        else if (std::exchange(member.is_transferring, false))
+            cause = "it transferred leadership";
+        add({at, Kind::stepped_down, node, term, self + " steps down", cause, raft::to_text(core.status()), ""});
+    }
     record_role(at, node, role, &core);
 }
 
@@ -267,10 +275,7 @@ void History::track_config(Instant at, uint32_t node, const raft::Core& core) {
         const std::string label = joint ? "C_old,new " : "the configuration ";
         it->second = committed;
         add({at, Kind::config_changed, node, raw(core.term()),
-             label + text + (committed ? " is committed" : " is in the log"),
-             committed ? (joint ? "both majorities have it, so the leader can move on to C_new" : "")
-             : joint   ? "during joint consensus, every decision needs both majorities"
-                       : "a member uses the latest configuration in its log, committed or not",
+             label + text + (committed ? " is committed" : " is in the log"), explain_configuration(joint, committed),
              fmt::format("membership {} of {}", text, index),
              "change " + node_name(node) +
                  " to=" + format_member_list(joint ? config.members.incoming : config.members.current)});

@@ -211,7 +211,8 @@ std::map<std::string, uint64_t> TarFiles::sizes() const {
 io::FileId TarFiles::open(std::string_view path, io::OpenMode mode, int& error) {
     const bool is_inside = path.size() > path_.size() + 1 && path.starts_with(path_) && path[path_.size()] == '/';
     const auto it = is_inside ? entries_.find(path.substr(path_.size() + 1)) : entries_.end();
-    error = mode != io::OpenMode::read ? EROFS : it == entries_.end() ? ENOENT : 0;
+    error = it == entries_.end() ? ENOENT : 0;
+    if (mode != io::OpenMode::read) error = EROFS;
     if (error != 0) return io::kNoFile;
     const io::FileId file{++last_id_};
     open_files_.emplace(file, it->second);

@@ -139,9 +139,8 @@ private:
     }
     void do_drop(const Command& command) {
         auto& packets = cluster().link(parse_node(command.word(1)), parse_node(command.word(2)));
-        uint64_t count = command.number("all", 0) != 0 ? packets.size()
-                         : command.words.size() > 3    ? std::stoull(command.word(3))
-                                                       : 1;
+        uint64_t count = packets.size();
+        if (command.number("all", 0) == 0) count = command.words.size() > 3 ? std::stoull(command.word(3)) : 1;
         for (; count > 0 && !packets.empty(); --count) {
             const size_t at = command.number("at", 0);
             if (at >= packets.size()) throw ScriptError("no such message");

@@ -229,12 +229,12 @@ void TimelineBuilder::on_role_change(const LogEvent& event) {
     else if (has_leader && !elected_terms_.contains(event.term))
         on_leader_elected(event, find_node(leader));
     const MemberView* member = view_.find(node_name(event.node));
-    set_role(event_time(event), event.node,
-             leading                                  ? Role::leader
-             : !has_leader                            ? Role::pre_candidate
-             : member != nullptr && !member->is_voter ? Role::learner
-                                                      : Role::follower,
-             event.term);
+    Role role = member != nullptr && !member->is_voter ? Role::learner : Role::follower;
+    if (leading)
+        role = Role::leader;
+    else if (!has_leader)
+        role = Role::pre_candidate;
+    set_role(event_time(event), event.node, role, event.term);
     add_extent(event_time(event), event.node, event.number_field("last"));
 }
 

@@ -28,12 +28,15 @@ DiskThread& RealDisk::disk_thread() {
     return *disk_thread_;
 }
 
+static const char* pool_thread_name(WorkQueue work_queue) {
+    if (work_queue < WorkQueue::read) return "raftd-pool";
+    if (work_queue == WorkQueue::read) return "raftd-read";
+    return work_queue == WorkQueue::download ? "raftd-parts" : "raftd-check";
+}
+
 PoolThread& RealDisk::pool_thread(WorkQueue work_queue) {
     const bool has_own_thread = work_queue >= WorkQueue::read;
-    const char* name = !has_own_thread                     ? "raftd-pool"
-                       : work_queue == WorkQueue::read     ? "raftd-read"
-                       : work_queue == WorkQueue::download ? "raftd-parts"
-                                                           : "raftd-check";
+    const char* name = pool_thread_name(work_queue);
     std::unique_ptr<PoolThread>& thread = pool_threads_[has_own_thread ? static_cast<size_t>(work_queue) : 0];
     if (!thread) thread = std::make_unique<PoolThread>(completions_, files_, name);
     return *thread;

@@ -27,11 +27,12 @@ bool wait_for_listen_address(Loop& loop, EventBuffer& buffer, const std::string&
         const Resolution resolution = resolve_blocking(address, kListenRetryInterval);
         const auto own = std::ranges::find_if(resolution.addresses, is_own_address);
         const bool has_own = own != resolution.addresses.end();
-        const std::optional<std::string> delay_reason = reason_to_delay_listen(
-            {.name = address.host,
-             .address = resolution.addresses.empty() ? "" : host_of(has_own ? *own : resolution.addresses.front()),
-             .lookup_error = resolution.error,
-             .is_own_address = has_own});
+        const auto shown = has_own ? own : resolution.addresses.begin();
+        const std::optional<std::string> delay_reason =
+            reason_to_delay_listen({.name = address.host,
+                                    .address = resolution.addresses.empty() ? "" : host_of(*shown),
+                                    .lookup_error = resolution.error,
+                                    .is_own_address = has_own});
         if (!delay_reason) {
             if (has_own && is_loopback_alias(address, *own))
                 LogLine(world.log, LogLevel::warn, "listen_loopback")("address", text)(

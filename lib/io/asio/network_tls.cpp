@@ -32,7 +32,8 @@ CloseReason reason_of(TlsSession::Failure failure) {
 void RealNetwork::start_handshake(Connection& conn) {
     using Role = TlsSession::Role;
     const bool client = conn.kind == ConnClass::client || conn.kind == ConnClass::admin;
-    const Role role = !conn.accepted ? Role::connects : client ? Role::accepts_clients : Role::accepts_members;
+    Role role = Role::connects;
+    if (conn.accepted) role = client ? Role::accepts_clients : Role::accepts_members;
     conn.tls = std::make_unique<TlsSession>(tls_, role);
     conn.state = Connection::State::handshaking;
     if (conn.accepted) set_timer(conn, kHandshakeTimeout);  // outgoing ones use the connect timeout

@@ -118,9 +118,9 @@ Verdict Readers::check_store() {
         return undetected_corruption("the state belongs to another log");
     const Baseline::Keys keys = keys_of(**store);
     if (keys.empty()) return {Verdict::intact, "rebuilt"};
+    if (keys != known->second.second) return undetected_corruption("wrong state");
     const bool newest = std::next(known) == baseline_.states.end();
-    return keys == known->second.second ? Verdict{Verdict::intact, newest ? "" : "older"}
-                                        : undetected_corruption("wrong state");
+    return {Verdict::intact, newest ? "" : "older"};
 }
 
 }  // namespace raftd::flips

@@ -11,7 +11,8 @@ constexpr uint64_t kSampleOneIn = 4000, kClassBytes = 4096;
 
 /// Returns the restart outcome that the readers' verdict predicts.
 Outcome expected_outcome(Verdict::Kind kind) {
-    return kind == Verdict::refused ? Outcome::refused : kind == Verdict::corrupt ? Outcome::repaired : Outcome::intact;
+    if (kind == Verdict::refused) return Outcome::refused;
+    return kind == Verdict::corrupt ? Outcome::repaired : Outcome::intact;
 }
 
 uint64_t class_of(const Bit& bit, const Verdict& verdict) {

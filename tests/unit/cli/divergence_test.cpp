@@ -40,10 +40,12 @@ struct FakeMemberLogs {
         const uint64_t index = request.lsn() != 0 ? request.lsn() : request.index();
         pb::Chain chain;
         chain.set_index(index);
-        chain.set_availability(index < log.base              ? pb::Chain::TRIMMED
-                               : index > log.end             ? pb::Chain::NOT_COMMITTED
-                               : log.corrupt.contains(index) ? pb::Chain::CORRUPT
-                                                             : pb::Chain::AVAILABLE);
+        if (index < log.base)
+            chain.set_availability(pb::Chain::TRIMMED);
+        else if (index > log.end)
+            chain.set_availability(pb::Chain::NOT_COMMITTED);
+        else
+            chain.set_availability(log.corrupt.contains(index) ? pb::Chain::CORRUPT : pb::Chain::AVAILABLE);
         chain.set_chain(chain_of(log, index));
         chain.set_lsn_first(index);
         chain.set_records(1);

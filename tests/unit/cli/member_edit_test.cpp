@@ -36,11 +36,13 @@ const pb::MemberInfo n1 = make_member_info(1, "n1", true), n2 = make_member_info
 /// Formats members like `1n1+ 9n2`: ID, name, `+` for a voter, and `?` for a learner that will be promoted.
 std::string summarize_members(const TargetMembers& members) {
     std::string summary;
-    for (const pb::MemberInfo& member : members)
-        summary += (summary.empty() ? "" : " ") + std::to_string(member.id()) + member.name() +
-                   (member.voter()     ? "+"
-                    : member.promote() ? "?"
-                                       : "");
+    for (const pb::MemberInfo& member : members) {
+        summary += (summary.empty() ? "" : " ") + std::to_string(member.id()) + member.name();
+        if (member.voter())
+            summary += "+";
+        else if (member.promote())
+            summary += "?";
+    }
     return summary;
 }
 /// Formats the membership after the new members have joined and after the complete edit, separated by `|`.

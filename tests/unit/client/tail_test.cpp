@@ -26,6 +26,11 @@ struct ClientTail : ::testing::Test {
         id = session->open_tail(std::move(tail));
     }
     TailStream& tail() { return session->tail(id); }
+    /// Returns the number of the member that has the open stream.
+    uint64_t serving_member() {
+        if (!cluster.member(1).streams.empty()) return 1;
+        return cluster.member(2).streams.empty() ? 3 : 2;
+    }
     void drain() {
         Record out[7];
         while (size_t count = tail().next(out)) {
@@ -161,7 +166,7 @@ TEST_F(ClientTail, FailsOverWithoutGapsOrDuplicates) {
     start({.from = StartPosition::first, .window_bytes = 4000});
     for (size_t count = 100; count < 1200; count += 100) {
         ASSERT_TRUE(read(count));
-        uint64_t serving = cluster.member(1).streams.empty() ? cluster.member(2).streams.empty() ? 3 : 2 : 1;
+        uint64_t serving = serving_member();
         cluster.disconnect(serving, FakeMember::Reachability::up);
     }
     ASSERT_TRUE(read_to_end());
@@ -364,7 +369,7 @@ TEST_F(ClientTail, FollowLeavesUnresponsiveMember) {
     fill(3);
     start({.from = StartPosition::first, .follow = true});
     ASSERT_TRUE(read(9));
-    uint64_t serving = cluster.member(1).streams.empty() ? cluster.member(2).streams.empty() ? 3 : 2 : 1;
+    uint64_t serving = serving_member();
     cluster.disconnect(serving, FakeMember::Reachability::silent);
     cluster.log().add_text({"t10"});
     ASSERT_TRUE(read(10, seconds(30)));
@@ -434,7 +439,7 @@ TEST_F(ClientTail, FollowLeavesMemberWithoutLeader) {
     fill(3);
     start({.from = StartPosition::first, .follow = true});
     ASSERT_TRUE(read(9));
-    uint64_t serving = cluster.member(1).streams.empty() ? cluster.member(2).streams.empty() ? 3 : 2 : 1;
+    uint64_t serving = serving_member();
     raftd::fakes::FakeLog stale = cluster.log();
     cluster.member(serving).log = &stale;
     cluster.member(serving).leader = 0;

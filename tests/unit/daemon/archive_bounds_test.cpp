@@ -83,10 +83,12 @@ TEST(ArchiveBounds, MatchesReferenceModelAcrossRestarts) {
         BoundsModel model;
         for (int i = 0; i < 1000; ++i) {
             log.now_ms += random.below(3);
-            LoggedEntry entry = random.below(12) == 0   ? log.take_snapshot()
-                                : random.below(12) == 0 ? log.add(EntryKind::noop, {})
-                                                        : log.records(1 + static_cast<uint32_t>(random.below(3)),
-                                                                      static_cast<uint32_t>(random.below(300)));
+            LoggedEntry entry = [&] {
+                if (random.below(12) == 0) return log.take_snapshot();
+                if (random.below(12) == 0) return log.add(EntryKind::noop, {});
+                return log.records(1 + static_cast<uint32_t>(random.below(3)),
+                                   static_cast<uint32_t>(random.below(300)));
+            }();
             size_t before = model.ends.size();
             model.add(entry.header, limits.archive);
             ASSERT_EQ(apply(state, entry).ends_archive, model.ends.size() > before) << seed << " " << i;

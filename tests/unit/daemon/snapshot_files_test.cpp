@@ -52,8 +52,8 @@ TEST_F(ServingFilesTest, IoErrorIsNotReportedAsGoneOrCorrupt) {
                     if (call.op == DiskOp::open) return DiskFault{EMFILE};
                     const bool is_state_file =
                         name == node().snapshot()->state.name;  // the only file that is served without decoding
-                    return short_read && is_state_file ? DiskFault{.bytes_max = 1}
-                                                       : DiskFault{name.starts_with("entries") ? 0 : EIO};
+                    if (short_read && is_state_file) return DiskFault{.bytes_max = 1};
+                    return DiskFault{name.starts_with("entries") ? 0 : EIO};
                 };
                 const Reply reply = fetch_chunk(name);
                 harness.storage.fault_hook = nullptr;

@@ -62,7 +62,8 @@ TEST(RaftQuorum, TallyIsDecidedExactlyWhenOutcomeIsCertain) {
         for (uint64_t id = 1; id <= 9; ++id) votes[NodeId{id}] = static_cast<int>(random.below(3)) - 1;
         const bool won = naive_majority(members, [&](NodeId id) { return votes[id] == 1; });
         const bool can_win = naive_majority(members, [&](NodeId id) { return votes[id] != -1; });
-        const VoteResult expected = won ? VoteResult::won : can_win ? VoteResult::pending : VoteResult::lost;
+        VoteResult expected = can_win ? VoteResult::pending : VoteResult::lost;
+        if (won) expected = VoteResult::won;
         EXPECT_EQ(tally_votes(members, [&](NodeId id) { return votes[id]; }), expected);
     }
 }

@@ -13,7 +13,8 @@ TEST(RaftRandom, SafeUnderAnyScheduleAndLiveOnceHealed) {
     const char* seed_env = std::getenv("RAFTD_SEED");
     const char* count_env = std::getenv("RAFTD_SEEDS");
     const uint64_t first = seed_env != nullptr ? std::strtoull(seed_env, nullptr, 0) : 1;
-    const uint64_t count = seed_env != nullptr ? 1 : count_env != nullptr ? std::strtoull(count_env, nullptr, 0) : 60;
+    uint64_t count = 1;
+    if (seed_env == nullptr) count = count_env != nullptr ? std::strtoull(count_env, nullptr, 0) : 60;
     uint64_t changes = 0;
     for (uint64_t seed = first; seed < first + count; ++seed) {
         RandomRun schedule(seed);

@@ -65,9 +65,8 @@ struct TopicClient : testing::Test {
                 seen += std::string(record.topic_name) + std::to_string(record.position) +
                         std::string(as_text(record.data)) + std::string(as_text(record.metadata)) + " ";
         }
-        return seen + (!tail.failure()                         ? ""
-                       : tail.failure()->code == Errc::damaged ? "damaged"
-                                                               : tail.failure()->message);
+        if (!tail.failure()) return seen;
+        return seen + (tail.failure()->code == Errc::damaged ? "damaged" : tail.failure()->message);
     }
     static TailOptions from(uint64_t position) {
         return {
