@@ -6,7 +6,7 @@
 #include <set>
 
 #include "base/format.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/units.h"
 

@@ -2,7 +2,7 @@
 
 #include "base/format.h"
 #include "base/topic.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/member_address.h"
 #include "conf/tokens.h"
 #include "conf/toml_reader.h"

@@ -5,7 +5,7 @@
 
 #include "base/format.h"
 #include "base/uuid.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/settings_table.h"
 #include "conf/toml_reader.h"
@@ -218,8 +218,8 @@ MemberSpec read_member(TableReader& reader) {
     member.learner = role == "learner";
     member.priority = static_cast<uint8_t>(reader.read_number("priority", 0, 255, 0));
     member.data = reader.read_string("data", false);
-    member.http = reader.read_address("http", false, kHttpOff);
-    member.kafka = reader.read_address("kafka", false, kHttpOff);
+    member.http = reader.read_address("http", false, kListenerOff);
+    member.kafka = reader.read_address("kafka", false, kListenerOff);
     if (has_kafka_listener(member) && !has_gateway(member))
         reader.report_error("kafka", "requires an `http` address, because the member's gateway serves Kafka clients");
     return member;

@@ -81,7 +81,7 @@ struct MemberSpec {
     bool learner = false;
     uint8_t priority = 0;
     std::string data;        // directory of a local member, relative to cluster.toml; empty if remote
-    std::string http = {};   // address of the member's gateway; see conf/http_address.h
+    std::string http = {};   // address of the member's gateway; see conf/listeners.h
     std::string kafka = {};  // address of the gateway's Kafka listener; empty if it has none
     bool operator==(const MemberSpec&) const = default;
 };

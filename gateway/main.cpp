@@ -10,7 +10,7 @@
 #include "base/format.h"
 #include "conf/argument_parser.h"
 #include "conf/gateway.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "gateway/credential_reloader.h"

@@ -6,7 +6,7 @@
 
 #include "base/format.h"
 #include "conf/gateway.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/units.h"
 #include "proto/gateways.h"
 #include "view/cluster.h"
@@ -191,7 +191,7 @@ ConfiguredGateways list_gateways(const conf::ClusterSpec& spec, const std::strin
     for (const conf::MemberSpec& member : spec.members) {
         configured.has_kafka |= conf::has_kafka_listener(member);
         // This machine's file may not know the gateway of a member on another machine.
-        if (member.http == conf::kHttpOff || (member.http.empty() && !member.data.empty()))
+        if (member.http == conf::kListenerOff || (member.http.empty() && !member.data.empty()))
             configured.disabled.push_back(member.name);
         const std::optional<ListenerAddress> http = locate_listener(member, member.http, directory);
         if (!http) continue;

@@ -335,7 +335,7 @@ bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member
 std::string actual_listener_address(const LocalMember& member, const conf::ListenerKey& key) {
     const std::string configured = key.value_or_off(member.spec);
     const pid_t pid = running_pid(gateway_process_of(member));
-    if (pid == 0) return conf::kHttpOff;
+    if (pid == 0) return conf::kListenerOff;
     const bool is_http = key.address == &conf::MemberSpec::http;
     if (pid < 0) return is_http && !conf::has_gateway(member.spec) ? "unknown" : configured;
     if (is_bound_to(pid, configured)) return configured;
@@ -345,8 +345,8 @@ std::string actual_listener_address(const LocalMember& member, const conf::Liste
     std::vector<GatewayView> gateway{{member.spec.name, "", addresses.empty() ? "" : addresses.front()}};
     probe_gateways(gateway, [](const GatewayView&) { return kGatewayCheckTimeout; });
     if (const auto& health = gateway.front().health; health && !health->registration.empty())
-        return health->kafka.empty() ? conf::kHttpOff : health->kafka;
-    return addresses.size() < 2 ? conf::kHttpOff : addresses.back();
+        return health->kafka.empty() ? conf::kListenerOff : health->kafka;
+    return addresses.size() < 2 ? conf::kListenerOff : addresses.back();
 }
 
 Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::MemberSpec& member,
@@ -378,7 +378,7 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
 
 Result<void> check_gateway_addresses(const LocatedCluster& cluster, const conf::MemberSpec& member) {
     for (const conf::ListenerKey& key : conf::kListenerKeys)
-        if (key.value_or_off(member) != conf::kHttpOff)
+        if (key.value_or_off(member) != conf::kListenerOff)
             TRY_VOID(check_gateway_address(cluster, member, key, member.*key.address));
     return {};
 }

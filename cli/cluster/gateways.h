@@ -5,7 +5,7 @@
 #include "cli/cluster/observe.h"
 #include "cli/framework/command.h"
 #include "cli/local/local_member.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 
 namespace raftd::cli {
 

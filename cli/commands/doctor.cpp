@@ -21,7 +21,7 @@
 #include "cli/local/local_member.h"
 #include "cli/local/preflight.h"
 #include "cli/tls/tls_files.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "view/limits.h"

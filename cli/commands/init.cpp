@@ -12,7 +12,7 @@
 #include "cli/files/ports.h"
 #include "cli/framework/flags.h"
 #include "cli/tls/tls_files.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/units.h"
 
@@ -59,8 +59,8 @@ Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& sp
         spec.members.push_back(std::move(member));
     }
     for (conf::MemberSpec& member : spec.members)
-        member.http =
-            options.has_no_gateways ? conf::kHttpOff : default_http_address(member, spec.members, options.tls, false);
+        member.http = options.has_no_gateways ? conf::kListenerOff
+                                              : default_http_address(member, spec.members, options.tls, false);
     for (conf::MemberSpec& member : spec.members)
         if (options.local.has_kafka) member.kafka = default_kafka_address(member, spec.members, false);
     return {};

@@ -7,7 +7,7 @@
 #include "cli/framework/flags.h"
 #include "cli/membership/change.h"
 #include "cli/membership/cluster_file.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -108,7 +108,7 @@ Result<void> check_listener_flags(const LocatedCluster& cluster, const conf::Mem
     if (conf::has_kafka_listener(flags) && flags.kafka == flags.http)
         return error(Errc::bad_input, "--http and --kafka must be different addresses");
     for (const conf::ListenerKey& key : conf::kListenerKeys) {
-        if (key.value_or_off(flags) == conf::kHttpOff) continue;
+        if (key.value_or_off(flags) == conf::kListenerOff) continue;
         TRY_VOID(check_address_flag(fmt::format("--{}", key.name).c_str(), flags.*key.address));
         TRY_VOID(check_gateway_address(cluster, member, key, flags.*key.address));
     }

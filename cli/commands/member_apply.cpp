@@ -12,7 +12,7 @@
 #include "cli/membership/cluster_file.h"
 #include "cli/membership/member_plan.h"
 #include "cli/membership/new_member.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 
 namespace raftd::cli {
 namespace {

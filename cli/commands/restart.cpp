@@ -8,7 +8,7 @@
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/local/preflight.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 
 namespace raftd::cli {
 namespace {

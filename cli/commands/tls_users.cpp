@@ -3,7 +3,7 @@
 #include "cli/framework/flags.h"
 #include "cli/local/local_member.h"
 #include "cli/tls/tls_files.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/units.h"
 

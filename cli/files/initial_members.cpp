@@ -5,7 +5,7 @@
 
 #include "base/format.h"
 #include "cli/files/ports.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/member_address.h"
 #include "conf/units.h"
 
@@ -38,7 +38,7 @@ Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec&
         member.peer = conf::format_host_port(conf::HostPort{options.host, peer_port});
         member.client = conf::format_host_port(conf::HostPort{options.host, client_port});
         member.learner = i > options.voters;
-        member.http = conf::kHttpOff;
+        member.http = conf::kListenerOff;
         if (!options.http_host.empty()) {
             TRY(http_port, http_ports.allocate(client_port + kClientPortOffset));
             member.http = conf::format_host_port(conf::HostPort{options.http_host, http_port});
@@ -98,7 +98,7 @@ std::string find_unused_address(const conf::MemberSpec& member, const std::vecto
         const std::string address = conf::format_host_port(conf::HostPort{host, static_cast<uint16_t>(port)});
         if (!used_ports.contains(port) && (!is_local || can_listen(address))) return address;
     }
-    return conf::kHttpOff;
+    return conf::kListenerOff;
 }
 
 }  // namespace
@@ -106,7 +106,7 @@ std::string find_unused_address(const conf::MemberSpec& member, const std::vecto
 std::string default_http_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
                                  bool uses_tls, bool is_local) {
     const auto client = conf::parse_host_port(member.client);
-    if (!client) return conf::kHttpOff;
+    if (!client) return conf::kListenerOff;
     const std::string host = uses_tls || conf::is_loopback(member.client) ? client->host : "127.0.0.1";
     return find_unused_address(member, others, host, uint32_t{client->port} + kClientPortOffset, is_local);
 }
@@ -114,7 +114,7 @@ std::string default_http_address(const conf::MemberSpec& member, const std::vect
 std::string default_kafka_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
                                   bool is_local) {
     const auto http = conf::parse_host_port(member.http);
-    if (!http) return conf::kHttpOff;
+    if (!http) return conf::kListenerOff;
     return find_unused_address(member, others, http->host, uint32_t{http->port} + kKafkaPortOffset, is_local);
 }
 

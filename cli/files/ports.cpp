@@ -13,7 +13,7 @@
 #include <sstream>
 
 #include "base/format.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "io/asio/resolver.h"

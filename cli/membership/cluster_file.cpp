@@ -7,7 +7,7 @@
 #include "cli/files/files.h"
 #include "cli/local/local_member.h"
 #include "conf/edit.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -79,7 +79,7 @@ void preserve_listeners(const conf::ClusterSpec& before, conf::ClusterSpec& spec
             if (parsed && from && to && parsed->host == from->host && !conf::is_loopback(address))
                 address = conf::format_host_port(conf::HostPort{to->host, parsed->port});
         }
-        if (conf::has_kafka_listener(member) && !conf::has_gateway(member)) member.kafka = conf::kHttpOff;
+        if (conf::has_kafka_listener(member) && !conf::has_gateway(member)) member.kafka = conf::kListenerOff;
     }
 }
 

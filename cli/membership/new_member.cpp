@@ -11,7 +11,7 @@
 #include "cli/local/launch.h"
 #include "cli/local/stop_members.h"
 #include "cli/tls/tls_files.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/units.h"
 #include "snapshot/datadir/identity.h"
 
@@ -96,11 +96,11 @@ bool is_same_location(const conf::MemberSpec& old, const conf::MemberSpec& membe
 std::string choose_http(const LocatedCluster& cluster, const conf::MemberSpec& member, const MemberEdit& edit) {
     std::vector<conf::MemberSpec> others = cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>();
     if (const conf::MemberSpec* old = find_listed_member(cluster, member.name)) {
-        if (old->http == conf::kHttpOff || (is_same_location(*old, member) && !old->http.empty())) return old->http;
+        if (old->http == conf::kListenerOff || (is_same_location(*old, member) && !old->http.empty())) return old->http;
     }
     std::erase_if(others, [&](const conf::MemberSpec& other) { return other.id == NodeId{} && other.http.empty(); });
-    const auto is_off = [](const conf::MemberSpec& other) { return other.http == conf::kHttpOff; };
-    if (!others.empty() && std::ranges::all_of(others, is_off)) return conf::kHttpOff;
+    const auto is_off = [](const conf::MemberSpec& other) { return other.http == conf::kListenerOff; };
+    if (!others.empty() && std::ranges::all_of(others, is_off)) return conf::kListenerOff;
     others.insert(others.end(), edit.upserts.begin(), edit.upserts.end());
     return default_http_address(member, others, !cluster.tls_dir.empty(), !member.data.empty());
 }
@@ -110,7 +110,7 @@ std::string choose_http(const LocatedCluster& cluster, const conf::MemberSpec& m
 std::string choose_kafka(const LocatedCluster& cluster, const conf::MemberSpec& member, const MemberEdit& edit) {
     if (!cluster.spec || !conf::has_gateway(member)) return {};
     if (const conf::MemberSpec* old = find_listed_member(cluster, member.name);
-        old != nullptr && (old->kafka == conf::kHttpOff || (is_same_location(*old, member) && !old->kafka.empty())))
+        old != nullptr && (old->kafka == conf::kListenerOff || (is_same_location(*old, member) && !old->kafka.empty())))
         return old->kafka;
     std::vector<conf::MemberSpec> others = cluster.spec->members;
     if (std::ranges::none_of(others, conf::has_kafka_listener)) return {};

@@ -11,7 +11,7 @@
 #include "cli/framework/command.h"
 #include "conf/edit.h"
 #include "conf/gateway.h"
-#include "conf/http_address.h"
+#include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/units.h"
 

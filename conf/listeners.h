@@ -1,6 +1,5 @@
-// The meaning of `http` in cluster.toml: the address of the member's gateway, "off", or absent. A member
-// without the key has no gateway, but gets one when it is added or replaced. `kafka` takes the same kinds of value for
-// the gateway's Kafka listener.
+// The keys `http` and `kafka` of cluster.toml, which configure the listeners of a member's gateway. Each is an address,
+// "off", or absent. A member without `http` has no gateway, but gets one when it is added or replaced.
 #pragma once
 
 #include <string_view>
@@ -10,10 +9,12 @@
 namespace raftd::conf {
 
 /// The value of `http` that disables a member's gateway, and of `kafka` that disables its Kafka listener.
-inline constexpr const char* kHttpOff = "off";
+inline constexpr const char* kListenerOff = "off";
 
-inline bool has_gateway(const MemberSpec& member) { return !member.http.empty() && member.http != kHttpOff; }
-inline bool has_kafka_listener(const MemberSpec& member) { return !member.kafka.empty() && member.kafka != kHttpOff; }
+inline bool has_gateway(const MemberSpec& member) { return !member.http.empty() && member.http != kListenerOff; }
+inline bool has_kafka_listener(const MemberSpec& member) {
+    return !member.kafka.empty() && member.kafka != kListenerOff;
+}
 
 /// A key of cluster.toml that gives the address of one of a gateway's listeners. The cluster does not replicate these
 /// addresses.
@@ -23,7 +24,7 @@ struct ListenerKey {
 
     /// Returns the member's value for this key, or "off" if the key is absent.
     std::string value_or_off(const MemberSpec& member) const {
-        return (member.*address).empty() ? kHttpOff : member.*address;
+        return (member.*address).empty() ? kListenerOff : member.*address;
     }
 };
 inline constexpr ListenerKey kHttpKey{"http", &MemberSpec::http}, kKafkaKey{"kafka", &MemberSpec::kafka};
