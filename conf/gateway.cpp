@@ -189,7 +189,7 @@ Result<void> require_loopback(const std::string& address, const MemberSpec* memb
                  fmt::format("the gateway cannot listen on {}: it is reachable from other machines, and without TLS "
                              "the gateway cannot authenticate callers",
                              address),
-                 fmt::format("raftctl tls init && raftctl tls gate {} --host HOST; or, on a trusted network, {}",
+                 fmt::format("raftctl tls init && raftctl tls gateway {} --host HOST; or, on a trusted network, {}",
                              member != nullptr ? member->name : "NAME",
                              member != nullptr ? "set exposure = \"unencrypted\" under [listen] in raftd.toml"
                                                : "pass --exposure unencrypted"));

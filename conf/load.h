@@ -1,4 +1,4 @@
-// Parses and renders NODE/raftd.toml (the settings of one member) and cluster.toml (the desired membership).
+// Parses and renders MEMBER/raftd.toml (the settings of one member) and cluster.toml (the desired membership).
 // Errors give the file, line, column and expected form. These functions never modify a file.
 #pragma once
 

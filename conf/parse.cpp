@@ -133,10 +133,16 @@ private:
     ProblemReport& report_;
 };
 
-const toml::node* find_node(const toml::table& root, const Setting& setting) {
+const toml::node* find_node(const toml::table& root, const Setting& setting, ProblemReport& report) {
     if (setting.section.empty()) return root.get(setting.key);
     const toml::table* section = root[setting.section].as_table();
-    return section == nullptr ? nullptr : section->get(setting.key);
+    if (section == nullptr) return nullptr;
+    const toml::node* node = section->get(setting.key);
+    const toml::node* old_node = setting.old_key.empty() ? nullptr : section->get(setting.old_key);
+    if (node != nullptr && old_node != nullptr)
+        report.add_at(old_node->source(), setting_path(setting),
+                      fmt::format("is also set under its old name; remove {}", setting.old_key));
+    return node != nullptr ? node : old_node;
 }
 
 void check_unknown_keys(const toml::table& root, ProblemReport& report) {
@@ -157,8 +163,12 @@ void check_unknown_keys(const toml::table& root, ProblemReport& report) {
             continue;
         }
         std::vector<std::string_view> known;
-        for (const Setting& setting : settings_table())
-            if (setting.section == section) known.push_back(setting.key);
+        for (const Setting& setting : settings_table()) {
+            if (setting.section != section) continue;
+            known.push_back(setting.key);
+            if (!setting.old_key.empty() && node->as_table()->contains(setting.old_key))
+                known.push_back(setting.old_key);
+        }
         report.add_unknown_keys(*node->as_table(), std::string(section) + ".", known);
     }
 }
@@ -343,7 +353,7 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
     check_format(*root, report);
     check_unknown_keys(*root, report);
     for (const Setting& setting : settings_table()) {
-        const toml::node* node = find_node(*root, setting);
+        const toml::node* node = find_node(*root, setting, report);
         if (node == nullptr) {
             if (setting.is_required)
                 report.add_at_top(fmt::format("{}: missing ({})", setting_path(setting), setting.description));
@@ -353,7 +363,7 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
         std::visit(SettingReader(setting, *node, settings, report), setting.field);
     }
     if (problems.empty()) check_consistency(*root, settings, report);
-    for (std::string* dir : {&settings.data_dir, &settings.tls.folder})
+    for (std::string* dir : {&settings.data_dir, &settings.tls.dir})
         if (!dir->empty()) *dir = resolve_relative_to_file(path, *dir);
     report.sort();
     return settings;

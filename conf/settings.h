@@ -1,4 +1,4 @@
-// The settings of one member (NODE/raftd.toml) and the desired membership of a cluster (cluster.toml).
+// The settings of one member (MEMBER/raftd.toml) and the desired membership of a cluster (cluster.toml).
 // conf/settings_table.cpp has the range and description of each setting. docs/internals/howto.md explains how to add a
 // setting.
 #pragma once
@@ -51,7 +51,7 @@ struct LoggingSettings {
 
 /// The `[tls]` section of raftd.toml.
 struct TlsSettings {
-    std::string folder;  // certificate directory, absolute after loading; empty disables TLS
+    std::string dir;  // certificate directory, absolute after loading; empty disables TLS
 };
 /// The `[debug]` section of raftd.toml.
 struct DebugSettings {

@@ -83,9 +83,10 @@ constexpr Setting kTable[] = {
      "maximum total size of uncommitted appends from all clients; further appends are rejected as \"busy\"",
      kReloadable},
 
-    {"tls", "folder", StringField{[](S& s) -> std::string& { return s.tls.folder; }}, 0, 0, "", false,
+    {"tls", "dir", StringField{[](S& s) -> std::string& { return s.tls.dir; }}, 0, 0, "", false,
      "directory that contains this member's certificate, created by raftctl tls init. If set, all traffic is "
-     "encrypted and every peer and client needs a certificate"},
+     "encrypted and every peer and client needs a certificate",
+     !kReloadable, "folder"},
 
     {"logging", "level", StringField{[](S& s) -> std::string& { return s.logging.level; }}, 0, 0,
      "error|warn|info|debug", false, "minimum severity of logged messages", kReloadable},

@@ -69,7 +69,7 @@ Result<bool> parse_arguments(int argc, char** argv, Arguments& arguments) {
     TRY(should_run, parser.parse(argc, argv));
     if (!should_run) return false;
     if (arguments.config.empty())
-        return error(Errc::bad_input, "--config FILE is required", "raftd --config NODE/raftd.toml");
+        return error(Errc::bad_input, "--config FILE is required", "raftd --config MEMBER/raftd.toml");
     if (!arguments.log_format.empty() && arguments.log_format != "text" && arguments.log_format != "json")
         return error(Errc::bad_input,
                      fmt::format("invalid --log-format {}: expected text or json", arguments.log_format));
@@ -175,8 +175,8 @@ std::string join_or_none(const std::vector<std::string>& words) {
 /// Loads this member's TLS keys, or returns nullptr if TLS is not configured. Validity dates are checked only
 /// on reload, because a wrong clock after a power loss must not prevent startup.
 Result<std::shared_ptr<const io::asio::TlsKeys>> load_tls(const conf::NodeSettings& settings, bool check_dates) {
-    if (settings.tls.folder.empty()) return std::shared_ptr<const io::asio::TlsKeys>();
-    TRY(keys, io::asio::TlsKeys::load(io::asio::member_tls_files(settings.tls.folder)));
+    if (settings.tls.dir.empty()) return std::shared_ptr<const io::asio::TlsKeys>();
+    TRY(keys, io::asio::TlsKeys::load(io::asio::member_tls_files(settings.tls.dir)));
     TRY_VOID(keys->check_trusted(check_dates));
     return keys;
 }
@@ -184,21 +184,21 @@ Result<std::shared_ptr<const io::asio::TlsKeys>> load_tls(const conf::NodeSettin
 /// Returns the earliest expiry of the member's certificates and, if present, the local gateway's. The gateway
 /// has no alarms of its own.
 int64_t earliest_expiry_s(const io::asio::TlsKeys& keys, const conf::NodeSettings& settings) {
-    const auto gateway = io::asio::TlsKeys::load(io::asio::gateway_tls_files(settings.tls.folder));
+    const auto gateway = io::asio::TlsKeys::load(io::asio::gateway_tls_files(settings.tls.dir));
     return gateway ? std::min(keys.expiry_s(), (*gateway)->expiry_s()) : keys.expiry_s();
 }
 
 /// Returns the error from loading the gateway's certificate, or an empty Error if the certificate is valid or
 /// absent. The gateway reloads its own certificate but cannot raise an alarm.
 Error check_gateway_certificate(const conf::NodeSettings& settings) {
-    if (settings.tls.folder.empty()) return {};
-    const auto gateway = io::asio::TlsKeys::load(io::asio::gateway_tls_files(settings.tls.folder));
+    if (settings.tls.dir.empty()) return {};
+    const auto gateway = io::asio::TlsKeys::load(io::asio::gateway_tls_files(settings.tls.dir));
     return gateway || gateway.error().code == Errc::not_found ? Error() : gateway.error();
 }
 
 /// Returns the concatenated certificate files, which are compared to detect a change on reload.
 std::string read_certificates(const conf::NodeSettings& settings) {
-    const io::asio::TlsFiles files = io::asio::member_tls_files(settings.tls.folder);
+    const io::asio::TlsFiles files = io::asio::member_tls_files(settings.tls.dir);
     std::string all;
     for (const std::string& path : {files.certificate, files.members_ca, files.clients_ca})
         if (auto text = conf::read_text_file(path)) all += *text;

@@ -70,7 +70,7 @@ Result<std::vector<std::string>> Node::listen_addresses() const {
     TRY(self, resolve_self(impl_->context));
     std::vector<std::string> addresses{settings.listen_peer.empty() ? self.peer : settings.listen_peer,
                                        settings.listen_client.empty() ? self.client : settings.listen_client};
-    const bool encrypted = !settings.tls.folder.empty();
+    const bool encrypted = !settings.tls.dir.empty();
     const bool exposed = encrypted || settings.listen_exposure == "unencrypted" || impl_->options.simulated;
     for (const std::string& address : addresses)
         if (!exposed && !conf::is_loopback(address))
@@ -107,7 +107,7 @@ Result<void> Node::start() {
 }
 
 Result<void> Node::set_certificate(const Principal& principal, int64_t expiry_s) {
-    TRY_VOID(check_certificate(impl_->dir.identity, principal, impl_->options.settings.tls.folder));
+    TRY_VOID(check_certificate(impl_->dir.identity, principal, impl_->options.settings.tls.dir));
     impl_->options.certificates_expiry_s = expiry_s;
     return {};
 }

@@ -66,7 +66,7 @@ void Node::Impl::drain_log() {
 /// Closes a TCP connection that has no certificate although TLS is configured, and returns true if it did.
 /// The network layer already enforces this. The second check keeps a mistake there from exposing the log.
 bool Node::Impl::reject_unauthenticated(const io::Opened& opened) {
-    if (opened.principal || options.settings.tls.folder.empty() || opened.peer.starts_with("unix:")) return false;
+    if (opened.principal || options.settings.tls.dir.empty() || opened.peer.starts_with("unix:")) return false;
     context.log(LogLevel::error, "uncertified")("address", opened.peer);
     context.world.network.close(opened.conn);
     if (!opened.accepted) peers.on_closed({opened.conn, io::CloseReason::protocol});

@@ -56,7 +56,7 @@ Index recover_commit_index(const snapshot::DataDir& dir, const wal::RecoveryResu
 
 Result<void> check_owner(const snapshot::DataDir& dir, const NodeOptions& options) {
     const auto& identity = dir.identity;
-    if (options.principal) TRY_VOID(check_certificate(identity, *options.principal, options.settings.tls.folder));
+    if (options.principal) TRY_VOID(check_certificate(identity, *options.principal, options.settings.tls.dir));
     return snapshot::check_owner(identity, dir.path,
                                  options.cluster_spec ? std::optional(options.cluster_spec->id) : std::nullopt,
                                  options.settings.name);

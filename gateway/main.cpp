@@ -59,7 +59,7 @@ Result<Arguments> apply_member_config(Arguments arguments) {
     const std::filesystem::path member_dir = std::filesystem::absolute(arguments.config, ignored).parent_path();
     arguments.member_dir = member_dir.string();
     arguments.member_name = settings.name;
-    arguments.tls_dir = settings.tls.folder.empty() ? arguments.credentials : settings.tls.folder;
+    arguments.tls_dir = settings.tls.dir.empty() ? arguments.credentials : settings.tls.dir;
     arguments.cluster = (member_dir / settings.cluster).lexically_normal().string();
     if (arguments.exposure.empty()) arguments.exposure = settings.listen_exposure;
     if (arguments.shares_files) return arguments;
@@ -143,7 +143,7 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
                       "limits, listeners, allowed hosts and origins, and a certificate (docs/guides/gateway.md);\n"
                       "with --config, the default is gateway.toml next to that file, if it exists");
     parser.add_string("--credentials DIR", arguments.credentials,
-                      "for a cluster with TLS: a directory created by `raftctl tls gate`. The\ngateway then "
+                      "for a cluster with TLS: a directory created by `raftctl tls gateway`. The\ngateway then "
                       "serves HTTPS and requires a certificate or a token");
     parser.add_flag("--share-files", arguments.shares_files,
                     "with --config: let the member's group read the gateway's files, and exit");
@@ -185,13 +185,13 @@ Result<std::shared_ptr<const io::asio::TlsKeys>> load_keys(const Arguments& argu
             ::access((cluster_directory(arguments) / "tls/members-ca.pem").c_str(), F_OK) != 0)
             return std::shared_ptr<const io::asio::TlsKeys>();
         return error(Errc::denied, "the cluster uses TLS, so the gateway needs a certificate of its own",
-                     arguments.config.empty() ? "raftctl tls gate NAME --host HOST, then pass --credentials NAME-tls"
+                     arguments.config.empty() ? "raftctl tls gateway NAME --host HOST, then pass --credentials NAME-tls"
                                               : "raftctl tls init");
     }
     auto keys = io::asio::TlsKeys::load(io::asio::gateway_tls_files(arguments.tls_dir));
     if (keys || keys.error().code != Errc::not_found) return keys;
     return wrap_error(keys.error(), Errc::denied, "the gateway needs a certificate of its own: " + keys.error().message,
-                      fmt::format("raftctl tls gate {} --host HOST", arguments.member_name));
+                      fmt::format("raftctl tls gateway {} --host HOST", arguments.member_name));
 }
 
 std::string cluster_file(const Arguments& arguments) {
@@ -435,7 +435,7 @@ int run(const Arguments& arguments) {
     Gateway gateway(loop.world().network, loop.world().clock, http, *options);
     CredentialReloader credentials(
         loop, http, gateway, log, arguments.tls_dir, tokens_file(arguments),
-        "raftctl tls gate " + arguments.member_name + (arguments.config.empty() ? " --host HOST" : ""));
+        "raftctl tls gateway " + arguments.member_name + (arguments.config.empty() ? " --host HOST" : ""));
     log_start(log, *options->self);
     io::asio::notify_service_manager("READY=1");
     serve(loop, http, gateway, credentials, certificate, lock);

@@ -41,7 +41,7 @@ Result<void> share_files(const std::string& config) {
     const fs::path member = conf::resolve_relative_to_file(config, ".");
     const fs::path cluster_file = conf::resolve_relative_to_file(config, settings.cluster);
     const fs::path cluster = cluster_file.parent_path();
-    const fs::path tls = settings.tls.folder.empty() ? member / "tls" : fs::path(settings.tls.folder);
+    const fs::path tls = settings.tls.dir.empty() ? member / "tls" : fs::path(settings.tls.dir);
     // Protect the secrets first, because until now a parent directory may have been their only protection.
     for (const fs::path& secret :
          {fs::path(settings.data_dir), tls / "member.key", cluster / "tls/client.key", cluster / "tls/authority"})

@@ -16,11 +16,11 @@ Finding with_restart_hint(Finding finding, std::vector<std::string> members) {
 std::string access_denied_hint(Reason reason) {
     if (reason == Reason::certificate_expired || reason == Reason::peer_certificate_expired)
         return "run raftctl tls renew to issue new member certificates; for a client certificate, run "
-               "raftctl tls client NAME --rights append+read on the machine that has the cluster's CA";
+               "raftctl tls client NAME --permissions append+read on the machine that has the cluster's CA";
     if (reason == Reason::tls_unsupported)
         return "the members are running without TLS, so omit --credentials; if they received certificates "
                "after they started, run raftctl restart";
-    return "create a certificate with raftctl tls client NAME --rights append+read on the machine that has "
+    return "create a certificate with raftctl tls client NAME --permissions append+read on the machine that has "
            "the cluster's CA, then pass it with --credentials DIR";
 }
 

@@ -22,7 +22,7 @@ constexpr AlarmInfo kAlarms[] = {
     {AlarmKind::log_removed, "is running but cannot write: its data directory was removed",
      "if the directory was only moved, move it back; otherwise rebuild the member with raftctl member "
      "replace NAME --local. If all members are affected, first copy the log while they are still running: "
-     "raftctl tail -n all --local",
+     "raftctl tail -n all --stale",
      "the data directory is missing on"},
     {AlarmKind::damaged, "has a corrupt file",
      "the member repairs the file automatically from the other members; if the alarm persists, see raftctl "

@@ -104,7 +104,7 @@ std::optional<KafkaProblem> check_coordinator(const ClusterView& view) {
                     "give a standalone gateway a broker ID: raftgate --broker-id 1000000");
     if (!can_append)
         return none("no broker has the append and read permissions",
-                    "raftctl tls gate NODE --rights append+read, and restart the gateway");
+                    "raftctl tls gateway MEMBER --permissions append+read, and restart the gateway");
     return none(fmt::format("no broker that can append has all of the listeners {}", fmt::join(missing, ", ")),
                 same_names);
 }
@@ -124,7 +124,7 @@ void check_addresses(const ClusterView& view, const GatewayView& broker, std::ve
         if (is_loopback(listener) && is_multi_machine(view) &&
             (is_local_only || listener.name() == conf::kDefaultListener))
             problems.push_back({"kafka_loopback", broker.member, claim + ", which other machines cannot reach",
-                                "use the machine's own address: raftctl member set NODE --kafka HOST:PORT, or set "
+                                "use the machine's own address: raftctl member set MEMBER --kafka HOST:PORT, or set "
                                 "`advertise` in gateway.toml"});
         else if (twin != view.gateways.end() && &*twin != &broker)
             problems.push_back({"kafka_address_shared", broker.member, claim + ", and so does " + twin->subject(),

@@ -45,7 +45,7 @@ bool has_dir_entry(io::Files& files, const std::string& dir, const std::string& 
 
 Error invalid_download_error(const std::string& name) {
     return error(Errc::damaged, "the member sent an unexpected or corrupt backup file: " + name.substr(0, 100),
-                 "use --node to save the backup from another member");
+                 "use --member to save the backup from another member");
 }
 
 }  // namespace

@@ -100,7 +100,7 @@ Result<void> check_member_running(const ClusterConnection& connection, const std
             if (member == nullptr) return true;  // the read itself reports an unknown member
             failure = error(Errc::unreachable,
                             fmt::format("{} is not running: {}: {}", node, member->client, member->failure),
-                            fmt::format("raftctl start {}; or omit --node to read from any member", node));
+                            fmt::format("raftctl start {}; or omit --member to read from any member", node));
             return !is_down(*member);
         });
     return is_up ? Result<void>() : failure;

@@ -32,7 +32,7 @@ constexpr size_t kGatewayLogLines = 5;
 /// Returns the member's TLS directory, or an empty string if the member does not use TLS.
 std::string tls_directory(const LocalMember& member) {
     const auto settings = conf::load_node_settings(member.config_file());
-    return settings ? settings->tls.folder : std::string();
+    return settings ? settings->tls.dir : std::string();
 }
 
 /// Returns the gateway's URL. A wildcard address is replaced by the first host in the certificate or,
@@ -51,7 +51,7 @@ std::string gateway_url(const LocalMember& member) {
 /// Returns true if the gateway of the member in `member_dir` may listen on other addresses than loopback.
 bool can_listen_remotely(const std::string& member_dir) {
     const auto settings = conf::load_node_settings(member_dir + "/raftd.toml");
-    return settings && (!settings->tls.folder.empty() || settings->listen_exposure == "unencrypted");
+    return settings && (!settings->tls.dir.empty() || settings->listen_exposure == "unencrypted");
 }
 
 /// Adds the gateway's URL and the address that it advertises for its first Kafka listener.

@@ -32,7 +32,7 @@ struct BenchAppendOptions {
 };
 
 struct BenchTailOptions {
-    bool local = false;
+    bool stale = false;
     std::string node;
 };
 
@@ -248,7 +248,7 @@ Result<ExitCode> bench_tail(const Context& context, const BenchTailOptions& opti
     TRY(connection, connect(context));
     client::Client& client = connection.client;
     client::TailOptions tail_options;
-    tail_options.linearizable = !options.local;
+    tail_options.linearizable = !options.stale;
     tail_options.member = options.node;
     Duration cpu_before = cpu_time();
     Instant start = client.now();
@@ -310,10 +310,10 @@ void add_bench(Command& raftctl) {
 
     Command& tail = bench.add_subcommand({.name = "tail",
                                           .summary = "measure throughput by reading the whole log once",
-                                          .examples = "raftctl bench tail\nraftctl bench tail --local --node n2"});
+                                          .examples = "raftctl bench tail\nraftctl bench tail --stale --member n2"});
     BenchTailOptions& tail_options = tail.set_handler(bench_tail);
-    tail.add_flag("--local", tail_options.local, "read the member's local copy without contacting the leader");
-    tail.add_string("--node NAME", tail_options.node, "read from this member");
+    tail.add_flag("--stale", tail_options.stale, "read the member's local copy without contacting the leader");
+    tail.add_string("--member MEMBER", tail_options.node, "read from this member");
     add_bench_failover(bench);
 }
 

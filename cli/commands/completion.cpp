@@ -67,7 +67,7 @@ std::string value_candidates(const Context& context, std::string value_name) {
     for (const char* name : {"PATH", "FILE", "DIR", "F"})
         if (value_name == name) return ":files\n";
     std::string members;
-    if (value_name == "NODE" || value_name == "NAME")
+    if (value_name == "MEMBER" || value_name == "NAME")
         if (const auto file = find_cluster_file(context))
             if (const auto spec = conf::load_cluster_spec(*file))
                 for (const conf::MemberSpec& member : spec->members) members += member.name + "\n";

@@ -40,7 +40,7 @@ Result<std::vector<std::string>> list_segment_files(io::Files& files, std::strin
     for (const std::string& name : files.list(path, err))
         if (wal::parse_segment_name(name)) paths.push_back(path + "/" + name);
     if (paths.empty())
-        return error(Errc::not_found, "no segment files found in " + path, "raftctl debug wal NODE/data");
+        return error(Errc::not_found, "no segment files found in " + path, "raftctl debug wal MEMBER/data");
     return paths;
 }
 
@@ -100,7 +100,7 @@ void add_debug(Command& raftctl) {
     Command& dump = command.add_subcommand({.name = "dump",
                                             .summary = "print a running member's internal state",
                                             .examples = "raftctl debug dump n1\nraftctl debug dump n2 -o json"});
-    dump.add_string("NODE", dump.set_handler(debug_dump).node, "member name").required();
+    dump.add_string("MEMBER", dump.set_handler(debug_dump).node, "member name").required();
     Command& wal = command.add_subcommand({.name = "wal",
                                            .summary = "list a log segment's groups and entries, and report corruption",
                                            .examples = "raftctl debug wal n1/data/wal/0000000000000001.wal\n"

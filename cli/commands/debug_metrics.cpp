@@ -42,7 +42,7 @@ void add_debug_metrics(Command& debug) {
         debug.add_subcommand({.name = "metrics",
                               .summary = "print the members' metrics in Prometheus format",
                               .examples = "raftctl debug metrics\nraftctl debug metrics n1 --cluster demo"});
-    command.add_string("NODE", command.set_handler(debug_metrics).node,
+    command.add_string("MEMBER", command.set_handler(debug_metrics).node,
                        "member name; for the others, print only their availability; default: all");
 }
 

@@ -18,7 +18,7 @@ struct DebugStateOptions {
 Result<StoredState> load_stored_state(const std::string& data_dir) {
     // Opening the store writes files, which must belong to the directory's owner.
     const ScopedImpersonation as_owner{std::filesystem::path(data_dir)};
-    TRY(lock, lock_data_dir(data_dir, "run raftctl debug dump NODE to show the state of a running member"));
+    TRY(lock, lock_data_dir(data_dir, "run raftctl debug dump MEMBER to show the state of a running member"));
     const std::string rebuild_hint = "start the member to rebuild its state from the log";
     auto store = snapshot::LevelDbFactory(data_dir + "/state").open_existing();
     if (!store) {
@@ -49,7 +49,7 @@ void add_gateway_state(const pb::GatewayState& shared, Json& json) {
         groups.add(
             Json::object().add("name", group.name()).add("members", static_cast<uint64_t>(group.members_size())));
     for (const pb::TokenInfo& token : shared.tokens().tokens())
-        tokens.add(Json::object().add("name", token.name()).add("rights", token.permissions()));
+        tokens.add(Json::object().add("name", token.name()).add("permissions", token.permissions()));
     json.add("gateways", gateways).add("groups", groups).add("tokens", tokens);
 }
 

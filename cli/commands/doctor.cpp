@@ -182,7 +182,8 @@ void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, D
     if (const auto program = find_program("raftgate"); !program)
         return findings.push_back({Verdict::bad, name, program.error().message});
     if (!cluster.tls_dir.empty() && !load_gateway_holder(member.dir + "/tls"))
-        return findings.push_back({Verdict::bad, name, "the gateway has no certificate; run raftctl tls gate " + name});
+        return findings.push_back(
+            {Verdict::bad, name, "the gateway has no certificate; run raftctl tls gateway " + name});
     if (running_pid(member) != 0)
         findings.push_back(
             {Verdict::bad, name, fmt::format("the gateway at {} is down; run raftctl start {}", address, name)});

@@ -258,12 +258,12 @@ Result<ExitCode> run_events(const Context& context, const EventsOptions& options
 void add_events(Command& raftctl) {
     Command& command =
         raftctl.add_subcommand({.name = "events",
-                                .arguments = "[NODE...]",
+                                .arguments = "[MEMBER...]",
                                 .group = "diagnostics",
                                 .summary = "show leadership, member, link and alarm events",
                                 .examples = "raftctl events -f -o jsonl\nraftctl events --html incident.html"});
     EventsOptions& options = command.set_handler(run_events);
-    command.add_string("NODE", options.nodes, "member names; default: all");
+    command.add_string("MEMBER", options.nodes, "member names; default: all");
     const Flag follow = command.add_flag("-f,--follow", options.follow, "keep showing events as they arrive");
     command.add_number("-n,--lines N", options.lines,
                        "number of recent events to show; default 20, or 20000 with --html");

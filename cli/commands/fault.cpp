@@ -101,20 +101,20 @@ Result<ExitCode> run_fault(const Context& context, const FaultOptions& options) 
     return finish_output(ExitCode::success);
 }
 
-/// Declares a `fault` subcommand with its NODE argument, and provides the parameters that several subcommands
+/// Declares a `fault` subcommand with its MEMBER argument, and provides the parameters that several subcommands
 /// share.
 struct FaultSubcommand {
     FaultSubcommand(Command& fault, FaultKind action, const CommandHelp& help)
         : command(fault.add_subcommand(help)), options(command.set_handler(run_fault, {.action = action})) {
-        command.add_string("NODE", options.node, "the member whose links are affected").required();
+        command.add_string("MEMBER", options.node, "the member whose links are affected").required();
     }
     void add_percent() {
         command.add_double("PERCENT", options.percent, "percentage of messages to affect, chosen at random").required();
     }
     void add_direction_flags() {
-        command.add_list("--to NAME", options.to,
+        command.add_list("--to MEMBER", options.to,
                          "affect only messages to these members; default: all, in both directions");
-        command.add_list("--from NAME", options.from, "affect only messages from these members");
+        command.add_list("--from MEMBER", options.from, "affect only messages from these members");
     }
     void add_direction_and_duration() {
         add_direction_flags();

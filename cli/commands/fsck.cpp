@@ -112,7 +112,7 @@ void print_fsck_reports(const Context& context, const std::vector<FsckReport>& r
 /// Prints hints on how to fix the problems that remain.
 void print_fsck_hints(const Context& context, const std::vector<FsckReport>& reports, bool repair) {
     bool is_repairable = false, is_corrupt = false, is_only_member = false;
-    std::string name = "NODE";
+    std::string name = "MEMBER";
     for (const FsckReport& report : reports)
         for (const FsckFinding& finding : report.findings) {
             if (!finding.repair_action.empty()) continue;

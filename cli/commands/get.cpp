@@ -15,7 +15,7 @@ struct GetOptions {
     std::string lsn;  // a position if `topic` is set
     std::string topic;
     DataEncoding data = DataEncoding::automatic;
-    bool local = false;
+    bool stale = false;
     Duration max_lag{};
     std::string node;
 };
@@ -33,10 +33,10 @@ ExitCode print_record(const Context& context, const GetOptions& options, const c
 }
 
 /// Returns `failure` with a hint that names the nearest existing record, or that explains an empty log.
-Error record_not_found_error(client::Client& client, const client::Tail& tail, bool local, Error failure) {
+Error record_not_found_error(client::Client& client, const client::Tail& tail, bool stale, Error failure) {
     const uint64_t nearest = raw(tail.nearest_lsn());
     std::optional<client::RetentionInfo> log;
-    if (!local)  // --local must work without a leader
+    if (!stale)  // --stale must work without a leader
         if (auto retention = client.retention()) log = *retention;
     const bool is_empty = nearest == 0 || (log && log->last_lsn < log->first_lsn);
     if (log && is_empty && nearest != 0)
@@ -65,8 +65,8 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
             Errc::bad_input,
             fmt::format("\"{}\" is not a valid {}: expected a positive integer", options.lsn, named.unit()),
             named.is_topic() ? fmt::format("raftctl tail{} --with-position", named.flag()) : "raftctl tail --with-lsn");
-    TRY(max_lag, parse_max_lag_ms(options.max_lag, options.local, false));
-    TRY(connection, connect(context, {}, options.local ? Requirement::member : Requirement::leader));
+    TRY(max_lag, parse_max_lag_ms(options.max_lag, options.stale, false));
+    TRY(connection, connect(context, {}, options.stale ? Requirement::member : Requirement::leader));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
     const auto scope = find_scope(context, connection.client, options.topic);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
@@ -76,7 +76,7 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
     tail_options.from = client::StartPosition::lsn;
     tail_options.value = position->value;
     tail_options.to = Lsn{position->value};
-    tail_options.linearizable = !options.local;
+    tail_options.linearizable = !options.stale;
     tail_options.max_lag_ms = max_lag;
     tail_options.member = options.node;
     client::Tail tail = connection.client.tail(tail_options);
@@ -88,7 +88,7 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
         if (failure.code == Errc::not_found && scope->is_topic() && failure.hint.empty())
             failure.hint = nearest_position_hint(*scope, raw(tail.nearest_lsn()));
         else if (failure.code == Errc::not_found && !scope->is_topic())
-            failure = record_not_found_error(connection.client, tail, options.local, std::move(failure));
+            failure = record_not_found_error(connection.client, tail, options.stale, std::move(failure));
         return fail_with_cluster(context, connection, failure, fmt::format("{} {}: ", scope->unit(), options.lsn));
     }
     return print_record(context, options, record);
@@ -106,10 +106,10 @@ void add_get(Command& raftctl) {
     command.add_string("LSN", options.lsn, "LSN of the record, or its position with --topic").required();
     add_topic_flag(command, options.topic, "read from this topic");
     command.add_choice("--data", options.data, encoding_names(), "data encoding in JSON output: auto, text or base64");
-    command.add_flag("--local", options.local, "read the member's local copy without contacting the leader");
+    command.add_flag("--stale", options.stale, "read the member's local copy without contacting the leader");
     command.add_duration("--max-lag DUR", options.max_lag,
-                         "with --local, exit with code 4 if the member may be lagging by more than this duration");
-    command.add_string("--node NAME", options.node, "read from this member");
+                         "with --stale, exit with code 4 if the member may be lagging by more than this duration");
+    command.add_string("--member MEMBER", options.node, "read from this member");
 }
 
 }  // namespace raftd::cli

@@ -219,11 +219,11 @@ void print_created_json(const conf::ClusterSpec& spec, const std::string& dir) {
                         .add("client", member.client)
                         .add("http", conf::has_gateway(member) ? std::optional(member.http) : std::nullopt)
                         .add("kafka", conf::has_kafka_listener(member) ? std::optional(member.kafka) : std::nullopt)
-                        .add("folder", member.data));
+                        .add("dir", member.data));
     print_json(Json::object()
                    .add("cluster", spec.name)
                    .add("cluster_id", to_hex(spec.id))
-                   .add("folder", fs::absolute(dir).lexically_normal().string())
+                   .add("dir", fs::absolute(dir).lexically_normal().string())
                    .add("members", members));
 }
 

@@ -128,12 +128,12 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
 
 void add_logs(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "logs",
-                                               .arguments = "[NODE...]",
+                                               .arguments = "[MEMBER...]",
                                                .group = "running",
                                                .summary = "show the daemon logs, merged by time",
                                                .examples = "raftctl logs -f\nraftctl logs n1 -n 100"});
     LogsOptions& options = command.set_handler(run_logs);
-    command.add_string("NODE", options.nodes, "members to show; default: all on this machine");
+    command.add_string("MEMBER", options.nodes, "members to show; default: all on this machine");
     command.add_flag("-f,--follow", options.follow, "print new lines as they arrive");
     command.add_number("-n,--lines N", options.lines, "number of recent lines to show; default 20");
 }

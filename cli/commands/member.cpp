@@ -29,7 +29,7 @@ struct MemberAddOptions {
     bool learner = false;
     int priority = -1;        // -1 selects the replaced member's priority, or 0 for `add`
     bool local = false;       // create the member's directory next to cluster.toml and start the member
-    std::string make_folder;  // only create the member's directory, at this path, for another machine
+    std::string prepare_dir;  // only create the member's directory, at this path, for another machine
     ConfirmOptions confirm;   // used only by `replace`
 };
 
@@ -169,7 +169,7 @@ Result<conf::MemberSpec> member_from_flags(const MemberAddOptions& options) {
     return member;
 }
 
-bool needs_new_dir(const MemberAddOptions& options) { return options.local || !options.make_folder.empty(); }
+bool needs_new_dir(const MemberAddOptions& options) { return options.local || !options.prepare_dir.empty(); }
 
 Result<ExitCode> member_add(const Context& context, const MemberAddOptions& options) {
     if (!options.local && options.peer.empty())
@@ -191,7 +191,7 @@ Result<ExitCode> member_add(const Context& context, const MemberAddOptions& opti
                      promotable ? "to make it a voter, run raftctl member promote " + options.name
                                 : "to replace it with a new member, run raftctl member replace " + options.name);
     };
-    return run_change(context, make_edit, {.creates_dir = needs_new_dir(options), .make_folder = options.make_folder});
+    return run_change(context, make_edit, {.creates_dir = needs_new_dir(options), .prepare_dir = options.prepare_dir});
 }
 
 /// Replaces all members named `options.name` with one new member. By default, the new member runs in the same
@@ -219,7 +219,7 @@ Result<ExitCode> member_replace(const Context& context, const MemberAddOptions& 
     };
     return run_change(
         context, make_edit,
-        {.confirm = options.confirm, .creates_dir = needs_new_dir(options), .make_folder = options.make_folder});
+        {.confirm = options.confirm, .creates_dir = needs_new_dir(options), .prepare_dir = options.prepare_dir});
 }
 
 /// Adds the flags that `member add` and `member replace` share.
@@ -235,7 +235,7 @@ void add_new_member_flags(Command& command, MemberAddOptions& options) {
     command.add_flag("--learner", options.learner, "replicate the log to the member, but do not let it vote");
     command.add_number("--priority N", options.priority, "leadership priority; higher values are preferred", {0, 255});
     command
-        .add_string("--make-folder DIR", options.make_folder,
+        .add_string("--prepare-dir DIR", options.prepare_dir,
                     "only create the member's directory in DIR, for use on another machine")
         .excludes(local);
 }
@@ -270,22 +270,22 @@ void add_member(Command& raftctl) {
                                              .summary = "remove members, but keep their directories",
                                              .examples = "raftctl member remove n3\nraftctl member remove n4 n5"});
     MemberNamesOptions& remove_options = remove.set_handler(member_remove);
-    remove.add_string("NAME", remove_options.names, "members to remove").required();
+    remove.add_string("MEMBER", remove_options.names, "members to remove").required();
     remove.add_confirm_flags(remove_options.confirm);
     Command& promote = member.add_subcommand({.name = "promote",
                                               .summary = "promote learners to voters after they catch up",
                                               .examples = "raftctl member promote n4\nraftctl member promote n4 n5"});
-    promote.add_string("NAME", promote.set_handler(member_promote).names, "learners to promote").required();
+    promote.add_string("MEMBER", promote.set_handler(member_promote).names, "learners to promote").required();
     Command& demote = member.add_subcommand({.name = "demote",
                                              .summary = "demote voters to learners",
                                              .examples = "raftctl member demote n3\nraftctl member demote n2 n3"});
-    demote.add_string("NAME", demote.set_handler(member_demote).names, "voters to demote").required();
+    demote.add_string("MEMBER", demote.set_handler(member_demote).names, "voters to demote").required();
     Command& set = member.add_subcommand({.name = "set",
                                           .summary = "change a member's address or priority",
                                           .examples = "raftctl member set n2 --priority 5\n"
                                                       "raftctl member set n2 --peer 10.0.0.7:7101"});
     MemberSetOptions& options = set.set_handler(member_set);
-    set.add_string("NAME", options.name, "member to change").required();
+    set.add_string("MEMBER", options.name, "member to change").required();
     set.add_string("--peer HOST:PORT", options.peer, "address for connections from other members");
     set.add_string("--client HOST:PORT", options.client, "address for client connections");
     set.add_string("--http HOST:PORT", options.http, "gateway address, or `off`");

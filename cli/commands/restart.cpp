@@ -126,12 +126,12 @@ Result<ExitCode> run_restart(const Context& context, const RestartOptions& optio
 
 void add_restart(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "restart",
-                                               .arguments = "[NODE...]",
+                                               .arguments = "[MEMBER...]",
                                                .group = "running",
                                                .summary = "stop and start this machine's members",
                                                .examples = "raftctl restart\nraftctl restart --rolling"});
     RestartOptions& options = command.set_handler(run_restart);
-    command.add_string("NODE", options.nodes, "members to restart; default: all on this machine");
+    command.add_string("MEMBER", options.nodes, "members to restart; default: all on this machine");
     command.add_flag("--rolling", options.rolling, "restart one member at a time, waiting for each to catch up");
 }
 

@@ -251,12 +251,11 @@ void add_snapshot(Command& raftctl) {
     Command& take = snapshot.add_subcommand({.name = "take",
                                              .summary = "take a snapshot on each member and compare the results",
                                              .examples = "raftctl snapshot take\nraftctl snapshot take n2 -o json"});
-    take.add_string("NODE", take.set_handler(snapshot_take).nodes, "wait only for these members");
+    take.add_string("MEMBER", take.set_handler(snapshot_take).nodes, "wait only for these members");
     Command& list = snapshot.add_subcommand({.name = "list",
                                              .summary = "list a member's archives",
-                                             .examples = "raftctl snapshot list\nraftctl snapshot list --node n2"});
-    list.add_string("--node NAME", list.set_handler(snapshot_list).node,
-                    "member to query; default: the first to respond");
+                                             .examples = "raftctl snapshot list\nraftctl snapshot list n2"});
+    list.add_string("MEMBER", list.set_handler(snapshot_list).node, "member to query; default: the first to respond");
     add_snapshot_files(snapshot);
     add_snapshot_save(snapshot);
     add_snapshot_restore(snapshot);

@@ -89,7 +89,7 @@ Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
 /// Returns whether the original cluster used TLS, or std::nullopt if that cannot be determined.
 std::optional<bool> source_uses_tls(const RestoreSource& source) {
     if (!source.dir.path.empty()) {  // a member, even if the restore ends before its log
-        if (const auto settings = load_member_settings(source)) return !settings->tls.folder.empty();
+        if (const auto settings = load_member_settings(source)) return !settings->tls.dir.empty();
     } else if (source.backup_has_tls) {
         return source.backup_has_tls;
     }
@@ -111,7 +111,7 @@ conf::NodeSettings make_restored_settings(const RestoreSource& source, const Res
     // Certificates contain the cluster ID, so the new cluster cannot start until it has its own. Reset the
     // exposure setting, which applies only without TLS.
     settings.listen_exposure = conf::NodeSettings().listen_exposure;
-    settings.tls.folder = "tls";
+    settings.tls.dir = "tls";
     return settings;
 }
 
@@ -176,7 +176,7 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
     // With --config, all machines must choose the same addresses, regardless of which ports are free there.
     for (conf::MemberSpec& member : cluster.spec.members)
         if (member.http.empty())
-            member.http = default_http_address(member, cluster.spec.members, !cluster.settings.tls.folder.empty(),
+            member.http = default_http_address(member, cluster.spec.members, !cluster.settings.tls.dir.empty(),
                                                options.config.empty());
     cluster.salt_seed = random_number();
     cluster.should_continue = [] { return !is_interrupted(); };
@@ -454,7 +454,7 @@ std::optional<ExitCode> confirm_recovery(const Context& context, const RestoreSo
     if (context.output == Output::text && !(is_summary && context.quiet)) write_text(format_survivor(member));
     if (options.dry_run) {
         if (context.output != Output::text)
-            print_json(add_retention_json(survivor_to_json(member).add_null("folder"), retention));
+            print_json(add_retention_json(survivor_to_json(member).add_null("dir"), retention));
         return finish_output(ExitCode::success);
     }
     print_hint(context,
@@ -513,11 +513,11 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
             Json entry = Json::object();
             entry.add("id", raw(member.id)).add("name", member.name).add("peer", member.peer);
             entry.add("client", member.client).add("role", member.learner ? "learner" : "voter");
-            members.add(entry.add("folder", null_if_empty(member.data)));
+            members.add(entry.add("dir", null_if_empty(member.data)));
         }
         Json json = add_retention_json(restore_result_to_json(source, cluster, options.recover), retention);
         json.add("feature_level", uint64_t{retention.feature_level});
-        print_json(json.add("folder", cluster.dir).add("genesis", genesis).add("members", members));
+        print_json(json.add("dir", cluster.dir).add("genesis", genesis).add("members", members));
         warn_about_gateways(context, retention.feature_level);
         warn_about_retention(context, retention);
         return warn_about_tls(context, source);
@@ -531,8 +531,8 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
     warn_about_tls(context, source);
     const auto enclosing = find_enclosing_cluster();
     const bool needs_tls =
-        !cluster.settings.tls.folder.empty() || (enclosing && enclosing->spec->id == source.dir.genesis.cluster_id &&
-                                                 locate_ca(enclosing->dir, *enclosing->spec) != CaLocation::none);
+        !cluster.settings.tls.dir.empty() || (enclosing && enclosing->spec->id == source.dir.genesis.cluster_id &&
+                                              locate_ca(enclosing->dir, *enclosing->spec) != CaLocation::none);
     std::string hint =
         "cd " + shell_quote(cluster.dir) + (needs_tls ? " && raftctl tls init && raftctl start" : " && raftctl start");
     if (options.is_single_member()) hint += "; then run raftctl member add for each additional member";

@@ -59,7 +59,7 @@ Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberConn
         const auto unwritable = node.empty() ? std::map<std::string, std::string>() : find_unwritable_members(cluster);
         if (const auto match = unwritable.find(node); match != unwritable.end())
             return error(Errc::unavailable, response.error().message() + ": " + match->second,
-                         "omit --node to save the backup from another member");
+                         "omit --member to save the backup from another member");
         if (!sleep_interruptibly(kBackupPollInterval)) return error(Errc::failed, "interrupted");
     }
 }
@@ -296,13 +296,13 @@ void add_snapshot_save(Command& snapshot) {
         snapshot.add_subcommand({.name = "save",
                                  .summary = "back up a running cluster to a tar file or a directory",
                                  .examples = "raftctl snapshot save backup.tar\n"
-                                             "raftctl snapshot save - --node n2 | ssh vault 'cat > backup.tar'"});
+                                             "raftctl snapshot save - --member n2 | ssh vault 'cat > backup.tar'"});
     SaveOptions& options = info.set_handler(snapshot_save);
     const Flag file = info.add_string("FILE", options.file, "file to create, or `-` for standard output");
     const Flag into = info.add_string("--into DIR", options.dir,
                                       "create or update the backup in this directory, fetching only missing archives");
     info.require_one_of(file, into);
-    info.add_string("--node NAME", options.node, "member to download from; default: any up-to-date member");
+    info.add_string("--member MEMBER", options.node, "member to download from; default: any up-to-date member");
     info.add_flag("--force", options.force, "replace an existing FILE after the new backup is complete").excludes(into);
 }
 

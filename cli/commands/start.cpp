@@ -211,7 +211,7 @@ std::optional<Error> find_join_refusal(const StartPlan& plan, const ClusterView&
     const ExitReason refusal = find_peer_refusal(read_log_since_launch(daemon, kRefusalLogLines));
     if (refusal.message.empty()) return std::nullopt;
     const auto settings = conf::load_node_settings(daemon.member.config_file());
-    if (settings && settings->tls.folder.empty() && locate_ca(plan.cluster.dir, *plan.cluster.spec) != CaLocation::none)
+    if (settings && settings->tls.dir.empty() && locate_ca(plan.cluster.dir, *plan.cluster.spec) != CaLocation::none)
         return error(Errc::denied,
                      fmt::format("{} is running without a certificate, but the other members of {} require one", name,
                                  cluster_name),
@@ -399,12 +399,12 @@ Result<ExitCode> run_start(const Context& context, const StartOptions& options) 
 
 void add_start(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "start",
-                                               .arguments = "[NODE...]",
+                                               .arguments = "[MEMBER...]",
                                                .group = "everyday",
                                                .summary = "start this machine's members",
                                                .examples = "raftctl start\nraftctl start n2 --wait ready"});
     StartOptions& options = command.set_handler(run_start);
-    command.add_string("NODE", options.nodes, "members to start; default: all on this machine");
+    command.add_string("MEMBER", options.nodes, "members to start; default: all on this machine");
     command.add_choice(
         "--wait", options.wait, {{"leader", StartWait::leader}, {"none", StartWait::none}, {"ready", StartWait::ready}},
         "wait until a leader is elected (default), the members are ready, or the processes have started");

@@ -86,12 +86,12 @@ Result<ExitCode> run_stop(const Context& context, const StopOptions& options) {
 
 void add_stop(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "stop",
-                                               .arguments = "[NODE...]",
+                                               .arguments = "[MEMBER...]",
                                                .group = "everyday",
                                                .summary = "stop this machine's members",
                                                .examples = "raftctl stop\nraftctl stop n2 --kill"});
     StopOptions& options = command.set_handler(run_stop);
-    command.add_string("NODE", options.nodes, "members to stop; default: all on this machine");
+    command.add_string("MEMBER", options.nodes, "members to stop; default: all on this machine");
     command.add_flag("--kill", options.kill, "stop immediately, as in a crash; acknowledged records are safe");
 }
 

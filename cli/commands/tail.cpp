@@ -27,10 +27,10 @@ struct TailOptions {
     bool with_lsn = false;
     bool with_position = false;
     bool with_time = false;
-    bool local = false;         // --local: read from a member without contacting the leader
-    Duration max_lag{};         // --max-lag: staleness bound for --local; 0 if not given
+    bool stale = false;         // --stale: read from a member without contacting the leader
+    Duration max_lag{};         // --max-lag: staleness bound for --stale; 0 if not given
     bool strict = false;        // --strict: trimmed records are an error
-    std::string node;           // --node: read only from this member
+    std::string node;           // --member: read only from this member
     std::string cursor;         // --cursor: start at this cursor's position
     bool commit = false;        // --commit: advance the cursor past the printed records
     std::string exec;           // --exec: run this shell command for each record
@@ -116,8 +116,8 @@ Result<TailRange> parse_tail_range(const Context& context, const TailOptions& op
         return error(Errc::bad_input, "the command for --exec must not be blank");
     TRY_VOID(set_range_start(options, now_ms, range));
     range.tail.follow = options.follow;
-    range.tail.linearizable = !options.local && !options.follow;
-    TRY(max_lag, parse_max_lag_ms(options.max_lag, options.local, options.follow));
+    range.tail.linearizable = !options.stale && !options.follow;
+    TRY(max_lag, parse_max_lag_ms(options.max_lag, options.stale, options.follow));
     range.tail.max_lag_ms = max_lag;
     range.tail.member = options.node;
     range.tail.with_topic_names = context.output != Output::text;
@@ -139,10 +139,10 @@ Result<TailRange> parse_tail_range(const Context& context, const TailOptions& op
 }
 
 /// Returns the LSN or position of the first record after --to, or std::nullopt if there is no such record yet.
-Result<std::optional<Lsn>> first_lsn_after(client::Client& client, const TailRange& range, bool local) {
+Result<std::optional<Lsn>> first_lsn_after(client::Client& client, const TailRange& range, bool stale) {
     client::TailOptions tail_options = range.tail;
     tail_options.follow = false;
-    tail_options.linearizable = !local;
+    tail_options.linearizable = !stale;
     tail_options.from = tail_options.to ? client::StartPosition::lsn : client::StartPosition::time_ms;
     tail_options.value = (tail_options.to ? raw(*tail_options.to) : range.to_ms) + 1;
     tail_options.to = {};
@@ -161,8 +161,8 @@ Result<std::optional<Lsn>> first_lsn_after(client::Client& client, const TailRan
 
 /// If the log extends past --to, fixes the end of `range` at an LSN, so that -n counts back from that LSN and
 /// -f does not wait for more records.
-Result<void> resolve_range_end(client::Client& client, TailRange& range, bool local) {
-    TRY(after, first_lsn_after(client, range, local));
+Result<void> resolve_range_end(client::Client& client, TailRange& range, bool stale) {
+    TRY(after, first_lsn_after(client, range, stale));
     if (!after) return {};
     range.tail.to = Lsn{raw(*after) - 1};
     if (*range.tail.to == Lsn{}) range.count = 0;
@@ -432,10 +432,10 @@ Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
     // Use a separate clock, so that usage errors are reported before connecting.
     TRY(range, parse_tail_range(context, options, client::make_asio_runner({})->clock().wall_ms()));
     client::ClientOptions session;
-    session.starts_at_random_endpoint = !options.local;
+    session.starts_at_random_endpoint = !options.stale;
     bool can_cancel = true;  // becomes false, because the cursor must still be committed after Ctrl-C
     session.should_cancel = [&can_cancel] { return can_cancel && is_interrupted(); };
-    Requirement requirement = options.local ? Requirement::member : Requirement::leader;
+    Requirement requirement = options.stale ? Requirement::member : Requirement::leader;
     if (options.follow) requirement = Requirement::starting_member;
     TRY(connection, connect(context, session, requirement));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
@@ -444,7 +444,7 @@ Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
     if (!*has_scope) return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);
     can_cancel = false;
     if (range.counts_back_from_to || (options.follow && !options.to.empty())) {
-        auto resolved = resolve_range_end(connection.client, range, options.local);
+        auto resolved = resolve_range_end(connection.client, range, options.stale);
         if (!resolved) return fail_with_cluster(context, connection, resolved.error());
     }
     if (!options.exec.empty())
@@ -497,10 +497,10 @@ void add_tail(Command& raftctl) {
         command.add_flag("--with-position", options.with_position, "show the position in the topic before each record")
             .needs(topic);
     Flag with_time = command.add_flag("--with-time", options.with_time, "show the timestamp (UTC) before each record");
-    Flag local = command.add_flag("--local", options.local,
+    Flag stale = command.add_flag("--stale", options.stale,
                                   "read from a member without contacting the leader; results may be stale");
     command.add_duration("--max-lag DUR", options.max_lag,
-                         "with --local, exit with code 4 if the member may be lagging by more than this duration");
+                         "with --stale, exit with code 4 if the member may be lagging by more than this duration");
     Flag strict = command.add_flag("--strict", options.strict, "fail if the start of the range was trimmed");
     Flag cursor = command.add_string("--cursor CURSOR", options.cursor, "start at this cursor");
     Flag exec = command.add_string(
@@ -514,9 +514,9 @@ void add_tail(Command& raftctl) {
         "from a pipe and then crashes loses the records that it has not processed; use --exec instead");
     Flag skip_trimmed = command.add_flag("--skip-trimmed", options.skip_trimmed,
                                          "if records after the cursor were trimmed, skip them instead of failing");
-    Flag node = command.add_string("--node NAME", options.node, "read from this member");
+    Flag node = command.add_string("--member MEMBER", options.node, "read from this member");
     for (Flag flag : {exec, commit, skip_trimmed}) flag.needs(cursor);
-    for (Flag flag : {commit, format, with_lsn, with_position, with_time, local, node}) exec.excludes(flag);
+    for (Flag flag : {commit, format, with_lsn, with_position, with_time, stale, node}) exec.excludes(flag);
     skip_trimmed.excludes(strict);
 }
 

@@ -83,7 +83,7 @@ void report_tls_init(const Context& context, const LocatedCluster& cluster, cons
     const std::vector<std::string> remote = remote_member_names(cluster);
     if (context.output != Output::text) {
         print_json(Json::object()
-                       .add("folder", cluster.dir)
+                       .add("dir", cluster.dir)
                        .add("written", Json::string_array(files))
                        .add("settings_changed", Json::string_array(changed_settings))
                        .add("restart_all", needs_restart)
@@ -93,7 +93,7 @@ void report_tls_init(const Context& context, const LocatedCluster& cluster, cons
     if (!files.empty())
         print_note(context, "created the missing files in " + format_written_dirs(cluster, setup.written));
     if (!changed_settings.empty())
-        print_note(context, fmt::format("set folder = \"tls\" under [tls] in the raftd.toml of {}",
+        print_note(context, fmt::format("set dir = \"tls\" under [tls] in the raftd.toml of {}",
                                         fmt::join(changed_settings, ", ")));
     if (files.empty() && changed_settings.empty())
         print_note(context, "TLS is already set up; run raftctl tls show to list the certificates");
@@ -131,7 +131,7 @@ Result<WrittenPaths> renew_local_members(const LocatedCluster& cluster, const Cl
         Error failure = members.error();
         if (failure.code == Errc::not_found)
             failure.hint =
-                "for a remote member, run raftctl tls renew NODE --into DIR and move the files to its "
+                "for a remote member, run raftctl tls renew MEMBER --into DIR and move the files to its "
                 "machine";
         return failure;
     }
@@ -224,8 +224,8 @@ Result<ExitCode> tls_renew(const Context& context, const TlsOptions& options) {
     TRY(cluster, load_cluster_file(context));
     TRY(lock, lock_cluster(context, cluster));
     TRY(cas, require_local_cas(cluster.dir, *cluster.spec,
-                               "run raftctl tls renew NODE --into DIR on that machine, then move the files "
-                               "from DIR to NODE/tls here"));
+                               "run raftctl tls renew MEMBER --into DIR on that machine, then move the files "
+                               "from DIR to MEMBER/tls here"));
     const bool is_remote = !options.into.empty();
     TRY(written, is_remote ? renew_remote_member(cluster, cas, options) : renew_local_members(cluster, cas, options));
     const std::vector<std::string> pids = pids_to_reload(cluster, written);
@@ -237,12 +237,11 @@ Result<ExitCode> tls_renew(const Context& context, const TlsOptions& options) {
         return finish_output(ExitCode::success);
     }
     if (is_remote) {
-        print_note(
-            context,
-            fmt::format("created {}: move the files to {}/tls on its machine (create the directory if "
-                        "necessary), and set folder = \"tls\" under [tls] in its raftd.toml. They take effect at "
-                        "the next start or SIGHUP",
-                        options.into, options.nodes.front()));
+        print_note(context,
+                   fmt::format("created {}: move the files to {}/tls on its machine (create the directory if "
+                               "necessary), and set dir = \"tls\" under [tls] in its raftd.toml. They take effect at "
+                               "the next start or SIGHUP",
+                               options.into, options.nodes.front()));
         return ExitCode::success;
     }
     print_note(context, "renewed the certificates in " + format_written_dirs(cluster, written));
@@ -273,7 +272,7 @@ Result<ExitCode> tls_show(const Context& context) {
     Json list = Json::array(), token_list = Json::array();
     for (const CertificateFile& certificate : certificates) list.add(certificate_to_json(cluster, certificate));
     for (const conf::Token& token : *tokens)
-        token_list.add(Json::object().add("name", token.name).add("rights", text_of(token.permissions)));
+        token_list.add(Json::object().add("name", token.name).add("permissions", text_of(token.permissions)));
     print_json(Json::object().add("certificates", list).add("tokens", token_list));
     return finish_output(ExitCode::success);
 }
@@ -286,11 +285,12 @@ void add_days_flag(Command& command, TlsOptions& options) {
 }  // namespace
 
 void add_tls(Command& raftctl) {
-    Command& tls = raftctl.add_subcommand({.name = "tls",
-                                           .arguments = "init|renew|client|gate|show",
-                                           .group = "security",
-                                           .summary = "create and renew the cluster's certificates",
-                                           .examples = "raftctl tls init\nraftctl tls client ingest --rights append"});
+    Command& tls =
+        raftctl.add_subcommand({.name = "tls",
+                                .arguments = "init|renew|client|gateway|show",
+                                .group = "security",
+                                .summary = "create and renew the cluster's certificates",
+                                .examples = "raftctl tls init\nraftctl tls client ingest --permissions append"});
     Command& init = tls.add_subcommand({.name = "init",
                                         .summary = "create any missing CAs, certificates and TLS settings",
                                         .examples = "raftctl tls init\nraftctl tls init --days 90"});
@@ -299,7 +299,8 @@ void add_tls(Command& raftctl) {
                                          .summary = "issue new certificates to members and raftctl itself",
                                          .examples = "raftctl tls renew\nraftctl tls renew n2 --into for-n2"});
     TlsOptions& renew_options = renew.set_handler(tls_renew);
-    renew.add_string("NODE", renew_options.nodes, "members to renew; default: all on this machine, and raftctl itself");
+    renew.add_string("MEMBER", renew_options.nodes,
+                     "members to renew; default: all on this machine, and raftctl itself");
     renew.add_string("--into DIR", renew_options.into, "write the files for one remote member to this directory");
     add_days_flag(renew, renew_options);
     add_tls_users(tls);

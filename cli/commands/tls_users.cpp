@@ -15,14 +15,14 @@ constexpr const char* kUserDaysHelp = "validity period of the certificate, in da
 struct TlsUserOptions {
     int days = kCertificateValidityDays;
     std::string user = {};  // name of the client, or of the gateway's member
-    Permissions rights = {};
+    Permissions permissions = {};
     std::string into = {};                // output directory; default ./USER-tls
     std::vector<std::string> hosts = {};  // host names for a gateway certificate
 };
 
 Result<ExitCode> tls_client(const Context& context, const TlsUserOptions& options) {
     TRY(cluster, load_cluster_file(context));
-    const Principal principal{cluster.spec->id, {}, options.rights, options.user};
+    const Principal principal{cluster.spec->id, {}, options.permissions, options.user};
     TRY(uri, make_principal_uri(principal));
     TRY(lock, lock_cluster(context, cluster));
     TRY(cas, require_local_cas(cluster.dir, *cluster.spec, "run this command on that machine"));
@@ -34,26 +34,26 @@ Result<ExitCode> tls_client(const Context& context, const TlsUserOptions& option
     if (!issued) return fail(context, issued.error());
     builder.commit();
     if (context.output != Output::text) {
-        print_json(Json::object().add("folder", dir).add("uri", uri));
+        print_json(Json::object().add("dir", dir).add("uri", uri));
         return finish_output(ExitCode::success);
     }
     print_note(context, fmt::format("created {}: anyone with these files can act as {} (permissions: {})", dir,
-                                    options.user, text_of(options.rights)));
+                                    options.user, text_of(options.permissions)));
     print_hint(context,
-               "raftctl --credentials " + shell_quote(dir) + (options.rights.read ? " status" : " append RECORD"));
+               "raftctl --credentials " + shell_quote(dir) + (options.permissions.read ? " status" : " append RECORD"));
     return ExitCode::success;
 }
 
 Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& options) {
     TRY(cluster, load_cluster_file(context));
-    const bool has_permissions = options.rights != Permissions{};
+    const bool has_permissions = options.permissions != Permissions{};
     const Principal principal{
-        cluster.spec->id, {}, has_permissions ? options.rights : kDefaultGatewayPermissions, options.user};
+        cluster.spec->id, {}, has_permissions ? options.permissions : kDefaultGatewayPermissions, options.user};
     TRY_VOID(make_principal_uri(principal));
     TRY(lock, lock_cluster(context, cluster));
     TRY(cas, require_local_cas(cluster.dir, *cluster.spec,
                                "run this command with --into DIR on that machine, then move the files from "
-                               "DIR to NODE/tls here"));
+                               "DIR to MEMBER/tls here"));
     const auto member = options.into.empty() ? find_local_member(cluster, options.user) : std::nullopt;
     std::string dir = options.into;
     if (dir.empty()) dir = member ? member->dir + "/tls" : options.user + "-tls";
@@ -68,7 +68,7 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
     }
     if (holder.hosts.empty())
         return error(Errc::bad_input, fmt::format("--host is required because {} is not a member", options.user),
-                     "raftctl tls gate " + options.user + " --host HOST");
+                     "raftctl tls gateway " + options.user + " --host HOST");
     DirectoryBuilder builder;
     WrittenPaths written;
     auto issued = ensure_certificate(builder, cas, holder, {options.days, true}, written);
@@ -76,7 +76,7 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
     if (!issued) return fail(context, issued.error());
     builder.commit();
     if (context.output != Output::text) {
-        print_json(Json::object().add("folder", dir).add("hosts", Json::string_array(holder.hosts)));
+        print_json(Json::object().add("dir", dir).add("hosts", Json::string_array(holder.hosts)));
         return finish_output(ExitCode::success);
     }
     print_note(context, fmt::format("created a gateway certificate for {} in {} (permissions: {})",
@@ -96,15 +96,14 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
 
 }  // namespace
 
-/// Declares the flag --rights.
-Flag add_rights_flag(Command& command, Permissions& rights) {
-    return command.add_custom("--rights read|append|append+read|admin",
+/// Declares the flag --permissions.
+Flag add_permissions_flag(Command& command, Permissions& permissions) {
+    return command.add_custom("--permissions read|append|append+read|admin",
                               "permissions to grant; admin includes read and append, and allows cluster changes",
-                              [&rights](const std::string& text) {
-                                  const auto permissions = parse_permissions(text);
-                                  if (!permissions)
-                                      return "`" + text + "` is not one of: read, append, append+read, admin";
-                                  rights = *permissions;
+                              [&permissions](const std::string& text) {
+                                  const auto parsed = parse_permissions(text);
+                                  if (!parsed) return "`" + text + "` is not one of: read, append, append+read, admin";
+                                  permissions = *parsed;
                                   return std::string();
                               });
 }
@@ -112,18 +111,18 @@ Flag add_rights_flag(Command& command, Permissions& rights) {
 void add_tls_users(Command& tls) {
     Command& client = tls.add_subcommand({.name = "client",
                                           .summary = "create a client certificate with the given permissions",
-                                          .examples = "raftctl tls client ingest --rights append\n"
-                                                      "raftctl tls client alice --rights append+read --days 90"});
+                                          .examples = "raftctl tls client ingest --permissions append\n"
+                                                      "raftctl tls client alice --permissions append+read --days 90"});
     TlsUserOptions& options = client.set_handler(tls_client);
     client.add_string("USER", options.user, "user name (letters, digits, `-`, `_` and `.`)").required();
-    add_rights_flag(client, options.rights).required();
+    add_permissions_flag(client, options.permissions).required();
     client.add_string("--into DIR", options.into, "directory to create; default: USER-tls");
     client.add_number("--days N", options.days, kUserDaysHelp, {1, kCaValidityDays});
-    Command& gateway = tls.add_subcommand({.name = "gate",
+    Command& gateway = tls.add_subcommand({.name = "gateway",
                                            .summary = "create an HTTPS certificate for a gateway",
-                                           .examples = "raftctl tls gate n1 --host log.example.org --host 10.0.0.1\n"
-                                                       "raftctl tls gate n1 --rights admin\n"
-                                                       "raftctl tls gate n2 --host log2.example.org --into for-n2"});
+                                           .examples = "raftctl tls gateway n1 --host log.example.org --host 10.0.0.1\n"
+                                                       "raftctl tls gateway n1 --permissions admin\n"
+                                                       "raftctl tls gateway n2 --host log2.example.org --into for-n2"});
     TlsUserOptions& gateway_options = gateway.set_handler(tls_gateway);
     gateway
         .add_string("NAME", gateway_options.user, "name of the gateway's member, or any name for a standalone gateway")
@@ -131,7 +130,7 @@ void add_tls_users(Command& tls) {
     gateway.add_string("--host HOST", gateway_options.hosts,
                        "host name or address; may be repeated; replaces the current hosts; if omitted, a "
                        "member keeps its current hosts");
-    add_rights_flag(gateway, gateway_options.rights);
+    add_permissions_flag(gateway, gateway_options.permissions);
     gateway.add_string("--into DIR", gateway_options.into,
                        "directory to create; default: the member's tls/, or NAME-tls");
     gateway.add_number("--days N", gateway_options.days, kUserDaysHelp, {1, kCaValidityDays});

@@ -24,7 +24,7 @@
 
 namespace raftd::cli {
 
-Flag add_rights_flag(Command& command, Permissions& rights);  // commands/tls_users.cpp
+Flag add_permissions_flag(Command& command, Permissions& permissions);  // commands/tls_users.cpp
 
 namespace {
 
@@ -32,7 +32,7 @@ constexpr const char* kTokenUserHelp = "user name (letters, digits, `-`, `_` and
 
 struct TokenOptions {
     std::string user = {}, file = {};
-    Permissions rights = {};
+    Permissions permissions = {};
     bool revoke = false;  // only for `tls token`
 };
 
@@ -299,23 +299,26 @@ Result<void> edit_tokens(const Context& context, TokenStore& store, TokenAction 
 }
 
 Result<ExitCode> token_create(const Context& context, const TokenOptions& options) {
-    if (options.rights == Permissions{})
-        return error(Errc::bad_input, "--rights is required",
-                     fmt::format("raftctl token create {} --rights read", shell_quote(options.user)));
-    TRY_VOID(make_principal_uri({{}, {}, options.rights, options.user}));
+    if (options.permissions == Permissions{})
+        return error(Errc::bad_input, "--permissions is required",
+                     fmt::format("raftctl token create {} --permissions read", shell_quote(options.user)));
+    TRY_VOID(make_principal_uri({{}, {}, options.permissions, options.user}));
     TRY(store, open_token_store(context, TokenAction::create));
     if (store.tokens.contains(options.user)) return duplicate_token_error(options.user);
     std::string token = "raftd_";
     for (int i = 0; i < 4; ++i) token += to_hex(random_number());
     TRY_VOID(edit_tokens(context, store, TokenAction::create,
-                         {.add = {{options.user, {options.user, options.rights, conf::hash_token(token)}}}}));
+                         {.add = {{options.user, {options.user, options.permissions, conf::hash_token(token)}}}}));
     if (context.output != Output::text)
-        print_json(Json::object().add("name", options.user).add("rights", text_of(options.rights)).add("token", token));
+        print_json(Json::object()
+                       .add("name", options.user)
+                       .add("permissions", text_of(options.permissions))
+                       .add("token", token));
     else
         write_stdout(token + "\n");
     print_note(context,
                fmt::format("this token will not be shown again; anyone who has it can act as {} (permissions: {})",
-                           options.user, text_of(options.rights)));
+                           options.user, text_of(options.permissions)));
     return finish_output(ExitCode::success);
 }
 
@@ -366,7 +369,7 @@ Result<ExitCode> token_list(const Context& context) {
     Json list = Json::array();
     for (const auto& [name, token] : store.tokens) {
         rows.push_back({name, text_of(token.permissions)});
-        list.add(Json::object().add("name", name).add("rights", text_of(token.permissions)));
+        list.add(Json::object().add("name", name).add("permissions", text_of(token.permissions)));
     }
     if (context.output != Output::text)
         print_json(Json::object().add("replicated", store.is_replicated).add("tokens", list));
@@ -404,11 +407,11 @@ void add_tls_token(Command& tls) {
     Command& token = tls.add_subcommand({.name = "token",
                                          .group = kHiddenGroup,
                                          .summary = "create or revoke a token; replaced by `raftctl token`",
-                                         .examples = "raftctl token create alice --rights read\n"
+                                         .examples = "raftctl token create alice --permissions read\n"
                                                      "raftctl token revoke alice"});
     TokenOptions& options = token.set_handler(tls_token);
     token.add_string("USER", options.user, kTokenUserHelp).required();
-    add_rights_flag(token, options.rights);
+    add_permissions_flag(token, options.permissions);
     token.add_flag("--revoke", options.revoke, "revoke the token and close its open streams");
 }
 
@@ -418,14 +421,14 @@ void add_token(Command& raftctl) {
                                 .arguments = "create|list|revoke|import",
                                 .group = "security",
                                 .summary = "manage the tokens of HTTP and Kafka clients",
-                                .examples = "raftctl token create alice --rights read\nraftctl token list"});
+                                .examples = "raftctl token create alice --permissions read\nraftctl token list"});
     Command& create = token.add_subcommand({.name = "create",
                                             .summary = "create a token and print it once",
-                                            .examples = "raftctl token create alice --rights read\n"
-                                                        "raftctl token create shop --rights append+read -o json"});
+                                            .examples = "raftctl token create alice --permissions read\n"
+                                                        "raftctl token create shop --permissions append+read -o json"});
     TokenOptions& options = create.set_handler(token_create);
     create.add_string("USER", options.user, kTokenUserHelp).required();
-    add_rights_flag(create, options.rights).required();
+    add_permissions_flag(create, options.permissions).required();
     token
         .add_subcommand({.name = "list",
                          .summary = "list the tokens and their permissions",

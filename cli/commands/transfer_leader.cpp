@@ -86,11 +86,11 @@ Result<ExitCode> run_transfer_leader(const Context& context, const TransferOptio
 
 void add_transfer_leader(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "transfer-leader",
-                                               .arguments = "[NODE]",
+                                               .arguments = "[MEMBER]",
                                                .group = "members",
                                                .summary = "transfer leadership to another member",
                                                .examples = "raftctl transfer-leader\nraftctl transfer-leader n2"});
-    command.add_string("NODE", command.set_handler(run_transfer_leader).to,
+    command.add_string("MEMBER", command.set_handler(run_transfer_leader).to,
                        "the new leader; default: the most up-to-date voter");
 }
 

@@ -116,7 +116,7 @@ void add_wait(Command& raftctl) {
                                 .summary = "wait until the member has caught up with the leader",
                                 .examples = "raftctl wait caught-up n3\nraftctl wait caught-up n3 --timeout 5m"});
     caught_up
-        .add_string("NODE", caught_up.set_handler(run_wait, {.condition = WaitCondition::caught_up}).member,
+        .add_string("MEMBER", caught_up.set_handler(run_wait, {.condition = WaitCondition::caught_up}).member,
                     "member to wait for")
         .required();
     command

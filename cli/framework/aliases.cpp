@@ -5,6 +5,27 @@
 namespace raftd::cli {
 namespace {
 
+struct OldName {
+    std::string_view command, name, old_name;
+};
+constexpr OldName kOldNames[] = {
+    {"raftctl bench tail", "--member", "--node"},
+    {"raftctl bench tail", "--stale", "--local"},
+    {"raftctl get", "--member", "--node"},
+    {"raftctl get", "--stale", "--local"},
+    {"raftctl member add", "--prepare-dir", "--make-folder"},
+    {"raftctl member replace", "--prepare-dir", "--make-folder"},
+    {"raftctl snapshot list", "MEMBER", "--node"},
+    {"raftctl snapshot save", "--member", "--node"},
+    {"raftctl tail", "--member", "--node"},
+    {"raftctl tail", "--stale", "--local"},
+    {"raftctl tls", "gateway", "gate"},
+    {"raftctl tls client", "--permissions", "--rights"},
+    {"raftctl tls gateway", "--permissions", "--rights"},
+    {"raftctl tls token", "--permissions", "--rights"},
+    {"raftctl token create", "--permissions", "--rights"},
+};
+
 /// `names` is a space-separated list of words that users may type. `replacements` lists alternatives,
 /// separated by `|`. The first alternative that is valid in context is chosen, so `raftctl ls` suggests
 /// `status` and `raftctl cursor ls` suggests `cursor list`.
@@ -73,6 +94,12 @@ bool contains_word(std::string_view word, std::string_view words) {
 }
 
 }  // namespace
+
+std::string_view find_old_name(std::string_view command, std::string_view name) {
+    for (const OldName& entry : kOldNames)
+        if (entry.command == command && entry.name == name) return entry.old_name;
+    return {};
+}
 
 std::string resolve_alias(std::string_view word, const std::vector<std::string>& valid_names) {
     auto is_valid = [&valid_names](std::string_view replacement) {

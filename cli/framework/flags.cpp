@@ -18,7 +18,25 @@ std::string format_description(const CommandHelp& help) {
     return text + "\n\n" + help.summary + "\n";
 }
 
+/// Returns the full name of `command`, such as "raftctl member add".
+std::string path_of(const CLI::App& command) {
+    const CLI::App* parent = command.get_parent();
+    return parent == nullptr ? command.get_name() : path_of(*parent) + " " + command.get_name();
+}
+
+/// Returns the spellings of `option` for the help: the short ones and the first long one. Later ones are old names.
+std::vector<std::string> spellings_of(const CLI::Option& option) {
+    std::vector<std::string> spellings;
+    for (const std::string& name : option.get_snames()) spellings.push_back("-" + name);
+    if (!option.get_lnames().empty()) spellings.push_back("--" + option.get_lnames().front());
+    if (spellings.empty()) spellings.push_back(option.get_name());
+    return spellings;
+}
+
 class HelpFormatter final : public CLI::Formatter {
+    std::string make_option_name(const CLI::Option* option, bool /*is_positional*/) const override {
+        return fmt::format("{}", fmt::join(spellings_of(*option), ","));
+    }
     /// Formats the entry for `subcommand` in its parent's help, with the summary but without the examples.
     std::string make_subcommand(const CLI::App* subcommand) const override {
         std::string summary = subcommand->get_description();
@@ -26,10 +44,10 @@ class HelpFormatter final : public CLI::Formatter {
         while (summary.ends_with('\n')) summary.pop_back();
         summary.erase(0, summary.rfind('\n') + 1);
         std::stringstream text;
-        CLI::detail::format_help(text, subcommand->get_display_name(true), summary, get_column_width());
+        CLI::detail::format_help(text, subcommand->get_name(), summary, get_column_width());
         return text.str();
     }
-    /// Shows only the syntax, such as `--nodes N` or `NODE...`. Dependencies and conflicts between flags are
+    /// Shows only the syntax, such as `--nodes N` or `MEMBER...`. Dependencies and conflicts between flags are
     /// reported only when they are violated.
     std::string make_option_opts(const CLI::Option* option) const override {
         if (option->get_type_size() == 0) return "";
@@ -75,14 +93,28 @@ std::vector<std::string> to_parser_arguments(const std::vector<std::string>& arg
     return marked;
 }
 
+/// Returns `spellings` of a flag of `app`, followed by the flag's old name if it has one.
+std::string with_old_name(const CLI::App& app, const std::string& spellings) {
+    const std::string_view old_name = find_old_name(path_of(app), spellings);
+    return old_name.empty() ? spellings : fmt::format("{},{}", spellings, old_name);
+}
+
 /// Adds an option to `app`. `name` holds the spellings and then, after a space, the value placeholder.
 /// `parser` receives each value with any data mark still attached.
 CLI::Option* add_cli_option(CLI::App& app, const std::string& name, const std::string& description,
-                            Command::ValueParser parser) {
+                            const Command::ValueParser& parser) {
+    const auto add = [&](const std::string& spellings) {
+        return app.add_option(spellings, CLI::callback_t([](const CLI::results_t&) { return true; }), description)
+            ->check(parser);
+    };
     const size_t end = std::min(name.find(' '), name.size());
-    CLI::Option* option =
-        app.add_option(name.substr(0, end), CLI::callback_t([](const CLI::results_t&) { return true; }), description);
-    return option->check(std::move(parser))->type_name(name.substr(std::min(end + 1, name.size())));
+    const std::string spellings = name.substr(0, end);
+    const bool is_flag = name.starts_with('-');
+    CLI::Option* option = add(is_flag ? with_old_name(app, spellings) : spellings);
+    // A flag that became a positional argument remains as a separate, hidden flag.
+    if (const std::string_view old_name = find_old_name(path_of(app), spellings); !is_flag && !old_name.empty())
+        add(std::string(old_name))->group("")->excludes(option);
+    return option->type_name(name.substr(std::min(end + 1, name.size())));
 }
 
 Command::ValueParser make_appender(std::vector<std::string>& target) {
@@ -142,6 +174,8 @@ Command::Command(const std::string& program) : app_(std::make_shared<CLI::App>("
 Command::Command(CLI::App& parent, const CommandHelp& help)
     : help_(help), app_(std::shared_ptr<void>(), parent.add_subcommand(help.name, format_description(help))) {
     if (help.group == kHiddenGroup) app_->group("");
+    if (const std::string_view old_name = find_old_name(path_of(parent), help.name); !old_name.empty())
+        app_->alias(std::string(old_name));
 }
 
 Command& Command::add_subcommand(const CommandHelp& help) {
@@ -151,7 +185,7 @@ Command& Command::add_subcommand(const CommandHelp& help) {
 }
 
 Flag Command::add_flag(const std::string& name, bool& target, const std::string& description) {
-    return Flag(app_->add_flag(name, target, description));
+    return Flag(app_->add_flag(with_old_name(*app_, name), target, description));
 }
 
 Flag Command::add_custom(const std::string& name, const std::string& description, ValueParser parser) {
@@ -163,7 +197,7 @@ Flag Command::add_custom(const std::string& name, const std::string& description
 Flag Command::add_string(const std::string& name, std::string& target, const std::string& description) {
     return add_custom(name, description, [&target](const std::string& text) {
         target = text;
-        // Do not treat `--node "$NODE"` with an unset variable as if the flag had been omitted.
+        // Do not treat `--member "$MEMBER"` with an unset variable as if the flag had been omitted.
         return text.empty() ? "the value is empty" : std::string();
     });
 }
@@ -271,12 +305,7 @@ const Command& Command::selected() const {
     return parsed.empty() ? *this : find_subcommand(parsed.front()->get_name())->selected();
 }
 
-std::string Command::path() const {
-    std::string path = help_.name;
-    for (const CLI::App* parent = app_->get_parent(); parent != nullptr; parent = parent->get_parent())
-        path = parent->get_name() + " " + path;
-    return path;
-}
+std::string Command::path() const { return path_of(*app_); }
 
 std::string Command::help_text() const {
     const std::string path = this->path();
@@ -289,11 +318,9 @@ std::vector<Command::Parameter> Command::parameters() const {
     std::vector<Parameter> result;
     for (const CLI::Option* option : std::as_const(*app_).get_options()) {
         if (option == app_->get_version_ptr()) continue;  // acts as a command, not as a flag
-        Parameter word{{}, option->get_items_expected_max() > 0, option->get_type_name(), option->get_description()};
-        for (const std::string& name : option->get_snames()) word.spellings.push_back("-" + name);
-        for (const std::string& name : option->get_lnames()) word.spellings.push_back("--" + name);
-        if (word.spellings.empty()) word.spellings.push_back(option->get_name());
-        result.push_back(std::move(word));
+        if (option->get_group().empty()) continue;        // hidden
+        result.push_back({spellings_of(*option), option->get_items_expected_max() > 0, option->get_type_name(),
+                          option->get_description()});
     }
     return result;
 }

@@ -3,17 +3,17 @@
 //
 //     void add_transfer_leader(Command& raftctl) {
 //         Command& command = raftctl.add_subcommand({.name = "transfer-leader",
-//                                                    .arguments = "[NODE]",
+//                                                    .arguments = "[MEMBER]",
 //                                                    .group = "members",
 //                                                    .summary = "transfer leadership",
 //                                                    .examples = "raftctl transfer-leader n2"});
 //         TransferOptions& options = command.set_handler(transfer_leader);
-//         command.add_string("NODE", options.to, "the new leader");
+//         command.add_string("MEMBER", options.to, "the new leader");
 //     }
 //
-// Parameters are named as they appear in the help: `NODE` is a positional argument, and `-n,--lines N` is a
+// Parameters are named as they appear in the help: `MEMBER` is a positional argument, and `-n,--lines N` is a
 // flag with a value. The value placeholder also controls shell completion: `a|b` completes to those words;
-// PATH, FILE, DIR and F to file names; and NODE and NAME to the members of the local cluster. Only flags.cpp
+// PATH, FILE, DIR and F to file names; and MEMBER and NAME to the members of the local cluster. Only flags.cpp
 // depends on the parser library, CLI11.
 #pragma once
 

@@ -37,7 +37,7 @@ Result<std::string> load_credentials(const Context& context, const std::string& 
         failure.hint = source.dir == source.origin
                            ? "run raftctl tls init to repair it"
                            : "to issue a new certificate, run this on the machine with the cluster's CA: "
-                             "raftctl tls client NAME --rights append+read";
+                             "raftctl tls client NAME --permissions append+read";
         return failure;
     }
     loaded_tls_keys = std::move(*loaded);

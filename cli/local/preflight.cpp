@@ -141,7 +141,7 @@ Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members
         }
         TRY_VOID(check_data_dir(member, settings, cluster_id, !running.empty()));
         TRY_VOID(check_no_copy_running(member, settings));
-        TRY_VOID(check_member_certificates(member, settings.tls.folder, !running.empty()));
+        TRY_VOID(check_member_certificates(member, settings.tls.dir, !running.empty()));
         const std::string &peer = settings.listen_peer, &client = settings.listen_client;
         for (const ListenAddress& listener :
              {ListenAddress{"peer", peer.empty() ? member.spec.peer : peer, !peer.empty()},

@@ -158,7 +158,7 @@ private:
     }
 
     /// Identifies the new remote members, and creates and starts the new local members. Returns false if the
-    /// command should stop because it has created a directory for --make-folder.
+    /// command should stop because it has created a directory for --prepare-dir.
     Result<bool> provision() {
         std::optional<Result<bool>> remote_result;
         for (conf::MemberSpec& member : edit_.upserts) {
@@ -169,7 +169,7 @@ private:
                 continue;
             }
             TRY(known_id, std::move(id));
-            if (!options_.make_folder.empty() && find_by_id(list_, known_id) != nullptr)
+            if (!options_.prepare_dir.empty() && find_by_id(list_, known_id) != nullptr)
                 return error(
                     Errc::conflict,
                     fmt::format("{} is already running at {}, so no directory was created", member.name, member.client),
@@ -210,13 +210,13 @@ private:
     }
 
     Result<bool> prepare_remote_member(const conf::MemberSpec& member, const Error& failure) const {
-        const bool is_requested = !options_.make_folder.empty();
+        const bool is_requested = !options_.prepare_dir.empty();
         if (!is_requested && !options_.show_plan)
             return wrap_error(failure, failure.code, failure.message,
-                              "add --make-folder DIR to create the member's directory, move the directory to "
+                              "add --prepare-dir DIR to create the member's directory, move the directory to "
                               "its machine, start the member, and then run the command again");
         const fs::path dir =
-            is_requested ? fs::path(options_.make_folder) : fs::path(cluster_.dir) / ("for-" + member.name);
+            is_requested ? fs::path(options_.prepare_dir) : fs::path(cluster_.dir) / ("for-" + member.name);
         const std::string host = conf::parse_host_port(member.peer)->host;
         std::error_code ec;
         const bool exists = fs::exists(dir / member.name / "data", ec);
@@ -236,11 +236,11 @@ private:
         if (!is_requested)
             return wrap_error(failure, failure.code, failure.message,
                               fmt::format("move {} to {}; {}", dir.string(), host, next));
-        print_hint(context_, next + ", without --make-folder");
+        print_hint(context_, next + ", without --prepare-dir");
         return false;
     }
 
-    /// Performs the change. Returns false if the command only created a directory for --make-folder.
+    /// Performs the change. Returns false if the command only created a directory for --prepare-dir.
     Result<bool> execute() {
         TRY(is_provisioned, provision());
         if (!is_provisioned) return false;

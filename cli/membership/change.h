@@ -18,7 +18,7 @@ struct ChangeOptions {
     bool show_plan = false;     // print the leader's plan first, and fail if the plan is refused
     bool is_own_file = false;   // the edit comes from the cluster's own cluster.toml
     bool creates_dir = false;   // a member directory is needed, so fail early if the CA is on another machine
-    std::string make_folder{};  // where to create the directory of a remote member that is not running yet
+    std::string prepare_dir{};  // where to create the directory of a remote member that is not running yet
 };
 
 /// A cluster and the lock on its directory. The lock keeps concurrent commands from choosing the same ID,

@@ -165,7 +165,7 @@ Result<void> check_no_other_cluster_file(const LocatedCluster& cluster, ClusterI
     if (is_ours && existing->id == cluster_id && !is_own_dir && std::ranges::none_of(existing->members, is_other_local))
         return {};
     return error(Errc::conflict, dir.string() + " already contains a cluster.toml, and the new member needs its own",
-                 "specify a new directory: --make-folder " + shell_quote(name));
+                 "specify a new directory: --prepare-dir " + shell_quote(name));
 }
 
 }  // namespace
@@ -173,7 +173,7 @@ Result<void> check_no_other_cluster_file(const LocatedCluster& cluster, ClusterI
 Result<void> check_can_sign(const LocatedCluster& cluster) {
     if (!cluster.spec || locate_ca(cluster.dir, *cluster.spec) != CaLocation::remote) return {};
     return remote_ca_error(cluster.dir,
-                           "on that machine, run raftctl member add NAME --peer HOST:PORT --make-folder DIR, "
+                           "on that machine, run raftctl member add NAME --peer HOST:PORT --prepare-dir DIR, "
                            "and then move DIR to this machine");
 }
 

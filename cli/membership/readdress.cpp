@@ -30,8 +30,7 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
         TRY(loaded, conf::load_node_settings(local->config_file()));
         settings = std::move(loaded);
     }
-    const bool allowed =
-        !settings.tls.folder.empty() || settings.listen_exposure != conf::NodeSettings().listen_exposure;
+    const bool allowed = !settings.tls.dir.empty() || settings.listen_exposure != conf::NodeSettings().listen_exposure;
     if (is_exposed && !allowed) {
         TRY_VOID(conf::check_member_address(member.name, address));  // a certificate would not help
         return error(Errc::bad_input,

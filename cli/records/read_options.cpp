@@ -7,13 +7,13 @@ Result<void> check_data_flag(const Context& context, DataEncoding data, const st
     return error(Errc::bad_input, "--data applies only to JSON output", command + " -o jsonl --data base64");
 }
 
-Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool local, bool follow) {
+Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool stale, bool follow) {
     if (max_lag == Duration{}) return 0;
     if (follow)
-        return error(Errc::bad_input, "--max-lag cannot be used with --follow", "raftctl tail --local --max-lag 500ms");
-    if (!local)
-        return error(Errc::bad_input, "--max-lag requires --local; other reads are always up to date",
-                     "raftctl tail --local --max-lag 500ms");
+        return error(Errc::bad_input, "--max-lag cannot be used with --follow", "raftctl tail --stale --max-lag 500ms");
+    if (!stale)
+        return error(Errc::bad_input, "--max-lag requires --stale; other reads are always up to date",
+                     "raftctl tail --stale --max-lag 500ms");
     int64_t ms = max_lag.ns / 1'000'000;
     if (ms < 1 || ms > UINT32_MAX) return error(Errc::bad_input, "--max-lag must be between 1ms and 1193h");
     return static_cast<uint32_t>(ms);

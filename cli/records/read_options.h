@@ -11,8 +11,8 @@ namespace raftd::cli {
 /// `command` is the command line to show in the hint.
 Result<void> check_data_flag(const Context& context, DataEncoding data, const std::string& command);
 /// Converts --max-lag to milliseconds, or returns 0 if the flag was not given. Returns a `bad_input` error if
-/// the value is out of range, or if the flag is used without --local or with --follow.
-Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool local, bool follow);
+/// the value is out of range, or if the flag is used without --stale or with --follow.
+Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool stale, bool follow);
 /// Returns `record` as a JSON object that starts with the schema version, without a newline.
 std::string record_to_json(const client::Record& record, DataEncoding data);
 

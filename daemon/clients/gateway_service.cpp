@@ -147,7 +147,7 @@ Result<GatewayInfo> GatewayService::make_row(const ClientConn& conn, GatewayInfo
         return error(Errc::denied,
                      fmt::format("the certificate of gateway {} is not valid for the gateway of member {}",
                                  conn.principal->name, row.name()),
-                     fmt::format("raftctl tls gate {}", row.name()));
+                     fmt::format("raftctl tls gateway {}", row.name()));
     for (const auto& [id, member] : context_.members) {
         if (member.name != row.name() || (row.id() != 0 && row.id() != raw(id))) continue;
         row.set_id(raw(id));

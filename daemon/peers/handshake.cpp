@@ -159,7 +159,7 @@ Slice encode_tls_mismatch(bool has_certificate) {
     reject.set_code(pb::HelloReject::TLS_REQUIRED);
     reject.set_message("requires TLS with a client certificate");
     reject.set_hint(
-        "create a certificate with raftctl tls client NAME --rights append+read, and pass it with "
+        "create a certificate with raftctl tls client NAME --permissions append+read, and pass it with "
         "--credentials DIR");
     return frame_of(proto::FrameType::hello_reject, reject);
 }

@@ -40,7 +40,7 @@ A gateway [with a certificate](../guides/running.md#http-access) serves HTTPS an
 must authenticate with a bearer token or a client certificate, each of which grants a set of permissions:
 
 ```
-$ raftctl token create alice --rights append+read   # prints the token only once
+$ raftctl token create alice --permissions append+read   # prints the token only once
 $ curl --cacert clients-ca.pem --oauth2-bearer $(cat token) https://log.example.org:7301/v1/records
 $ curl --cacert clients-ca.pem --cert client.pem --key client.key https://log.example.org:7301/v1/records
 ```

@@ -70,7 +70,7 @@ const std::vector<Route> kRoutes{
       {"data", ParamType::encoding, "how `jsonl` encodes the record data: `auto` (default), `text` or `base64`"},
       {"bytes", ParamType::number,
        "truncate each record to this many bytes (`jsonl` only); `size` gives the full length"},
-      {"local", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
+      {"stale", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
       {"max_lag", ParamType::duration, "with `local`: fail if the member may be lagging by more than this duration"},
       kReadTopic,
       kTopicId},
@@ -81,7 +81,7 @@ const std::vector<Route> kRoutes{
      Permission::read,
      "Returns the raw bytes of one record. The response has the headers `Raftd-Lsn`, `Raftd-Term` and "
      "`Raftd-Timestamp-Ms`, as well as `Raftd-Topic-Id` and `Raftd-Position` if the record belongs to a topic.",
-     {{"local", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
+     {{"stale", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
       kReadTopic,
       kTopicId},
      "URL/v1/records/1"},
@@ -410,11 +410,12 @@ HttpError unknown_path_error(std::string_view path) {
 
 std::optional<HttpError> parse_parameter(const Route& route, std::string_view pair, ParsedRequest& into) {
     const size_t equals = std::min(pair.find('='), pair.size());
-    const auto name = percent_decode(pair.substr(0, equals));
+    auto name = percent_decode(pair.substr(0, equals));
     auto value = percent_decode(pair.substr(std::min(equals + 1, pair.size())));
     if (!name || !value)
         return bad_request(fmt::format("invalid percent-encoding in `{}`", pair.substr(0, 200)),
                            "encode a literal percent sign as %25");
+    if (*name == "local") name = "stale";  // the name in version 0.2.0
     std::vector<std::string_view> names;
     const Parameter* match = nullptr;
     for (const Parameter& parameter : route.parameters) {

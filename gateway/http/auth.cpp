@@ -47,7 +47,7 @@ bool is_own_host(const std::string& host, const conf::GatewaySettings& settings)
 HttpError unauthenticated_error(std::string message) {
     return {401, error(Errc::denied, std::move(message),
                        "present a client certificate or send `Authorization: Bearer TOKEN`; raftctl token "
-                       "create NAME --rights read creates a token")};
+                       "create NAME --permissions read creates a token")};
 }
 
 /// Returns true if a page from another origin sent the request. Browsers present client certificates
@@ -93,7 +93,7 @@ std::optional<HttpError> authenticate_token(const AuthConfig& auth, std::string_
 bool allows_stale_tokens(const ParsedRequest& parsed) {
     switch (parsed.route->operation) {
         case Operation::read_records:
-        case Operation::get_record: return parsed.flag("local");
+        case Operation::get_record: return parsed.flag("stale");
         case Operation::status:
         case Operation::why:
         case Operation::events:
@@ -126,15 +126,16 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
     const std::string permission_name(name_of(needed));
     if (!has_permission(principal.permissions, needed))
         return HttpError{
-            403,
-            permission_error(principal, needed,
-                             fmt::format("raftctl token create NAME --rights {} creates a token with this permission",
-                                         permission_name))};
+            403, permission_error(
+                     principal, needed,
+                     fmt::format("raftctl token create NAME --permissions {} creates a token with this permission",
+                                 permission_name))};
     if (!has_permission(auth.self.permissions, needed))
-        return HttpError{403, error(Errc::denied,
-                                    fmt::format("the gateway's own certificate lacks the {} permission; it has only {}",
-                                                permission_name, text_of(auth.self.permissions)),
-                                    fmt::format("raftctl tls gate {} --rights {}", auth.self.name, permission_name))};
+        return HttpError{
+            403, error(Errc::denied,
+                       fmt::format("the gateway's own certificate lacks the {} permission; it has only {}",
+                                   permission_name, text_of(auth.self.permissions)),
+                       fmt::format("raftctl tls gateway {} --permissions {}", auth.self.name, permission_name))};
     parsed.permissions = principal.permissions;
     parsed.caller = principal.name;
     return std::nullopt;

@@ -49,10 +49,10 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     record_format.topic_name = tail.topic = parsed.text("topic");
     tail.topic_id = parsed.number("topic_id");
     tail.follow = is_event_stream || parsed.flag("follow");
-    tail.linearizable = !parsed.flag("local") && !tail.follow;
+    tail.linearizable = !parsed.flag("stale") && !tail.follow;
     if (parsed.has("max_lag")) {
-        if (!parsed.flag("local") || tail.follow)
-            parse_error = bad_request("`max_lag` applies only to local reads without `follow`", "pass local=true");
+        if (!parsed.flag("stale") || tail.follow)
+            parse_error = bad_request("`max_lag` applies only to stale reads without `follow`", "pass stale=true");
         tail.max_lag_ms = static_cast<uint32_t>(conf::parse_duration(parsed.text("max_lag"))->ns / 1'000'000);
     }
     if (parsed.has("bytes")) record_format.bytes_max = parsed.number("bytes");

@@ -46,7 +46,7 @@ struct Principal {
     NodeId member{};            // 0 for a client
     Permissions permissions{};  // clients only
     std::string name{};         // clients only; up to 64 letters, digits and `-_.`
-    /// True for a peer whose client certificate also names hosts, which only `raftctl tls gate` issues.
+    /// True for a peer whose client certificate also names hosts, which only `raftctl tls gateway` issues.
     bool is_gateway = false;
     bool operator==(const Principal&) const = default;
 };

@@ -268,7 +268,7 @@ daemon::NodeOptions Cluster::node_options(uint32_t number) const {
     if (member.readdressed) options.settings.listen_peer = member.peer;
     // Keep clients away: until its peers reject this member, it would serve the log of a different cluster.
     if (member.has_other_backup) options.settings.listen_client = name_of(number) + ":7999";
-    if (options_.use_tls) options.settings.tls.folder = "tls";
+    if (options_.use_tls) options.settings.tls.dir = "tls";
     options.settings.data_dir = kDataDir;
     options.settings.raft.heartbeat_interval = options_.heartbeat;
     options.settings.raft.election_timeout = options_.election_timeout;

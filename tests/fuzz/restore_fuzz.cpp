@@ -14,7 +14,7 @@ using namespace raftd::snapshot;
 
 namespace {
 
-constexpr const char* kBackupDir = "/folder";
+constexpr const char* kBackupDir = "/directory";
 
 /// A valid snapshot directory, except that the state file and CURRENT are missing.
 struct ValidBackupDir {

@@ -190,7 +190,7 @@ class Cluster:
 
     def records(self, name):
         """Returns all committed records, read from the member `name`, as (LSN, text) pairs."""
-        lines = self.run("tail", "-n", "all", "--node", name, "-o", "jsonl").stdout.splitlines()
+        lines = self.run("tail", "-n", "all", "--member", name, "-o", "jsonl").stdout.splitlines()
         return [(record["lsn"], record["data"]) for record in map(json.loads, lines)]
 
 

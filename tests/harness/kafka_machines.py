@@ -103,7 +103,7 @@ class KafkaMachines(Cluster):
         address = self.hosts.address["spare"]
         command = ["member", "replace", name, "--peer", f"{address}:7101", "--http", f"{address}:{HTTP_PORT}",
                    "--kafka", f"{address}:{KAFKA_PORT}", "--yes"]
-        self.on(other, *command, "--make-folder", self.work / "spare")
+        self.on(other, *command, "--prepare-dir", self.work / "spare")
         settings = self.work / "spare" / name / "raftd.toml"
         text = re.sub(r"^#? ?exposure = .*$", 'exposure = "unencrypted"', settings.read_text(), flags=re.M)
         settings.write_text(text)

@@ -68,9 +68,9 @@ class Arguments(unittest.TestCase):
             self.ctl("append", b"--producer" + option, "x")
             self.assertIn(b"has already appended 1 record;", self.ctl("append", b"--producer" + option, "x").stderr)
             self.ctl("tail", "--count", "0", b"--cursor" + option)
-            self.assertIn(b"no member is named", self.ctl("tail", b"--node" + option, wanted=6).stderr)
+            self.assertIn(b"no member is named", self.ctl("tail", b"--member" + option, wanted=6).stderr)
             self.ctl("cursor", "delete", "--yes", "--", text)
-        for line in (["tail", "--node", ""], ["tail", "--cursor="], ["cursor", "get", ""],
+        for line in (["tail", "--member", ""], ["tail", "--cursor="], ["cursor", "get", ""],
                      ["append", "--producer", "", "x"],
                      ["status", "--cluster", ""]):
             self.assertIn(b"empty", self.ctl(*line, wanted=2).stderr)
@@ -115,7 +115,7 @@ class TailFlags(unittest.TestCase):
                 "-n 5 --to 55 --count 2": [51, 52],
                 "-n 5 --count 2": [64, 65], "--from 60 --count 2": [60, 61], "--from 67 -n all": [67, 68],
                 "--from 3 --to 5 -f": [3, 4, 5], "-n 2 --to 55 -f": [54, 55], "-f --to -1h": [], "--count 0": [],
-                "--count 0 -f": [], "-n 3 --to 55 --local": [53, 54, 55], "-n 0": [], "--from end": [],
+                "--count 0 -f": [], "-n 3 --to 55 --stale": [53, 54, 55], "-n 0": [], "--from end": [],
                 "-n 2 --to 55 --strict": [54, 55]}.items():
             with self.subTest(line):
                 self.assertEqual([int(text) for text in self.cluster.run("tail", *line.split()).stdout.split()],
@@ -131,7 +131,7 @@ class TailFlags(unittest.TestCase):
                      "cursor set x 1 --hold-max no", "retention set", "retention set --age x",
                      "retention set --bytes 0",
                      "trim --before 0", "trim", "checkpoint put /no/such/file --upto 1", "checkpoint get -o json",
-                     "bench append --batch 0", "debug bundle no/such/folder.tar"):
+                     "bench append --batch 0", "debug bundle no/such/directory.tar"):
             with self.subTest(line):
                 code = {"checkpoint put": 6, "debug bundle": 1}.get(" ".join(line.split()[:2]), 2)
                 done = self.cluster.run(*line.split(), "--endpoint", "127.0.0.1:1", check=code)

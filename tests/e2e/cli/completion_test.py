@@ -86,7 +86,7 @@ class Bash(unittest.TestCase):
     def test_completes_members_and_files(self):
         self.assertEqual(self.complete("raftctl stop "), ["north", "south"])
         self.assertEqual(self.complete("raftctl stop so", "below"), ["south"])
-        self.assertEqual(self.complete("raftctl tail --node n"), ["north"])
+        self.assertEqual(self.complete("raftctl tail --member n"), ["north"])
         self.assertEqual(self.complete("raftctl append --file rec"), ["records one"])
         self.assertEqual(self.complete("raftctl config check clu"), ["cluster.toml"])
 

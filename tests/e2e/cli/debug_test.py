@@ -141,7 +141,7 @@ class Bundle(unittest.TestCase):
             self.assertIn("already exists", cluster.run("debug", "bundle", "one.tar", check=7).stderr)
             self.assertEqual((cluster.dir / "one.tar").read_bytes(), before)
             self.assertIn("raftd-bundle.tar: ", cluster.run("debug", "bundle").stdout)
-            cluster.run("debug", "bundle", "no/such/folder.tar", check=1)
+            cluster.run("debug", "bundle", "no/such/directory.tar", check=1)
             self.assertTrue(cluster.run("debug", "bundle", "-").stdout.startswith("versions.txt\0"))
             self.assertFalse((cluster.dir / "-").exists())
 

@@ -122,7 +122,7 @@ class Directories(unittest.TestCase):
         self.work = pathlib.Path(work.name)
 
     def test_accepts_any_name_and_creates_parent_directories(self):
-        done = raftctl("init", "new folder/it's", "--nodes", 1, cwd=self.work)
+        done = raftctl("init", "new directory/it's", "--nodes", 1, cwd=self.work)
         self.assertEqual(run_hint(last_hint(done).split(" && ")[0] + " && ls", self.work).stdout, "cluster.toml\nn1\n")
         raftctl("init", "", cwd=self.work, check=2)
 

@@ -163,7 +163,7 @@ class Streams(unittest.TestCase):
             self.assertEqual("1 record was appended" in done.stderr, command.startswith("append"), command)
 
     def test_unknown_member_is_reported(self):
-        for command in ("start", "stop", "restart", "logs", "events", "tail --node", "transfer-leader", "debug dump",
+        for command in ("start", "stop", "restart", "logs", "events", "tail --member", "transfer-leader", "debug dump",
                         "member remove", "member promote", "member set --priority 3", "snapshot take"):
             done = self.cluster.run(*command.split(), "n9", check=6)
             self.assertRegex(done.stderr, "no member (is )?named `n9`", command)

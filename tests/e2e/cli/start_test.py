@@ -97,7 +97,7 @@ class Preflight(unittest.TestCase):
 
     def test_member_without_certificate_is_reported(self):
         with Cluster(3, flags=("--tls",)) as cluster:
-            edit(cluster.dir / "n3" / "raftd.toml", 'folder = "tls"', 'folder = ""')
+            edit(cluster.dir / "n3" / "raftd.toml", 'dir = "tls"', 'dir = ""')
             done = cluster.run("restart", "n3", "--timeout", LONG, check=9)
             self.assertIn("n3 is running without a certificate", done.stderr)
             follow(hints_of(done)[0], cluster.dir)

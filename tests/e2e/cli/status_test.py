@@ -175,7 +175,7 @@ class Status(unittest.TestCase):
     def test_credentials_for_cluster_without_tls_give_a_hint(self):
         cluster = self.cluster(1)
         raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT + 50, "--tls", cwd=cluster.work)
-        raftctl("tls", "client", "me", "--rights", "append+read", cwd=cluster.work / "other")
+        raftctl("tls", "client", "me", "--permissions", "append+read", cwd=cluster.work / "other")
         for line, code in ((("append", "x"), 9), (("status",), 9), (("why",), 9)):
             output = cluster.run("--credentials", "../other/me-tls", *line, check=code, timeout=TIMEOUT).stderr
             self.assertIn("hint: the members are running without TLS, so omit --credentials", output)
@@ -185,15 +185,15 @@ class Status(unittest.TestCase):
     def test_commands_fail_fast_without_quorum(self):
         cluster = self.cluster()
         cluster.run("append", "x")
-        until(lambda: cluster.run("get", "1", "--local", "--node", "n1", check=False).returncode == 0, "n1 has LSN 1")
+        until(lambda: cluster.run("get", "1", "--stale", "--member", "n1", check=False).returncode == 0, "n1 has LSN 1")
         cluster.kill("n2", "n3")
         until(lambda: cluster.status()["leader"] is None, "n1 reports no leader")
         for line in ("append y", "cursor list", "trim --before 1", "retention show", "checkpoint list", "get 1",
                      "tail", "transfer-leader", "snapshot take", "feature show", "member list"):
             output = cluster.run(*line.split(), "--timeout", "1h", check=4).stderr
             self.assertIn("demo is unavailable: no leader, 1 of 3 members up", output, line)
-        self.assertEqual(cluster.run("get", "1", "--local").stdout, "x")
-        for line in ("get 1 --local --node n3", "tail --local --node n3"):
+        self.assertEqual(cluster.run("get", "1", "--stale").stdout, "x")
+        for line in ("get 1 --stale --member n3", "tail --stale --member n3"):
             output = cluster.run(*line.split(), "--timeout", "1h", check=3).stderr
             self.assertIn("n3 is not running", output)
         cluster.run("stop")

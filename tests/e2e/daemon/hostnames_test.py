@@ -170,7 +170,7 @@ class Boot(unittest.TestCase):
     def test_a_gateway_waits_for_its_own_address(self):
         with NamedCluster(1) as cluster:
             cluster.run("tls", "init")
-            cluster.run("tls", "gate", "n1", "--host", "gate.test")
+            cluster.run("tls", "gateway", "n1", "--host", "gate.test")
             with cluster.spawn("raftgate", "--config", "n1/raftd.toml", "--listen",
                                f"gate.test:{BASE_PORT + 200}") as (gateway, output):
                 log = cluster.dir / "n1" / "raftgate.log"

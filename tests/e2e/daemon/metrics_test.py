@@ -221,7 +221,7 @@ class Prometheus(unittest.TestCase):
         cluster.run("append", "a")
         self.expect("RaftdNoBackup")
         leader = cluster.wait_leader()
-        cluster.run("snapshot", "save", cluster.work / "backup.tar", "--node", leader)
+        cluster.run("snapshot", "save", cluster.work / "backup.tar", "--member", leader)
         self.expect()
 
         self.kill_machine(leader)

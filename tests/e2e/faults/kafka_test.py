@@ -388,7 +388,7 @@ class LaggingMember(KafkaTest):
             consumer.subscribe([TOPIC])
             self.assert_reads(consumer, [25] * partitions, [30] * partitions)
         self.assert_reads(active, [10] * followed, [30] * followed)
-        stored = len(self.cluster.run("tail", "-n", "all", "--local", "--node", "n1").stdout.split())
+        stored = len(self.cluster.run("tail", "-n", "all", "--stale", "--member", "n1").stdout.split())
         self.assertLessEqual(stored, 10 * partitions)
 
         # An offset that is really out of range must produce the error whose absence was checked above.

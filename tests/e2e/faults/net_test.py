@@ -68,7 +68,7 @@ class Net(unittest.TestCase):
         leader = cluster.leader()
         if leader is None:
             return 0
-        shown = cluster.run("tail", "-n", 1, "--local", "--node", leader, "-o", "jsonl", check=False)
+        shown = cluster.run("tail", "-n", 1, "--stale", "--member", leader, "-o", "jsonl", check=False)
         return json.loads(shown.stdout)["timestamp_ms"] if shown.returncode == 0 and shown.stdout else 0
 
     def heal(self, cluster, load):

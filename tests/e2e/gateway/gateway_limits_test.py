@@ -31,14 +31,14 @@ class GatewayCase(unittest.TestCase):
         if settings:
             (self.node / "gateway.toml").write_text("format = 1\n" + settings)
         if is_admin:
-            self.cluster.run("tls", "gate", "n1", "--rights", "admin")
+            self.cluster.run("tls", "gateway", "n1", "--permissions", "admin")
         # The gateway must keep its lease, and therefore accept tokens, while a test pauses the member.
         self.cluster.configure("n1", "raft", election_timeout="60s")
         self.cluster.run("start")
         self.tls = ssl.create_default_context(cafile=self.node / "tls/clients-ca.pem") if tls else None
 
     def token(self, name, permissions="append+read"):
-        token = self.cluster.run("token", "create", name, "--rights", permissions).stdout.strip()
+        token = self.cluster.run("token", "create", name, "--permissions", permissions).stdout.strip()
         return {"Authorization": f"Bearer {token}"}
 
     def connect(self):
@@ -134,7 +134,7 @@ class Settings(GatewayCase):
         self.assertEqual(self.request("GET", "/healthz")[0], 200)
         (self.node / "chain.pem").write_text(renewed + intermediate)
         until(lambda: ssl.get_server_certificate(ADDRESS) == renewed, "the renewed certificate")
-        self.cluster.run("tls", "client", "bob", "--rights", "read")
+        self.cluster.run("tls", "client", "bob", "--permissions", "read")
         self.tls.load_cert_chain(*(self.cluster.dir / "bob-tls" / name for name in ("client.pem", "client.key")))
         self.assertEqual(self.request("GET", "/v1/records/1"), (200, b"x"))
 

@@ -295,17 +295,17 @@ class Security(unittest.TestCase):
             self.assertEqual(request(f"http://{SPARE_ADDRESS}/v1/records")[0], 400)
             self.assertEqual(request(url + "/v1/records", ca=ca)[0], 401)
             self.assertEqual(states(cluster), {"n1": "up"})
-            token = cluster.run("token", "create", "root", "--rights", "admin").stdout.strip()
+            token = cluster.run("token", "create", "root", "--permissions", "admin").stdout.strip()
             hold = url + "/v1/cursors/audit?lsn=1&hold", "PUT", token, ca
             status, body = request(*hold)
             self.assertEqual(status, 403)
             cluster.run(*json.loads(body)["error"]["hint"].split()[1:])
             until(lambda: request(*hold)[0] == 204, "the gateway and the members use the new certificate")
-            self.assertIn("permissions: admin", cluster.run("tls", "gate", "n1", "--host", "127.0.0.1").stderr)
+            self.assertIn("permissions: admin", cluster.run("tls", "gateway", "n1", "--host", "127.0.0.1").stderr)
 
     def test_gateways_share_a_secret_that_signs_producer_keys(self):
         with Cluster(2, gateways=2, flags=["--tls"]) as cluster:
-            token = cluster.run("token", "create", "alice", "--rights", "append").stdout.strip()
+            token = cluster.run("token", "create", "alice", "--permissions", "append").stdout.strip()
 
             def open_key(name):
                 url = f"https://{addresses(cluster.dir)[name]}/v1/producers?name=job"
@@ -317,8 +317,8 @@ class Security(unittest.TestCase):
             kill_gateway(cluster, "n2")
             cluster.run("start")
             self.assertNotEqual(open_key("n2"), key)
-            self.assertRegex((cluster.dir / "n2/raftgate.log").read_text(), "no_signing_secret.*tls gate n2")
-            cluster.run("tls", "gate", "n2")
+            self.assertRegex((cluster.dir / "n2/raftgate.log").read_text(), "no_signing_secret.*tls gateway n2")
+            cluster.run("tls", "gateway", "n2")
             until(lambda: open_key("n2") == key, "the gateway loads the secret")
 
     def test_a_gateway_never_runs_without_its_certificate(self):
@@ -326,7 +326,7 @@ class Security(unittest.TestCase):
             for file in cluster.dir.glob("n1/tls/gate.*"):
                 file.unlink()
             shutil.rmtree(cluster.dir / "tls/authority")
-            self.assertIn("raftctl tls gate n1", cluster.run("start").stderr)
+            self.assertIn("raftctl tls gateway n1", cluster.run("start").stderr)
             self.assertEqual(states(cluster), {"n1": "down"})
             self.assertIn("the gateway has no certificate", cluster.run("doctor", check=1).stdout)
             listen = ["--listen", SPARE_ADDRESS]
@@ -348,9 +348,9 @@ class Security(unittest.TestCase):
 
     def test_a_member_on_another_machine_gets_and_renews_its_gateways_files(self):
         with Cluster(1, flags=["--tls"]) as cluster:
-            token = cluster.run("token", "create", "alice", "--rights", "read").stdout.strip()
+            token = cluster.run("token", "create", "alice", "--permissions", "read").stdout.strip()
             add, other_dir = ["member", "add", "n2", "--peer", f"127.0.0.1:{BASE_PORT + 5}"], cluster.work / "there"
-            cluster.run(*add, "--make-folder", other_dir)
+            cluster.run(*add, "--prepare-dir", other_dir)
             raftctl("start", "--wait", "ready", cwd=other_dir)
             cluster.run(*add)
             self.assertEqual(addresses(other_dir), addresses(cluster.dir))
@@ -360,7 +360,7 @@ class Security(unittest.TestCase):
             self.assertEqual(states(cluster), {"n1": "up", "n2": "up"})
             self.assertEqual(request(f"https://{addresses(other_dir)['n2']}/v1/status", token=token,
                                      ca=other_dir / "tls/clients-ca.pem")[0], 200)
-            cluster.run("tls", "gate", "n2", "--host", "log.example.org", "--rights", "admin", "--into", "../issued")
+            cluster.run("tls", "gateway", "n2", "--host", "log.example.org", "--permissions", "admin", "--into", "../issued")
             cluster.run("tls", "renew", "n2", "--into", "../renewed")
             shutil.copytree(cluster.work / "renewed", other_dir / "n2/tls", dirs_exist_ok=True)
             shown = json.loads(raftctl("tls", "show", "-o", "json", cwd=other_dir).stdout)["certificates"]
@@ -397,7 +397,7 @@ class Security(unittest.TestCase):
             self.addCleanup(gateway.kill)
             cluster.run("wait", "healthy")
             url, ca = cluster.url().replace("http:", "https:"), cluster.dir / "tls/clients-ca.pem"
-            token = cluster.run("token", "create", "alice", "--rights", "read").stdout.strip()
+            token = cluster.run("token", "create", "alice", "--permissions", "read").stdout.strip()
             self.assertEqual(request(url + "/v1/status", token=token, ca=ca)[0], 200)
             cluster.run("tls", "renew")
             self.assertEqual(find("-r"), {"cluster.toml", "tls/tokens", "n1/raftd.toml", "n1/gateway.toml", "n1/LOCK",

@@ -34,10 +34,10 @@ class Site:
         return int(status), body or done.stderr
 
     def token(self, name, permissions):
-        return self.cluster.run("token", "create", name, "--rights", permissions).stdout.strip()
+        return self.cluster.run("token", "create", name, "--permissions", permissions).stdout.strip()
 
     def certificate(self, name, permissions):
-        self.cluster.run("tls", "client", name, "--rights", permissions)
+        self.cluster.run("tls", "client", name, "--permissions", permissions)
         directory = self.cluster.dir / f"{name}-tls"
         return ["--cert", str(directory / "client.pem"), "--key", str(directory / "client.key")]
 
@@ -95,14 +95,14 @@ class Authentication(unittest.TestCase):
 
     def test_a_token_works_until_it_is_revoked(self):
         """Uses `tls token`, the older name of the command."""
-        token = self.cluster.run("tls", "token", "alice", "--rights", "read").stdout.strip()
+        token = self.cluster.run("tls", "token", "alice", "--permissions", "read").stdout.strip()
         self.assertEqual(self.status("/metrics", *bearer(token)), 200)
         self.assertEqual(self.status("/v1/records", "--data-binary", "no", *bearer(token)), 403)
         for file in self.cluster.dir.rglob("*"):
             self.assertFalse(file.is_file() and token.encode() in file.read_bytes(), file)
         shown = json.loads(self.cluster.run("tls", "show", "-o", "json").stdout)
-        self.assertIn({"name": "alice", "rights": "read"}, shown["tokens"])
-        self.cluster.run("tls", "token", "alice", "--rights", "admin", check=7)
+        self.assertIn({"name": "alice", "permissions": "read"}, shown["tokens"])
+        self.cluster.run("tls", "token", "alice", "--permissions", "admin", check=7)
         stream = subprocess.Popen(["curl", "-sSN", "--cacert", self.site.ca, *bearer(token),
                                    self.site.url + "/v1/watch"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
         self.assertTrue(stream.stdout.readline())
@@ -183,7 +183,7 @@ class Authentication(unittest.TestCase):
             self.cluster.signal("n1", signal.SIGHUP)
             return [alarm for member in self.cluster.status()["members"] for alarm in member["alarms"]]
 
-        self.cluster.run("tls", "gate", "n1", "--host", "localhost", "--host", "127.0.0.1", "--days", 3)
+        self.cluster.run("tls", "gateway", "n1", "--host", "localhost", "--host", "127.0.0.1", "--days", 3)
         until(lambda: "certificate_ends_soon" in alarms(), "the alarm")
         self.assertIn("n1/tls/gate.pem expires", self.cluster.run("tls", "show").stderr)
         self.assertIn("n1/tls/gate.pem expires", self.cluster.run("doctor", check=False).stdout)
@@ -203,14 +203,14 @@ class RemoteAccess(unittest.TestCase):
             with self.assertRaisesRegex(raftd.Refused, "the gateway does not use TLS"):
                 raftd.Log(cluster.url().replace("http:", "https:")).append("x")
             cluster.run("stop")
-            self.assertIn("raftctl tls gate n1 --host HOST", listen_publicly(cluster))
+            self.assertIn("raftctl tls gateway n1 --host HOST", listen_publicly(cluster))
             self.assertFalse((cluster.dir / "n1/raftgate.pid").exists())
         with Cluster(1, start=False, flags=["--tls"]) as cluster:
-            cluster.run("tls", "gate", "n1", "--host", "127.0.0.1", "--host", "log.example.org")
+            cluster.run("tls", "gateway", "n1", "--host", "127.0.0.1", "--host", "log.example.org")
             started = listen_publicly(cluster)
             port = cluster.url().rsplit(":", 1)[1]
             self.assertIn(f"https://127.0.0.1:{port}\n", started)
-            cluster.run("tls", "gate", "n1", "--host", "a:7301", check=2)
+            cluster.run("tls", "gateway", "n1", "--host", "a:7301", check=2)
 
 
 @long_tier

@@ -43,7 +43,7 @@ class Proxies(unittest.TestCase):
         self.cluster.run("start")
         self.headers = {"Host": "log.example.org"}
         if tls:
-            token = self.cluster.run("token", "create", "alice", "--rights", "append+read").stdout.strip()
+            token = self.cluster.run("token", "create", "alice", "--permissions", "append+read").stdout.strip()
             self.headers["Authorization"] = f"Bearer {token}"
         work = self.cluster.work
         (work / "proxy.conf").write_text(configuration)

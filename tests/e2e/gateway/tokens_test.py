@@ -28,8 +28,8 @@ def status(*arguments, **options):
         return response.status
 
 
-def create(directory, name, *flags, rights="read"):
-    return raftctl("token", "create", name, "--rights", rights, *flags, cwd=directory).stdout.strip()
+def create(directory, name, *flags, permissions="read"):
+    return raftctl("token", "create", name, "--permissions", permissions, *flags, cwd=directory).stdout.strip()
 
 
 def names(directory):
@@ -51,7 +51,7 @@ class Tokens(unittest.TestCase):
             for number in (2, 3):
                 name, directory = f"n{number}", cluster.work / f"machine{number}"
                 add = ["member", "add", name, "--peer", f"127.0.0.1:{BASE_PORT + 3 + number}"]
-                cluster.run(*add, "--make-folder", directory)
+                cluster.run(*add, "--prepare-dir", directory)
                 self.addCleanup(stop_processes_in, directory)
                 raftctl("start", "--wait", "ready", cwd=directory)
                 cluster.run(*add)
@@ -72,8 +72,8 @@ class Tokens(unittest.TestCase):
 
             # A machine without a cluster directory needs an endpoint and the permission admin.
             endpoint = re.search(r'client = "(.*?)"', (cluster.dir / "cluster.toml").read_text())[1]
-            cluster.run("tls", "client", "app", "--rights", "append+read")
-            for words in (["create", "x", "--rights", "read"], ["revoke", "alice"], ["list"]):
+            cluster.run("tls", "client", "app", "--permissions", "append+read")
+            for words in (["create", "x", "--permissions", "read"], ["revoke", "alice"], ["list"]):
                 raftctl("token", *words, "--endpoint", endpoint, "--credentials", cluster.dir / "app-tls",
                         cwd=cluster.work, check=9)
             remote = ["--endpoint", endpoint, "--credentials", cluster.dir / "tls"]
@@ -85,7 +85,7 @@ class Tokens(unittest.TestCase):
             # Without a leader, neither the gateway nor raftctl returns to the outdated file.
             for directory in machines.values():
                 raftctl("stop", cwd=directory)
-            cluster.run("token", "create", "late", "--rights", "read", check=3)
+            cluster.run("token", "create", "late", "--permissions", "read", check=3)
             cluster.run("token", "revoke", "early", check=3)
             cluster.run("start", "--wait", "ready")
             self.assertEqual(status(cluster.dir, early, "/v1/status"), 503)
@@ -120,7 +120,7 @@ class Tokens(unittest.TestCase):
             self.assertIn("raftctl token import", cluster.run("token", "revoke", users[0], check=7).stderr)
             self.assertEqual(json.loads(cluster.run("token", "import", "-o", "json").stdout)["imported"], len(users))
             self.assertEqual(status(cluster.dir, users[-1]), 200)
-            self.assertIn("limit is 10000", cluster.run("token", "create", "x", "--rights", "read", check=7).stderr)
+            self.assertIn("limit is 10000", cluster.run("token", "create", "x", "--permissions", "read", check=7).stderr)
             cluster.run("token", "revoke", users[-1])
             self.assertEqual(status(cluster.dir, users[-1]), 401)
 
@@ -146,7 +146,7 @@ class Tokens(unittest.TestCase):
             toml.write_text(re.sub(r"(?<=127.0.0.1:)\d+", lambda _: str(next(ports)), toml.read_text()))
             cluster.run("tls", "init")
             cluster.run("start")
-            done = cluster.run("token", "create", "alice", "--rights", "read")
+            done = cluster.run("token", "create", "alice", "--permissions", "read")
             self.assertIn("below feature level 3, so this command changed only the file tls/tokens", done.stderr)
             self.assertEqual([status(cluster.dir, token) for token in (done.stdout.strip(), "wrong")], [200, 401])
             self.assertIn("raftctl feature raise", cluster.run("token", "import", check=7).stderr)
@@ -180,7 +180,7 @@ class Tokens(unittest.TestCase):
 
     def test_the_signing_secret_can_come_from_a_file(self):
         with Cluster(2, start=False, gateways=2, flags=["--tls"]) as cluster:
-            token = create(cluster.dir, "alice", rights="append")
+            token = create(cluster.dir, "alice", permissions="append")
             (cluster.dir / "n2/gateway.toml").write_text('format = 1\nsigning_secret_file = "secret"\n')
             secret = cluster.dir / "n2/secret"
             secret.write_text("short\n")

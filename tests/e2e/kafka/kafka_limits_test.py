@@ -262,7 +262,7 @@ class WithTls(GatewayCase):
         cls.tls = ssl.create_default_context(cafile=cls.cluster.dir / "n1/tls/clients-ca.pem")
 
     def token(self, name):
-        return self.cluster.run("token", "create", name, "--rights", "read").stdout.strip()
+        return self.cluster.run("token", "create", name, "--permissions", "read").stdout.strip()
 
     def can_authenticate(self, connection, token):
         try:

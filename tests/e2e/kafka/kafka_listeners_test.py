@@ -91,7 +91,7 @@ class Listeners(unittest.TestCase):
             write_settings(cluster, "n1", '[kafka.default]\nadvertise = "kafka.example.org:9092"\n')
             self.assertIn("Kafka brokers: kafka.example.org:9092\n", cluster.run("start").stderr)
             self.assertIn("kafka.example.org", hosts())
-            cluster.run("tls", "gate", "n1", "--host", "log.example.org", "--rights", "read")
+            cluster.run("tls", "gateway", "n1", "--host", "log.example.org", "--permissions", "read")
             self.assertLessEqual({"log.example.org", "kafka.example.org"}, set(hosts()))
             cluster.run("restart")
             self.assertIn("no_coordinator: Kafka consumer groups have no coordinator: no broker has the append",
@@ -173,7 +173,7 @@ class Operations(unittest.TestCase):
             cluster.run("stop", "n1")
             shutil.rmtree(cluster.dir / "n1")
             replace = ["member", "replace", "n1", "--peer", f"127.0.0.1:{BASE_PORT}", "--yes"]
-            cluster.run(*replace, "--make-folder", other)
+            cluster.run(*replace, "--prepare-dir", other)
             raftctl("start", "--wait", "ready", cwd=other)
             cluster.run(*replace)
             for address in addresses.values():

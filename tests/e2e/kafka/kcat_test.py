@@ -142,7 +142,7 @@ class Authentication(unittest.TestCase):
                 "-X", "sasl.username=ignored", "-X", f"sasl.password={password}"]
 
     def with_token(self, name, permissions):
-        return self.with_password(self.cluster.run("token", "create", name, "--rights", permissions).stdout.strip())
+        return self.with_password(self.cluster.run("token", "create", name, "--permissions", permissions).stdout.strip())
 
     def assert_fails(self, message, *arguments):
         self.assertIn(message, self.cluster.kcat(*arguments, stdin="forbidden\n", check=1).stderr)
@@ -178,7 +178,7 @@ class Authentication(unittest.TestCase):
         self.assertNotIn("secrets", self.cluster.kcat(*flags, "-L").stdout)
 
     def test_a_client_certificate_determines_permissions(self):
-        self.cluster.run("tls", "client", "auditor", "--rights", "read")
+        self.cluster.run("tls", "client", "auditor", "--permissions", "read")
         directory = self.cluster.dir / "auditor-tls"
         flags = [*self.trust, "-X", "security.protocol=SSL", "-X", f"ssl.certificate.location={directory}/client.pem",
                  "-X", f"ssl.key.location={directory}/client.key"]

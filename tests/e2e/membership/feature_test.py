@@ -103,7 +103,7 @@ class Upgrade(unittest.TestCase):
         self.stops_as_too_old(cluster, "n3")
         cluster.new("start", "n3")
         cluster.new("wait", "healthy", "--timeout", "30s")
-        until(lambda: cluster.new("tail", "--local", "--node", "n3", "-n", "1").stdout == "at the next level\n",
+        until(lambda: cluster.new("tail", "--stale", "--member", "n3", "-n", "1").stdout == "at the next level\n",
               "the last committed record on n3")
 
     def stops_as_too_old(self, cluster, name):

@@ -146,16 +146,16 @@ class Mistakes(unittest.TestCase):
         cluster.run("member", "replace", "n3")
         cluster.run("wait", "healthy")
 
-    def test_replaces_a_member_with_make_folder(self):
+    def test_replaces_a_member_with_prepare_dir(self):
         """The command is refused while the old member runs, and completes once the new member runs."""
         cluster = self.cluster()
         words = ("member", "replace", "n3", "--peer", f"127.0.0.1:{BASE_PORT + 2}", "--yes")
-        done = cluster.run(*words, "--make-folder", "f", check=7)
+        done = cluster.run(*words, "--prepare-dir", "f", check=7)
         self.assertIn("n3 is already running at", done.stderr)
         self.assertFalse((cluster.dir / "f").exists())
         cluster.kill("n3")
         shutil.rmtree(cluster.dir / "n3")
-        cluster.run(*words, "--make-folder", "f")
+        cluster.run(*words, "--prepare-dir", "f")
         shutil.move(cluster.dir / "f", cluster.dir.parent / "moved")
         raftctl("start", "--wait", "ready", cwd=cluster.dir.parent / "moved")
         try:
@@ -167,19 +167,19 @@ class Mistakes(unittest.TestCase):
     def test_an_address_that_other_machines_cannot_use_is_rejected(self):
         cluster = self.cluster(nodes=1)
         wildcard = f"0.0.0.0:{BASE_PORT + 9}"
-        for words in (("add", "n2", "--peer", wildcard, "--make-folder", "new"), ("set", "n1", "--client", wildcard),
-                      ("replace", "n1", "--peer", wildcard, "--make-folder", "new", "--yes")):
+        for words in (("add", "n2", "--peer", wildcard, "--prepare-dir", "new"), ("set", "n1", "--client", wildcard),
+                      ("replace", "n1", "--peer", wildcard, "--prepare-dir", "new", "--yes")):
             self.assertIn("is a wildcard address", cluster.run("member", *words, check=2).stderr)
-        done = cluster.run("member", "add", "n2", "--peer", "240.0.0.1:7101", "--make-folder", "new", check=2)
+        done = cluster.run("member", "add", "n2", "--peer", "240.0.0.1:7101", "--prepare-dir", "new", check=2)
         self.assertIn("cannot connect to n1 at the loopback address", done.stderr)
         self.write_mistake(r"\Z", f'\n[[member]]\nname = "n2"\npeer = "{wildcard}"\n')
         self.assertIn("is a wildcard address", cluster.run("member", "apply", check=2).stderr)
         self.assertIn("is a wildcard address", cluster.run("member", "diff", check=8).stderr)  # the leader's check
         self.assertFalse((cluster.dir / "new").exists())
 
-    def test_make_folder_does_not_overwrite_existing_files(self):
+    def test_prepare_dir_does_not_overwrite_existing_files(self):
         cluster = self.cluster(nodes=1)
-        words = ("member", "add", "n4", "--peer", "127.0.0.1:9", "--make-folder")
+        words = ("member", "add", "n4", "--peer", "127.0.0.1:9", "--prepare-dir")
         self.assertIn("already contains a cluster.toml", cluster.run(*words, ".", check=7).stderr)
         self.assertEqual(self.file.read_text(), self.good)
         self.assertFalse((cluster.dir / "n4").exists())

@@ -189,7 +189,7 @@ class Members(unittest.TestCase):
         with Cluster(3) as cluster:
             other_dir = cluster.work / "elsewhere"
             peer = "127.0.0.1:" + str(int(members(cluster)["n3"]["peer"].rsplit(":", 1)[1]) + 7)
-            cluster.run("member", "add", "n4", "--peer", peer, "--make-folder", other_dir)
+            cluster.run("member", "add", "n4", "--peer", peer, "--prepare-dir", other_dir)
             (other_dir / "n4").rename(cluster.dir / "n4")  # where the harness looks for pids
             shutil.copy(other_dir / "cluster.toml", cluster.work / "cluster.toml")
             (cluster.dir / "n4" / "raftd.toml").write_text(

@@ -29,7 +29,7 @@ class Recover(unittest.TestCase):
                 acknowledged.update(writer.acknowledged)
             data = f"{survivor}/data"
             facts = self.facts(cluster, survivor)
-            self.assertIsNone(facts["folder"])
+            self.assertIsNone(facts["dir"])
             done = cluster.run("recover", "--force-new-cluster", data, check=2)
             self.assertIn("nothing was done", done.stderr)
             self.assertIn(f"{survivor} of demo: term ", done.stdout)

@@ -21,8 +21,8 @@ def numbers(first, last):
 class Usage(unittest.TestCase):
     def test_conflicting_flags_are_rejected_before_connecting(self):
         lines = [f"--cursor c --exec true {flags}" for flags in (
-            "--commit", "--with-lsn", "--with-time", "--format nul", "--data base64", "-o json", "-o jsonl", "--local",
-            "--node n1", "--from 1", "-n 1")]
+            "--commit", "--with-lsn", "--with-time", "--format nul", "--data base64", "-o json", "-o jsonl", "--stale",
+            "--member n1", "--from 1", "-n 1")]
         for line in (*lines, "--exec true", "--cursor c --exec=", "--skip-trimmed",
                      "--cursor c --skip-trimmed --strict", "--with-time --format length"):
             raftctl("--endpoint", "127.0.0.1:1", "tail", *line.split(), check=2)

@@ -119,10 +119,10 @@ class Data(unittest.TestCase):
         self.ctl("get", "-1", wanted=2)
         self.ctl("get", self.end(), wanted=6)
         self.ctl("tail", "--from", self.end(), wanted=6)
-        self.ctl("tail", "--node", "n9", wanted=6)
+        self.ctl("tail", "--member", "n9", wanted=6)
         self.ctl("tail", "-n", "x", wanted=2)
         self.ctl("tail", "--cursor", "c", wanted=6)  # the cursor does not exist
-        self.ctl("tail", "--max-lag", "1s", wanted=2)  # requires --local
+        self.ctl("tail", "--max-lag", "1s", wanted=2)  # requires --stale
         self.ctl("append", "x", "--resume", wanted=2)  # requires --producer
         self.ctl("append", "--endpoint", "127.0.0.1:1", "x", wanted=3)
         error = json.loads(self.ctl("get", self.end(), "-o", "json", wanted=6).stdout)["error"]
@@ -231,7 +231,7 @@ class Data(unittest.TestCase):
             self.assertEqual(done.stdout, "")
             read = cluster.run("tail", "--timeout", "2s", check=4)
             self.assertEqual(read.stdout, "")
-            self.assertEqual(cluster.run("tail", "--local", "--node", leader).stdout, "before\n")
+            self.assertEqual(cluster.run("tail", "--stale", "--member", leader).stdout, "before\n")
             cluster.run("start")
             after = until(lambda: cluster.run("append", "after", check=False).stdout, "an append after the restart")
             texts = cluster.run("tail", "-n", "all").stdout.split()

@@ -24,7 +24,7 @@ class MaxLag(unittest.TestCase):
         with Cluster(3) as cluster:
             cluster.run("append", "one")
             follower = next(name for name in cluster.names if name != cluster.wait_leader())
-            local = ("--node", follower, "--local")
+            local = ("--member", follower, "--stale")
             cluster.run("wait", "caught-up", follower)
             self.assertEqual(cluster.run("tail", *local, "--max-lag", "5s").stdout, "one\n")
             self.assertEqual(cluster.run("get", "1", *local, "--max-lag", "5s").stdout, "one")
@@ -48,10 +48,10 @@ class MaxLag(unittest.TestCase):
 
     def test_invalid_flags_are_rejected(self):
         with Cluster(1) as cluster:
-            self.assertIn("--local", cluster.run("tail", "--max-lag", "1s", check=2).stderr)
-            cluster.run("tail", "-f", "--local", "--max-lag", "1s", check=2)
+            self.assertIn("--stale", cluster.run("tail", "--max-lag", "1s", check=2).stderr)
+            cluster.run("tail", "-f", "--stale", "--max-lag", "1s", check=2)
             cluster.run("get", "1", "--max-lag", "1s", check=2)
-            cluster.run("tail", "--local", "--max-lag", "5", check=2)  # no unit
+            cluster.run("tail", "--stale", "--max-lag", "5", check=2)  # no unit
 
 
 if __name__ == "__main__":

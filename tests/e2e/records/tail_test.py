@@ -17,7 +17,7 @@ class Tail(unittest.TestCase):
             with Load(cluster) as load:
                 load.progress()
                 for name in cluster.names * 10:
-                    lines = cluster.run("tail", "-n", 3000, "--with-lsn", "--node", name).stdout.splitlines()
+                    lines = cluster.run("tail", "-n", 3000, "--with-lsn", "--member", name).stdout.splitlines()
                     self.assertEqual(len(lines), 3000)
                     lsns = [int(line.split()[0]) for line in lines]
                     self.assertEqual(lsns, list(range(lsns[0], lsns[0] + 3000)))

@@ -69,7 +69,7 @@ class TailByTime(unittest.TestCase):
     @long_tier
     def test_1_finds_times_in_memory(self):
         self.check_all()
-        self.check_all("--local", "--node", "n2")
+        self.check_all("--stale", "--member", "n2")
 
     @long_tier
     def test_2_finds_times_on_disk(self):
@@ -78,7 +78,7 @@ class TailByTime(unittest.TestCase):
         self.cluster.run("start")
         self.check_all()
         for name in self.cluster.names:
-            self.check_all("--local", "--node", name)
+            self.check_all("--stale", "--member", name)
 
     def test_time_ranges_are_inclusive_and_clamped_to_log(self):
         low, high = self.stamps[7], self.stamps[-9]

@@ -65,9 +65,9 @@ class Topics(unittest.TestCase):
         """Checks P11 on each of `nodes`, and that `expected` maps all topics to their next positions."""
         self.assertEqual(next_positions(cluster), expected)
         for node in nodes or cluster.names:
-            log = objects(cluster, "tail", "-n", "all", "--node", node)
+            log = objects(cluster, "tail", "-n", "all", "--member", node)
             for topic, end in expected.items():
-                records = objects(cluster, "tail", "--topic", topic, "-n", "all", "--node", node)
+                records = objects(cluster, "tail", "--topic", topic, "-n", "all", "--member", node)
                 self.assertEqual(records, [record for record in log if record.get("topic") == topic])
                 first = end - len(records) if log[0]["lsn"] > 1 else 1
                 self.assertEqual([record["position"] for record in records], list(range(first, end)))
@@ -207,7 +207,7 @@ class Topics(unittest.TestCase):
                              [{key: value for key, value in sixth.items() if key != "schema"}])
             start, end = (f"@{record['timestamp_ms'] / 1000:.3f}" for record in (sixth, eighth))
             for flags, first, last in (("", 3, 12), ("-n 2", 11, 12), ("-n 0", 1, 0), ("--from 4 --to 5", 4, 5),
-                                       ("--to 5 -n 2", 4, 5), ("--from 2 --count 2", 2, 3), ("--local -n 1", 12, 12),
+                                       ("--to 5 -n 2", 4, 5), ("--from 2 --count 2", 2, 3), ("--stale -n 1", 12, 12),
                                        ("-f --from 9 --to 10", 9, 10), ("-f --from 11 --to 12", 11, 12),
                                        (f"--from {start} --to {end}", 6, 8), (f"--to {end} -n 2", 7, 8)):
                 self.assertEqual(tail(cluster, "t", *flags.split()), [str(n) for n in range(first, last + 1)], flags)
@@ -354,7 +354,7 @@ class Topics(unittest.TestCase):
     def test_permissions(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             for name in ("append", "read", "admin"):
-                cluster.run("tls", "client", name, "--rights", name, "--into", cluster.work / name)
+                cluster.run("tls", "client", name, "--permissions", name, "--into", cluster.work / name)
             for line, allowed in (("append --topic t x", "append"), ("topic create u", "append"),
                                   ("topic list", "read"), ("tail --topic t", "read"), ("get --topic t 1", "read"),
                                   ("tail --topic t --cursor c --exec true", "read"), ("topic delete t --yes", "admin")):

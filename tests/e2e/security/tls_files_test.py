@@ -135,16 +135,16 @@ class Certificates(unittest.TestCase):
 
     def test_client_certificates_carry_name_and_permissions(self):
         self.init("--tls")
-        self.run_("tls", "client", "ingest", "--rights", "append")
-        self.run_("tls", "client", "alice", "--rights", "read+append", "--into", "../a")
+        self.run_("tls", "client", "ingest", "--permissions", "append")
+        self.run_("tls", "client", "alice", "--permissions", "read+append", "--into", "../a")
         meets = [connect(self.dir / "n2/tls", directory, "client", "clients-ca.pem")[0]
                  for directory in (self.dir / "ingest-tls", self.work / "a")]
         self.assertEqual(meets, ["client/append/ingest", "client/append+read/alice"])
-        self.run_("tls", "client", "ingest", "--rights", "admin", check=7)
+        self.run_("tls", "client", "ingest", "--permissions", "admin", check=7)
         self.assertEqual(self.shown()["ingest-tls/client.pem"]["subject"], "demo client ingest")
-        self.assertIn("is not one of", self.run_("tls", "client", "bob", "--rights", "all", check=2).stderr)
+        self.assertIn("is not one of", self.run_("tls", "client", "bob", "--permissions", "all", check=2).stderr)
         for name in ("a/b", "a,b"):
-            self.run_("tls", "client", name, "--rights", "read", check=2)
+            self.run_("tls", "client", name, "--permissions", "read", check=2)
         self.run_("destroy", "--yes")
         self.assertFalse(self.dir.exists())
 
@@ -210,12 +210,12 @@ class Certificates(unittest.TestCase):
 
     def test_commands_fail_without_ca(self):
         self.init()
-        for command in (["renew"], ["client", "x", "--rights", "read"], ["show"]):
+        for command in (["renew"], ["client", "x", "--permissions", "read"], ["show"]):
             self.assertIn("hint: raftctl tls init", self.run_("tls", *command, check=6).stderr)
         self.run_("tls", "init")
         shutil.rmtree(self.dir / "tls" / "authority")
         before = self.files()
-        for command in (["tls", "init"], ["tls", "renew"], ["tls", "client", "x", "--rights", "read"],
+        for command in (["tls", "init"], ["tls", "renew"], ["tls", "client", "x", "--permissions", "read"],
                         ["member", "replace", "n1", "--local"]):
             self.assertIn("signed on another machine", self.run_(*command, check=7).stderr, command)
         self.assertEqual(self.files(), before)
@@ -248,11 +248,11 @@ class Joining(unittest.TestCase):
         with Cluster(1, flags=["--tls"]) as cluster:
             cluster.names.append("n2")
             cluster.run("member", "add", "n2", "--local")
-            cluster.run("member", "add", "n3", "--peer", "127.0.0.1:9", "--make-folder", "for-n3")
+            cluster.run("member", "add", "n3", "--peer", "127.0.0.1:9", "--prepare-dir", "for-n3")
             ours = cluster.dir / "n1/tls"
             self.assertEqual(connect(ours, cluster.dir / "n2/tls", "member", "members-ca.pem")[0], "member/2")
             self.assertEqual(connect(ours, cluster.dir / "for-n3/n3/tls", "member", "members-ca.pem")[0], "member/3")
-            self.assertIn('folder = "tls"', (cluster.dir / "for-n3/n3/raftd.toml").read_text())
+            self.assertIn('dir = "tls"', (cluster.dir / "for-n3/n3/raftd.toml").read_text())
 
 
 if __name__ == "__main__":

@@ -29,7 +29,7 @@ class TlsCluster(unittest.TestCase):
     def client(self, name, permissions):
         directory = self.cluster.work / name
         if not directory.exists():
-            self.cluster.run("tls", "client", name, "--rights", permissions, "--into", directory)
+            self.cluster.run("tls", "client", name, "--permissions", permissions, "--into", directory)
         return lambda *words, **options: raftctl("--credentials", directory, "--endpoint", self.endpoints(), *words,
                                                  cwd=self.cluster.work, **options)
 
@@ -197,7 +197,7 @@ class TlsCluster(unittest.TestCase):
         named = "client_certificate_ends client=ingest"
         for days, raised in ((20, True), (60, False)):
             directory = self.cluster.work / f"ingest-{days}"
-            self.cluster.run("tls", "client", "ingest", "--rights", "append", "--days", days, "--into", directory)
+            self.cluster.run("tls", "client", "ingest", "--permissions", "append", "--days", days, "--into", directory)
             raftctl("--credentials", directory, "--endpoint", self.endpoints(), "status", cwd=self.cluster.work)
             until(lambda: (named in alarms()) == raised, f"the alarm: {raised}")
             if raised:

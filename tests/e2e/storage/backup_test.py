@@ -100,7 +100,7 @@ class Backup(unittest.TestCase):
             with Load(cluster) as load:
                 load.progress(100)
                 before = [dict(writer.acknowledged) for writer in load.writers]
-                file, output = self.save(cluster, "save.tar", "--node", follower)
+                file, output = self.save(cluster, "save.tar", "--member", follower)
                 load.progress(100)
                 load.finish()
             self.assertEqual(output["member"], follower)
@@ -144,7 +144,7 @@ class Backup(unittest.TestCase):
                 self.assertTrue(old_endpoint)
                 alone.run("snapshot", "verify")
                 # Back up the restored cluster from one of the added members, and restore that backup too.
-                second, _ = self.save(alone, cluster.work / "second.tar", "--node", "n3")
+                second, _ = self.save(alone, cluster.work / "second.tar", "--member", "n3")
                 complete = self.records(alone, "n1")
             restore(cluster, second, cluster.work / "again", "--nodes", 3, "--base-port", PORTS)
             with Restored(cluster.work, cluster.work / "again", ["n1", "n2", "n3"]) as again:
@@ -516,19 +516,19 @@ class Incremental(unittest.TestCase):
             directory = cluster.work / "backup"
             records = [f"record {n * n}" for n in range(3000)]
             cluster.run("append", stdin="\n".join(records) + "\n")
-            first = save_into(cluster, directory, "--node", "n1")
-            second = save_into(cluster, directory, "--node", "n2")
+            first = save_into(cluster, directory, "--member", "n1")
+            second = save_into(cluster, directory, "--member", "n2")
             self.assertNotEqual(first["bytes"], second["bytes"])
             self.assertEqual(second["fetched_archives"], 0)
             self.assert_no_leftovers(directory)
             # Fetching the archive again changes its size, so the manifest of the same snapshot needs a new name.
             current = (directory / "CURRENT").read_text().split()[0]
             next(directory.glob("*.zst")).unlink()
-            self.assertEqual(save_into(cluster, directory, "--node", "n2")["fetched_archives"], 1)
+            self.assertEqual(save_into(cluster, directory, "--member", "n2")["fetched_archives"], 1)
             self.assertNotEqual((directory / "CURRENT").read_text().split()[0], current)
             self.assert_no_leftovers(directory)
             cluster.run("append", "last")
-            save_into(cluster, directory, "--node", "n3")
+            save_into(cluster, directory, "--member", "n3")
             cluster.run("snapshot", "inspect", directory)
             cluster.run("stop")
             self.assertNotIn("TLS", restore(cluster, directory, cluster.work / "new", "--nodes", 1).stderr)

@@ -35,7 +35,7 @@ def fetched(cluster, name):
 
 
 def hash_of(cluster, name):
-    tail = subprocess.run(f"raftctl tail -n all --node {name} | sha256sum", shell=True, cwd=cluster.dir,
+    tail = subprocess.run(f"raftctl tail -n all --member {name} | sha256sum", shell=True, cwd=cluster.dir,
                           env=ENVIRONMENT, capture_output=True, text=True, check=True)
     return tail.stdout
 
@@ -72,7 +72,7 @@ class CatchUp(unittest.TestCase):
             cluster.run("restart", away)
             cluster.kill(other)
             cluster.run("append", "after")
-            self.assertEqual(cluster.run("tail", "-n", "1", "--node", away).stdout, "after\n")
+            self.assertEqual(cluster.run("tail", "-n", "1", "--member", away).stdout, "after\n")
 
 
 if __name__ == "__main__":

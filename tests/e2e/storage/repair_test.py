@@ -62,7 +62,7 @@ class Repair(unittest.TestCase):
                 if start_again:
                     cluster.run("restart", "n1")
                     cluster.run("wait", "healthy")
-                cluster.run("snapshot", "save", save, "--force", "--node", "n1")
+                cluster.run("snapshot", "save", save, "--force", "--member", "n1")
                 cluster.run("snapshot", "verify", save)
             cluster.run("stop")
             cluster.run("fsck", "n1/data")
@@ -83,7 +83,7 @@ class Repair(unittest.TestCase):
             for name in ("n2", "n3"):
                 cluster.signal(name, signal.SIGSTOP)  # so that n1 cannot be repaired yet
             with open(cluster.work / "seen", "w+") as seen, \
-                 subprocess.Popen(["raftctl", "tail", "-n", "all", "--local", "--node", "n1"], cwd=cluster.dir,
+                 subprocess.Popen(["raftctl", "tail", "-n", "all", "--stale", "--member", "n1"], cwd=cluster.dir,
                                   env=ENVIRONMENT, stdout=seen) as tail:
                 log = cluster.dir / "n1" / "raftd.log"
                 until(lambda: tail.poll() is not None or log.read_text().count("log_read_failed") > 5, "read retries")

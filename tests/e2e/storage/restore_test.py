@@ -208,7 +208,7 @@ class ForeignFiles(unittest.TestCase):
         with Cluster(1) as cluster:
             for name in ("lost+found", ".snapshot"):
                 (cluster.work / "other/n2/data" / name).mkdir(parents=True)
-            cluster.run("member", "add", "n2", "--peer", f"127.0.0.1:{BASE_PORT + 5}", "--make-folder", "../other")
+            cluster.run("member", "add", "n2", "--peer", f"127.0.0.1:{BASE_PORT + 5}", "--prepare-dir", "../other")
             self.assertTrue((cluster.work / "other/n2/data/identity.toml").exists())
 
 

@@ -60,7 +60,7 @@ class Snapshot(unittest.TestCase):
                 self.assertEqual(member(cluster, name)["snapshot_lsn"], len(expected))
                 self.assertGreater(member(cluster, name)["archive_bytes"], 0)
                 self.assertEqual(cluster.records(name), list(enumerate(expected, 1)))
-            listed = json.loads(cluster.run("snapshot", "list", "--node", "n2", "-o", "json").stdout)
+            listed = json.loads(cluster.run("snapshot", "list", "n2", "-o", "json").stdout)
             self.assertEqual([a["records"] for a in listed["archives"]], [1500] * 4)
             # The state and the log survive a restart of all members.
             cluster.run("stop")
@@ -118,7 +118,7 @@ class Snapshot(unittest.TestCase):
             records = cluster.records("n1")
             self.assertEqual(len(records), 4500)
             # A reader that reaches the corruption either fails or, after the repair, gets the correct records.
-            read = cluster.run("tail", "-n", "all", "--node", "n2", check=False)
+            read = cluster.run("tail", "-n", "all", "--member", "n2", check=False)
             if read.returncode == 0:
                 self.assertEqual(cluster.records("n2"), records)
             until(lambda: cluster.run("snapshot", "verify", check=False).returncode == 0, "the repair of the archive")

@@ -186,7 +186,7 @@ TEST_F(TlsFiles, CreatesAllFilesOfCluster) {
                                    {kOurClusterId, {}, Permissions::all(), "admin"}));
     for (const char* copy : {"tls/members-ca.pem", "n1/tls/members-ca.pem"}) EXPECT_EQ(file_text(copy), members);
     EXPECT_EQ(file_text("n1/tls/clients-ca.pem"), clients);
-    EXPECT_EQ(conf::load_node_settings((dir_ / "n1/raftd.toml").string())->tls.folder,
+    EXPECT_EQ(conf::load_node_settings((dir_ / "n1/raftd.toml").string())->tls.dir,
               (dir_ / "n1/tls").lexically_normal().string());
     for (const char* key : {"tls/client.key", "tls/authority/members-ca.key", "n1/tls/member.key"})
         EXPECT_EQ(file_mode(key), 0600u) << key;

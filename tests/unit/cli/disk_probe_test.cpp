@@ -68,7 +68,7 @@ TEST(DiskProbe, MeasuresSyncsAndRemovesTemporaryFile) {
     EXPECT_EQ(times.sorted.size(), 10u);
     EXPECT_FALSE(times.is_hung);
     EXPECT_NE(::access((dir + "/doctor.tmp").c_str(), F_OK), 0);
-    times = measure_syncs(dir + "/no such folder", 10, seconds(3600), seconds(3600));
+    times = measure_syncs(dir + "/no such directory", 10, seconds(3600), seconds(3600));
     EXPECT_TRUE(times.sorted.empty());
     EXPECT_NE(times.failure, "");
     EXPECT_EQ(measure_syncs(dir, 10, Duration{}, seconds(3600)).sorted.size(), 0u) << "the time limit also applies";

@@ -23,7 +23,7 @@ protected:
         Command& stop =
             raftctl_.add_subcommand({.name = "stop", .summary = "stops", .examples = "raftctl stop\nraftctl stop n1"});
         StopTestOptions& options = stop.set_handler(record_options, {.nodes = {}, .port = 9, .kill = false});
-        stop.add_string("NODE", options.nodes, "members");
+        stop.add_string("MEMBER", options.nodes, "members");
         stop.add_number("--port N", options.port, "a port", {1});
         stop.add_flag("--kill", options.kill, "at once");
         recorded_options.clear();

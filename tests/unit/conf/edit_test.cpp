@@ -149,12 +149,12 @@ name = "n1"
 data_dir = "data"
 
 [tls]
-# folder = ""   # ours
+# dir = ""   # ours
 
 [logging]
 level = "debug"
 )";
-const StringSetting kTlsDirSetting{"tls", "folder", "tls"};
+const StringSetting kTlsDirSetting{"tls", "dir", "tls"};
 
 TEST(NodeFileEdit, AddsSettingToItsSection) {
     const std::string edited = *edit_node_toml(kMemberFile, kTlsDirSetting);
@@ -163,9 +163,8 @@ TEST(NodeFileEdit, AddsSettingToItsSection) {
 }
 
 TEST(NodeFileEdit, RewritesAValueInPlace) {
-    const std::string before = replace_first(kMemberFile, "# folder = \"\" ", "folder = \"/etc/raftd\" ");
-    EXPECT_EQ(*edit_node_toml(before, kTlsDirSetting),
-              replace_first(kMemberFile, "# folder = \"\" ", "folder = \"tls\" "));
+    const std::string before = replace_first(kMemberFile, "# dir = \"\" ", "dir = \"/etc/raftd\" ");
+    EXPECT_EQ(*edit_node_toml(before, kTlsDirSetting), replace_first(kMemberFile, "# dir = \"\" ", "dir = \"tls\" "));
 }
 
 TEST(NodeFileEdit, AddsMissingSection) {
@@ -180,6 +179,12 @@ TEST(NodeFileEdit, AddsMissingSection) {
 
 TEST(ClusterFileEdit, RejectsInvalidToml) {
     EXPECT_EQ(edit_cluster_toml("format = 1\n[cluster", parse_valid_spec(kClusterFile)).error().code, Errc::bad_input);
+}
+
+TEST(ClusterFileEdit, KeepsOldKeyOfRenamedSetting) {
+    const std::string before = replace_first(kMemberFile, "# dir = \"\" ", "folder = \"\" ");
+    EXPECT_EQ(edit_node_toml(before, kTlsDirSetting).value(),
+              replace_first(before, "folder = \"\" ", "folder = \"tls\" "));
 }
 
 }  // namespace

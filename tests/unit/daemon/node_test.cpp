@@ -83,7 +83,7 @@ TEST(NodeProcess, BlackBoxCanBeReplayed) {
 // receive the log.
 TEST(NodeProcess, ClosesDialedConnectionWithoutCertificate) {
     ObservedHarness harness;
-    harness.options.settings.tls.folder = "/tls";
+    harness.options.settings.tls.dir = "/tls";
     harness.start();
     const io::ConnId conn = harness.wait_for_dial("n2:7001");
     harness.inject_event(io::Opened{conn, io::ConnClass::peer_control, false, "played"});

@@ -250,7 +250,7 @@ TEST_F(PermissionsTest, RejectsForeignOrMemberCertificateAsClient) {
 
 // A member that is configured for TLS must drop such a connection even if the network layer lets it through.
 TEST_F(PermissionsTest, TlsRequiresClientCertificate) {
-    harness.options.settings.tls.folder = "/tls";
+    harness.options.settings.tls.dir = "/tls";
     harness.options.simulated = false;  // enables the address check: n1:7002 is not loopback
     for (uint64_t id : {2, 3})
         harness.peer(id).principal = {.cluster = harness.genesis.cluster_id, .member = NodeId{id}};

@@ -17,8 +17,8 @@ struct ReplicatedRequestsTest : RequestFixture, testing::Test {
         chunk.set_data(std::string(bytes, 'd'));
         return request;
     }
-    Principal make_principal(const std::string& name, const Permissions& rights = Permissions::all()) const {
-        return {.cluster = harness.genesis.cluster_id, .permissions = rights, .name = name};
+    Principal make_principal(const std::string& name, const Permissions& permissions = Permissions::all()) const {
+        return {.cluster = harness.genesis.cluster_id, .permissions = permissions, .name = name};
     }
     static std::string open_request(const std::string& name) { return "open_producer { name: '" + name + "' }"; }
     /// Starts n1 as leader and registers the maximum of 20 producers from one client. Returns their ids.

@@ -484,15 +484,15 @@ TEST_F(DiskTest, BlockingFileOperationsFollowContract) {
     EXPECT_EQ(posix::rename_by_link(dir / "d/h", dir / "d/g"), 0);
     std::ofstream(dir / "d/other") << "theirs";
     ASSERT_EQ(::symlink("nowhere", (dir / "d/dangling").c_str()), 0);
-    ASSERT_EQ(files.create_dir(dir / "d/folder").error, 0);
-    for (const char* existing : {"d/other", "d/dangling", "d/folder"}) {
+    ASSERT_EQ(files.create_dir(dir / "d/directory").error, 0);
+    for (const char* existing : {"d/other", "d/dangling", "d/directory"}) {
         EXPECT_EQ(files.rename_no_replace(dir / "d/g", dir / existing).error, EEXIST) << existing;
         EXPECT_EQ(posix::rename_by_link(dir / "d/g", dir / existing), EEXIST) << existing;
     }
     EXPECT_EQ(file_content(dir / "d/other"), "theirs");
     EXPECT_EQ(files.rename_no_replace(dir / "d/none", dir / "d/new").error, ENOENT);
     for (const char* name : {"d/other", "d/dangling"}) EXPECT_EQ(files.remove(dir / name).error, 0);
-    EXPECT_EQ(posix::rename_by_link(dir / "d/folder", dir / "d/moved"), 0);
+    EXPECT_EQ(posix::rename_by_link(dir / "d/directory", dir / "d/moved"), 0);
     ASSERT_EQ(::rmdir((dir / "d/moved").c_str()), 0);
     EXPECT_EQ(files.sync_dir(dir / "d").error, 0);
     EXPECT_EQ(files.sync_dir(dir / "none").error, ENOENT);

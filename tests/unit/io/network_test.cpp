@@ -269,7 +269,7 @@ TEST(Network, SlowClientRequestEndsTurn) {
 TEST(Network, UnixSocketsArePrivateAndReplaceAStaleFile) {
     TempDir dir;
     std::string deep_dir = dir.path;
-    while (deep_dir.size() < 150) deep_dir += "/a-long-folder-name";  // too long for sockaddr_un
+    while (deep_dir.size() < 150) deep_dir += "/a-long-directory-name";  // too long for sockaddr_un
     std::filesystem::create_directories(deep_dir);
     for (const std::string& path : {dir / "admin.sock", deep_dir + "/admin.sock"}) {
         std::string address = "unix:" + path;
